@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
 
-from overweave.lab.recipe import DEFAULT, RECIPES
+from overweave.lab.recipe import DEFAULT_ENGINE, RECIPES
 
 from . import bed, deployments, inventories, process, soak
 from .deployments import AGAIN, DEPLOY, PROOF, Series
@@ -104,7 +104,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
         "--against", type=revision, metavar="REVISION", help="compare with this revision of Overweave"
     )
     parser.add_argument(
-        "--engine", choices=RECIPES, default=DEFAULT, help="of the hosts (default: %(default)s)"
+        "--engine", choices=RECIPES, default=DEFAULT_ENGINE, help="of the hosts (default: %(default)s)"
     )
     parser.add_argument("--delay", type=float, default=0, metavar="MS", help="at each host; not with --soak")
     parser.add_argument(
@@ -131,7 +131,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
     wanted.tools = wanted.tools or tools_for(wanted.engine)
     if unfit := {*wanted.tools} - {*tools_for(wanted.engine), ENCRYPTED, ROUTED, BEFORE}:
         parser.error(f"--engine {wanted.engine} does not go with {', '.join(sorted(unfit))}")
-    if wanted.soak and wanted.engine != DEFAULT:
+    if wanted.soak and wanted.engine != DEFAULT_ENGINE:
         parser.error("--engine does not go with --soak")
     if bed.is_taken():
         parser.error(f"a lab '{bed.NAME}' is up: `fab lab.down --name {bed.NAME}` first")

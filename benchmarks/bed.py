@@ -10,7 +10,7 @@ from pathlib import Path
 from overweave.core.model import Fleet
 from overweave.inventory import load
 from overweave.lab import Lab, LabHost, faults
-from overweave.lab.recipe import DEFAULT
+from overweave.lab.recipe import DEFAULT_ENGINE
 
 NAME, SUBNET = "bench", "10.98.0.0/24"
 SETTLE = 3
@@ -21,7 +21,7 @@ SETTLE = 3
 def hosts(
     count: int,
     subnet: str,
-    engine: str = DEFAULT,
+    engine: str = DEFAULT_ENGINE,
     delay: float = 0,
     prepare: Callable[[LabHost], None] | None = None,
 ) -> Iterator[tuple[Fleet, Path]]:
@@ -35,7 +35,7 @@ def hosts(
             if prepare:
                 prepare(host)
             if delay:
-                faults.netem(host, delay_ms=delay)
+                faults.apply_netem(host, delay_ms=delay)
         time.sleep(SETTLE)
         yield load.load_fleet(file), file
     finally:

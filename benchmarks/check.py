@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from statistics import median
 
-from overweave.agent.survey import YOUNG_SECONDS
+from overweave.agent.check.survey import YOUNG_SECONDS
 
 from .targets import Target, conclude
 from .tools import commit_of, install_revision

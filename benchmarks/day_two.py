@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from overweave.lab.recipe import DEFAULT
+from overweave.lab.recipe import DEFAULT_ENGINE
 
 from .workload import ENGINE, Workload, deployed, parser_of
 
@@ -15,7 +15,7 @@ THREE = ("-H", "host1,host2,host3")
 
 def main(words: Sequence[str]) -> int:
     subnet = parser_of("day-two", __doc__).parse_args(words).subnet
-    for engine in (ENGINE, DEFAULT):
+    for engine in (ENGINE, DEFAULT_ENGINE):
         with deployed(4, subnet, *THREE, engine=engine) as workload:
             print(f"engine {engine}")
             time_task(workload, "add-host", "host4", "--yes")
@@ -23,7 +23,7 @@ def main(words: Sequence[str]) -> int:
             workload.must("add-host", "host4", "--yes")
             workload.hosts[-1].kill()
             time_task(workload, "remove-host", "host4", "--dead", "--yes")
-            if engine == DEFAULT:
+            if engine == DEFAULT_ENGINE:
                 time_store(workload)
             time_task(workload, "destroy-overlay", "--yes", *THREE)
     return 0

@@ -18,7 +18,7 @@ from statistics import median
 
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
-from overweave.lab.recipe import DEFAULT
+from overweave.lab.recipe import DEFAULT_ENGINE
 
 from . import bed, gossip, process
 from .tools import (
@@ -55,7 +55,7 @@ class Series:
     hosts: int
     figures: dict[tuple[str, str], list[float]] = field(default_factory=dict)
     failures: Counter[tuple[str, str]] = field(default_factory=Counter)
-    engine: str = DEFAULT
+    engine: str = DEFAULT_ENGINE
     delay: float = 0
 
     @property
@@ -163,7 +163,8 @@ def last_words(done: process.Ended, most: int = 60) -> str:
 def table(series: Series, tools: Sequence[str]) -> list[str]:
     """Lines with the medians side by side, and their ratio if `BEFORE` is one of the tools."""
     lines = [f"{f'{series.hosts} hosts, medians':<24}" + "".join(f"{tool:>12}" for tool in tools)]
-    lines[0] += f"{'ratio':>8}" * (BEFORE in tools)
+    if BEFORE in tools:
+        lines[0] += f"{'ratio':>8}"
     for name, title in TITLES.items():
         values = [series.median(tool, name) for tool in tools]
         failures = [series.failures[tool, name] for tool in tools]

@@ -9,9 +9,9 @@ import fabric
 
 from overweave.core.errors import GossipError
 from overweave.core.model import Fleet
-from overweave.core.parallel import each
+from overweave.core.parallel import run_parallel
 from overweave.overlay.session import connect
-from overweave.remote.gossip.exchange import view
+from overweave.remote.gossip.exchange import fetch_gossip_view
 
 READINGS = 5
 
@@ -22,9 +22,9 @@ def read(fleet: Fleet) -> float:
 
         def once() -> float:
             start = time.monotonic()
-            views = each(
+            views = run_parallel(
                 fleet.names,
-                lambda name: view(session.hosts[name], fleet.host(name).access.address),
+                lambda name: fetch_gossip_view(session.hosts[name], fleet.host(name).access.address),
                 cancel=session.cancel,
             ).all()
             seconds = time.monotonic() - start

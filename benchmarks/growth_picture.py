@@ -43,7 +43,7 @@ def picture(counts: Sequence[int], curves: Curves) -> str:
     parts += (
         f'<text class="soft" x="705" y="{230 + at * 18}">{note}</text>' for at, note in enumerate(notes)
     )
-    return svg.picture(STYLE, 880, 550, parts)
+    return svg.build_svg_document(STYLE, 880, 550, parts)
 
 
 def _panel(counts: Sequence[int], lines: Sequence[Sequence[float]], powers: range) -> Iterator[str]:

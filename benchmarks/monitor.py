@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from overweave.agent.monitor_rounds import INTERVAL_SECONDS
-from overweave.agent.survey import YOUNG_SECONDS
+from overweave.agent.check.survey import YOUNG_SECONDS
+from overweave.agent.monitor.rounds import INTERVAL_SECONDS
 from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from overweave.agent.policy import POLICY_FILE
+from overweave.agent.model.policy import POLICY_FILE
 from overweave.lab import LabHost
 
 from .routed import AGENT, NOW

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from statistics import median
 
-from overweave.lab.recipe import DEFAULT
+from overweave.lab.recipe import DEFAULT_ENGINE
 
 from .deployments import AGAIN, DEPLOY, GOSSIP, MEMORY, PROOF, UNITS, Series, ratio
 from .tools import ANSIBLE, ENCRYPTED, OVERWEAVE, ROUTED, SAME_STORE, SCRIPT, SWARM_ENGINES
@@ -96,7 +96,7 @@ def _against_others(series: Series) -> list[Target]:
             Target("deploy, against bare ssh", 1.2, "x", ratio(series, SCRIPT, DEPLOY)),
             Target("deploy, against Ansible", 0.4, "x", ratio(series, ANSIBLE, DEPLOY)),
         ]
-    if series.engine != DEFAULT:
+    if series.engine != DEFAULT_ENGINE:
         return []
     return [
         Target("deploy, against bare ssh with the same store", 1.1, "x", ratio(series, SAME_STORE, DEPLOY)),

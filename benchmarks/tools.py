@@ -12,8 +12,8 @@ from pathlib import Path
 
 from overweave.core.model import Fleet
 from overweave.lab import LabHost
-from overweave.lab.recipe import DEFAULT
-from overweave.overlay.roles import default_servers
+from overweave.lab.recipe import DEFAULT_ENGINE
+from overweave.overlay.planning.roles import choose_server_count
 
 ROOT = Path(__file__).parents[1]
 HERE = Path(__file__).parent
@@ -50,7 +50,7 @@ def tools_for(engine: str) -> tuple[str, ...]:
     """Those that can make a network with an engine of the lab."""
     if engine in SWARM_ENGINES:
         return OVERWEAVE, SCRIPT, ANSIBLE
-    return TOOLS if engine == DEFAULT else (OVERWEAVE,)
+    return TOOLS if engine == DEFAULT_ENGINE else (OVERWEAVE,)
 
 
 def fab(task: str, inventory: Path, *options: str, checkout: Path | None = None) -> Command:
@@ -78,7 +78,7 @@ def deploy(
         return fab("deploy-overlay", inventory, "--encrypt")
     probe = _image(fleet, "busybox", fleet.images.probe)
     if swarm:
-        wanted = probe | {"managers": str(default_servers(len(fleet.hosts)))}
+        wanted = probe | {"managers": str(choose_server_count(len(fleet.hosts)))}
         if tool == SCRIPT:
             return Command(_script("bare_swarm.sh", fleet, wanted))
         return _playbook("swarm.yml", fleet, inventory, wanted)

@@ -1,4 +1,4 @@
-"""What all tests share: `tests` as a package of helpers, and how hard Hypothesis tries."""
+"""Shared test setup: `tests` as an importable package, and the Hypothesis profile."""
 
 import gc
 import os

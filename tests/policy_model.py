@@ -11,7 +11,8 @@ PORTS = ("tcp/81", "tcp/82", "udp/81", "udp/80-81", "tcp/82-90", "tcp", "udp", "
 
 @dataclass(frozen=True)
 class Party:
-    """A container if it has ``labels``; else a ``host`` of the fleet; else somebody outside."""
+    """One end of a connection: a container if it has ``labels``, else a fleet ``host``, else an outside
+    address."""
 
     name: str
     address: str
@@ -58,9 +59,9 @@ def _selects(selector, party):
     )
 
 
-def _within(address, ranges):
+def _is_in_ranges(address, ranges):
     return any(
-        ip_address(address) in ip_network(one) for one in ([ranges] if isinstance(ranges, str) else ranges)
+        ip_address(address) in ip_network(cidr) for cidr in ([ranges] if isinstance(ranges, str) else ranges)
     )
 
 
@@ -68,8 +69,8 @@ def _is_peer(peer, party, network):
     if "host" in peer:
         return bool(party.host) and peer["host"] in ("*", party.host)
     if "range" in peer:
-        return _within(party.address, peer["range"]) and not any(
-            _within(party.address, ranges) for ranges in (peer.get("except", ()), network)
+        return _is_in_ranges(party.address, peer["range"]) and not any(
+            _is_in_ranges(party.address, ranges) for ranges in (peer.get("except", ()), network)
         )
     return _selects(peer, party)
 
@@ -82,10 +83,11 @@ def _has_port(ports, protocol, port):
     return False
 
 
-def allows(policy, network, client, server, protocol, port):
-    """``network`` has the ranges of the containers."""
-    for key, own, other_key, other in (("from", client, "to", server), ("to", server, "from", client)):
-        rules = [rule for rule in policy if key in rule and _selects(rule[key], own)]
+def is_allowed(policy, network, client, server, protocol, port):
+    """Return whether the policy lets ``client`` reach this port of ``server``. ``network`` has the
+    containers' ranges."""
+    for key, subject, other_key, other in (("from", client, "to", server), ("to", server, "from", client)):
+        rules = [rule for rule in policy if key in rule and _selects(rule[key], subject)]
         if rules and not any(
             (other_key not in entry or _is_peer(entry[other_key], other, network))
             and ("ports" not in entry or _has_port(entry["ports"], protocol, port))

@@ -1,4 +1,5 @@
-"""Debian's Prometheus and node_exporter, unpacked into the lab's cache. Installed, they would run here."""
+"""Debian's Prometheus and node_exporter, unpacked into the lab's cache. Installing them would start their
+services."""
 
 from __future__ import annotations
 
@@ -15,8 +16,8 @@ from overweave.lab.spec import cache_root
 PACKAGES = ("prometheus", "prometheus-node-exporter")
 
 
-def program(name: str) -> Path:
-    """The first call downloads the packages."""
+def ensure_program(name: str) -> Path:
+    """Return the path of one of the packages' programs. The first call downloads the packages."""
     cache = cache_root() if os.geteuid() == 0 else Path(__file__).parents[1] / "build"
     folder = cache / "prometheus"
     cache.mkdir(parents=True, exist_ok=True)
@@ -32,10 +33,10 @@ def program(name: str) -> Path:
     return folder / name
 
 
-def promtool(*words: str, stdin: str = "", cwd: Path | None = None) -> str:
-    """It must succeed."""
-    ended = subprocess.run(
-        (program("promtool"), *words), input=stdin, cwd=cwd, capture_output=True, text=True, check=False
+def run_promtool(*args: str, stdin: str = "", cwd: Path | None = None) -> str:
+    """Run promtool, assert that it succeeds, and return its output."""
+    result = subprocess.run(
+        (ensure_program("promtool"), *args), input=stdin, cwd=cwd, capture_output=True, text=True, check=False
     )
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    return ended.stdout
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout

@@ -27,14 +27,14 @@ FLAGS = (
 
 
 @contextmanager
-def chromium(folder: Path, size: str = "1440,1000", *more: str) -> Iterator[Chrome]:
-    """A browser with a profile of its own in ``folder``, that keeps logs of its console and its network.
+def start_chromium(folder: Path, size: str = "1440,1000", *extra_flags: str) -> Iterator[Chrome]:
+    """Start a browser that has its own profile in ``folder`` and logs its console and network.
 
-    Programs are named by their paths: Selenium would look for others on the network.
+    Programs are given by path, because Selenium would otherwise look for them on the network.
     """
     options = ChromeOptions()
     options.binary_location = shutil.which("chromium")
-    for flag in (*FLAGS, f"--window-size={size}", f"--user-data-dir={folder / 'profile'}", *more):
+    for flag in (*FLAGS, f"--window-size={size}", f"--user-data-dir={folder / 'profile'}", *extra_flags):
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     browser = Chrome(options=options, service=ChromeService(shutil.which("chromedriver")))
@@ -44,12 +44,12 @@ def chromium(folder: Path, size: str = "1440,1000", *more: str) -> Iterator[Chro
         browser.quit()
 
 
-def console(browser: Chrome) -> list[str]:
-    """What the page said to its console since the last look, its errors too."""
+def read_console_log(browser: Chrome) -> list[str]:
+    """Return the page's console messages since the last call, errors included."""
     return [entry["message"] for entry in browser.get_log("browser")]
 
 
-def requests(browser: Chrome) -> list[str]:
-    """Addresses that pages asked for since the last look."""
+def read_requested_urls(browser: Chrome) -> list[str]:
+    """Return the URLs that pages requested since the last call."""
     messages = (json.loads(entry["message"])["message"] for entry in browser.get_log("performance"))
     return [m["params"]["request"]["url"] for m in messages if m["method"] == "Network.requestWillBeSent"]

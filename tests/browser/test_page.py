@@ -1,4 +1,4 @@
-"""The page of a proof in a real browser: what it shows, how it is worked, and that it talks to nobody."""
+"""A proof's HTML page in a real browser: its content, its controls, and that it makes no requests."""
 
 from __future__ import annotations
 
@@ -10,62 +10,69 @@ import pytest
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import Select, WebDriverWait
-from tests.browser.chromium import chromium, console, requests
+from tests.browser.chromium import read_console_log, read_requested_urls, start_chromium
 from tests.golden.large_fleet import LargeFleet
-from tests.unit.cli.report.checks import all_broken, broken, healthy, hostile_check
+from tests.unit.cli.report.checks import (
+    make_all_broken_verdict,
+    make_broken_verdict,
+    make_healthy_verdict,
+    make_hostile_verdict,
+)
 from tests.unit.cli.report.fleets import (
-    AT,
-    HOSTILE,
-    LEAK,
-    LEAKS,
-    encrypted,
-    fleet,
-    hostile,
-    two_faults,
-    without_egress,
-    without_perl,
+    HOSTILE_STRINGS,
+    LEAK_MESSAGE,
+    LEAKED_TRAFFIC,
+    REPORT_TIME,
+    make_egress_proof,
+    make_encrypted_proof,
+    make_fleet_proof,
+    make_hostile_proof,
+    make_proof_without_perl,
+    make_two_fault_proof,
 )
 
-from overweave.cli.report import check_page
-from overweave.cli.report.html import html
+from overweave.cli.report.check import check_page
+from overweave.cli.report.proof.html import render_proof_page
 
-NUMBERS = count()
+PAGE_NUMBERS = count()
 
 
 @pytest.fixture(scope="module")
 def browser(tmp_path_factory):
-    with chromium(tmp_path_factory.mktemp("chromium")) as started:
+    with start_chromium(tmp_path_factory.mktemp("chromium")) as started:
         started.get("about:blank")
         yield started
 
 
 @pytest.fixture
 def page(browser, tmp_path):
-    """Opens a proof's page. Whatever a test does with it: no error, no warning, and no request."""
+    """Yield a function that opens a proof's page. Any console message or further request fails the test."""
     opened = []
 
     def settle():
-        assert console(browser) == []
-        assert requests(browser) == opened
+        assert read_console_log(browser) == []
+        assert read_requested_urls(browser) == opened
         opened.clear()
 
     def show(result):
         settle()
-        path = written(result, tmp_path)
+        path = write_page(result, tmp_path)
         opened.append(path)
         browser.get(path)
         return Page(browser)
 
-    console(browser), requests(browser)
+    read_console_log(browser), read_requested_urls(browser)
     browser.set_window_size(1440, 1000)
     yield show
     settle()
 
 
-def written(result, folder):
-    """Address of a new file with a page, or with that of a proof."""
-    path = folder / f"{next(NUMBERS)}.html"
-    path.write_text(result if isinstance(result, str) else html(result, AT), encoding="utf-8")
+def write_page(result, folder):
+    """Write an HTML string, or a proof's page, to a new file and return its URL."""
+    path = folder / f"{next(PAGE_NUMBERS)}.html"
+    path.write_text(
+        result if isinstance(result, str) else render_proof_page(result, REPORT_TIME), encoding="utf-8"
+    )
     return path.as_uri()
 
 
@@ -83,7 +90,7 @@ class Page:
         return self.browser.execute_script(f"return {code}", *given)
 
     def cells(self):
-        """What the cells say of themselves that can be seen."""
+        """Return the status of each visible cell, by pair."""
         labels = self.script(
             "[...document.querySelectorAll('#grid td.cell')].filter((cell) => cell.offsetParent)"
             ".map((cell) => cell.getAttribute('aria-label'))"
@@ -97,13 +104,15 @@ class Page:
         return self.one(f"[data-from='{int(source[4:]) - 1}'][data-to='{int(target[4:]) - 1}']")
 
     def legend(self):
-        """Counts by word."""
+        """Return the legend's counts, by label."""
         words = [
-            one.text.split("\n") for one in self.browser.find_elements(By.CSS_SELECTOR, ".legend > span")
+            entry.text.split("\n") for entry in self.browser.find_elements(By.CSS_SELECTOR, ".legend > span")
         ]
-        told = [" ".join(one).split() for one in words]
+        entries = [" ".join(entry).split() for entry in words]
         return {
-            " ".join(w for w in one[:-1] if len(w) > 1): int(one[-1]) for one in told if one[-1].isdigit()
+            " ".join(w for w in entry[:-1] if len(w) > 1): int(entry[-1])
+            for entry in entries
+            if entry[-1].isdigit()
         }
 
     def choose(self, plane):
@@ -116,8 +125,8 @@ class Page:
 TWO_FAULTS = {"ok": 549, "slow": 1, "underlay fails": 48, "overlay alone fails": 2}
 
 
-def test_every_directed_pair_has_a_cell_with_its_kind(page):
-    shown = page(two_faults())
+def test_grid_shows_status_of_every_directed_pair(page):
+    shown = page(make_two_fault_proof())
     assert shown.browser.title == "NOT proven: overweave"
     assert shown.text("#headline") == "550 of 600 directed pairs green on overweave"
     assert shown.kinds() == TWO_FAULTS
@@ -129,16 +138,16 @@ def test_every_directed_pair_has_a_cell_with_its_kind(page):
     assert shown.text("#shown") == ""
 
 
-def test_three_green_hosts_have_their_round_trips_written_out(page):
-    shown = page(fleet(3))
+def test_small_fleet_shows_round_trip_times_in_cells(page):
+    shown = page(make_fleet_proof(3))
     assert shown.text("#verdict") == "PROVEN"
     assert shown.kinds() == {"ok": 6}
     assert shown.cell("host1", "host2").text.split("\n") == ["0.21 ms", "0.11 ms"]
     assert shown.browser.find_elements(By.CSS_SELECTOR, ".cause") == []
 
 
-def test_the_planes_are_looked_at_one_by_one(page):
-    shown = page(two_faults())
+def test_grid_filters_by_overlay_or_underlay(page):
+    shown = page(make_two_fault_proof())
     shown.choose("overlay")
     assert shown.kinds() == {"ok": 549, "slow": 1, "fails": 50}
     shown.choose("underlay")
@@ -147,8 +156,8 @@ def test_the_planes_are_looked_at_one_by_one(page):
     assert shown.kinds() == TWO_FAULTS
 
 
-def test_checks_are_looked_at_one_by_one(page):
-    shown = page(two_faults())
+def test_grid_filters_by_check(page):
+    shown = page(make_two_fault_proof())
     check = Select(shown.one("#check"))
     assert [option.text for option in check.options] == [
         *("all", "dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan", "udp-4789", "tcp-7946", "udp-7946")
@@ -163,8 +172,8 @@ def test_checks_are_looked_at_one_by_one(page):
     assert shown.kinds() == {"ok": 600}
 
 
-def test_hosts_are_found_by_a_part_of_their_name_and_failing_pairs_by_a_tick(page):
-    shown = page(two_faults())
+def test_grid_filters_by_partial_host_name_and_failing_pairs(page):
+    shown = page(make_two_fault_proof())
     shown.one("#host").send_keys("OST7")
     assert shown.kinds() == {"underlay fails": 48}
     assert shown.text("#shown") == "48 of 600 pairs"
@@ -181,8 +190,8 @@ def test_hosts_are_found_by_a_part_of_their_name_and_failing_pairs_by_a_tick(pag
     assert shown.kinds() == TWO_FAULTS
 
 
-def test_a_diagnosis_shows_its_pairs_and_its_issues(page):
-    shown = page(two_faults())
+def test_diagnosis_links_issues_and_filters_grid_to_affected_pairs(page):
+    shown = page(make_two_fault_proof())
     first, second = shown.browser.find_elements(By.CSS_SELECTOR, ".cause")
     assert "no VXLAN frame gets in or out" in first.text
     assert [a.get_attribute("href") for a in first.find_elements(By.TAG_NAME, "a")] == [
@@ -197,17 +206,17 @@ def test_a_diagnosis_shows_its_pairs_and_its_issues(page):
     assert shown.kinds() == TWO_FAULTS
 
 
-def test_details_follow_the_mouse_until_one_is_kept(page):
-    shown = page(two_faults())
+def test_details_follow_mouse_until_cell_is_pinned(page):
+    shown = page(make_two_fault_proof())
     hover = "arguments[0].dispatchEvent(new MouseEvent('mouseover', {bubbles: true}))"
     shown.script(hover, shown.cell("host1", "host2"))
     assert shown.text("#details h2") == "host1 → host2"
     shown.cell("host14", "host19").click()
-    told = shown.text("#details")
-    assert told.startswith("host14 → host19\noverlay alone fails: tcp, mtu\n")
-    assert "tcp RED 1048576 bytes did not come back" in told
-    assert "udp-4789 ok arrived" in told
-    assert "small packets pass, full-size ones don't" in told
+    details = shown.text("#details")
+    assert details.startswith("host14 → host19\noverlay alone fails: tcp, mtu\n")
+    assert "tcp RED 1048576 bytes did not come back" in details
+    assert "udp-4789 ok arrived" in details
+    assert "small packets pass, full-size ones don't" in details
     shown.script(hover, shown.cell("host1", "host2"))
     assert shown.text("#details h2") == "host14 → host19"
     assert [h.text for h in shown.browser.find_elements(By.CSS_SELECTOR, "th.lit")] == ["host2", "host1"]
@@ -217,8 +226,8 @@ def test_details_follow_the_mouse_until_one_is_kept(page):
     assert shown.text("#details h2") == "No pair chosen"
 
 
-def test_the_grid_is_worked_by_keys_alone(page):
-    shown = page(two_faults())
+def test_grid_supports_keyboard_navigation(page):
+    shown = page(make_two_fault_proof())
     focus = "document.activeElement.getAttribute('aria-label')"
     assert shown.script("document.querySelectorAll('#grid [tabindex=\"0\"]').length") == 1
     shown.one("#grid [tabindex='0']").send_keys(Keys.ARROW_RIGHT)
@@ -234,13 +243,13 @@ def test_the_grid_is_worked_by_keys_alone(page):
     assert shown.script("document.querySelectorAll('#grid [tabindex=\"0\"]').length") == 1
 
 
-def luminance(shown, selector="body"):
+def measure_luminance(shown, selector="body"):
     colour = shown.script("getComputedStyle(document.querySelector(arguments[0])).backgroundColor", selector)
     return sum(int(part) for part in colour.strip("rgb()").split(",")[:3])
 
 
-def test_dark_and_light_as_the_system_has_it_or_as_it_is_asked_for(page):
-    shown = page(fleet(3))
+def test_theme_follows_system_unless_overridden(page):
+    shown = page(make_fleet_proof(3))
     button = shown.one("#theme")
 
     def system(scheme):
@@ -248,42 +257,42 @@ def test_dark_and_light_as_the_system_has_it_or_as_it_is_asked_for(page):
         shown.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
 
     system("dark")
-    assert luminance(shown) < 100
+    assert measure_luminance(shown) < 100
     system("light")
-    assert luminance(shown) > 650
+    assert measure_luminance(shown) > 650
     button.click()
     assert button.text == "colours: light"
     button.click()
-    assert (button.text, luminance(shown) < 100) == ("colours: dark", True)
+    assert (button.text, measure_luminance(shown) < 100) == ("colours: dark", True)
     button.click()
-    assert (button.text, luminance(shown) > 650) == ("colours: system", True)
+    assert (button.text, measure_luminance(shown) > 650) == ("colours: system", True)
     system("")
 
 
-def test_what_fails_is_told_without_colours_too(page):
-    shown = page(two_faults())
+def test_failing_cells_are_hatched(page):
+    shown = page(make_two_fault_proof())
     for cell in (shown.cell("host1", "host7"), shown.cell("host14", "host19")):
         assert "repeating-linear-gradient" in cell.value_of_css_property("background-image")
     assert "repeating" not in shown.cell("host1", "host2").value_of_css_property("background-image")
 
 
 @pytest.mark.parametrize("width", [420, 800, 1440])
-def test_the_page_fits_its_window_and_the_grid_scrolls_by_itself(page, width):
-    shown = page(two_faults())
+def test_page_fits_window_width_and_cells_keep_minimum_size(page, width):
+    shown = page(make_two_fault_proof())
     shown.browser.set_window_size(width, 900)
     assert shown.script("document.documentElement.scrollWidth <= window.innerWidth")
     assert shown.cell("host1", "host2").size["width"] >= 13
 
 
 def test_all_pairs_of_fifty_hosts_are_drawn(page):
-    shown = page(fleet(50))
+    shown = page(make_fleet_proof(50))
     assert shown.kinds() == {"ok": 2450}
     assert "tcp on 1950 pairs, mtu on 1950 pairs" in shown.text("#more")
     shown.cell("host1", "host30").click()
     assert shown.text("#details table").split().count("tcp") == 0
 
 
-def test_a_large_fleet_has_its_worst_hosts_in_the_grid_and_figures_of_all(page):
+def test_large_fleet_shows_worst_hosts_in_grid_and_totals_for_all(page):
     shown = page(LargeFleet(101, "swarm").proof())
     assert shown.text("#headline") == "9899 of 10100 directed pairs green on overweave"
     assert shown.text("#part").startswith("40 of 101 hosts, the worst first.")
@@ -292,12 +301,13 @@ def test_a_large_fleet_has_its_worst_hosts_in_the_grid_and_figures_of_all(page):
     assert shown.text(".cause button") == "show 78 of its 200 pairs"
 
 
-@pytest.mark.parametrize("word", HOSTILE)
-def test_words_of_hosts_are_words(page, word):
-    """They make no element of their own and run nothing: both pages are built alike."""
+@pytest.mark.parametrize("word", HOSTILE_STRINGS)
+def test_markup_from_hosts_is_rendered_as_text(page, word):
+    """Hostile strings create no elements and run nothing: the page has the same elements as a harmless
+    one."""
 
     def built(of):
-        shown = page(hostile(of))
+        shown = page(make_hostile_proof(of))
         shown.script("document.querySelector('#grid td.cell').click()")
         assert shown.browser.title != "broken"
         return shown.script("[...document.querySelectorAll('*')].map((element) => element.tagName)")
@@ -309,19 +319,19 @@ def test_words_of_hosts_are_words(page, word):
 
 
 def test_failed_egress_is_shown_with_its_cause(page):
-    shown = page(without_egress())
+    shown = page(make_egress_proof())
     assert shown.text("#verdict") == "NOT PROVEN"
     assert "egress\n1 FAILED\n1 accepted, 1 unmeasured" in shown.text("#numbers")
     assert "can't reach db:5432" in shown.text("#causes")
     assert "host4 db:5432 unmeasured no Python" in shown.text("#more")
 
 
-def of_check(verdict):
-    return check_page.page(verdict, verdict.proof or fleet(3, pairs=()), AT)
+def render_check_page(verdict):
+    return check_page.render_check_page(verdict, verdict.proof or make_fleet_proof(3, pairs=()), REPORT_TIME)
 
 
-def test_a_check_has_its_verdict_and_its_reasons_above_the_matrix(page):
-    shown = page(of_check(broken()))
+def test_check_page_shows_verdict_and_reasons_above_matrix(page):
+    shown = page(render_check_page(make_broken_verdict()))
     assert shown.browser.title == "NOT healthy: overweave"
     assert (shown.text("#verdict"), shown.text("#headline")) == ("NOT HEALTHY", "1 probe failed, 1 error")
     assert shown.script("[...document.querySelectorAll('#checked :is(h2, h3)')].map((h) => h.innerText)") == [
@@ -338,23 +348,25 @@ def test_a_check_has_its_verdict_and_its_reasons_above_the_matrix(page):
     assert shown.kinds() == {"ok": 6}
 
 
-def test_a_healthy_check_a_large_one_and_one_without_a_proof(page):
-    assert page(of_check(healthy())).text("#verdict.green") == "HEALTHY"
-    assert "and 150 more; all are in --json" in page(of_check(all_broken(100))).text("#checked")
-    shown = page(of_check(healthy(proof=None, findings=broken().findings)))
+def test_check_page_renders_healthy_truncated_and_proofless_results(page):
+    assert page(render_check_page(make_healthy_verdict())).text("#verdict.green") == "HEALTHY"
+    assert "and 150 more; all are in --json" in page(render_check_page(make_all_broken_verdict(100))).text(
+        "#checked"
+    )
+    shown = page(render_check_page(make_healthy_verdict(proof=None, findings=make_broken_verdict().findings)))
     assert shown.text("#checked > h2") == "Proof: it could not run"
     assert shown.cells() == {}
 
 
-@pytest.mark.parametrize("word", HOSTILE[:3])
-def test_markup_in_a_check_is_text(page, word):
-    shown = page(of_check(hostile_check(word)))
+@pytest.mark.parametrize("word", HOSTILE_STRINGS[:3])
+def test_markup_in_check_page_is_rendered_as_text(page, word):
+    shown = page(render_check_page(make_hostile_verdict(word)))
     assert word in shown.text("#checked")
     assert shown.script("document.querySelectorAll('img, svg, #checked script').length") == 0
 
 
-def test_a_proof_without_an_underlay_has_one_plane(page):
-    result = fleet(3)
+def test_proof_without_underlay_hides_plane_selector(page):
+    result = make_fleet_proof(3)
     for pair in result.pairs:
         pair.underlay.clear()
     shown = page(result)
@@ -363,27 +375,27 @@ def test_a_proof_without_an_underlay_has_one_plane(page):
     assert shown.cell("host1", "host2").text == "0.21 ms"
 
 
-def test_what_can_not_be_checked_without_perl_is_named(page):
-    shown = page(without_perl())
+def test_page_lists_checks_skipped_for_missing_python(page):
+    shown = page(make_proof_without_perl())
     assert shown.text("#more").startswith(
         "Not checked\nudp, connect, isolation, and the underlay of these hosts: there is no Python on host2."
     )
 
 
-def test_packets_in_clear_are_counted_and_the_host_that_sent_them_is_named(page):
-    shown = page(encrypted(host2=LEAK))
+def test_page_counts_cleartext_packets_and_names_sender(page):
+    shown = page(make_encrypted_proof(host2=LEAKED_TRAFFIC))
     assert "in clear\n37 packets\n285 encrypted" in shown.text("#numbers")
-    assert f"host2 37 5 {LEAKS}" in shown.text("#more")
+    assert f"host2 37 5 {LEAK_MESSAGE}" in shown.text("#more")
 
 
 @pytest.mark.parametrize("hosts", [0, 1, 2])
-def test_hardly_any_hosts_make_a_page_too(page, hosts):
-    shown = page(fleet(hosts))
+def test_page_renders_for_zero_to_two_hosts(page, hosts):
+    shown = page(make_fleet_proof(hosts))
     assert sum(shown.kinds().values()) == hosts * (hosts - 1)
     assert shown.text("#headline").endswith("green on overweave")
 
 
-INTRUDER = """
+INJECTED_SCRIPT = """
 fetch("https://example.com/").catch((error) => { document.title = error.name; });
 document.body.append(Object.assign(new Image(), {src: "https://example.com/x.png"}));
 document.body.insertAdjacentHTML("beforeend", "<p id=p onclick='document.title = 1'>p</p>");
@@ -391,25 +403,25 @@ document.getElementById("p").click();
 """
 
 
-def test_the_policy_of_the_page_stops_what_got_in_all_the_same(browser, tmp_path):
-    browser.get(written(fleet(3), tmp_path))
-    console(browser)
-    browser.execute_script(INTRUDER)
-    said = []
+def test_content_security_policy_blocks_injected_content(browser, tmp_path):
+    browser.get(write_page(make_fleet_proof(3), tmp_path))
+    read_console_log(browser)
+    browser.execute_script(INJECTED_SCRIPT)
+    violations = []
 
     def all_refused(_):
-        said.extend(line for line in console(browser) if "Content Security Policy" in line)
-        return len(said) >= 3
+        violations.extend(line for line in read_console_log(browser) if "Content Security Policy" in line)
+        return len(violations) >= 3
 
     WebDriverWait(browser, 10).until(all_refused)
     assert browser.title == "TypeError"
-    assert sorted(re.findall(r"directive:? \W*([a-z]+-src)", "".join(said))) == [
+    assert sorted(re.findall(r"directive:? \W*([a-z]+-src)", "".join(violations))) == [
         *("default-src", "img-src", "script-src")
     ]
-    requests(browser)
+    read_requested_urls(browser)
 
 
-OVERLAPS = """(() => {
+COUNT_OVERLAPS_SCRIPT = """(() => {
   const boxes = [...document.querySelectorAll("#grid td.cell")].map((cell) =>
     [...cell.children].filter((part) => part.textContent).map((part) => part.getBoundingClientRect()));
   const meet = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;
@@ -419,15 +431,15 @@ OVERLAPS = """(() => {
 
 @pytest.mark.parametrize("width", [400, 900, 1280])
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_nothing_lies_on_the_matrix_or_on_a_number(page, browser, width, scheme):
+def test_cell_parts_do_not_overlap_and_narrow_page_hides_details(page, browser, width, scheme):
     metrics = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": False}
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
     media = {"features": [{"name": "prefers-color-scheme", "value": scheme}]}
     browser.execute_cdp_cmd("Emulation.setEmulatedMedia", media)
     try:
-        shown = page(fleet(4, lambda a, b: {"red": ("tcp", "mtu")} if "host2" in (a, b) else None))
+        shown = page(make_fleet_proof(4, lambda a, b: {"red": ("tcp", "mtu")} if "host2" in (a, b) else None))
         assert shown.script("document.querySelectorAll('#grid .mark').length") == 12
-        assert shown.script(OVERLAPS) == 0
+        assert shown.script(COUNT_OVERLAPS_SCRIPT) == 0
         assert shown.script("document.documentElement.scrollWidth") <= width
         assert shown.one("#details").is_displayed() == (width > 900)
         shown.one("[data-from='1'][data-to='2']").click()

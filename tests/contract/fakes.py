@@ -1,8 +1,8 @@
-"""A world without hosts: stateful, and refusing what it does not know. The contract suite holds it to
-what real hosts, engines and stores do.
+"""Stateful fakes that reject unknown calls. The contract suite compares them with real hosts, engines and
+stores.
 
-Commands run for real, in a folder that stands for the host's disk, with a PATH of a few plain programs and
-of stubs for systemctl and journalctl. Engines, stores and gossip are kept in memory.
+Commands run for real, in a folder that stands for the host's disk, with a PATH of a few plain programs and of
+stubs for systemctl and journalctl. Engines, stores and gossip are kept in memory.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ import tarfile
 import threading
 from contextlib import contextmanager, suppress
 
-from tests.contract.swarms import NO_SWARM, SwarmPart
+from tests.contract.swarms import NO_SWARM, FakeSwarmMixin
 
-from overweave.core.command import Result, Secret
+from overweave.core.command import CommandResult, Secret
 from overweave.core.errors import (
     CommandFailed,
     ConnectionProblem,
@@ -28,7 +28,7 @@ from overweave.core.errors import (
     Interrupted,
     StoreError,
 )
-from overweave.core.image_names import listed_name
+from overweave.core.image_names import normalise_image_name
 from overweave.remote.clients import image_archive
 
 PROGRAMS = [
@@ -110,7 +110,7 @@ class FakeClock:
 
 
 class FakeHost:
-    """A `Writer` over a folder. ``listens``: (address, port) -> what makes a stream."""
+    """A `Writer` backed by a folder. ``listens`` maps (address, port) to a stream factory."""
 
     def __init__(self, host, root, engine=None):
         self.host, self.root = host, root
@@ -150,18 +150,18 @@ class FakeHost:
 
     def start(self, command):
         self._connected()
-        ours, its = socket.socketpair()
+        parent_end, child_end = socket.socketpair()
         subprocess.Popen(
             ["sh", "-c", shlex.join(self._words(command))],
-            stdin=its,
-            stdout=its,
+            stdin=child_end,
+            stdout=child_end,
             stderr=subprocess.DEVNULL,
             **self._place(),
         )
-        its.close()
+        child_end.close()
         with suppress(BrokenPipeError, ConnectionResetError):
-            ours.sendall(command.stdin_bytes())
-        return ours
+            parent_end.sendall(command.stdin_bytes())
+        return parent_end
 
     def stream(self, address, port):
         self._connected()
@@ -190,7 +190,7 @@ class FakeHost:
             capture_output=True,
             **self._place(),
         )
-        return Result(
+        return CommandResult(
             command,
             done.returncode,
             done.stdout.decode(errors="replace"),
@@ -198,11 +198,11 @@ class FakeHost:
         )
 
 
-class FakeEngine(SwarmPart):
-    """An engine's containers, networks, images and volumes. ``registry``: images that can be pulled.
-    ``wire``: where engines that share it find each other's swarms.
+class FakeEngine(FakeSwarmMixin):
+    """An in-memory engine with containers, networks, images and volumes.
 
-    After a restart it answers nobody who has not hung up: kept connections are dead.
+    ``registry`` lists the images that can be pulled. Engines that share a ``wire`` find each other's swarms.
+    After a restart, calls fail until the client hangs up, because kept connections are dead.
     """
 
     PREDEFINED = ("bridge", "host", "none")
@@ -249,8 +249,8 @@ class FakeEngine(SwarmPart):
 
     def info(self):
         with self._call("reading the engine's state"):
-            its = {"ServerVersion": "20.10.5+dfsg1", "Name": self._where}
-            return its | {"Swarm": self._swarm_info()}
+            info = {"ServerVersion": "20.10.5+dfsg1", "Name": self._where}
+            return info | {"Swarm": self._swarm_info()}
 
     def networks(self):
         with self._call("listing networks"):
@@ -314,43 +314,43 @@ class FakeEngine(SwarmPart):
             return [{"Name": v} for v in sorted(self._volumes)]
 
     def load_image(self, image, archive, sent):
-        form = image_archive.verify(image, archive)
+        form = image_archive.verify_archive(image, archive)
         with self._call(f"loading image {image}"):
-            for _ in image_archive.chunks(image, archive, form, "amd64", sent):
+            for _ in image_archive.stream_archive(image, archive, form, "amd64", sent):
                 pass
-            self._images.add(listed_name(image))
+            self._images.add(normalise_image_name(image))
 
     def find_in_registry(self, image):
         with self._call(f"pulling image {image}") as refuse:
-            if listed_name(image) not in map(listed_name, self._registry):
+            if normalise_image_name(image) not in map(normalise_image_name, self._registry):
                 refuse(403, "denied: requested access to the resource is denied")
             return frozenset({"amd64"})
 
     def pull_image(self, image):
         with self._call(f"pulling image {image}") as refuse:
-            if listed_name(image) not in map(listed_name, self._registry):
+            if normalise_image_name(image) not in map(normalise_image_name, self._registry):
                 refuse(500, "Get https://registry-1.docker.io/v2/: dial tcp: lookup registry-1.docker.io")
-            self._images.add(listed_name(image))
+            self._images.add(normalise_image_name(image))
 
     def remove_image(self, image):
         with self._call(f"removing image {image}") as refuse:
-            listed = listed_name(image)
+            listed = normalise_image_name(image)
             if listed not in self._images:
                 refuse(404, f"No such image: {listed}")
-            if any(listed_name(c["spec"]["Image"]) == listed for c in self._containers.values()):
+            if any(normalise_image_name(c["spec"]["Image"]) == listed for c in self._containers.values()):
                 refuse(409, f"conflict: unable to remove repository reference {image!r}")
             self._images.remove(listed)
 
     def create_container(self, name, spec):
         with self._call(f"creating container {name}") as refuse:
-            if listed_name(spec["Image"]) not in self._images:
-                refuse(404, f"No such image: {listed_name(spec['Image'])}")
+            if normalise_image_name(spec["Image"]) not in self._images:
+                refuse(404, f"No such image: {normalise_image_name(spec['Image'])}")
             if name in self._containers:
                 refuse(409, f'Conflict. The container name "/{name}" is already in use.')
-            made = {"id": self._id(), "spec": spec, "running": False, "fresh": True, "joined": {}}
-            self._containers[name] = made
+            container = {"id": self._id(), "spec": spec, "running": False, "fresh": True, "joined": {}}
+            self._containers[name] = container
             self._volumes |= {b.split(":")[0] for b in spec.get("HostConfig", {}).get("Binds") or ()}
-            return made["id"]
+            return container["id"]
 
     def stop_container(self, name):
         with self._call(f"stopping container {name}") as refuse:
@@ -392,16 +392,16 @@ class FakeEngine(SwarmPart):
                 refuse(500, NO_SWARM)
             if name in self._networks:
                 refuse(409, f"network with name {name} already exists")
-            made = {
+            network = {
                 "id": self._id(),
                 "Driver": spec["Driver"],
                 "IPAM": spec["IPAM"],
                 "Options": dict(spec.get("Options") or {}),
             }
             if spec.get("Attachable"):
-                made |= {"Scope": "swarm", "Attachable": True}
-            self._networks[name] = made
-            return made["id"]
+                network |= {"Scope": "swarm", "Attachable": True}
+            self._networks[name] = network
+            return network["id"]
 
     def remove_network(self, name):
         with self._call(f"removing network {name}") as refuse:
@@ -450,19 +450,21 @@ class FakeEngine(SwarmPart):
             self._volumes.remove(name)
 
 
-MANAGEMENT = Secret("0d8ef0b2-1cbe-4b2b-9a52-6c2f0a6cf0a0")
+MANAGEMENT_TOKEN = Secret("0d8ef0b2-1cbe-4b2b-9a52-6c2f0a6cf0a0")
 
 
 class FakeStore:
-    """A `ClusterStore` of one server. ``up`` False: nobody answers; ``elects_after``: how often it has no
-    leader yet."""
+    """A `ClusterStore` with one server.
+
+    It answers only while ``up``. The first ``elects_after`` queries for the leader find none.
+    """
 
     ID = "5fcfbcf7-bef0-2087-6aab-dfbfa514a002"
 
     def __init__(self, up=True, elects_after=0):
         self.up, self._wait, self._kept, self._held = up, elects_after, {}, {}
         self._catalog = {"h": (self.ID, "127.0.0.1")}
-        self._granted, self.key = {"management": MANAGEMENT}, None
+        self._granted, self.key = {"management": MANAGEMENT_TOKEN}, None
         self._others = {}
 
     def leader(self):
@@ -545,7 +547,7 @@ class FakeStore:
         return [{"ID": id_, "Node": "h", "TTL": "10s"} for id_ in self._held.values()]
 
     def hold(self, key, session):
-        """As an engine's discovery does: the session's key goes with it."""
+        """Create a key that is deleted with its session, as an engine's discovery does."""
         self._kept[key], self._held[key] = b"", session
 
     def holders(self, prefix):
@@ -555,7 +557,7 @@ class FakeStore:
     def save(self):
         self._answer("making a snapshot")
         kept = {key: value.hex() for key, value in self._kept.items()}
-        return snapshot(json.dumps([kept, self._held, self._catalog]).encode())
+        return make_consul_snapshot(json.dumps([kept, self._held, self._catalog]).encode())
 
     def restore(self, saved):
         self._answer("restoring a snapshot")
@@ -586,7 +588,7 @@ class FakeStore:
         self._held = {}
 
     def join(self, name, address, *, server=False):
-        """Another agent, of a host that is off."""
+        """Add the agent of a host that is powered off."""
         self._others[name] = (f"id of {name}", address, server, 4)
         self._catalog[name] = (f"id of {name}", address)
 
@@ -607,8 +609,8 @@ class FakeStore:
         self._others[name] = (*self._others[name][:2], False, self._others[name][3])
 
 
-def snapshot(state=b"state", *, meta=None, sums=None, more=()):
-    """What Consul's API gives: a gzipped tar of three files."""
+def make_consul_snapshot(state=b"state", *, meta=None, sums=None, more=()):
+    """Return a snapshot in the format of Consul's API: a gzipped tar of three files."""
     meta = (
         json.dumps({"Version": 1, "ID": "2-7-1", "Index": 7, "Term": 2, "Size": len(state)}).encode()
         if meta is None
@@ -619,17 +621,17 @@ def snapshot(state=b"state", *, meta=None, sums=None, more=()):
         sums = "".join(
             f"{hashlib.sha256(data).hexdigest()}  {name}\n" for name, data in files.items()
         ).encode()
-    made = io.BytesIO()
-    with tarfile.open(fileobj=made, mode="w:gz") as tar:
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w:gz") as tar:
         for name, data in (*files.items(), ("SHA256SUMS", sums), *more):
             info = tarfile.TarInfo(name)
             info.size = len(data)
             tar.addfile(info, io.BytesIO(data))
-    return made.getvalue()
+    return buffer.getvalue()
 
 
-def saved_image(path, *tags):
-    """What `docker save` would write, as far as it is looked at."""
+def write_saved_image(path, *tags):
+    """Write the parts of a `docker save` archive that Overweave reads, and return its path."""
     with tarfile.open(path, "w") as tar:
         data = json.dumps([{"RepoTags": list(tags)}]).encode()
         info = tarfile.TarInfo("manifest.json")

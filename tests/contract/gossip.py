@@ -1,4 +1,4 @@
-"""An engine's gossip: memberlist's rules of who is believed, and its push/pull over a stream."""
+"""Fake engine gossip: memberlist's merge rules, and its push/pull over a stream."""
 
 from __future__ import annotations
 
@@ -6,22 +6,24 @@ import threading
 from dataclasses import replace
 
 import msgpack
-from tests.unit.agent.lzw_encoder import compress
+from tests.unit.agent.gossip.lzw_encoder import compress
 
-from overweave.agent.memberlist import ALIVE, Member, decode, encode
+from overweave.agent.gossip.memberlist import ALIVE, GossipMember, decode_push_pull, encode_push_pull
 
 
 class Memberlist:
-    """What one engine knows. It believes as memberlist does (state.go: mergeState, aliveNode, deadNode).
+    """One engine's member list, merged as memberlist does (state.go: mergeState, aliveNode, deadNode).
 
-    News of a member count if it is unknown, or with a higher incarnation; death counts with the same one.
-    Against news of its own death, or a higher incarnation of itself, it outbids.
+    An update counts if the member is unknown or the incarnation is higher; a death also counts with the same
+    incarnation. The engine refutes its own death, or a higher incarnation of itself, with a still higher one.
     """
 
     def __init__(self, name, address, *, incarnation=1):
         self.name, self.address = name, address
         self.known = {
-            name: Member(name, address, 7946, incarnation, ALIVE, b"\xff\x80", bytes((1, 5, 2, 2, 5, 4)))
+            name: GossipMember(
+                name, address, 7946, incarnation, ALIVE, b"\xff\x80", bytes((1, 5, 2, 2, 5, 4))
+            )
         }
         self.lock = threading.Lock()
 
@@ -33,24 +35,26 @@ class Memberlist:
 
     def merge(self, members):
         with self.lock:
-            for told in members:
-                self._believe(told)
+            for reported in members:
+                self._believe(reported)
 
-    def _believe(self, told):
-        have = self.known.get(told.name)
-        if told.name == self.name:
-            if told.incarnation > have.incarnation or (
-                not told.alive and told.incarnation == have.incarnation
+    def _believe(self, reported):
+        current = self.known.get(reported.name)
+        if reported.name == self.name:
+            if reported.incarnation > current.incarnation or (
+                not reported.alive and reported.incarnation == current.incarnation
             ):
-                self.known[self.name] = replace(have, incarnation=told.incarnation + 1)
-        elif have is None:
-            if told.alive:
-                self.known[told.name] = told
-        elif told.alive:
-            if told.incarnation > have.incarnation:
-                self.known[told.name] = told
-        elif told.incarnation >= have.incarnation:
-            self.known[told.name] = replace(have, state=told.state, incarnation=told.incarnation)
+                self.known[self.name] = replace(current, incarnation=reported.incarnation + 1)
+        elif current is None:
+            if reported.alive:
+                self.known[reported.name] = reported
+        elif reported.alive:
+            if reported.incarnation > current.incarnation:
+                self.known[reported.name] = reported
+        elif reported.incarnation >= current.incarnation:
+            self.known[reported.name] = replace(
+                current, state=reported.state, incarnation=reported.incarnation
+            )
 
 
 class GossipStream:
@@ -70,10 +74,10 @@ class GossipStream:
     def recv(self, size):
         assert not self.closed
         if self._answer is None:
-            told = decode(self._asked).members
-            inner = encode(self._engine.members()) + b"\xfe user state"
+            received = decode_push_pull(self._asked).members
+            inner = encode_push_pull(self._engine.members()) + b"\xfe user state"
             self._answer = b"\x09" + msgpack.packb({"Algo": 0, "Buf": compress(inner)}, use_bin_type=False)
-            self._engine.merge(told)
+            self._engine.merge(received)
         piece, self._answer = self._answer[: min(size, self._piece)], self._answer[min(size, self._piece) :]
         return piece
 

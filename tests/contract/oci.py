@@ -8,10 +8,10 @@ import io
 import json
 import tarfile
 
-from overweave.core.model import Archive
+from overweave.core.model import ImageArchive
 
 
-def tar_of(files):
+def make_tar(files):
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as tar:
         for name, data in files.items():
@@ -21,16 +21,17 @@ def tar_of(files):
     return content.getvalue()
 
 
-def layers_for(architecture):
-    """The layers of the image for an architecture, unpacked."""
-    return [tar_of({"bin/it": architecture.encode() * 400}), COMMON]
+def make_layers(architecture):
+    """Return the uncompressed layers of the image for an architecture."""
+    return [make_tar({"bin/it": architecture.encode() * 400}), COMMON_LAYER]
 
 
-COMMON = tar_of({"etc/common": b"for all"})
+COMMON_LAYER = make_tar({"etc/common": b"for all"})
 
 
-def layout(path, *architectures, name="", lacks=b""):
-    """An image for each of these architectures. ``lacks``: a file that is missing."""
+def write_oci_layout(path, *architectures, name="", lacks=b""):
+    """Write an OCI archive with an image for each architecture, without the file whose content is
+    ``lacks``."""
     blobs = {}
 
     def blob(value):
@@ -40,7 +41,7 @@ def layout(path, *architectures, name="", lacks=b""):
         return {"digest": f"sha256:{digest}", "size": len(data)}
 
     def image(architecture):
-        first, second = layers_for(architecture)
+        first, second = make_layers(architecture)
         ids = [f"sha256:{hashlib.sha256(layer).hexdigest()}" for layer in (first, second)]
         config = {"architecture": architecture, "os": "linux", "config": {"Cmd": ["/bin/it"]}}
         config["rootfs"] = {"type": "layers", "diff_ids": ids}
@@ -56,5 +57,5 @@ def layout(path, *architectures, name="", lacks=b""):
     entry = entry | {"annotations": {"org.opencontainers.image.ref.name": name} if name else None}
     index = json.dumps({"schemaVersion": 2, "manifests": [entry]}).encode()
     files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}', "index.json": index} | blobs
-    path.write_bytes(tar_of({name: data for name, data in files.items() if data != lacks}))
-    return Archive(path)
+    path.write_bytes(make_tar({name: data for name, data in files.items() if data != lacks}))
+    return ImageArchive(path)

@@ -10,21 +10,21 @@ NO_SWARM = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node '
     "to swarm and try again."
 )
-A_WORKER = (
+WORKER_NODE_ERROR = (
     "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please "
     "run this command on a manager node or promote the current node to a manager."
 )
-IN_ONE = (
+ALREADY_IN_SWARM_ERROR = (
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
 )
-LATER = (
+JOIN_TIMEOUT_ERROR = (
     "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. "
     'Use the "docker info" command to see the current swarm status of your node.'
 )
 _ids = itertools.count(1)
 
 
-def tls(authority):
+def make_tls_info(authority):
     return {
         "TrustRoot": f"{authority} in PEM\n",
         "CertIssuerSubject": "MBM=",
@@ -33,7 +33,7 @@ def tls(authority):
 
 
 class FakeSwarm:
-    """``nodes``: what managers list, by id."""
+    """The state that a swarm's managers share. ``nodes`` holds the node list, by id."""
 
     def __init__(self):
         self.id = f"cluster{next(_ids)}"
@@ -56,7 +56,7 @@ class FakeSwarm:
             "ID": f"node{next(_ids)}",
             "Version": {"Index": 9},
             "Spec": {"Labels": {}, "Role": role, "Availability": "active"},
-            "Description": {"Hostname": name, "TLSInfo": tls(self.authority)},
+            "Description": {"Hostname": name, "TLSInfo": make_tls_info(self.authority)},
             "Status": {"State": "ready", "Addr": address},
         }
         self.nodes[node["ID"]] = node
@@ -64,7 +64,7 @@ class FakeSwarm:
         return node["ID"]
 
     def settle(self):
-        """Who manages, and who leads: the first."""
+        """Update each node's manager status. The first ready manager leads."""
         for node in self.nodes.values():
             node.pop("ManagerStatus", None)
         for node in self.managers:
@@ -75,36 +75,37 @@ class FakeSwarm:
             node["ManagerStatus"] = {"Leader": True} | status if node is first else status
 
     def rotate(self):
-        """Begin with another authority. Nodes that are ready get its certificates, one at each look, and the
-        first after ``slow`` looks."""
+        """Start a CA rotation. After ``slow`` inspections, each further one renews one ready node's
+        certificate."""
         self.next, self.renewing = f"authority{int(self.authority[9:]) + 1}", self.slow
 
     def go_on(self):
+        """Advance a running CA rotation by one step."""
         if not self.next:
             return
         if self.renewing:
             self.renewing -= 1
             return
-        old = [n for n in self.nodes.values() if n["Description"]["TLSInfo"] != tls(self.next)]
+        old = [n for n in self.nodes.values() if n["Description"]["TLSInfo"] != make_tls_info(self.next)]
         ready = [n for n in old if n["Status"]["State"] == "ready"]
         if ready:
-            ready[0]["Description"] = {**ready[0]["Description"], "TLSInfo": tls(self.next)}
+            ready[0]["Description"] = {**ready[0]["Description"], "TLSInfo": make_tls_info(self.next)}
         elif not old:
             self.authority, self.next = self.next, ""
 
     def lose(self, node):
-        """Its engine has left, or is off."""
+        """Mark a node as down, as when its engine has left or is off."""
         if node in self.nodes:
             self.nodes[node]["Status"] = {**self.nodes[node]["Status"], "State": "down"}
             self.settle()
 
 
-class SwarmPart:
-    """The part of a fake engine that is about swarms. ``wire``: address:port -> the swarm of who listens.
+class FakeSwarmMixin:
+    """The swarm API of a fake engine. ``wire`` maps address:port to the listener's swarm.
 
-    ``joins_late``: how often it is asked for its state after a join until it is in; None: at once.
-    ``leaves_late``: how many calls to leave end without success, as on a busy host.
-    ``fails_for``: how often its node is seen to fail before it has started again.
+    ``joins_late`` is the number of state queries until a join completes, or None for at once. ``leaves_late``
+    is the number of leave calls that fail, as on a busy host. ``fails_for`` is the number of state queries
+    that report an error before the node has restarted.
     """
 
     def __init__(self, wire):
@@ -145,7 +146,7 @@ class SwarmPart:
         if self.swarm is None:
             refuse(503, NO_SWARM)
         if self.swarm.nodes[self.node]["Spec"]["Role"] != "manager":
-            refuse(503, A_WORKER)
+            refuse(503, WORKER_NODE_ERROR)
         return self.swarm
 
     def nodes(self):
@@ -160,7 +161,7 @@ class SwarmPart:
                 "ID": swarm.id,
                 "Version": {"Index": swarm.version},
                 "Spec": swarm.spec,
-                "TLSInfo": tls(swarm.authority),
+                "TLSInfo": make_tls_info(swarm.authority),
                 "RootRotationInProgress": bool(swarm.next),
             }
 
@@ -195,14 +196,14 @@ class SwarmPart:
             self.swarm.settle()
 
     def lock(self):
-        """Its engine has started anew, in a swarm whose managers lock themselves."""
+        """Simulate an engine restart in a swarm with autolock."""
         self.swarm.lose(self.node)
         self.locked, self.swarm, self.node = (self.swarm, self.node), None, ""
 
     def init_swarm(self, address, *, port, pool=""):
         with self._call("creating a swarm") as refuse:
             if self.swarm is not None:
-                refuse(503, IN_ONE)
+                refuse(503, ALREADY_IN_SWARM_ERROR)
             assert port, "none is the engine's own choice"
             self._enter(FakeSwarm(), address, "manager")
             self._port = port
@@ -231,7 +232,7 @@ class SwarmPart:
         assert (port, data_path or address, availability or "active") == (2377, address, "active")
         with self._call("joining the swarm") as refuse:
             if self.swarm is not None:
-                refuse(503, IN_ONE)
+                refuse(503, ALREADY_IN_SWARM_ERROR)
             if not token.reveal().startswith("SWMTKN-1-"):
                 refuse(500, "invalid join token")
             joined = next((self.wire[r] for r in remotes if r in self.wire), None)
@@ -242,7 +243,7 @@ class SwarmPart:
                 refuse(500, "rpc error: code = InvalidArgument desc = A valid join token is necessary")
             if self.joins_late is not None:
                 self._pending = (joined, address, role)
-                refuse(503, LATER)
+                refuse(503, JOIN_TIMEOUT_ERROR)
             self._enter(joined, address, role)
 
     def leave_swarm(self):

@@ -1,4 +1,4 @@
-"""What every `ClusterStore` does beside its keys: the fake of the unit tests, and a real Consul over ssh."""
+"""The `ClusterStore` contract beyond keys, for the unit tests' fake and a real Consul over ssh."""
 
 from __future__ import annotations
 
@@ -15,35 +15,35 @@ from overweave.remote.facts.store import consul as facts
 from overweave.remote.facts.store import snapshot
 
 
-def test_its_one_server_leads_votes_and_is_up_to_date(store):
+def test_single_server_is_leader_voter_and_up_to_date(store):
     store.put("c/a", b"1")
-    (peer,) = facts.peers(store)
+    (peer,) = facts.fetch_raft_peers(store)
     assert (peer.leader, peer.voter, peer.address) == (True, True, store.leader())
-    (member,) = facts.members(store)
+    (member,) = facts.fetch_members(store)
     assert (member.alive, member.server, member.id) == (True, True, peer.id)
-    agent = facts.agent(store)
+    agent = facts.fetch_agent_info(store)
     assert (agent.id, agent.name, agent.version) == (peer.id, member.name, member.version)
     assert agent.raft is not None
     assert (agent.raft.state, agent.raft.last_contact) == ("Leader", 0)
     assert 0 < agent.raft.commit_index <= agent.raft.last_index
-    (node,) = facts.nodes(store)
+    (node,) = facts.fetch_catalog_nodes(store)
     assert (node.id, node.name, node.address) == (peer.id, member.name, member.address)
-    assert facts.stale_nodes([node], [member]) == []
+    assert facts.find_agents_with_stale_id([node], [member]) == []
 
 
-def test_its_server_has_the_quorum_written_down(store):
-    assert facts.peers_as_known(store) == facts.peers(store)
+def test_server_local_peer_list_matches_raft_peers(store):
+    assert facts.fetch_local_raft_peers(store) == facts.fetch_raft_peers(store)
 
 
-def test_it_has_no_sessions_while_no_engine_uses_it(store):
-    assert facts.leases(store) == ()
+def test_unused_store_has_no_sessions(store):
+    assert facts.fetch_sessions(store) == ()
     assert store.holders("docker/nodes/") == {}
 
 
-def test_a_snapshot_brings_back_what_was_there(store):
+def test_restore_returns_keys_to_snapshot_state(store):
     store.put("b/kept", b"1")
     saved = store.save()
-    assert snapshot.check(io.BytesIO(saved)).index > 0
+    assert snapshot.verify_snapshot(io.BytesIO(saved)).index > 0
     store.put("b/kept", b"2")
     store.put("b/later", b"3")
     store.restore(saved)
@@ -52,37 +52,39 @@ def test_a_snapshot_brings_back_what_was_there(store):
     assert store.keys("b/") == ["b/kept", "b/later"]
 
 
-def test_what_is_no_snapshot_is_not_restored(store):
+def test_restore_rejects_invalid_snapshot(store):
     store.put("n/kept", b"1")
     with pytest.raises(StoreError, match="restoring a snapshot: status 500"):
         store.restore(b"no snapshot")
     assert store.get("n/kept") == b"1"
 
 
-def test_an_agent_is_known_by_its_new_id(store):
-    (node,) = facts.nodes(store)
+def test_reregistering_node_changes_catalog_id(store):
+    (node,) = facts.fetch_catalog_nodes(store)
     store.register_anew(node.name, "446c6b2c-1411-7730-aee9-f9d3dd1ef2f7", node.address)
-    assert facts.nodes(store)[0].id == "446c6b2c-1411-7730-aee9-f9d3dd1ef2f7"
-    assert facts.stale_nodes(facts.nodes(store), facts.members(store)) == list(facts.members(store))
+    assert facts.fetch_catalog_nodes(store)[0].id == "446c6b2c-1411-7730-aee9-f9d3dd1ef2f7"
+    assert facts.find_agents_with_stale_id(
+        facts.fetch_catalog_nodes(store), facts.fetch_members(store)
+    ) == list(facts.fetch_members(store))
     store.register_anew(node.name, node.id, node.address)
-    assert facts.nodes(store) == (node,)
+    assert facts.fetch_catalog_nodes(store) == (node,)
 
 
-def test_a_token_is_known_once_it_was_granted_something_and_a_new_one_takes_its_place(store):
-    one, two = (Secret(str(uuid.uuid4())) for _ in range(2))
-    assert not store.admits(one)
+def test_grant_admits_token_and_revokes_previous_token(store):
+    old_token, new_token = (Secret(str(uuid.uuid4())) for _ in range(2))
+    assert not store.admits(old_token)
     for _ in range(2):
-        store.grant("somebody", 'key_prefix "some/" { policy = "write" }', one)
-        assert store.admits(one)
-    store.grant("somebody", 'key_prefix "other/" { policy = "write" }', two)
-    assert store.admits(two)
-    assert not store.admits(one)
+        store.grant("somebody", 'key_prefix "some/" { policy = "write" }', old_token)
+        assert store.admits(old_token)
+    store.grant("somebody", 'key_prefix "other/" { policy = "write" }', new_token)
+    assert store.admits(new_token)
+    assert not store.admits(old_token)
 
 
 def list_gossip_keys(store):
     if isinstance(store, FakeStore):
         return {store.key.reveal()}
-    return {key for ring in store._json("get", "/v1/operator/keyring") for key in ring["Keys"]}
+    return {key for ring in store._request_json("get", "/v1/operator/keyring") for key in ring["Keys"]}
 
 
 def test_new_gossip_key_replaces_the_old_one(store):
@@ -92,16 +94,16 @@ def test_new_gossip_key_replaces_the_old_one(store):
         assert list_gossip_keys(store) == {key}
 
 
-def test_an_agent_that_nobody_knows_can_not_be_taken_out(store):
+def test_removing_unknown_agent_or_server_fails(store):
     with pytest.raises(StoreError, match=r"removing the agent no/body: 500 .*No node found.*'no/body'"):
         store.force_leave("no/body")
     id_ = "446c6b2c-1411-7730-aee9-f9d3dd1ef2f7"
     with pytest.raises(StoreError, match=rf"removing the server {id_} from raft: 500 .*was not found"):
         store.remove_server(id_)
-    assert [peer.voter for peer in facts.peers(store)] == [True]
+    assert [peer.voter for peer in facts.fetch_raft_peers(store)] == [True]
 
 
-def test_a_store_that_nobody_runs_gives_errors(silent_store):
+def test_unreachable_store_raises_error_naming_operation(silent_store):
     for call, doing in (
         (silent_store.agent, "reading the agent's state"),
         (silent_store.members, "listing the agents"),

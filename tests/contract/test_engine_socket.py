@@ -1,4 +1,4 @@
-"""Each way to an engine's socket: the relay and the docker CLI, as root and behind sudo."""
+"""Each transport to an engine's socket: the relay and the docker CLI, as root and through sudo."""
 
 from __future__ import annotations
 
@@ -10,71 +10,72 @@ import pytest
 
 from overweave.core.command import change_script, query
 from overweave.core.errors import ConnectionProblem, EngineError
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.lab.recipe import SUDO_PASSWORD
 from overweave.lab.waiting import wait_for
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
-from overweave.remote.ssh.relays import PERL, SOCKET
+from overweave.remote.ssh.relays import ENGINE_SOCKET, PERL
 
 pytestmark = pytest.mark.lab
 
-SECONDS = 10
-ELSEWHERE = "/run/elsewhere.sock"
+TIMEOUT_SECONDS = 10
+MOVED_SOCKET = "/run/elsewhere.sock"
 CLI = "/usr/bin/docker"
 STUB = "/usr/local/sbin/docker"
-CLI_ELSEWHERE = f"""\
-printf '#!/bin/sh\nexec {CLI} -H unix://{ELSEWHERE} system dial-stdio\n' > {STUB}
+INSTALL_CLI_STUB = f"""\
+printf '#!/bin/sh\nexec {CLI} -H unix://{MOVED_SOCKET} system dial-stdio\n' > {STUB}
 chmod 755 {STUB}
 """
 
 
 @contextmanager
-def changed(host, there, back):
-    host.do(change_script(there))
+def change_temporarily(host, script, undo_script):
+    host.do(change_script(script))
     try:
         yield
     finally:
-        host.do(change_script(back))
+        host.do(change_script(undo_script))
 
 
 @pytest.fixture
 def root(lab_hosts):
-    """A host that nobody talks to the engine of."""
+    """Return the lab host, with no connection to its engine open."""
     host = lab_hosts[0][0]
     host.engine.hang_up()
-    wait_for(lambda: not carriers(host), SECONDS, "an end to earlier connections")
+    wait_for(lambda: not list_relay_programs(host), TIMEOUT_SECONDS, "an end to earlier connections")
     return host
 
 
 @pytest.fixture
 def no_perl(root):
-    with changed(root, f"chmod a-x {PERL}", f"chmod 755 {PERL}"):
+    with change_temporarily(root, f"chmod a-x {PERL}", f"chmod 755 {PERL}"):
         yield
 
 
 @pytest.fixture
 def no_cli(root):
-    with changed(root, f"mv {CLI} {CLI}.away", f"mv {CLI}.away {CLI}"):
+    with change_temporarily(root, f"mv {CLI} {CLI}.away", f"mv {CLI}.away {CLI}"):
         yield
 
 
 @pytest.fixture
 def nobody_there(root):
-    with changed(root, f"mv {SOCKET} {ELSEWHERE}", f"mv {ELSEWHERE} {SOCKET}"):
+    """Move the engine's socket away for the test."""
+    with change_temporarily(root, f"mv {ENGINE_SOCKET} {MOVED_SOCKET}", f"mv {MOVED_SOCKET} {ENGINE_SOCKET}"):
         yield
 
 
 @pytest.fixture
 def cli_knows_better(nobody_there, root):
     """The relay finds no socket, and the docker CLI does."""
-    with changed(root, CLI_ELSEWHERE, f"rm {STUB}"):
+    with change_temporarily(root, INSTALL_CLI_STUB, f"rm {STUB}"):
         yield
 
 
 @contextmanager
-def as_user(root, user):
+def connect_as_user(root, user):
     host = replace(root.host, access=replace(root.host.access, user=user))
     config = fabric.Config(
         overrides={
@@ -82,23 +83,23 @@ def as_user(root, user):
             "sudo": {"password": SUDO_PASSWORD if user == "pwops" else None},
         }
     )
-    its = SshHost(host, config, cancel=Cancel(), engine_over=EngineApi, jump_hosts=JumpHosts())
-    its.open()
+    connection = SshHost(host, config, cancel=CancelFlag(), engine_over=EngineApi, jump_hosts=JumpHosts())
+    connection.open()
     try:
-        yield its
+        yield connection
     finally:
-        its.close()
+        connection.close()
 
 
-def carriers(host):
-    """The programs that carry connections to the engine."""
+def list_relay_programs(host):
+    """Return the names of the running programs that relay connections to the engine."""
     (answer,) = host.ask(query("ps", "-eo", "comm=,args="))
     rows = [line.split(maxsplit=1) for line in answer.stdout.splitlines()]
     return {name for name, words in rows if words.endswith("dial-stdio") and name != "sudo"}
 
 
-def works(host, image, archive):
-    """What is large arrives, answers and refusals come, and calls go on over another connection."""
+def assert_engine_usable(host, image, archive):
+    """Assert that a large upload, responses, errors and reconnecting all work."""
     engine = host.engine
     engine.load_image(image, archive, lambda done, size: None)
     assert engine.version()["Version"] == engine.info()["ServerVersion"]
@@ -124,15 +125,17 @@ def works(host, image, archive):
         ("cli_knows_better", "pwops", "docker"),
     ],
 )
-def test_a_way_works_and_nothing_of_it_is_left(lab_hosts, root, request, lacking, user, carrier):
+def test_engine_transport_works_and_leaves_no_process(lab_hosts, root, request, lacking, user, carrier):
     if lacking:
         request.getfixturevalue(lacking)
     images = lab_hosts[1].images
-    with as_user(root, user) as host:
-        works(host, images.probe, images.archives[images.probe])
-        assert carriers(root) == {carrier}
+    with connect_as_user(root, user) as host:
+        assert_engine_usable(host, images.probe, images.archives[images.probe])
+        assert list_relay_programs(root) == {carrier}
         host.engine.hang_up()
-        wait_for(lambda: not carriers(root), SECONDS, "an end to what carried the connection")
+        wait_for(
+            lambda: not list_relay_programs(root), TIMEOUT_SECONDS, "an end to what carried the connection"
+        )
 
 
 @pytest.mark.parametrize(
@@ -140,7 +143,7 @@ def test_a_way_works_and_nothing_of_it_is_left(lab_hosts, root, request, lacking
     [("nobody_there",), ("nobody_there", "no_perl"), ("nobody_there", "no_cli")],
     ids=["relay", "CLI", "relay alone"],
 )
-def test_an_engine_that_is_not_there_is_told_the_same_by_each_way(root, request, lacking):
+def test_missing_engine_gives_same_error_on_each_transport(root, request, lacking):
     for name in lacking:
         request.getfixturevalue(name)
     with pytest.raises(EngineError) as caught:
@@ -151,16 +154,16 @@ def test_an_engine_that_is_not_there_is_told_the_same_by_each_way(root, request,
     )
 
 
-def test_a_host_without_a_way_is_not_taken_for_one_without_an_engine(root, no_perl, no_cli):
+def test_host_without_perl_and_cli_raises_connection_problem(root, no_perl, no_cli):
     with pytest.raises(ConnectionProblem, match="the host has neither Perl nor the docker CLI"):
         root.engine.version()
 
 
 @pytest.mark.parametrize("lacking", ["", "no_perl"], ids=["relay", "CLI"])
-def test_a_context_of_the_user_is_not_honoured(root, request, lacking):
+def test_user_docker_context_and_docker_host_are_ignored(root, request, lacking):
     if lacking:
         request.getfixturevalue(lacking)
-    with changed(
+    with change_temporarily(
         root,
         'mkdir -p /root/.docker && echo \'{"currentContext": "nowhere"}\' > /root/.docker/config.json\n'
         "mv /root/.bashrc /root/.bashrc.before; echo 'export DOCKER_HOST=tcp://192.0.2.1:1' > /root/.bashrc",

@@ -1,4 +1,4 @@
-"""A command that is forked from a server does as one that is started: `Preloaded` beside `Popen`."""
+"""A command forked by `Preloaded` behaves like one started by `Popen`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.lab.bed import CHECKOUT, FAB
 from tests.lab.preloaded import Preloaded
 
-KINDS = {"started": subprocess.Popen, "forked": Preloaded}
+LAUNCHERS = {"started": subprocess.Popen, "forked": Preloaded}
 
 
 @pytest.fixture
@@ -21,14 +21,14 @@ def variables(tmp_path):
 
 @pytest.fixture
 def waits():
-    """Words of a command that waits for a host: one that takes connections and says nothing."""
+    """Yield the arguments of a command that hangs on a host that accepts connections and stays silent."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         yield "-t", "60", "status", "-H", f"127.0.0.1:{server.getsockname()[1]}"
 
 
-@pytest.fixture(params=KINDS.values(), ids=KINDS.keys())
+@pytest.fixture(params=LAUNCHERS.values(), ids=LAUNCHERS.keys())
 def begin(request, variables):
-    """Start `fab` with these words and, added to the others, these variables."""
+    """Yield a function that starts `fab` with the given arguments and extra environment variables."""
     begun = []
 
     def start(*words, **more):
@@ -51,7 +51,7 @@ def begin(request, variables):
             process.kill()
 
 
-def test_output_and_exit_code(begin):
+def test_command_returns_output_and_exit_code(begin):
     process = begin("--help", "status")
     out, err = process.communicate(timeout=30)
     assert (process.returncode, err) == (0, "")
@@ -61,7 +61,7 @@ def test_output_and_exit_code(begin):
     assert process.stderr.read().startswith("overweave: there is no task 'no-such-task'\n")
 
 
-def test_its_own_variables(begin, tmp_path):
+def test_environment_does_not_leak_between_commands(begin, tmp_path):
     inventory = tmp_path / "i.yml"
     process = begin("status", OVERWEAVE_INVENTORY=str(inventory))
     _, err = process.communicate(timeout=30)
@@ -74,7 +74,7 @@ def test_its_own_variables(begin, tmp_path):
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 130), (signal.SIGKILL, -9)]
 )
-def test_signals(begin, waits, number, code):
+def test_signal_ends_command_with_expected_exit_code(begin, waits, number, code):
     process = begin(*waits)
     assert process.stderr.readline().endswith("  connecting to 1 host\n")
     assert process.poll() is None
@@ -84,7 +84,7 @@ def test_signals(begin, waits, number, code):
     assert err.startswith("overweave: interrupted\n") == (code == 130)
 
 
-def test_two_at_once_end_each_by_itself(begin, waits):
+def test_killing_command_leaves_concurrent_command_running(begin, waits):
     one, other = (begin(*waits) for _ in range(2))
     for process in (one, other):
         assert process.stderr.readline().endswith("  connecting to 1 host\n")

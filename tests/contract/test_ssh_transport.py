@@ -15,7 +15,7 @@ pytestmark = pytest.mark.lab
 
 
 @contextmanager
-def connected(fleet, factory, **more):
+def open_transport(fleet, factory, **more):
     access = fleet.hosts[0].access
     with paramiko.SSHClient() as client:
         client.load_host_keys(str(access.known_hosts))
@@ -40,7 +40,7 @@ def connected(fleet, factory, **more):
     ],
     ids=["the end of input", "data"],
 )
-def test_what_is_sent_late_ends_no_connection(lab_hosts, kind, send):
+def test_send_on_closed_channel_keeps_connection_open(lab_hosts, kind, send):
     class Late(OrderedTransport):
         def _send_user_message(self, data):
             if data.asbytes()[:1] == kind:
@@ -49,7 +49,10 @@ def test_what_is_sent_late_ends_no_connection(lab_hosts, kind, send):
                 wait_for(lambda: channel.closed, 10, "the host's end of the channel")
             super()._send_user_message(data)
 
-    with connected(lab_hosts[1], Late) as transport, connected(lab_hosts[1], OrderedTransport) as second:
+    with (
+        open_transport(lab_hosts[1], Late) as transport,
+        open_transport(lab_hosts[1], OrderedTransport) as second,
+    ):
         channel = transport.open_session()
         channel.exec_command("echo $$; exec sleep 600")
         pid = int(channel.makefile().readline())
@@ -60,8 +63,8 @@ def test_what_is_sent_late_ends_no_connection(lab_hosts, kind, send):
             assert (other.recv(10), other.recv_exit_status()) == (b"x", 0)
 
 
-def test_why_a_host_hung_up_is_kept(lab_hosts):
-    with connected(lab_hosts[1], OrderedTransport) as transport:
+def test_transport_records_disconnect_reason(lab_hosts):
+    with open_transport(lab_hosts[1], OrderedTransport) as transport:
         odd = paramiko.Message()
         odd.add_byte(cMSG_CHANNEL_EOF)
         odd.add_int(99)
@@ -70,16 +73,16 @@ def test_why_a_host_hung_up_is_kept(lab_hosts):
         assert "nonexistent channel 99" in transport.last_words
 
 
-class Impatient(OrderedTransport):
+class ShortTimeoutTransport(OrderedTransport):
     silence_seconds = 1.0
 
 
 @pytest.mark.parametrize("behind_a_gateway", [False, True])
-def test_a_host_that_falls_silent_ends_the_connection(lab_hosts, behind_a_gateway):
+def test_connection_to_silent_host_times_out(lab_hosts, behind_a_gateway):
     fleet = lab_hosts[1]
-    with connected(fleet, OrderedTransport) as other:
+    with open_transport(fleet, OrderedTransport) as other:
         sock = other.open_channel("direct-tcpip", ("127.0.0.1", 22), ("", 0)) if behind_a_gateway else None
-        with connected(fleet, Impatient, sock=sock) as transport:
+        with open_transport(fleet, ShortTimeoutTransport, sock=sock) as transport:
             transport.watch()
             channel = transport.open_session()
             # Its machine goes on to acknowledge packets, as the gateway of a host that is gone does.
@@ -88,23 +91,23 @@ def test_a_host_that_falls_silent_ends_the_connection(lab_hosts, behind_a_gatewa
             wait_for(lambda: not transport.is_active(), 20, "an end of the connection")
             assert "no answer for 1 s" in str(transport.get_exception())
             assert channel.closed
-        mending = other.open_session()
-        mending.exec_command("kill -KILL $(cat /run/silent) && rm /run/silent")
-        assert mending.recv_exit_status() == 0
+        cleanup = other.open_session()
+        cleanup.exec_command("kill -KILL $(cat /run/silent) && rm /run/silent")
+        assert cleanup.recv_exit_status() == 0
 
 
-def test_a_host_that_answers_is_not_given_up_however_little_it_says(lab_hosts):
-    with connected(lab_hosts[1], Impatient) as transport:
+def test_idle_connection_to_responsive_host_stays_open(lab_hosts):
+    with open_transport(lab_hosts[1], ShortTimeoutTransport) as transport:
         transport.watch()
         channel = transport.open_session()
         channel.exec_command("sleep 3; printf x")
         assert (channel.recv(10), channel.recv_exit_status()) == (b"x", 0)
 
 
-def test_a_channel_that_leads_nowhere_is_given_up(lab_hosts):
-    """A gateway waits for minutes for the next host where that is gone."""
+def test_channel_to_unreachable_target_times_out(lab_hosts):
+    """A gateway would wait for minutes for a target host that is gone."""
     fleet = lab_hosts[1]
-    with connected(fleet, OrderedTransport) as transport:
+    with open_transport(fleet, OrderedTransport) as transport:
         channel = transport.open_session()
         channel.exec_command("iptables -I OUTPUT -p tcp --dport 9 -j DROP")
         assert channel.recv_exit_status() == 0

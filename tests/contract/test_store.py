@@ -1,4 +1,4 @@
-"""What every `KeyValue` does: the fake of the unit tests, and a real Consul over ssh."""
+"""The `KeyValue` contract, for the unit tests' fake and a real Consul over ssh."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import pytest
 from overweave.core.errors import StoreError
 
 
-def test_it_has_a_leader(store):
+def test_store_reports_leader(store):
     assert store.leader().endswith(":8300")
 
 
-def test_what_is_put_is_got_and_listed_by_prefix(store):
+def test_stored_keys_are_readable_and_listed_by_prefix(store):
     for key, value in (("t/b", b"1"), ("t/a", b"\x00\xff'"), ("t/a", b"2"), ("u/c", b"3")):
         store.put(key, value)
     assert store.keys("t/") == ["t/a", "t/b"]
@@ -20,13 +20,13 @@ def test_what_is_put_is_got_and_listed_by_prefix(store):
 
 
 @pytest.mark.parametrize("value", [b"", b"\x00\xff\n", "ü".encode(), bytes(range(256)) * 100], ids=range(4))
-def test_any_bytes_are_kept(store, value):
+def test_binary_values_round_trip(store, value):
     store.put("v/value", value)
     assert store.get("v/value") == value
     assert store.tree("v/") == {"v/value": value}
 
 
-def test_a_value_is_swapped_only_for_the_one_that_it_was_made_from(store):
+def test_swap_succeeds_only_if_old_value_matches(store):
     store.put("s/value", b"1")
     assert store.swap("s/value", b"1", b"2")
     assert not store.swap("s/value", b"1", b"3")
@@ -35,7 +35,7 @@ def test_a_value_is_swapped_only_for_the_one_that_it_was_made_from(store):
     assert store.keys("s/") == ["s/value"]
 
 
-def test_a_key_is_made_only_where_there_is_none_and_deleted_only_as_it_was_seen(store):
+def test_swap_creates_only_absent_key_and_deletes_only_unchanged_key(store):
     assert store.swap("m/key", None, b"1")
     assert not store.swap("m/key", None, b"2")
     assert store.get("m/key") == b"1"
@@ -49,13 +49,13 @@ def test_a_key_is_made_only_where_there_is_none_and_deleted_only_as_it_was_seen(
     assert not store.swap("m/key", None, b"3")
 
 
-def test_what_is_not_there_is_none_and_no_keys(store):
+def test_missing_key_gives_none_and_empty_listing(store):
     assert store.get("nothing/here") is None
     assert store.keys("nothing/") == []
     assert store.tree("nothing/") == {}
 
 
-def test_a_store_that_nobody_runs_has_no_leader_and_gives_errors(silent_store):
+def test_unreachable_store_has_no_leader_and_raises_errors(silent_store):
     assert silent_store.leader() == ""
     for call, doing in (
         (lambda: silent_store.keys("t/"), "listing t/"),
@@ -72,5 +72,5 @@ def test_a_store_that_nobody_runs_has_no_leader_and_gives_errors(silent_store):
 
 
 @pytest.mark.lab
-def test_a_consul_that_is_not_started_yet_has_no_leader(lab_store):
+def test_unstarted_consul_has_no_leader(lab_store):
     assert lab_store[1] == ""

@@ -1,4 +1,4 @@
-"""What every `Writer` does: the fake of the unit tests, and a host over ssh."""
+"""The `Writer` contract, for the unit tests' fake and a host over ssh."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from overweave.core.command import Secret, change, change_script, query, query_s
 from overweave.core.errors import CommandFailed, ConnectionProblem
 from overweave.lab.waiting import wait_for
 
-HOSTILE = [
+HOSTILE_OUTPUTS = [
     "",
     "no newline at the end",
     "\n\n\n",
@@ -22,42 +22,42 @@ HOSTILE = [
 ]
 
 
-def test_answers_come_in_order_each_with_its_own_exit_code_and_streams(place):
+def test_batched_queries_keep_order_exit_codes_and_streams(place):
     queries = [
         query_script('printf %s "$1"; printf %s "$1" >&2; exit "$2"', text, str(status))
-        for status, text in enumerate(HOSTILE)
+        for status, text in enumerate(HOSTILE_OUTPUTS)
     ]
     answers = place.writer.ask(*queries)
     assert [(a.command, a.status, a.stdout, a.stderr) for a in answers] == [
-        (q, n, text, text) for n, (q, text) in enumerate(zip(queries, HOSTILE, strict=True))
+        (q, n, text, text) for n, (q, text) in enumerate(zip(queries, HOSTILE_OUTPUTS, strict=True))
     ]
 
 
-def test_words_arrive_as_they_are(place):
+def test_arguments_arrive_unchanged(place):
     words = ["a b", "'", '"', "$HOME", "*", "\\", "-n", "&", "\n", ""]
     (answer,) = place.writer.ask(query("printf", "%s|", *words))
     assert answer.stdout == "".join(f"{w}|" for w in words)
 
 
-def test_a_query_that_fails_is_an_answer_and_those_behind_it_still_come(place):
+def test_failed_query_does_not_stop_batch(place):
     answers = place.writer.ask(query("false-is-no-program"), query_script("exit 7"), query("printf", "x"))
     assert [a.status for a in answers] == [127, 7, 0]
     assert answers[2].stdout == "x"
 
 
-def test_a_query_gets_no_input_and_can_not_eat_the_ones_behind_it(place):
+def test_query_cannot_consume_later_queries_from_stdin(place):
     answers = place.writer.ask(query("cat"), query("printf", "x"))
     assert [(a.status, a.stdout) for a in answers] == [(0, ""), (0, "x")]
 
 
-def test_a_program_that_was_started_is_talked_to_until_it_is_closed(place, tmp_path):
+def test_started_program_answers_interactively(place, tmp_path):
     stream = place.writer.start(
         query_script('echo "$1"; while read -r line; do echo "got $line"; done', "a b")
     )
     stream.settimeout(10)
     seen = b""
-    for said, answer in ((b"", b"a b\n"), (b"one\n", b"got one\n"), (b"two\n", b"got two\n")):
-        stream.sendall(said)
+    for sent, answer in ((b"", b"a b\n"), (b"one\n", b"got one\n"), (b"two\n", b"got two\n")):
+        stream.sendall(sent)
         seen = b""
         while not seen.endswith(b"\n"):
             seen += stream.recv(100)
@@ -65,7 +65,7 @@ def test_a_program_that_was_started_is_talked_to_until_it_is_closed(place, tmp_p
     stream.close()
 
 
-def test_a_program_that_was_started_ends_with_its_input(place):
+def test_closing_stream_ends_started_program(place):
     ended = "/tmp/overweave-ended"
     stream = place.writer.start(
         change_script('mkdir -p "$(dirname "$1")"; cat > "$1.in"; mv "$1.in" "$1"', ended)
@@ -81,7 +81,7 @@ def test_a_program_that_was_started_ends_with_its_input(place):
     place.writer.do(change_script('rm "$1"', ended))
 
 
-def test_a_program_that_ends_before_its_input_is_still_heard(place):
+def test_output_arrives_when_program_exits_before_reading_input(place):
     # More than any buffer on the way holds, so the program always ends first.
     stream = place.writer.start(change_script("echo no", stdin=bytes(8 << 20)))
     stream.settimeout(10)
@@ -89,22 +89,22 @@ def test_a_program_that_ends_before_its_input_is_still_heard(place):
     stream.close()
 
 
-def test_nothing_asked_is_nothing_answered(place):
+def test_empty_batch_returns_no_results(place):
     assert place.writer.ask() == ()
 
 
-def test_bytes_that_are_no_text_are_replaced(place):
+def test_invalid_utf8_output_is_replaced(place):
     (answer,) = place.writer.ask(query("printf", "a\\377b"))
     assert answer.stdout == "a\ufffdb"
 
 
-def test_a_change_gives_its_result(place):
+def test_change_returns_status_stdout_and_stderr(place):
     command = change_script("printf out; printf err >&2")
     result = place.writer.do(command)
     assert (result.command, result.status, result.stdout, result.stderr) == (command, 0, "out", "err")
 
 
-def test_of_several_changes_none_runs_after_one_that_fails(place):
+def test_do_all_stops_at_first_failed_change(place):
     trace = "/tmp/overweave-several"
     script = 'mkdir -p "${1%/*}"; cat >> "$1"; echo "$2"; exit "$2"'
     results = place.writer.do_all(
@@ -116,14 +116,14 @@ def test_of_several_changes_none_runs_after_one_that_fails(place):
     assert place.writer.do(change_script('cat "$1"; rm "$1"', trace)).stdout == "003"
 
 
-def test_a_change_that_fails_raises_with_all_it_said(place):
+def test_failed_change_raises_with_full_output(place):
     command = change_script('printf "%s\\n" 1 2 3 4 5 6; echo why >&2; exit 3')
     with pytest.raises(CommandFailed) as caught:
         place.writer.do(command)
     e = caught.value
     assert (e.status, e.output, e.host) == (3, "1\n2\n3\n4\n5\n6\nwhy", place.writer.host.name)
     assert str(e) == (
-        f"{e.host}: `{command.shell()}` ended with exit code 3:\n"
+        f"{e.host}: `{command.to_shell_line()}` ended with exit code 3:\n"
         "    3\n"
         "    4\n"
         "    5\n"
@@ -133,26 +133,26 @@ def test_a_change_that_fails_raises_with_all_it_said(place):
     )
 
 
-def test_a_megabyte_of_any_bytes_arrives_whole(place):
+def test_large_binary_stdin_arrives_intact(place):
     data = random.Random(1).randbytes(1 << 20)
-    said = place.writer.do(change("sha256sum", stdin=data)).stdout
-    assert said.split()[0] == hashlib.sha256(data).hexdigest()
+    output = place.writer.do(change("sha256sum", stdin=data)).stdout
+    assert output.split()[0] == hashlib.sha256(data).hexdigest()
 
 
-def test_a_megabyte_comes_back_whole_while_it_is_sent(place):
+def test_large_output_is_read_while_stdin_is_sent(place):
     text = "".join(random.Random(2).choices("abcdefgh\n", k=1 << 20))
     assert place.writer.do(change("cat", stdin=text.encode())).stdout == text
 
 
-def test_a_secret_arrives_as_input(place):
+def test_secret_is_passed_on_stdin(place):
     assert place.writer.do(change("cat", stdin=Secret("pä$$'wörd"))).stdout == "pä$$'wörd"
 
 
-def test_a_command_that_does_not_read_its_input_ends_all_the_same(place):
+def test_command_that_ignores_stdin_succeeds(place):
     assert place.writer.do(change("true", stdin=bytes(1 << 20))).ok
 
 
-def test_a_stream_carries_what_a_port_says(place):
+def test_stream_reads_banner_from_port(place):
     stream = place.writer.stream(*place.greeting)
     try:
         stream.settimeout(10)
@@ -166,7 +166,7 @@ def test_a_stream_carries_what_a_port_says(place):
     assert data.startswith(b"SSH-2.0-")
 
 
-def test_a_stream_to_a_closed_port_is_a_connection_problem(place):
+def test_stream_to_closed_port_raises_connection_problem(place):
     with pytest.raises(
         ConnectionProblem, match=r"no connection to 127\.0\.0\.1 port 1 from the host"
     ) as caught:
@@ -174,12 +174,12 @@ def test_a_stream_to_a_closed_port_is_a_connection_problem(place):
     assert caught.value.host == place.writer.host.name
 
 
-def test_where_ssh_reaches_it_is_an_address(place):
+def test_reached_at_is_ssh_address(place):
     assert place.writer.reached_at == place.writer.host.access.address
 
 
 @pytest.mark.lab
-def test_a_connection_that_dies_under_a_command_is_told_with_it_and_then_as_gone(breakable):
+def test_lost_connection_names_running_command_and_fails_later_calls(breakable):
     host, records = breakable
     with pytest.raises(ConnectionProblem) as caught:
         host.do(change("sh", "-c", "kill -9 $(ps -o ppid= $PPID); sleep 60"))

@@ -7,36 +7,39 @@ from contextlib import suppress
 import dns.exception
 import dns.message
 
-from overweave.agent import monitor_peers
-from overweave.agent.dns import addresses_in
-from overweave.agent.dns_server import AAAA, A, build_answer, parse_question
-from overweave.agent.monitor import http
-from overweave.agent.policy import CLOSED, Policy
-from overweave.agent.policy_digests import TermDigests
-from overweave.agent.policy_tables import tables
-from overweave.agent.records import Endpoint, Listing, Published, encode, parse
-from overweave.agent.routed_config import Config, Member
-from overweave.agent.routed_divert import parts_of
-from overweave.agent.routed_names import Container, Directory, Zone, parse_containers
-from overweave.agent.routed_peers import Stream
+from overweave.agent.model.policy import DENY_ALL_RULES, Policy
+from overweave.agent.model.records import Endpoint, Listing, Published, encode_json_word, load_json_text
+from overweave.agent.model.routed_config import RoutedConfig, RoutedMember
+from overweave.agent.monitor import peers
+from overweave.agent.monitor.main import answer_metrics_request
+from overweave.agent.probe.dns import parse_answer_addresses
+from overweave.agent.routed.dns_diversion import split_name_parts
+from overweave.agent.routed.dns_server import AAAA, A, build_answer, parse_question
+from overweave.agent.routed.names import DnsZone, NameDirectory, RoutedContainer, parse_containers
+from overweave.agent.routed.peers import SignedListStream
+from overweave.agent.routed.policy_digests import TermDigests
+from overweave.agent.routed.policy_tables import render_policy_tables
 
 KEY = b"k" * 32
-MEMBERS = (Member(1, "a", "192.0.2.1"), Member(2, "b", "192.0.2.2"))
-CONFIG = Config("net", "10.211.0.0/16", "fd4f:5700::/48", 24, "vxlan", 8472, 1450, 1, MEMBERS, number=1)
-POLICY = Policy(CLOSED, CONFIG)
-ZONE = Zone("net")
+MEMBERS = (RoutedMember(1, "a", "192.0.2.1"), RoutedMember(2, "b", "192.0.2.2"))
+CONFIG = RoutedConfig("net", "10.211.0.0/16", "fd4f:5700::/48", 24, "vxlan", 8472, 1450, 1, MEMBERS, number=1)
+POLICY = Policy(DENY_ALL_RULES, CONFIG)
+ZONE = DnsZone("net")
 ZONE.replace_host(
-    2, [Container((f"10.211.2.{n}", f"fd4f:5700:0:2::{n}"), ("db", "a.b")) for n in range(2, 22)]
+    2, [RoutedContainer((f"10.211.2.{n}", f"fd4f:5700:0:2::{n}"), ("db", "a.b")) for n in range(2, 22)]
 )
-ASKER = Container((), (), networks=("net",), links=(("sql", "net", "db"),))
+QUERYING_CONTAINER = RoutedContainer((), (), networks=("net",), links=(("sql", "net", "db"),))
 
 
 def fuzz_dns(data):
     """Any query gets no answer, or one that fits and that dnspython reads."""
     for kind in (A, AAAA):
-        addresses_in(data, kind)
+        parse_answer_addresses(data, kind)
     if question := parse_question(data):
-        for records in (Directory({"net": ZONE}).resolve(ASKER, question), ZONE.find_for_host(question.name)):
+        for records in (
+            NameDirectory({"net": ZONE}).resolve(QUERYING_CONTAINER, question),
+            ZONE.find_for_host(question.name),
+        ):
             answer = build_answer(question, records, question.room)
             assert len(answer) <= question.room
             assert dns.message.from_wire(answer).id == int.from_bytes(data[:2])
@@ -45,26 +48,26 @@ def fuzz_dns(data):
 def fuzz_peer_messages(data):
     """Nothing passes without the key. What a peer with the key sends is refused, or else usable."""
     with suppress(ValueError):
-        assert not list(Stream(KEY, 2, b"challenge", b"nonce").read(data))
-    assert not monitor_peers.answer(KEY, "a", lambda seconds: Listing(), data)
+        assert not list(SignedListStream(KEY, 2, b"challenge", b"nonce").read(data))
+    assert not peers.answer_listing_request(KEY, "a", lambda seconds: Listing(), data)
     with suppress(ValueError):
-        listing = Listing.decode(parse(data))
-        assert Listing.decode(parse(encode(listing))) == listing
+        listing = Listing.decode(load_json_text(data))
+        assert Listing.decode(load_json_text(encode_json_word(listing))) == listing
     try:
         listed = parse_containers(data, CONFIG.slices(2))
     except ValueError:
         return
-    digests, zone = TermDigests([KEY], POLICY.terms), Zone("net")
+    digests, zone = TermDigests([KEY], POLICY.terms), DnsZone("net")
     containers = [one._replace(terms=digests.reveal(one.terms)) for one in listed]
     zone.replace_host(2, containers)
-    parts_of(zone.list_host_names(2))
-    for address in re.findall(r"[{,] ([^{,]*) : jump", tables(POLICY, {2: containers})):
+    split_name_parts(zone.list_host_names(2))
+    for address in re.findall(r"[{,] ([^{,]*) : jump", render_policy_tables(POLICY, {2: containers})):
         assert re.fullmatch(r"10\.211\.2\.\d+|fd4f:5700:0:2:[0-9a-f:]+", address)
 
 
 def fuzz_http(data):
     """An answer is as long as it says, and has the metrics only if they were asked for."""
-    if (answer := http(lambda: "metric 1\n", data)) is not None:
+    if (answer := answer_metrics_request(lambda: "metric 1\n", data)) is not None:
         head, _, body = answer.partition(b"\r\n\r\n")
         assert b"\r\nContent-Length: %d\r\n" % len(body) in head
         assert (body == b"metric 1\n") == bool(re.match(rb"GET /metrics[?\s]", data))
@@ -85,10 +88,10 @@ SEEDS = {
         json.dumps(
             [[["10.211.2.2", "fd4f:5700:0:2::2"], ["db", "a.b"], "every", "#AAAAAAAA", "!ready"]]
         ).encode(),
-        encode(
+        encode_json_word(
             Listing((Endpoint(address="10.211.2.2", ports=(80,), terms=("every",)),), (Published(),))
         ).encode(),
-        Stream(b"another key", 2, b"challenge", b"nonce").frame(b"[]"),
+        SignedListStream(b"another key", 2, b"challenge", b"nonce").build_frame(b"[]"),
         b"2-00ff 30 0123abcd\n",
     ],
     "http": [b"GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n", b"GET / HTTP/1.0\n\n", b"POST /metrics"],

@@ -7,7 +7,7 @@ from tests.fuzz.targets import SEEDS, TARGETS
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_parser_holds_for_its_seeds_and_for_what_the_fuzzer_has_found(name):
+def test_parser_handles_seeds_and_fuzzer_findings(name):
     found = sorted(Path(__file__).with_name("found").glob(f"{name}-*"))
     for data in (*SEEDS[name], *(path.read_bytes() for path in found)):
         TARGETS[name](data)

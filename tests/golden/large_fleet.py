@@ -1,7 +1,8 @@
-"""A fleet of any size with 20 containers on each host, as values, and the work that grows with it.
+"""An in-memory fleet of any size with 20 containers per host, and the work that grows with it.
 
-As on real hosts, each has rows for all containers, lists all engines in its gossip, and has a path to each
-other host. Equal values are shared, or a thousand hosts would not fit into a test's memory.
+As on real hosts, each has FDB and neighbour entries for all containers, lists all engines in its gossip, and
+has a path to each other host. Equal values are shared, or a thousand hosts would not fit into a test's
+memory.
 """
 
 from __future__ import annotations
@@ -16,50 +17,53 @@ from itertools import permutations
 from tests.golden.site import Site, inventory_of
 from tests.unit.cli.report import fleets
 from tests.unit.overlay.doctor import overlay, swarmed
-from tests.unit.overlay.preflight.test_machines import CLEAN
-from tests.unit.overlay.preflight.test_pairs import GOOD, GOSSIP, INSIDE
+from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE
+from tests.unit.overlay.preflight.test_pairs import GOOD_UNDERLAY_PINGS, GOOD_VXLAN_PINGS, GOSSIP_PORTS
 
-from overweave.cli.report import matrix as matrix_text
 from overweave.cli.report import text
-from overweave.cli.report.html import html
+from overweave.cli.report.proof import matrix as matrix_text
+from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.model import VNIS_OPTION
-from overweave.overlay.doctor.checks import faults
+from overweave.overlay.doctor.checks import run_doctor_checks
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.plan import plan_deployment
-from overweave.overlay.preflight.checks import findings
-from overweave.overlay.proof.matrix import Cause, Evidence, Matrix, Pair
+from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.preflight.checks import run_preflight_checks
+from overweave.overlay.proof.matrix import Cause, Matrix, PairResult, VxlanEvidence
 from overweave.overlay.status import summarize
-from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path
+from overweave.remote.facts.between.paths import HostEnd, MeasuredPath, PairFacts
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import HostLive, Live
-from overweave.remote.facts.namespaces import FdbEntry, Namespace, Neighbour
+from overweave.remote.facts.net.namespaces import FdbEntry, Namespace, Neighbour
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.facts.swarm import records as swarm_records
-from overweave.remote.gossip.islands import View
+from overweave.remote.gossip.islands import GossipView
 
-CONTAINERS = 20
+CONTAINERS_PER_HOST = 20
 BROKEN_EVERY = 10
-"""One of so many hosts has lost a forwarding row."""
+"""One host in this many has lost an FDB entry."""
 
 
-class SettledSite(Site):
-    """Its wanted state and its gossip don't change, so it works them out once."""
+class CachedSite(Site):
+    """A site whose wanted state and gossip never change, and so are computed once."""
 
     fleet = cached_property(Site.fleet.fget)
     _members = ()
 
     def _view(self, name, talking):
         self._members = self._members or super()._view(name, talking).members
-        return View(IPv4Address(self.boxes[name].at), self._members)
+        return GossipView(IPv4Address(self.boxes[name].at), self._members)
 
 
 class LargeFleet:
-    """A method for each kind of work prepares its input, and returns the product's part as a function."""
+    """A fleet for scaling tests.
+
+    A method for each kind of work prepares its input, and returns the product's part as a function.
+    """
 
     def __init__(self, count, backend):
         self.addresses = {
-            name: str(IPv4Address("10.8.0.1") + n) for n, name in enumerate(fleets.names(count))
+            name: str(IPv4Address("10.8.0.1") + n) for n, name in enumerate(fleets.make_host_names(count))
         }
         self.in_swarm = backend == "swarm"
         store = {} if self.in_swarm else {"image": "consul:1.8.7", "servers": 3}
@@ -68,38 +72,43 @@ class LargeFleet:
 
     def preflight(self):
         ends = {name: HostEnd(address) for name, address in self.addresses.items()}
-        paths = dict.fromkeys(permutations(ends, 2), Path(dict.fromkeys(GOSSIP, "ok"), GOOD, INSIDE))
-        machines = dict.fromkeys(ends, CLEAN)
+        paths = dict.fromkeys(
+            permutations(ends, 2),
+            MeasuredPath(dict.fromkeys(GOSSIP_PORTS, "ok"), GOOD_UNDERLAY_PINGS, GOOD_VXLAN_PINGS),
+        )
+        machines = dict.fromkeys(ends, HEALTHY_MACHINE)
         facts = replace(self._clean().facts(), pairs=PairFacts(1500, ends, paths), machines=machines)
-        return lambda: shown(*text.findings(findings(facts)))
+        return lambda: render_reports(*text.findings(run_preflight_checks(facts)))
 
     def plan(self):
-        return _planning(self._clean().facts())
+        return _prepare_planning(self._clean().facts())
 
     def plan_again(self):
-        return _planning(self.deployed.facts())
+        return _prepare_planning(self.deployed.facts())
 
     def doctor(self):
         live = self.live()
-        return lambda: shown(text.checkup(Checkup(live.fleet.names, tuple(faults(live)), 0)))
+        return lambda: render_reports(
+            text.render_checkup(Checkup(live.fleet.names, tuple(run_doctor_checks(live)), 0))
+        )
 
     def status(self):
         facts = self.deployed.facts()
-        return lambda: shown(text.state(summarize(facts)))
+        return lambda: render_reports(text.render_status(summarize(facts)))
 
     def proof_text(self):
         proof = self.proof()
-        return lambda: shown(matrix_text.matrix(proof))
+        return lambda: render_reports(matrix_text.matrix(proof))
 
     def proof_page(self):
         proof = self.proof()
-        return lambda: html(proof, fleets.AT)
+        return lambda: render_proof_page(proof, fleets.REPORT_TIME)
 
     def _clean(self):
-        site = SettledSite(self.wanted)
+        site = CachedSite(self.wanted)
         for name, box in site.boxes.items():
             box.interfaces, box.routes = {"eth0": [1500, f"{box.address}/16"]}, {"10.8.0.0/16": "eth0"}
-            box.containers = {f"app{n}-{name}": ["app", True, {}] for n in range(CONTAINERS)}
+            box.containers = {f"app{n}-{name}": ["app", True, {}] for n in range(CONTAINERS_PER_HOST)}
         return site
 
     @cached_property
@@ -114,70 +123,80 @@ class LargeFleet:
     def live(self):
         facts = self.deployed.facts()
         network = swarmed.NETWORK if self.in_swarm else overlay.NETWORK
-        space = swarmed.swarm_space(1) if self.in_swarm else overlay.space(1)
+        space = swarmed.make_swarm_namespace(1) if self.in_swarm else overlay.make_overlay_namespace(1)
         apps = [
-            (_attachment(f"app{n}-{name}", network, 2 + at * CONTAINERS + n), vtep)
-            for at, (name, vtep) in enumerate(self.addresses.items())
-            for n in range(CONTAINERS)
+            (_make_attachment(f"app{n}-{name}", network, 2 + index * CONTAINERS_PER_HOST + n), vtep)
+            for index, (name, vtep) in enumerate(self.addresses.items())
+            for n in range(CONTAINERS_PER_HOST)
         ]
         neighbours = tuple(Neighbour(app.address, app.mac, "vxlan0", True) for app, _ in apps)
         forwarding = tuple(FdbEntry(app.mac, "vxlan0", vtep, True) for app, vtep in apps)
-        whole = replace(space, neighbours=neighbours, forwarding=forwarding)
-        broken = replace(whole, forwarding=forwarding[1:])
+        intact = replace(space, neighbours=neighbours, forwarding=forwarding)
+        broken = replace(intact, forwarding=forwarding[1:])
         peers = {network: frozenset(self.addresses.values())} if self.in_swarm else {}
         hosts = {
             name: HostLive(
-                tuple(app for app, _ in apps[at * CONTAINERS : (at + 1) * CONTAINERS]),
-                Namespace("host", 100, (overlay.link("eth0", ""),), (), (), ()),
-                {space.name: whole if (at + 1) % BROKEN_EVERY else broken},
+                tuple(
+                    app for app, _ in apps[index * CONTAINERS_PER_HOST : (index + 1) * CONTAINERS_PER_HOST]
+                ),
+                Namespace("host", 100, (overlay.make_link("eth0", ""),), (), (), ()),
+                {space.name: intact if (index + 1) % BROKEN_EVERY else broken},
                 {},
                 peers=peers,
             )
-            for at, name in enumerate(self.addresses)
+            for index, name in enumerate(self.addresses)
         }
         records = swarm_records.records(facts, ()) if self.in_swarm else self._records(apps)
         return Live(facts, hosts, records, self.addresses)
 
     def _records(self, apps):
-        of_three = (store_records.ENDPOINTS, "docker/nodes/")
-        tree = {k: v for k, v in overlay.tree(range(2, 2 + len(apps))).items() if not k.startswith(of_three)}
+        of_three = (store_records.ENDPOINTS_PREFIX, "docker/nodes/")
+        tree = {
+            k: v
+            for k, v in overlay.make_store_tree(range(2, 2 + len(apps))).items()
+            if not k.startswith(of_three)
+        }
         tree |= {f"docker/nodes/{at}:2376": f"{at}:2376".encode() for at in self.addresses.values()}
         for app, vtep in apps:
             interface = {"addr": f"{app.address}/16", "mac": app.mac}
             record = {"name": app.container, "id": app.endpoint, "ep_iface": interface, "locator": vtep}
-            tree[f"{store_records.ENDPOINTS}{app.network}/{app.endpoint}/"] = json.dumps(record).encode()
+            tree[f"{store_records.ENDPOINTS_PREFIX}{app.network}/{app.endpoint}/"] = json.dumps(
+                record
+            ).encode()
         return store_records.parse_records(tree)
 
     def proof(self):
         """The last host is cut off, the second is slow, and one pair before the last loses large packets."""
         hosts = tuple(self.addresses)
-        fine, slow, small = (fleets.pair(*hosts[:2], **how) for how in ({}, {"trip": 40}, {"red": ["mtu"]}))
-        cut = fleets.pair(*hosts[:2], red=("icmp", "udp", "connect"), under_red=("udp-4789",))
+        fine, slow, small = (
+            fleets.make_pair(*hosts[:2], **how) for how in ({}, {"trip": 40}, {"red": ["mtu"]})
+        )
+        cut = fleets.make_pair(*hosts[:2], red=("icmp", "udp", "connect"), under_red=("udp-4789",))
 
         def pair(*ends):
             like = cut if hosts[-1] in ends else slow if hosts[1] in ends else fine
             like = small if ends == hosts[-3:-1] else like
-            return Pair(*ends, like.checks, like.underlay)
+            return PairResult(*ends, like.checks, like.underlay)
 
         pairs = tuple(pair(*ends) for ends in permutations(hosts, 2))
         red = tuple((p.source, p.target) for p in pairs if p.checks is cut.checks)
         cause = Cause("vxlan-port", hosts[-1], "UDP 4789 is dropped", "open it in the firewall", pairs=red)
-        evidence = {name: Evidence(256, address, 1200, 1200) for name, address in self.addresses.items()}
+        evidence = {name: VxlanEvidence(256, address, 1200, 1200) for name, address in self.addresses.items()}
         return Matrix("overweave", hosts, pairs, evidence, causes=(cause,))
 
 
-def _planning(facts):
-    return lambda: shown(text.plan(plan_deployment(facts), facts.fleet.names))
+def _prepare_planning(facts):
+    return lambda: render_reports(text.plan(plan_deployment(facts), facts.fleet.names))
 
 
-def _attachment(name, network, number):
+def _make_attachment(name, network, number):
     address = IPv4Address("10.211.0.0") + number
     mac = f"02:42:{address.packed.hex(':')}"
     return Attachment(name, True, number, network, "overweave", f"{number:064x}", str(address), mac)
 
 
-def shown(*reports):
-    """As on a terminal of 80 columns."""
+def render_reports(*reports):
+    """Render reports as on a terminal of 80 columns."""
     screen = io.StringIO()
     SafeConsole(file=screen, width=80).print(*reports)
     return screen.getvalue()

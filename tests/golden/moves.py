@@ -1,7 +1,7 @@
-"""Hosts on their way from a store to a swarm, as plain values: what engines do that a move can be judged by.
+"""An in-memory model of hosts that migrate from a store to a swarm, against which plans are tested.
 
-An engine that restarts has the networks of its store, or none; one that is in a swarm has those of the
-swarm; a container runs only while all of its networks are there, and has a seat by the network's id.
+A restarted engine has the networks of its store, or none. An engine in a swarm has the swarm's networks. A
+container runs only while all its networks exist, and is attached by network id.
 """
 
 from __future__ import annotations
@@ -10,21 +10,21 @@ import copy
 from dataclasses import dataclass, field, replace
 
 from overweave.core.model import ANCHOR_LABEL, SPEC_LABEL
-from overweave.hosts.migrate.turn import Site
-from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.before import MOVE
-from overweave.remote.facts.boot_unit import BootUnit
-from overweave.remote.facts.docker_unit import DROP_IN
-from overweave.remote.facts.engine import Container
+from overweave.hosts.migrate.turn import MigrationState
+from overweave.remote.facts.docker.attachments import Attachment
+from overweave.remote.facts.docker.docker_unit import DROP_IN
+from overweave.remote.facts.docker.engine import Container
+from overweave.remote.facts.installed.boot_unit import BootUnit
 from overweave.remote.facts.swarm.migration import (
     ConnectedContainer,
-    Connection,
-    Moving,
-    Overlay,
-    Pool,
-    _record,
+    IpamPool,
+    MigrationFacts,
+    NetworkConnection,
+    StoreOverlay,
+    _parse_migration_record,
 )
 from overweave.remote.facts.swarm.nodes import SwarmMembership
+from overweave.remote.facts.system.before import MIGRATION_FILE
 from overweave.remote.steps import (
     AwaitLeader,
     ChangeRole,
@@ -48,13 +48,13 @@ from overweave.remote.steps import (
 
 from .site import inventory_of
 
-STORE = {
-    "overweave": Overlay("id of overweave", "overweave", "overlay", (Pool("10.211.0.0/16"),)),
-    "shop": Overlay(
+STORE_NETWORKS = {
+    "overweave": StoreOverlay("id of overweave", "overweave", "overlay", (IpamPool("10.211.0.0/16"),)),
+    "shop": StoreOverlay(
         "id of shop",
         "shop",
         "overlay",
-        (Pool("10.77.0.0/24", "10.77.0.254", "10.77.0.128/25", ("10.77.0.9",)),),
+        (IpamPool("10.77.0.0/24", "10.77.0.254", "10.77.0.128/25", ("10.77.0.9",)),),
         labels={"team": "a\nb"},
         internal=True,
     ),
@@ -62,9 +62,13 @@ STORE = {
 
 
 @dataclass
-class Machine:
-    """``flags`` are the running engine's; ``containers``: name -> running, mode, seats (by network, id and
-    the settings); ``ours``: name -> running, network's name, its id, and labels."""
+class MigratingHost:
+    """The state of one host during a migration.
+
+    ``flags`` says whether the running engine has cluster flags. ``containers`` maps users' containers to
+    running, mode and attachments (id and settings, by network). ``ours`` maps Overweave's containers to
+    running, network name, network id and labels.
+    """
 
     drop_in: str
     boot: dict
@@ -76,9 +80,9 @@ class Machine:
     note: str = ""
 
 
-class Movers:
-    """The hosts of a deployed site, with users' ``containers``: host -> name -> (mode, settings by "
-    "network)."""
+class MigratingFleet:
+    """The hosts of a deployed site, with users' ``containers``: host -> name -> (mode, settings by
+    network)."""
 
     def __init__(self, deployed, containers):
         self.fleet, self.base = deployed.fleet, deployed.facts()
@@ -86,37 +90,43 @@ class Movers:
         self.hosts = {}
         for name, host in self.base.hosts.items():
             users = {
-                container: [True, mode, {n: [STORE[n].id, settings] for n, settings in seats.items()}]
+                container: [
+                    True,
+                    mode,
+                    {n: [STORE_NETWORKS[n].id, settings] for n, settings in seats.items()},
+                ]
                 for container, (mode, seats) in containers.get(name, {}).items()
             }
             anchors = {
-                c.name: [True, "overweave", STORE["overweave"].id, c.labels]
+                c.name: [True, "overweave", STORE_NETWORKS["overweave"].id, c.labels]
                 for c in host.engine.containers
                 if ANCHOR_LABEL in c.labels
             }
-            self.hosts[name] = Machine(
+            self.hosts[name] = MigratingHost(
                 host.unit.drop_in, dict(host.boot.files), containers=users, ours=anchors
             )
 
     def known(self, machine):
-        """Networks by name, as an engine has them."""
+        """Return the ids of the networks that an engine knows, by name."""
         if machine.flags:
-            return {name: overlay.id for name, overlay in STORE.items()}
+            return {name: overlay.id for name, overlay in STORE_NETWORKS.items()}
         return self.swarm if machine.member.there else {}
 
     def site(self):
         hosts = {name: self._facts(name, machine) for name, machine in self.hosts.items()}
         facts = replace(self.base, fleet=self.fleet, hosts=hosts)
-        return Site(facts, {n: self._seen(i) for n, i in self.hosts.items()})
+        return MigrationState(facts, {n: self._seen(i) for n, i in self.hosts.items()})
 
     def _facts(self, name, machine):
         base = self.base.hosts[name]
-        users = tuple(Container(c, "redis", ran, {}) for c, (ran, *_) in machine.containers.items())
-        ours = tuple(Container(c, "busybox", ran, labels) for c, (ran, _, _, labels) in machine.ours.items())
+        users = tuple(Container(c, "redis", running, {}) for c, (running, *_) in machine.containers.items())
+        ours = tuple(
+            Container(c, "busybox", running, labels) for c, (running, _, _, labels) in machine.ours.items()
+        )
         store = tuple(c for c in base.engine.containers if c.name == "consul")
-        seats = tuple(
-            Attachment(c, ran, 0, id_, network, "e", "", "")
-            for c, (ran, network, id_, _) in machine.ours.items()
+        attachments = tuple(
+            Attachment(c, running, 0, id_, network, "e", "", "")
+            for c, (running, network, id_, _) in machine.ours.items()
         )
         scope = "global" if machine.flags else "swarm"
         networks = tuple(
@@ -127,7 +137,7 @@ class Movers:
             base.engine,
             running=machine.running,
             containers=(*users, *ours, *store),
-            attachments=seats,
+            attachments=attachments,
             networks=networks,
             member=machine.member,
         )
@@ -139,11 +149,15 @@ class Movers:
     def _seen(self, machine):
         containers = {
             name: ConnectedContainer(
-                name, ran, mode, seats={n: Connection(*seat) for n, seat in seats.items()}
+                name, running, mode, seats={n: NetworkConnection(*seat) for n, seat in seats.items()}
             )
-            for name, (ran, mode, seats) in machine.containers.items()
+            for name, (running, mode, seats) in machine.containers.items()
         }
-        return Moving(_record(machine.note, ""), tuple(STORE.values()) if machine.flags else (), containers)
+        return MigrationFacts(
+            _parse_migration_record(machine.note, ""),
+            tuple(STORE_NETWORKS.values()) if machine.flags else (),
+            containers,
+        )
 
     def carry_out(self, steps):
         for step in steps:
@@ -162,9 +176,9 @@ class Movers:
     def _do(self, step, machine):
         match step:
             case WriteSecret(path=path):
-                assert (path, machine.note) == (MOVE, "")
+                assert (path, machine.note) == (MIGRATION_FILE, "")
                 machine.note = step.content.reveal()
-            case RemoveFile(path=path) if path == MOVE:
+            case RemoveFile(path=path) if path == MIGRATION_FILE:
                 machine.note = ""
             case RemoveFile():
                 assert step.path == DROP_IN
@@ -189,19 +203,19 @@ class Movers:
                 id_ = self.known(machine)[network]
                 machine.ours[step.name] = [True, network, id_, step.spec["Labels"]]
             case RestartEngine():
-                assert not any(ran for ran, *_ in machine.containers.values()), (
+                assert not any(running for running, *_ in machine.containers.values()), (
                     "users' containers stop before"
                 )
                 machine.flags, machine.running = "--cluster-store" in machine.drop_in, True
                 assert not (machine.flags and machine.member.there), "a cluster store forbids swarm mode"
             case RewireContainer():
-                ran, _, seats = machine.containers[step.container]
-                assert not ran
+                running, _, attachments = machine.containers[step.container]
+                assert not running
                 for network in step.leave:
-                    del seats[network]
+                    del attachments[network]
                 for network, settings in step.join.items():
-                    assert network not in seats
-                    seats[network] = [self.known(machine)[network], dict(settings)]
+                    assert network not in attachments
+                    attachments[network] = [self.known(machine)[network], dict(settings)]
             case InitSwarm() | JoinSwarm():
                 assert not machine.flags, "a cluster store forbids swarm mode"
                 first = isinstance(step, InitSwarm)
@@ -229,14 +243,14 @@ class Movers:
                 raise AssertionError(f"nobody here knows {step!r}")
 
     def state(self):
-        """All that is to be so again; containers without what tells one seat of the same settings apart."""
+        """Return a copy of every host's state, for comparison."""
         return copy.deepcopy({name: vars(machine) for name, machine in self.hosts.items()})
 
 
-def is_hold(labels):
+def is_address_holder(labels):
     return SPEC_LABEL in labels and ANCHOR_LABEL not in labels
 
 
-def wanted(**more):
-    """An inventory of three hosts, one of them with the store."""
+def make_store_inventory(**more):
+    """Return an inventory of three hosts, one of which runs the store."""
     return inventory_of(3, store={"image": "consul:1.8.7", "servers": 1}, **more)

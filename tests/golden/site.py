@@ -1,7 +1,7 @@
-"""A site of hosts as plain values: facts come out of it, and plans can be carried out on it.
+"""An in-memory site of hosts that yields facts and on which plans can be applied.
 
-Nothing here runs anything: it is the shortest model of what engines and stores do that a plan can be
-judged by. Scenarios in this folder begin from a clean site or a deployed one and change it.
+Nothing is executed: this is the smallest model of engines and stores against which a plan can be tested.
+Scenarios in this folder start from a clean or a deployed site and change it.
 """
 
 from __future__ import annotations
@@ -15,47 +15,53 @@ from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from itertools import permutations
 
-from overweave.agent.memberlist import Member
+from overweave.agent.gossip.memberlist import GossipMember
 from overweave.backends import choice as backend
 from overweave.backends.cluster_store import store_agent
-from overweave.core.command import Result, Secret
+from overweave.core.command import CommandResult, Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
-from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.backend import with_backend
-from overweave.overlay.monitor import resolve_monitor
 from overweave.overlay.tunnel.interface import resolve_tunnel
+from overweave.overlay.underlay.addresses import ENGINE_PORT
+from overweave.overlay.units.monitor import resolve_monitor
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer
-from overweave.remote.facts import address_unit, monitor
-from overweave.remote.facts.absent import Absent
-from overweave.remote.facts.address_unit import AddressUnit
-from overweave.remote.facts.before import PATH as RECORD_PATH
-from overweave.remote.facts.before import Before
-from overweave.remote.facts.boot_unit import BootUnit
-from overweave.remote.facts.credentials import (
-    CA_FILE,
-    ENVIRONMENT,
-    Credentials,
-    HostCredentials,
-    certificate_of,
-    token_of,
-)
-from overweave.remote.facts.docker_unit import DROP_IN, Unit
-from overweave.remote.facts.engine import Container, DaemonJson, Engine, NetworkFact, Pool
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.docker.docker_unit import DROP_IN, DockerUnit
+from overweave.remote.facts.docker.engine import Container, DaemonJson, Engine, IpamPool, NetworkFact
+from overweave.remote.facts.docker.peers import Peers
 from overweave.remote.facts.fleet import FleetFacts, StoreFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.identity import Identity
-from overweave.remote.facts.interfaces import Interface, Interfaces, Route
-from overweave.remote.facts.peers import Peers
+from overweave.remote.facts.installed import address_unit, monitor
+from overweave.remote.facts.installed.address_unit import AddressUnit
+from overweave.remote.facts.installed.boot_unit import BootUnit
+from overweave.remote.facts.installed.credentials import (
+    CA_FILE,
+    ENGINE_ENV_FILE,
+    Credentials,
+    HostCredentials,
+    parse_engine_fingerprint,
+    parse_engine_token,
+)
+from overweave.remote.facts.installed.tunnel import (
+    INTERFACE,
+    RunningTunnel,
+    TunnelFacts,
+    TunnelPeer,
+    WireGuardSupport,
+)
+from overweave.remote.facts.net.interfaces import Interface, Interfaces, Route
 from overweave.remote.facts.store import backup_timer
 from overweave.remote.facts.store.backup_timer import BackupUnit
-from overweave.remote.facts.store.service import MADE_FROM, StoreService
-from overweave.remote.facts.swarm.contents import Contents, Service
-from overweave.remote.facts.swarm.contents import Joined as OnNetwork
+from overweave.remote.facts.store.service import SPEC_DIGEST_VARIABLE, StoreService
+from overweave.remote.facts.swarm.contents import ContainerAttachment as OnNetwork
+from overweave.remote.facts.swarm.contents import ServiceSummary, SwarmContents
 from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts, SwarmMembership
-from overweave.remote.facts.tunnel import INTERFACE, RunningTunnel, Tools, TunnelFacts, TunnelPeer
-from overweave.remote.gossip.islands import View
+from overweave.remote.facts.system.before import PATH as RECORD_PATH
+from overweave.remote.facts.system.before import Before
+from overweave.remote.facts.system.identity import Identity
+from overweave.remote.gossip.islands import GossipView
 from overweave.remote.steps import (
     AwaitAgent,
     AwaitLeader,
@@ -98,7 +104,7 @@ from overweave.remote.steps import (
 )
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
 from overweave.remote.steps.swarm_network import (
-    RESERVATION,
+    RESERVATION_SERVICE,
     AwaitGossip,
     EndReservation,
     ReserveAddresses,
@@ -106,17 +112,18 @@ from overweave.remote.steps.swarm_network import (
 )
 from overweave.remote.stores import common, consul, etcd
 
-LOCAL = ("bridge", "host", "none")
+PREDEFINED_NETWORKS = ("bridge", "host", "none")
 CREDENTIALS = Credentials(*map(Secret, ("Z29zc2lw", "token-of-agents", "token-of-engines", "token-of-all")))
 NOW = datetime(2026, 11, 22, tzinfo=UTC)
-AUTHORITY_OF_ALL = certificates.new_ca(NOW)
-WITH_WIREGUARD = TunnelFacts(Tools(wg=True, kernel=True, device=True, nft=True))
+FLEET_CA = certificates.generate_ca(NOW)
+WITH_WIREGUARD = TunnelFacts(WireGuardSupport(wg=True, kernel=True, device=True, nft=True))
 EXEC_START = "/usr/sbin/dockerd -H fd:// $DOCKER_OPTS"
 
 
 @dataclass
-class Box:
-    """One host. ``containers``: name -> [image, running, labels, networks]; ``member``: its membership."""
+class SiteHost:
+    """One simulated host. ``containers``: name -> [image, running, labels, networks]; ``member``: its swarm
+    membership."""
 
     name: str
     address: str
@@ -147,7 +154,7 @@ class Box:
     containers: dict = field(default_factory=dict)
     images: list = field(default_factory=list)
     volumes: list = field(default_factory=list)
-    networks: dict = field(default_factory=lambda: {name: [] for name in LOCAL})
+    networks: dict = field(default_factory=lambda: {name: [] for name in PREDEFINED_NETWORKS})
     daemon_json: dict = field(default_factory=dict)
     daemon_json_error: str = ""
     came_from: str = ""
@@ -172,7 +179,7 @@ class Box:
 
     @property
     def at(self):
-        """Its address for the overlay."""
+        """The host's address for overlay traffic."""
         settings = self.tunnel.settings
         return (settings.keeps or str(settings.address.ip)) if settings else self.address
 
@@ -181,7 +188,9 @@ class Box:
         self.reached_at = self.reached_at or self.address
         self.interfaces = self.interfaces or {"eth0": [1500, f"{self.address}/24"]}
         self.routes = self.routes or {
-            str(IPv4Interface(a).network): name for name, (_, *its) in self.interfaces.items() for a in its
+            str(IPv4Interface(a).network): name
+            for name, (_, *addresses) in self.interfaces.items()
+            for a in addresses
         }
 
     @property
@@ -193,17 +202,23 @@ class Box:
         return self.running and self.member.get("manager", False) and self.member["state"] == "active"
 
     def shows(self, network, scope):
-        """A worker has a swarm's network only as long as a container is on it."""
+        """Return whether the engine lists a shared network.
+
+        A worker has a swarm's network only as long as a container is on it.
+        """
         if scope == "global":
             return self.carries_flags
-        joined = any(its[1] and its[2].get(ANCHOR_LABEL) == network for its in self.containers.values())
+        joined = any(
+            container[1] and container[2].get(ANCHOR_LABEL) == network
+            for container in self.containers.values()
+        )
         return self.manages or (bool(self.member) and (joined or network == "ingress"))
 
     def _container(self, name):
-        """An anchor is on its network, unless it is said to be on others."""
+        """Build a container's facts. An anchor is on its own network unless others are given."""
         image, runs, labels, *more = self.containers[name]
-        on = more[0] if more else [labels[ANCHOR_LABEL]] if ANCHOR_LABEL in labels else []
-        return Container(name, image, runs, labels, tuple(on))
+        networks = more[0] if more else [labels[ANCHOR_LABEL]] if ANCHOR_LABEL in labels else []
+        return Container(name, image, runs, labels, tuple(networks))
 
     def facts(self, shared):
         networks = [(n, "bridge", "local", subnets, {}) for n, subnets in self.networks.items()]
@@ -214,7 +229,7 @@ class Box:
             name=self.name,
             reached_at=self.reached_at,
             identity=Identity(self.hostname, f"id of {self.name}"),
-            unit=Unit(
+            unit=DockerUnit(
                 exec_start=self.exec_start,
                 drop_in=self.drop_in,
                 overridden_by=self.overridden_by,
@@ -259,7 +274,7 @@ class Box:
                         tuple(subnets),
                         dict(options),
                         attachable=n in attachable,
-                        pools=tuple(map(Pool, subnets)),
+                        pools=tuple(map(IpamPool, subnets)),
                     )
                     for n, driver, scope, subnets, options, *_ in (networks if up else ())
                 ),
@@ -290,7 +305,7 @@ class Box:
         )
 
     def _monitor(self):
-        """As the real parser reads what the host would answer."""
+        """Build the monitor's facts by passing simulated output through the real parser."""
         files = self.monitor_files
         if not files:
             return monitor.MonitorFacts()
@@ -298,11 +313,13 @@ class Box:
             files.get(monitor.OPTIONS, ""),
             files.get(monitor.CONFIG, ""),
             "".join(f"{sha256(text.encode()).hexdigest()}  {path}\n" for path, text in files.items()),
-            "".join(f"{key}={value}\n" for key, value in self.monitor.items()) * (monitor.UNIT_FILE in files),
+            "".join(f"{key}={value}\n" for key, value in self.monitor.items())
+            if monitor.UNIT_FILE in files
+            else "",
             f"600 0\n{files[monitor.KEY]}" if monitor.KEY in files else "",
         )
         asked = zip(monitor.question.queries, answers, strict=True)
-        return monitor.question.parse([Result(query, 0, answer, "") for query, answer in asked])
+        return monitor.question.parse([CommandResult(query, 0, answer, "") for query, answer in asked])
 
 
 class Site:
@@ -315,7 +332,7 @@ class Site:
 
     def __init__(self, wanted=None):
         self.wanted = wanted or inventory_of(3)
-        self.boxes = {n: Box(n, its["address"]) for n, its in self.wanted["hosts"].items()}
+        self.boxes = {n: SiteHost(n, its["address"]) for n, its in self.wanted["hosts"].items()}
         self.shared: dict = {}
         self.pool = "10.0.0.0/8"
         self.leader = True
@@ -330,13 +347,14 @@ class Site:
 
     @property
     def fleet(self):
-        """As `look` settles it, where the inventory says how many servers there are, or it is a swarm."""
-        fleet = _parsed(json.dumps(self.wanted))
+        """The fleet as fact gathering resolves it, if the inventory gives the number of servers or it is a
+        swarm."""
+        fleet = _parse_fleet_cached(json.dumps(self.wanted))
         hosts = {n: box.facts(self.shared) for n, box in self.boxes.items()}
         fleet = resolve_monitor(fleet, hosts)
         if fleet.backend == AUTO:
             fleet = replace(fleet, backend=backend.choose_backend(fleet, hosts)[0])
-        etcd_is_wanted = fleet.backend == ETCD or fleet.store.in_etcd
+        etcd_is_wanted = fleet.backend == ETCD or fleet.store.is_etcd
         if not fleet.in_swarm and not etcd_is_wanted and fleet.store.servers is None:
             return resolve_tunnel(fleet, hosts)
         return resolve_tunnel(with_backend(fleet, hosts), hosts)
@@ -357,7 +375,7 @@ class Site:
 
     def serves(self, name):
         """Whether an engine reaches the store: its own host's agent, if there are several servers."""
-        one = len(self.fleet.servers) <= 1 or self.fleet.store.in_etcd
+        one = len(self.fleet.servers) <= 1 or self.fleet.store.is_etcd
         return self.store_runs and (one or self.agent_runs(name))
 
     def facts(self):
@@ -368,7 +386,7 @@ class Site:
             )
         box = next((self.boxes[n] for n in fleet.agents if self.agent_runs(n)), None)
         store = None
-        if fleet.store.external or (box and store_agent.our_part_runs(box.facts(self.shared))):
+        if fleet.store.external or (box and store_agent.is_managed_agent_running(box.facts(self.shared))):
             leader = self.leader and self.store_runs
             nodes = {
                 f"{b.facts({}).advertised}:{ENGINE_PORT}"
@@ -379,7 +397,7 @@ class Site:
             store = StoreFacts(
                 f"{place}:8300" if leader else "",
                 frozenset(nodes if leader else ()),
-                admits=self.granted or fleet.store.in_etcd,
+                admits=self.granted or fleet.store.is_etcd,
             )
         talking = [n for n, b in self.boxes.items() if b.carries_flags and b.gossips]
         views = {n: self._view(n, talking) for n in talking}
@@ -389,14 +407,14 @@ class Site:
             {n: self.boxes[n].facts(self.shared) for n in named},
             store,
             {n: view for n, view in views.items() if n in named},
-            credentials=None if self.fleet.store.in_etcd else CREDENTIALS,
+            credentials=None if self.fleet.store.is_etcd else CREDENTIALS,
             issuer=None if self.fleet.store.external else self.issuer(),
         )
 
     def seen(self):
-        """The swarm as a manager of the fleet sees it; None while none has a majority behind it."""
+        """Return the swarm as a manager of the fleet sees it, or None if no manager has a quorum."""
         asked = [
-            its.member["node"] for its in self.boxes.values() if its.manages and its.name in self.fleet.names
+            box.member["node"] for box in self.boxes.values() if box.manages and box.name in self.fleet.names
         ]
         if not asked or not self.has_quorum:
             return None
@@ -407,9 +425,10 @@ class Site:
 
     def _contents(self):
         on = {f"id of {name}" for name, its in self.shared.items() if its[1] == "swarm"}
-        return Contents(
+        return SwarmContents(
             services=tuple(
-                Service(n, frozenset([*i, *(f"id of {its}" for its in i)])) for n, i in self.services.items()
+                ServiceSummary(n, frozenset([*i, *(f"id of {its}" for its in i)]))
+                for n, i in self.services.items()
             ),
             secrets=tuple(self.secrets),
             joined=tuple(
@@ -422,15 +441,17 @@ class Site:
         )
 
     def _node(self, id_, alive, leader):
-        its = self.nodes[id_]
-        manager = ("reachable" if alive else "unreachable") if its["role"] == "manager" else ""
+        node = self.nodes[id_]
+        manager = ("reachable" if alive else "unreachable") if node["role"] == "manager" else ""
         state = "ready" if alive else "down"
-        return Node(id_, its["name"], its["role"], "active", state, its.get("address", ""), manager, leader)
+        return Node(
+            id_, node["name"], node["role"], "active", state, node.get("address", ""), manager, leader
+        )
 
     def _alive(self, id_):
-        """Those that are no host of the site always are, unless they are said to be gone."""
-        its = next((b for b in self.boxes.values() if b.member.get("node") == id_), None)
-        return its.running and its.member["state"] == "active" if its else not self.nodes[id_].get("gone")
+        """Return whether a node is up. Nodes outside the site are, unless marked as gone."""
+        box = next((b for b in self.boxes.values() if b.member.get("node") == id_), None)
+        return box.running and box.member["state"] == "active" if box else not self.nodes[id_].get("gone")
 
     @property
     def has_quorum(self):
@@ -438,7 +459,7 @@ class Site:
         return 2 * sum(map(self._alive, managers)) > len(managers)
 
     def _join(self, box, manager):
-        """A node of the swarm, as its engine becomes one: it makes its bridge for the way out at once."""
+        """Add a host to the swarm. Like a real engine, it creates docker_gwbridge at once."""
         assert box.running
         assert not box.member, f"{box.name} is in a swarm already"
         assert not box.carries_flags, "a cluster store forbids it"
@@ -467,9 +488,9 @@ class Site:
         assert box.manages
         assert self.has_quorum
         role = "manager" if step.manager else "worker"
-        its = self.nodes[step.node]
-        assert its["role"] != role, "nothing to change"
-        self.nodes = self.nodes | {step.node: its | {"role": role}}
+        node = self.nodes[step.node]
+        assert node["role"] != role, "nothing to change"
+        self.nodes = self.nodes | {step.node: node | {"role": role}}
         assert self.has_quorum, "that takes the quorum"
         for other in self.boxes.values():
             if other.member.get("node") == step.node:
@@ -478,19 +499,19 @@ class Site:
 
     def issuer(self):
         texts = {n: b.secret_files.get(consul.TLS) for n, b in self.boxes.items()}
-        known = [its.reveal() for b in self.boxes.values() if (its := b.secret_files.get(CA_FILE))]
+        known = [secret.reveal() for b in self.boxes.values() if (secret := b.secret_files.get(CA_FILE))]
         return Issuer(
-            self.taking_over or certificates.resolve_ca(known, self.told, AUTHORITY_OF_ALL),
-            {n: certificates.parse_certificate(its.reveal()) for n, its in texts.items() if its},
+            self.taking_over or certificates.resolve_ca(known, self.told, FLEET_CA),
+            {n: certificates.parse_certificate(secret.reveal()) for n, secret in texts.items() if secret},
             self.told,
             self.issued,
         )
 
     def _view(self, name, talking):
         island = next(i for i in self.islands if name in i)
-        return View(
+        return GossipView(
             IPv4Address(self.boxes[name].at),
-            tuple(Member(n, IPv4Address(self.boxes[n].at), 7946, 1, 0) for n in talking if n in island),
+            tuple(GossipMember(n, IPv4Address(self.boxes[n].at), 7946, 1, 0) for n in talking if n in island),
         )
 
     def carry_out(self, plan):
@@ -599,7 +620,7 @@ class Site:
                 if step.name == consul.CONTAINER:
                     assert {consul.SECRETS, consul.TLS} <= box.secret_files.keys(), "it reads both"
                 if step.name == etcd.CONTAINER:
-                    assert {etcd.TRUSTED, common.TLS} <= box.secret_files.keys(), "it reads both"
+                    assert {etcd.TRUSTED_CA_FILE, common.TLS} <= box.secret_files.keys(), "it reads both"
             case StartContainer():
                 box.containers[step.name][1] = True
             case RunService():
@@ -609,7 +630,7 @@ class Site:
                 assert bool(step.new_data) != bool(its.get("data")), "it is there, or it is made"
                 assert {consul.SECRETS, consul.TLS} <= box.secret_files.keys(), "it reads both"
                 assert not self._has_store_in_its_engine(box), "it takes the ports"
-                made_from = re.search(f"{MADE_FROM}=(.+)", step.content)[1]
+                made_from = re.search(f"{SPEC_DIGEST_VARIABLE}=(.+)", step.content)[1]
                 more = {"unit": step.content, "enabled": True, "running": True, "data": True}
                 box.service = its | more | {"made_from": made_from, "replaced": False}
             case StartService():
@@ -675,9 +696,9 @@ class Site:
                 assert box.manages
                 assert step.network in self.shared
                 assert step.nodes == len(self.nodes)
-                self.services = self.services | {RESERVATION: [step.network]}
+                self.services = self.services | {RESERVATION_SERVICE: [step.network]}
             case EndReservation():
-                del self.services[RESERVATION]
+                del self.services[RESERVATION_SERVICE]
             case AwaitGossip():
                 assert len(step.engines) == len(self.nodes)
             case SpreadNames():
@@ -742,7 +763,7 @@ class Site:
                 self._connect(step)
             case RouteOverlay():
                 for name in step.hosts:
-                    its, routes = self.boxes[name].tunnel, step.routes_of(name)
+                    its, routes = self.boxes[name].tunnel, step.compute_routes(name)
                     assert its.running
                     self.boxes[name].tunnel = replace(its, routes=routes, routed=bool(routes.ports))
             case ProvePairs():
@@ -778,10 +799,10 @@ class Site:
                 raise AssertionError(f"the site does not know {step!r}")
 
     def _prove_ways(self):
-        """Both directions of a pair take one way, and no closed port is on it."""
+        """Assert that both directions of each pair take the same path, with no closed port on it."""
 
         def inside(one, other):
-            return one.tunnel.routes.whole or other.at in one.tunnel.routes.only
+            return one.tunnel.routes.covers_all_hosts or other.at in one.tunnel.routes.only
 
         for one, other in permutations((self.boxes[name] for name in self.fleet.names), 2):
             assert inside(one, other) == inside(other, one)
@@ -789,16 +810,18 @@ class Site:
 
     def _connect(self, step):
         for name, entries in step.entries.items():
-            its = self.boxes[name].tunnel
-            assert its.running
-            assert step.previous[name] == its.peers
+            tunnel = self.boxes[name].tunnel
+            assert tunnel.running
+            assert step.previous[name] == tunnel.peers
             known = [replace(e, key=e.key or self.boxes[e.host].tunnel.key) for e in entries]
             peers = tuple(
                 TunnelPeer(e.key, e.endpoint, tuple(map(IPv4Network, {*e.allowed, *e.kept})), handshake=1)
                 for e in known
             )
             text = "".join(entry.text() for entry in known)
-            self.boxes[name].tunnel = replace(its, peers=text, running=replace(its.running, peers=peers))
+            self.boxes[name].tunnel = replace(
+                tunnel, peers=text, running=replace(tunnel.running, peers=peers)
+            )
 
     def _has_store_in_its_engine(self, box):
         return box.containers.get(consul.CONTAINER, [None, False])[1]
@@ -809,12 +832,12 @@ class Site:
         box.arguments = [word for word in line.split() if not word.startswith("$")]
         box.running, box.started, box.stray_threads = True, box.started + 1, 0
         box.registered = box.gossips = self.serves(box.name)
-        text = box.secret_files.get(ENVIRONMENT)
-        text = text.reveal() if text and ENVIRONMENT in box.drop_in else ""
-        box.running_token, box.running_certificate = token_of(text), certificate_of(text)
+        text = box.secret_files.get(ENGINE_ENV_FILE)
+        text = text.reveal() if text and ENGINE_ENV_FILE in box.drop_in else ""
+        box.running_token, box.running_certificate = parse_engine_token(text), parse_engine_fingerprint(text)
 
 
-_parsed = functools.cache(load.parse_fleet)
+_parse_fleet_cached = functools.cache(load.parse_fleet)
 
 
 def inventory_of(count, **more):
@@ -824,20 +847,20 @@ def inventory_of(count, **more):
     return wanted | more
 
 
-def lines(plan):
-    """A plan, a line each stage and step: what, why, what it restarts."""
+def format_plan_lines(plan):
+    """Yield a line for each stage and step of a plan, with the step's reason and what it restarts."""
     for stage in plan.stages:
         yield f"-- {stage.title}"
         for step in stage.steps:
-            more = ""
+            suffix = ""
             if isinstance(step, RecordBefore):
-                more += f" {step.before.text()}"
+                suffix += f" {step.before.text()}"
             if isinstance(step, RemoveFile) and step.with_folder:
-                more += " and its folder"
+                suffix += " and its folder"
             if isinstance(step, JoinGossip):
-                more += " " + ", ".join(f"{n}={a}" for n, a in step.addresses.items())
+                suffix += " " + ", ".join(f"{n}={a}" for n, a in step.addresses.items())
             if step.restarts:
-                more += f" [restarts {', '.join(step.restarts)}]"
+                suffix += f" [restarts {', '.join(step.restarts)}]"
             if step.destructive:
-                more += " [destructive]"
-            yield f"{step.host or 'all'}: {step}{more} ({step.why})"
+                suffix += " [destructive]"
+            yield f"{step.host or 'all'}: {step}{suffix} ({step.why})"

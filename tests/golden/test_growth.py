@@ -13,19 +13,19 @@ from ipaddress import IPv4Address
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.golden.large_fleet import LargeFleet, shown
+from tests.golden.large_fleet import LargeFleet, render_reports
 
-from overweave.cli.options import LOUDNESS, Loudness
+from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report import text
 from overweave.core.findings import error, note
-from overweave.overlay.addresses import Advertise
-from overweave.overlay.preflight.firewall_relay import Samples
+from overweave.overlay.preflight.firewall_relay import PeerSampler
 from overweave.overlay.status import HostState, State
+from overweave.overlay.underlay.addresses import Advertise
 from overweave.remote.steps import RemoveVolume, Stage, StartContainer, make_plan
 
-fleet = cache(LargeFleet)
+get_large_fleet = cache(LargeFleet)
 NAMES = [f"host{n}" for n in range(1, 1001)]
-CALLS_FOR_A_PAIR = [
+MAX_CALLS_PER_PAIR = [
     ("swarm", "preflight", 130),
     ("swarm", "plan", 12),
     ("swarm", "plan_again", 12),
@@ -37,11 +37,15 @@ CALLS_FOR_A_PAIR = [
     ("consul", "doctor", 100),
     ("consul", "status", 10),
 ]
-"""A host has a path to each other one, its address, and 40 rows for its containers."""
+"""Budgets per pair: for each peer, a host has a path, an address, and 40 entries for the peer's
+containers."""
 
 
-def calls(work):
-    """Earlier tests must not add calls: finalizers of their garbage, or patterns that a full cache drops."""
+def count_calls(work):
+    """Count the function calls that ``work`` makes.
+
+    Earlier tests must not add calls: finalizers of their garbage, or patterns that a full cache drops.
+    """
     re.purge()
     work()  # fills the caches
     gc.disable()
@@ -53,58 +57,64 @@ def calls(work):
     return sum(entry.callcount for entry in profile.getstats())
 
 
-@pytest.mark.parametrize(("backend", "work", "most"), CALLS_FOR_A_PAIR)
-def test_little_work_is_done_for_each_pair_of_hosts(backend, work, most):
+@pytest.mark.parametrize(("backend", "work", "most"), MAX_CALLS_PER_PAIR)
+def test_calls_per_host_pair_stay_within_budget(backend, work, most):
     """Calls are counted, since they don't depend on the machine. The second difference of three sizes has
     nothing of what is done once, or once for each host."""
-    small, middle, large = (calls(getattr(fleet(count, backend), work)()) for count in (10, 20, 30))
+    small, middle, large = (
+        count_calls(getattr(get_large_fleet(count, backend), work)()) for count in (10, 20, 30)
+    )
     assert (large - 2 * middle + small) / (2 * 10**2) <= most
 
 
 @pytest.mark.parametrize("backend", ["consul", "swarm"])
-def test_the_doctor_finds_the_few_wrong_rows_among_all(backend):
-    said = fleet(20, backend).doctor()()
-    assert ": 2 errors\nERROR   host[10,20]: no FDB entry for app0-host1 on host1" in said
+def test_doctor_finds_missing_fdb_entries_in_large_fleet(backend):
+    output = get_large_fleet(20, backend).doctor()()
+    assert ": 2 errors\nERROR   host[10,20]: no FDB entry for app0-host1 on host1" in output
 
 
 @given(st.sets(st.integers(0, 30), min_size=1), st.lists(st.tuples(*[st.integers(0, 30)] * 2), max_size=4))
-def test_samples_have_every_kind_of_peer(numbers, ranges):
+def test_sampled_peers_cover_every_address_range_combination(numbers, ranges):
     hosts = {str(n): Advertise("eth0", str(IPv4Address(n)), 1500, "") for n in numbers}
 
     def kinds(names):
         return {tuple(first <= int(name) <= last for first, last in ranges) for name in names}
 
     for host in hosts:
-        assert kinds(Samples(hosts).peers(host, ranges)) == kinds(hosts.keys() - {host})
+        assert kinds(PeerSampler(hosts).pick_peers(host, ranges)) == kinds(hosts.keys() - {host})
 
 
-def test_status_has_the_worst_hosts_first_and_verbose_has_all():
+def test_status_lists_worst_hosts_first_and_verbose_lists_all():
     *well, last = (HostState(name, "up", "", True, 99, "") for name in NAMES[:100])
     state = State((*well, replace(last, registered=False)), "", (), ())
-    lines = shown(text.state(state)).splitlines()
+    lines = render_reports(text.render_status(state)).splitlines()
     assert lines[1].startswith("host100 ")
     assert lines[31] == "… and 70 more hosts, 70 of them well; --verbose shows all"
     verbose = contextvars.copy_context()
-    verbose.run(LOUDNESS.set, Loudness.VERBOSE)
-    assert shown(verbose.run(text.state, state)).count(" of 99") == 100
+    verbose.run(VERBOSITY.set, Verbosity.VERBOSE)
+    assert render_reports(verbose.run(text.render_status, state)).count(" of 99") == 100
 
 
-def test_a_plan_has_what_does_harm_first():
+def test_truncated_plan_shows_destructive_steps_first():
     steps = [StartContainer(name, "it is down", f"app{n}") for n, name in enumerate(NAMES)]
-    said = shown(text.plan(make_plan(Stage("all", (*steps, RemoveVolume("host900", "old", "v")))), NAMES))
-    assert "\n\nhost900\n" in said
-    assert "… and 990 more steps, 0 of them destructive, on host[10-899,901-1000]" in said
-    assert said.count("\n") < 50
+    output = render_reports(
+        text.plan(make_plan(Stage("all", (*steps, RemoveVolume("host900", "old", "v")))), NAMES)
+    )
+    assert "\n\nhost900\n" in output
+    assert "… and 990 more steps, 0 of them destructive, on host[10-899,901-1000]" in output
+    assert output.count("\n") < 50
 
 
-def test_findings_beyond_a_page_are_counted_by_kind():
+def test_truncated_findings_are_counted_by_kind():
     long = error("gossip", f"{', '.join(NAMES)} are split")
-    said = shown(*text.findings([long, *(note("rows", f"of {name}", host=name) for name in NAMES)]))
-    assert "split\n" in said
-    assert said.endswith("… and 971 more; all are in --json\n  971 of rows (note)\n")
-    assert said.count("\n") < 50
+    output = render_reports(
+        *text.findings([long, *(note("rows", f"of {name}", host=name) for name in NAMES)])
+    )
+    assert "split\n" in output
+    assert output.endswith("… and 971 more; all are in --json\n  971 of rows (note)\n")
+    assert output.count("\n") < 50
 
 
-def test_a_grid_has_red_hosts_before_slow_ones():
-    rows = fleet(60, "swarm").proof_text()().splitlines()[2:6]
+def test_grid_lists_failing_hosts_before_slow_hosts():
+    rows = get_large_fleet(60, "swarm").proof_text()().splitlines()[2:6]
     assert [row.split()[1] for row in rows] == ["host60", "host58", "host59", "host2"]

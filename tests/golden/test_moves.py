@@ -1,4 +1,4 @@
-"""A move to a swarm and back: the plan line by line, and what comes of one that is broken off anywhere."""
+"""Migration to a swarm and its rollback: the golden plans, and recovery from an interruption at any step."""
 
 from __future__ import annotations
 
@@ -7,38 +7,38 @@ from pathlib import Path
 
 import pytest
 
-from overweave.hosts.migrate.to_store import to_store
-from overweave.hosts.migrate.to_swarm import finish, to_swarm
+from overweave.hosts.migrate.to_store import plan_turns_to_store
+from overweave.hosts.migrate.to_swarm import plan_store_removal, plan_turns_to_swarm
 
-from .moves import Movers, is_hold, wanted
-from .site import lines
-from .test_plans import deployed
+from .moves import MigratingFleet, is_address_holder, make_store_inventory
+from .site import format_plan_lines
+from .test_plans import make_deployed_site
 
-FIXED = {"IPAMConfig": {"IPv4Address": "10.77.0.50"}, "Aliases": ["db"]}
+FIXED_ADDRESS_SETTINGS = {"IPAMConfig": {"IPv4Address": "10.77.0.50"}, "Aliases": ["db"]}
 CONTAINERS = {
-    "host1": {"web": ("shop", {"shop": FIXED, "overweave": {}}), "job": ("bridge", {})},
+    "host1": {"web": ("shop", {"shop": FIXED_ADDRESS_SETTINGS, "overweave": {}}), "job": ("bridge", {})},
     "host2": {"cache": ("overweave", {"overweave": {"Aliases": ["redis"]}}), "side": ("container:cache", {})},
     "host3": {"front": ("shop", {"shop": {}})},
 }
 
 
-def movers():
-    fleet = Movers(deployed(wanted()), CONTAINERS)
+def make_store_fleet():
+    fleet = MigratingFleet(make_deployed_site(make_store_inventory()), CONTAINERS)
     fleet.hosts["host3"].containers["front"][0] = False
     return fleet
 
 
-def steps_of(turns):
+def list_turn_steps(turns):
     return [step for turn in turns for step in turn.plan.steps]
 
 
-def turn_lines(turns):
+def format_turn_lines(turns):
     for turn in turns:
         yield f"== {turn.host or 'all hosts'}, stops {list(turn.stops)}, proves {list(turn.proves)}"
-        yield from lines(turn.plan)
+        yield from format_plan_lines(turn.plan)
 
 
-def check(name, found):
+def assert_matches_golden(name, found):
     path = Path(__file__).with_name(f"{name}.txt")
     text = "\n".join(found) + "\n"
     if os.environ.get("OVERWEAVE_GOLDEN") == "write":
@@ -46,62 +46,62 @@ def check(name, found):
     assert text == path.read_text()
 
 
-def test_the_plan_of_a_move_of_its_way_back_and_of_its_end():
-    fleet = movers()
-    turns = to_swarm(fleet.site())
-    check("move-forth", turn_lines(turns))
-    fleet.carry_out(steps_of(turns))
-    assert to_swarm(fleet.site()) == ()
-    check("move-back", turn_lines(to_store(fleet.site())))
-    check("move-end", lines(finish(fleet.site())))
+def test_migration_rollback_and_finish_plans_match_golden_files():
+    fleet = make_store_fleet()
+    turns = plan_turns_to_swarm(fleet.site())
+    assert_matches_golden("move-forth", format_turn_lines(turns))
+    fleet.carry_out(list_turn_steps(turns))
+    assert plan_turns_to_swarm(fleet.site()) == ()
+    assert_matches_golden("move-back", format_turn_lines(plan_turns_to_store(fleet.site())))
+    assert_matches_golden("move-end", format_plan_lines(plan_store_removal(fleet.site())))
 
 
-def in_swarm():
-    fleet = movers()
-    fleet.carry_out(steps_of(to_swarm(fleet.site())))
+def make_migrated_fleet():
+    fleet = make_store_fleet()
+    fleet.carry_out(list_turn_steps(plan_turns_to_swarm(fleet.site())))
     return fleet
 
 
-WHOLE = len(steps_of(to_swarm(movers().site())))
-BACK = len(steps_of(to_store(in_swarm().site())))
+MIGRATION_STEP_COUNT = len(list_turn_steps(plan_turns_to_swarm(make_store_fleet().site())))
+ROLLBACK_STEP_COUNT = len(list_turn_steps(plan_turns_to_store(make_migrated_fleet().site())))
 
 
-def test_what_ran_runs_with_its_aliases_and_addresses_and_no_address_is_held_any_more():
-    before, after = movers().hosts, in_swarm().hosts
+def test_migration_keeps_container_settings_and_removes_address_holders():
+    before, after = make_store_fleet().hosts, make_migrated_fleet().hosts
     for host, machine in after.items():
-        for name, (ran, mode, seats) in machine.containers.items():
-            was = before[host].containers[name]
-            assert (ran, mode, {n: settings for n, (_, settings) in seats.items()}) == (
-                was[0],
-                was[1],
-                {n: settings for n, (_, settings) in was[2].items()},
+        for name, (running, mode, attachments) in machine.containers.items():
+            original = before[host].containers[name]
+            assert (running, mode, {n: settings for n, (_, settings) in attachments.items()}) == (
+                original[0],
+                original[1],
+                {n: settings for n, (_, settings) in original[2].items()},
             )
-            assert all(id_ == f"swarm's {n}" for n, (id_, _) in seats.items())
-        assert [name for name, (_, _, _, labels) in machine.ours.items() if is_hold(labels)] == []
+            assert all(id_ == f"swarm's {n}" for n, (id_, _) in attachments.items())
+        assert [name for name, (_, _, _, labels) in machine.ours.items() if is_address_holder(labels)] == []
 
 
-@pytest.mark.parametrize("number", range(WHOLE))
-def test_broken_off_behind_any_step_it_goes_on_and_leads_back(number):
-    fleet = movers()
-    fleet.carry_out(steps_of(to_swarm(fleet.site()))[:number])
-    fleet.carry_out(steps_of(to_swarm(fleet.site())))
-    assert to_swarm(fleet.site()) == ()
-    assert fleet.state() == in_swarm().state()
-    fleet = movers()
-    fleet.carry_out(steps_of(to_swarm(fleet.site()))[:number])
-    fleet.carry_out(steps_of(to_store(fleet.site())))
-    assert to_store(fleet.site()) == ()
-    assert fleet.state() == movers().state()
+@pytest.mark.parametrize("number", range(MIGRATION_STEP_COUNT))
+def test_interrupted_migration_can_resume_or_roll_back(number):
+    fleet = make_store_fleet()
+    fleet.carry_out(list_turn_steps(plan_turns_to_swarm(fleet.site()))[:number])
+    fleet.carry_out(list_turn_steps(plan_turns_to_swarm(fleet.site())))
+    assert plan_turns_to_swarm(fleet.site()) == ()
+    assert fleet.state() == make_migrated_fleet().state()
+    fleet = make_store_fleet()
+    fleet.carry_out(list_turn_steps(plan_turns_to_swarm(fleet.site()))[:number])
+    fleet.carry_out(list_turn_steps(plan_turns_to_store(fleet.site())))
+    assert plan_turns_to_store(fleet.site()) == ()
+    assert fleet.state() == make_store_fleet().state()
 
 
-@pytest.mark.parametrize("number", range(BACK))
-def test_broken_off_on_its_way_back_it_goes_on_and_leads_forth_again(number):
-    fleet = in_swarm()
-    fleet.carry_out(steps_of(to_store(fleet.site()))[:number])
-    fleet.carry_out(steps_of(to_store(fleet.site())))
-    assert to_store(fleet.site()) == ()
-    assert fleet.state() == movers().state()
-    fleet = in_swarm()
-    fleet.carry_out(steps_of(to_store(fleet.site()))[:number])
-    fleet.carry_out(steps_of(to_swarm(fleet.site())))
-    assert to_swarm(fleet.site()) == ()
+@pytest.mark.parametrize("number", range(ROLLBACK_STEP_COUNT))
+def test_interrupted_rollback_can_resume_or_migrate_again(number):
+    fleet = make_migrated_fleet()
+    fleet.carry_out(list_turn_steps(plan_turns_to_store(fleet.site()))[:number])
+    fleet.carry_out(list_turn_steps(plan_turns_to_store(fleet.site())))
+    assert plan_turns_to_store(fleet.site()) == ()
+    assert fleet.state() == make_store_fleet().state()
+    fleet = make_migrated_fleet()
+    fleet.carry_out(list_turn_steps(plan_turns_to_store(fleet.site()))[:number])
+    fleet.carry_out(list_turn_steps(plan_turns_to_swarm(fleet.site())))
+    assert plan_turns_to_swarm(fleet.site()) == ()

@@ -6,17 +6,17 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.hosts.migrate.preflight import findings, pool
-from overweave.remote.facts.swarm.migration import Overlay, Pool
+from overweave.hosts.migrate.preflight import check_migration_preconditions, choose_swarm_pool
+from overweave.remote.facts.swarm.migration import IpamPool, StoreOverlay
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 
 from . import moves
-from .test_moves import movers
-from .test_plans import deployed
+from .test_moves import make_store_fleet
+from .test_plans import make_deployed_site
 
 
-def finding_lines(site):
-    found = (finding for finding in findings(site) if finding.check != "move.restart")
+def list_finding_lines(site):
+    found = (finding for finding in check_migration_preconditions(site) if finding.check != "move.restart")
     return [f"{finding.where}: {finding.line}" if finding.where else finding.line for finding in found]
 
 
@@ -37,22 +37,24 @@ def with_container(site, name, **changes):
     return replace(site, state=site.state | {"host1": replace(seen, containers=containers)})
 
 
-RESERVED = (
+AUX_ADDRESS_WARNING = (
     "warning: network shop reserves 10.77.0.9 (--aux-address): a swarm may give these addresses to containers"
 )
 
 
-def test_a_fleet_that_can_be_moved_is_told_only_what_a_swarm_can_not_have():
-    assert finding_lines(movers().site()) == [RESERVED]
+def test_migratable_fleet_gets_only_aux_address_warning():
+    assert list_finding_lines(make_store_fleet().site()) == [AUX_ADDRESS_WARNING]
 
 
 @pytest.mark.parametrize(("version", "warned"), [("20.10.5", ["host1"]), ("20.10.24", [])])
 def test_only_container_of_a_host_on_a_network_gets_a_warning_on_old_engines(version, warned):
-    site = with_engine(movers().site(), "host1", version=version)
-    assert [finding.host for finding in findings(site) if finding.check == "move.restart"] == warned
+    site = with_engine(make_store_fleet().site(), "host1", version=version)
+    assert [
+        finding.host for finding in check_migration_preconditions(site) if finding.check == "move.restart"
+    ] == warned
 
 
-NETWORKS = [
+UNSUPPORTED_NETWORKS = [
     (
         {"name": "ingress"},
         "error: network ingress has a name that every swarm uses itself -> move its containers to a "
@@ -93,36 +95,36 @@ NETWORKS = [
 ]
 
 
-@pytest.mark.parametrize(("changes", "error"), NETWORKS)
-def test_a_network_that_no_swarm_can_have(changes, error):
-    overlay = replace(Overlay("id of n", "n", "overlay", (Pool("10.5.0.0/24"),)), **changes)
-    found = finding_lines(with_networks(movers().site(), overlay))
-    assert sorted(found) == sorted([error, RESERVED])
+@pytest.mark.parametrize(("changes", "error"), UNSUPPORTED_NETWORKS)
+def test_migration_refuses_network_unsupported_by_swarm(changes, error):
+    overlay = replace(StoreOverlay("id of n", "n", "overlay", (IpamPool("10.5.0.0/24"),)), **changes)
+    found = list_finding_lines(with_networks(make_store_fleet().site(), overlay))
+    assert sorted(found) == sorted([error, AUX_ADDRESS_WARNING])
 
 
-def test_the_fleets_own_network_is_to_be_there():
-    site = movers().site()
-    seen = {n: replace(its, networks=its.networks[1:]) for n, its in site.state.items()}
+def test_migration_refuses_store_without_fleet_network():
+    site = make_store_fleet().site()
+    seen = {n: replace(state, networks=state.networks[1:]) for n, state in site.state.items()}
     assert (
         "error: the store has no network overweave -> run `fab deploy-overlay` to create it, or name "
         "another one with --network"
-    ) in finding_lines(replace(site, state=seen))
+    ) in list_finding_lines(replace(site, state=seen))
 
 
-def test_a_store_in_etcd_is_none_that_a_move_begins_at():
-    site = movers().site()
-    its = site.facts.hosts["host2"]
-    arguments = tuple(a.replace("=consul://", "=etcd://") for a in its.unit.arguments)
-    unit = replace(its.unit, arguments=arguments)
-    hosts = site.facts.hosts | {"host2": replace(its, unit=unit)}
-    found = finding_lines(replace(site, facts=replace(site.facts, hosts=hosts)))
+def test_migration_refuses_etcd_store():
+    site = make_store_fleet().site()
+    host = site.facts.hosts["host2"]
+    arguments = tuple(a.replace("=consul://", "=etcd://") for a in host.unit.arguments)
+    unit = replace(host.unit, arguments=arguments)
+    hosts = site.facts.hosts | {"host2": replace(host, unit=unit)}
+    found = list_finding_lines(replace(site, facts=replace(site.facts, hosts=hosts)))
     assert (
         "host2: error: the engine uses a store in etcd, and only a store in Consul can be migrated -> run "
         "`fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
     ) in found
 
 
-ENGINES = [
+UNSUPPORTED_ENGINES = [
     (
         {"version": "1.12.6"},
         "host2: error: the host has Docker 1.12.6, without attachable networks -> see `fab backends`",
@@ -140,38 +142,38 @@ ENGINES = [
 ]
 
 
-@pytest.mark.parametrize(("changes", "error"), ENGINES)
-def test_an_engine_that_can_be_in_no_swarm(changes, error):
-    assert error in finding_lines(with_engine(movers().site(), "host2", **changes))
+@pytest.mark.parametrize(("changes", "error"), UNSUPPORTED_ENGINES)
+def test_migration_refuses_engine_that_cannot_join_swarm(changes, error):
+    assert error in list_finding_lines(with_engine(make_store_fleet().site(), "host2", **changes))
 
 
-def test_a_host_whose_flags_are_not_ours_or_that_has_none():
-    fleet = movers()
+def test_migration_refuses_foreign_or_missing_cluster_flags():
+    fleet = make_store_fleet()
     fleet.hosts["host2"].drop_in = ""
     assert (
         "host2: error: the engine has a cluster store that Overweave did not configure -> remove the "
         "cluster flags from its unit or daemon.json, then run `fab deploy-overlay`"
-    ) in finding_lines(fleet.site())
+    ) in list_finding_lines(fleet.site())
     fleet.hosts["host2"].flags = False
     assert (
         "host2: error: the engine has no cluster store -> run `fab deploy-overlay` first, or leave the "
         "host out and `fab add-host` it afterwards"
-    ) in finding_lines(fleet.site())
+    ) in list_finding_lines(fleet.site())
 
 
-def test_an_engine_that_is_not_named_would_lose_the_store():
-    site = movers().site()
+def test_migration_refuses_store_used_by_unlisted_engine():
+    site = make_store_fleet().site()
     store = replace(site.facts.store, nodes=site.facts.store.nodes | {"10.0.0.99:2376"})
     assert (
         "error: other engines use this store: 10.0.0.99:2376 -> name all hosts of the overlay: these engines "
         "would lose their overlay with the store"
-    ) in finding_lines(replace(site, facts=replace(site.facts, store=store)))
+    ) in list_finding_lines(replace(site, facts=replace(site.facts, store=store)))
 
 
-def test_containers_that_would_be_lost_or_look_for_the_old_network():
-    site = with_container(movers().site(), "web", removes_itself=True, mode="id of overweave")
-    assert finding_lines(site) == [
-        RESERVED,
+def test_migration_refuses_auto_remove_container_and_network_given_by_id():
+    site = with_container(make_store_fleet().site(), "web", removes_itself=True, mode="id of overweave")
+    assert list_finding_lines(site) == [
+        AUX_ADDRESS_WARNING,
         "host1: error: container web removes itself when it stops (--rm) -> wait until it has ended, or "
         "run it without --rm",
         "host1: error: container web was created with the id of network overweave instead of its name: the "
@@ -179,22 +181,24 @@ def test_containers_that_would_be_lost_or_look_for_the_old_network():
     ]
 
 
-def test_the_first_two_addresses_can_not_both_be_containers_own():
-    fleet = movers()
+def test_migration_refuses_network_with_first_two_addresses_fixed():
+    fleet = make_store_fleet()
     for number, name in ((128, "web"), (129, "job")):
         seats = {"shop": ["id of shop", {"IPAMConfig": {"IPv4Address": f"10.77.0.{number}"}}]}
         fleet.hosts["host1"].containers[name] = [True, "shop", seats]
-    assert finding_lines(fleet.site())[1:] == [
+    assert list_finding_lines(fleet.site())[1:] == [
         "error: containers have the first addresses of network shop as fixed ones: 10.77.0.128, "
         "10.77.0.129: a swarm needs one of them for itself -> run `docker network disconnect shop "
         "CONTAINER`, and connect it with another --ip"
     ]
 
 
-def test_the_swarms_own_network_gets_a_range_that_is_nobodys():
-    site = movers().site()
-    assert pool(site) == "10.240.0.0/12", "the hosts are in 10.0.0.0/24"
-    taken = Overlay("id of n", "n", "overlay", (Pool("10.0.0.0/24", "10.0.0.1"), Pool("10.254.0.0/16")))
-    assert pool(with_networks(site, taken)) == "10.224.0.0/12"
-    of_its_own = deployed(moves.wanted(swarm={"pool": "172.30.0.0/16"}))
-    assert pool(replace(site, facts=site.facts.with_fleet(of_its_own.fleet))) == "172.30.0.0/16"
+def test_swarm_pool_avoids_used_ranges_unless_configured():
+    site = make_store_fleet().site()
+    assert choose_swarm_pool(site) == "10.240.0.0/12", "the hosts are in 10.0.0.0/24"
+    taken = StoreOverlay(
+        "id of n", "n", "overlay", (IpamPool("10.0.0.0/24", "10.0.0.1"), IpamPool("10.254.0.0/16"))
+    )
+    assert choose_swarm_pool(with_networks(site, taken)) == "10.224.0.0/12"
+    configured = make_deployed_site(moves.make_store_inventory(swarm={"pool": "172.30.0.0/16"}))
+    assert choose_swarm_pool(replace(site, facts=site.facts.with_fleet(configured.fleet))) == "172.30.0.0/16"

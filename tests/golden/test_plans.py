@@ -18,41 +18,43 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.backends.cluster_store.preflight import store
-from overweave.backends.cluster_store.teardown import teardown
+from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.core.errors import FleetError, OverweaveError
-from overweave.core.findings import refusals
+from overweave.core.findings import findings_to_refusals
 from overweave.hosts import destroy
-from overweave.overlay.plan import plan_deployment
-from overweave.overlay.tunnel.phases import remove_unused
+from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.tunnel.phases import plan_unused_tunnel_removal
 from overweave.remote.steps import RestartEngine
 
-from .site import Site, inventory_of, lines
+from .site import Site, format_plan_lines, inventory_of
 
 SCENARIOS = sorted(Path(__file__).parent.glob("*.json"))
-ROUNDS = 3
+MAX_PLAN_ROUNDS = 3
 
 
-def deployed(wanted=None):
-    return deepcopy(_deployed(json.dumps(wanted or inventory_of(3))))
+def make_deployed_site(wanted=None):
+    return deepcopy(_make_deployed_site_cached(json.dumps(wanted or inventory_of(3))))
 
 
 @cache
-def _deployed(wanted):
+def _make_deployed_site_cached(wanted):
     site = Site(json.loads(wanted))
     deploy(site)
     return site
 
 
 def deploy(site, hosts=None):
-    """On all of a site's hosts, or on the first of them."""
+    """Deploy on all hosts of a site, or on the first ``hosts`` of them."""
     wanted = site.wanted
     site.wanted = wanted | {"hosts": dict(list(wanted["hosts"].items())[:hosts])}
     site.carry_out(plan_deployment(site.facts()))
     site.wanted = wanted
 
 
-def change(site, changes):
-    """``{"host1": {"running": false}}`` sets a box; ``site`` sets the site, ``inventory`` what is wanted.
+def apply_site_changes(site, changes):
+    """Apply a scenario's changes to a site.
+
+    ``{"host1": {"running": false}}`` sets a box; ``site`` sets the site, ``inventory`` what is wanted.
 
     A mapping is added to the one that is there: null takes a key away, "stopped" stops a container.
     """
@@ -60,33 +62,40 @@ def change(site, changes):
         if where == "inventory":
             site.wanted = site.wanted | values
             continue
-        thing = site if where == "site" else site.boxes[where]
+        target = site if where == "site" else site.boxes[where]
         for key, value in values.items():
-            assert hasattr(thing, key), f"{where} has no {key}"
-            now = getattr(thing, key)
-            if isinstance(now, dict):
-                value = {k: [now[k][0], False, now[k][2]] if v == "stopped" else v for k, v in value.items()}
-                value = {k: v for k, v in {**now, **value}.items() if v is not None}
-            setattr(thing, key, value)
+            assert hasattr(target, key), f"{where} has no {key}"
+            current = getattr(target, key)
+            if isinstance(current, dict):
+                value = {
+                    k: [current[k][0], False, current[k][2]] if v == "stopped" else v
+                    for k, v in value.items()
+                }
+                value = {k: v for k, v in {**current, **value}.items() if v is not None}
+            setattr(target, key, value)
 
 
-def outcome(scenario):
+def plan_scenario(scenario):
     base = inventory_of(scenario.get("hosts", 3), **scenario.get("inventory", {}))
     site = Site(base)
-    change(site, scenario.get("before", {}))
+    apply_site_changes(site, scenario.get("before", {}))
     if scenario["start"] == "deployed":
         deploy(site, scenario.get("deployed_hosts"))
-    change(site, scenario.get("changes", {}))
+    apply_site_changes(site, scenario.get("changes", {}))
     fleet, facts = site.fleet, site.facts()
     task = scenario.get("task", "deploy")
     try:
         if task == "deploy":
-            return list(lines(plan_deployment(facts, replace_network=scenario.get("replace_network", False))))
+            return list(
+                format_plan_lines(
+                    plan_deployment(facts, replace_network=scenario.get("replace_network", False))
+                )
+            )
         assert task == "destroy"
         if fleet.in_swarm:
-            return list(lines(destruction(site)))
-        plan = teardown(facts)
-        return [*lines(plan), *lines(remove_unused(facts, plan))]
+            return list(format_plan_lines(plan_site_teardown(site)))
+        plan = plan_teardown(facts)
+        return [*format_plan_lines(plan), *format_plan_lines(plan_unused_tunnel_removal(facts, plan))]
     except FleetError as e:
         return [f"refused: {line}" for error in e.failures for line in str(error).splitlines()]
     except OverweaveError as e:
@@ -94,68 +103,68 @@ def outcome(scenario):
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_scenario(path):
+def test_scenario_plan_matches_golden_file(path):
     scenario = json.loads(path.read_text())
-    found = outcome(scenario)
+    found = plan_scenario(scenario)
     if os.environ.get("OVERWEAVE_GOLDEN") == "write":
         path.write_text(json.dumps(scenario | {"plan": found}, indent=2, ensure_ascii=False) + "\n")
     assert found == json.loads(path.read_text())["plan"]
 
 
-def settle(site):
-    """Plan and carry out until nothing is left. Returns the plans."""
+def converge_site(site):
+    """Plan and apply until the plan is empty, and return the plans."""
     plans = []
     while left := plan_deployment(site.facts(), replace_network=True):
         plans.append(left)
-        assert len(plans) <= ROUNDS, [list(lines(p)) for p in plans]
+        assert len(plans) <= MAX_PLAN_ROUNDS, [list(format_plan_lines(p)) for p in plans]
         site.carry_out(left)
     return plans
 
 
 @pytest.mark.parametrize(("count", "servers"), [(1, 1), (2, 1), (3, None), (3, 3), (5, 3), (25, 5)])
-def test_one_plan_deploys_a_clean_site_and_nothing_is_left_to_do(count, servers):
-    site = Site(with_servers(count, servers))
-    assert len(settle(site)) == 1
+def test_clean_site_converges_in_single_plan(count, servers):
+    site = Site(make_inventory_with_servers(count, servers))
+    assert len(converge_site(site)) == 1
 
 
-def test_files_that_let_agents_and_engines_in_are_there_before_who_reads_them():
-    site = deployed()
+def test_secret_files_are_written_before_their_readers_start():
+    site = make_deployed_site()
     for box in site.boxes.values():
         box.secret_files = {}
         box.containers["app"] = ["busybox:1.36", True, {}]
     site.granted, site.issued = False, {}
-    settle(site)
+    converge_site(site)
 
 
 @pytest.mark.parametrize(("count", "servers"), [(1, 1), (3, 1), (3, 3), (5, 3)])
-def test_one_plan_deploys_a_store_that_runs_as_services(count, servers):
+def test_store_run_as_service_deploys_in_single_plan(count, servers):
     site = Site(inventory_of(count, store={"run_as": "service", "servers": servers}))
-    assert len(settle(site)) == 1
+    assert len(converge_site(site)) == 1
 
 
 @pytest.mark.parametrize("servers", [1, 3])
-def test_one_plan_moves_a_store_to_its_other_form_and_back(servers):
+def test_store_moves_between_container_and_service_without_engine_restart(servers):
     forms = ({"image": "consul:1.8.7", "servers": servers}, {"run_as": "service", "servers": servers})
-    site = deployed(inventory_of(5, store=forms[0]))
+    site = make_deployed_site(inventory_of(5, store=forms[0]))
     for wanted in reversed(forms):
         site.wanted = site.wanted | {"store": wanted}
-        (made,) = settle(site)
-        assert not any(isinstance(step, RestartEngine) for step in made.steps)
+        (plan,) = converge_site(site)
+        assert not any(isinstance(step, RestartEngine) for step in plan.steps)
         assert ("consul:1.8.7" in site.boxes["host1"].images) == ("image" in wanted)
 
 
-IN_A_SWARM = {"backend": "swarm", "store": {}}
+SWARM_SETTINGS = {"backend": "swarm", "store": {}}
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 11])
-def test_one_plan_deploys_a_swarm_on_a_clean_site_and_restarts_no_engine(count):
-    site = Site(inventory_of(count, **IN_A_SWARM))
-    (made,) = settle(site)
-    assert not any(isinstance(step, RestartEngine) for step in made.steps)
+def test_swarm_deploys_in_single_plan_without_engine_restart(count):
+    site = Site(inventory_of(count, **SWARM_SETTINGS))
+    (plan,) = converge_site(site)
+    assert not any(isinstance(step, RestartEngine) for step in plan.steps)
 
 
-def begun(site, host):
-    """A swarm that somebody else has begun on one host, as it was before any deployment."""
+def init_foreign_swarm(site, host):
+    """Give one host a swarm that existed before any deployment."""
     box = site.boxes[host]
     site.nodes = {"n1": {"name": box.hostname, "role": "manager"}}
     box.member = {"state": "active", "node": "n1", "address": box.address, "manager": True}
@@ -165,28 +174,28 @@ def begun(site, host):
 
 @pytest.mark.parametrize("count", [1, 3, 4])
 @pytest.mark.parametrize("of", ["", "host1", "last"])
-def test_a_teardown_leaves_hosts_as_they_were_in_a_swarm_or_without_one(count, of):
-    site = Site(inventory_of(count, **IN_A_SWARM))
+def test_swarm_teardown_restores_hosts_and_keeps_preexisting_swarm(count, of):
+    site = Site(inventory_of(count, **SWARM_SETTINGS))
     if of:
-        begun(site, f"host{count}" if of == "last" else of)
+        init_foreign_swarm(site, f"host{count}" if of == "last" else of)
     before, nodes = site.facts(), dict(site.nodes)
-    settle(site)
+    converge_site(site)
     assert site.facts() != before
-    site.carry_out(destruction(site))
+    site.carry_out(plan_site_teardown(site))
     assert (site.facts(), site.nodes) == (before, nodes)
-    assert not destruction(site)
+    assert not plan_site_teardown(site)
 
 
-def destruction(site):
+def plan_site_teardown(site):
     return destroy.make_teardown(SimpleNamespace(fleet=site.fleet), site.facts())
 
 
 @pytest.mark.parametrize(("first", "then"), [(1, 3), (1, 5), (3, 1), (3, 5), (5, 3)])
-def test_managers_are_added_and_taken_away_and_the_swarm_has_a_majority_all_the_time(first, then):
-    site = deployed(inventory_of(6, **IN_A_SWARM, swarm={"managers": first}))
+def test_changing_manager_count_keeps_quorum(first, then):
+    site = make_deployed_site(inventory_of(6, **SWARM_SETTINGS, swarm={"managers": first}))
     site.wanted = site.wanted | {"swarm": {"managers": then}}
-    settle(site)
-    assert [its["role"] for its in site.nodes.values()].count("manager") == then
+    converge_site(site)
+    assert [node["role"] for node in site.nodes.values()].count("manager") == then
 
 
 @given(
@@ -197,24 +206,24 @@ def test_managers_are_added_and_taken_away_and_the_swarm_has_a_majority_all_the_
     st.sampled_from(["", "network gone", "network differs", "clean"]),
     st.sampled_from([1, 3]),
 )
-def test_a_few_plans_mend_a_swarm_and_then_nothing_is_left_to_do(damages, more, managers):
-    wanted = inventory_of(3, **IN_A_SWARM, swarm={"managers": managers})
-    site = Site(wanted) if more == "clean" else deployed(wanted)
-    for what, hosts in damages.items():
+def test_damaged_swarm_converges_and_keeps_user_containers(damages, more, managers):
+    wanted = inventory_of(3, **SWARM_SETTINGS, swarm={"managers": managers})
+    site = Site(wanted) if more == "clean" else make_deployed_site(wanted)
+    for kind, hosts in damages.items():
         # While no manager runs, nobody knows what to do.
         few = hosts - {"host1"} if managers == 1 else sorted(hosts)[:1]
-        for name in sorted(few if what == "down" and more != "clean" else hosts):
-            damage(site, what, site.boxes[name])
+        for name in sorted(few if kind == "down" and more != "clean" else hosts):
+            damage_host(site, kind, site.boxes[name])
     if more == "network gone":
-        site.shared = {n: its for n, its in site.shared.items() if n != "overweave"}
+        site.shared = {n: network for n, network in site.shared.items() if n != "overweave"}
     elif more == "network differs":
         site.shared["overweave"] = ["overlay", "swarm", ["10.99.0.0/16"], {}]
-    settle(site)
+    converge_site(site)
     users = [name for box in site.boxes.values() for name in box.containers if name == "web"]
     assert len(users) == len(damages.get("user container", ())), "what users run is never removed"
 
 
-def with_servers(hosts, servers):
+def make_inventory_with_servers(hosts, servers):
     wanted = inventory_of(hosts)
     return wanted | {"store": wanted["store"] | {"servers": servers}}
 
@@ -230,9 +239,9 @@ DAMAGE = st.dictionaries(
 )  # fmt: skip
 
 
-def damage(site, what, box):
+def damage_host(site, kind, box):
     anchors = [n for n in box.containers if n.startswith("overweave-anchor")]
-    match what:
+    match kind:
         case "down":
             box.running = False
         case "flags lost":
@@ -262,16 +271,16 @@ def damage(site, what, box):
 
 
 @pytest.mark.parametrize("is_gone", [False, True])
-def test_an_engine_that_is_down_is_not_waited_for_with_a_server_that_may_be_gone(is_gone):
-    wanted = with_servers(3, 3)
-    site = deployed(wanted)
+def test_down_engine_with_stopped_or_missing_server_needs_second_plan(is_gone):
+    wanted = make_inventory_with_servers(3, 3)
+    site = make_deployed_site(wanted)
     box = site.boxes["host1"]
     box.running = False
     if is_gone:
         del box.containers["consul"]
     else:
         box.containers["consul"][1] = False
-    assert len(settle(site)) > 1
+    assert len(converge_site(site)) > 1
 
 
 @given(
@@ -282,15 +291,13 @@ def test_an_engine_that_is_down_is_not_waited_for_with_a_server_that_may_be_gone
     ),
     st.sampled_from([1, 3]),
 )
-def test_whatever_was_broken_a_few_plans_mend_it_and_then_nothing_is_left_to_do(
-    damages, more, islands, servers
-):
-    wanted = with_servers(3, servers)
-    site = Site(wanted) if more == "clean" else deployed(wanted)
+def test_damaged_store_site_converges_and_keeps_user_containers(damages, more, islands, servers):
+    wanted = make_inventory_with_servers(3, servers)
+    site = Site(wanted) if more == "clean" else make_deployed_site(wanted)
     site.islands = islands
-    for what, hosts in damages.items():
+    for kind, hosts in damages.items():
         for name in sorted(hosts):
-            damage(site, what, site.boxes[name])
+            damage_host(site, kind, site.boxes[name])
     store = site.boxes["host1"].containers
     if more == "store stopped":
         store["consul"][1] = False
@@ -300,7 +307,7 @@ def test_whatever_was_broken_a_few_plans_mend_it_and_then_nothing_is_left_to_do(
         site.shared = {}
     elif more == "network differs":
         site.shared["overweave"] = ("overlay", "global", ["10.99.0.0/16"], {})
-    settle(site)
+    converge_site(site)
     users = [name for box in site.boxes.values() for name in box.containers if name == "web"]
     assert len(users) == len(damages.get("user container", ())), "what users run is never removed"
 
@@ -309,9 +316,9 @@ def test_whatever_was_broken_a_few_plans_mend_it_and_then_nothing_is_left_to_do(
     ("box", "network"),
     [("host1", {}), ("host1", {"overweave": ["10.211.0.0/16"]}), ("host2", {"overweave": ["10.211.0.0/16"]})],
 )
-def test_after_a_replacement_nothing_is_refused_any_more(box, network):
+def test_plan_after_network_replacement_is_empty(box, network):
     """`deploy` plans again without --replace-network: a refusal then would come after changes."""
-    site = deployed()
+    site = make_deployed_site()
     site.shared = {} if network else {"overweave": ("overlay", "global", ["10.99.0.0/16"], {})}
     site.boxes[box].networks |= network
     for other in site.boxes.values():
@@ -320,26 +327,26 @@ def test_after_a_replacement_nothing_is_refused_any_more(box, network):
     assert not plan_deployment(site.facts())
 
 
-def test_what_was_there_is_not_noted_while_nobody_can_say_what_was_there():
+def test_original_state_is_not_recorded_while_engine_is_down():
     """Else a teardown takes away images and networks that the host had before."""
     site = Site()
     site.boxes["host2"].images = ["busybox:1.36"]
     site.boxes["host2"].running = False
     site.carry_out(plan_deployment(site.facts()))
-    settle(site)
+    converge_site(site)
     assert site.boxes["host2"].before.images == {"busybox:1.36"}
     assert "bridge" in site.boxes["host2"].before.networks
 
 
-def test_a_folder_that_the_first_of_two_plans_made_is_not_noted_as_the_hosts_own():
+def test_drop_in_folder_from_first_plan_is_not_recorded_as_preexisting():
     """Else a teardown leaves it behind, empty."""
     site = Site()
     site.boxes["host1"].running = False
-    settle(site)
+    converge_site(site)
     assert site.boxes["host1"].before.drop_in_folder is False
 
 
-def test_several_refusals_are_one_error_that_says_all_of_them():
+def test_multiple_refusals_are_combined_in_single_error():
     site = Site()
     site.boxes["host2"].member = {"state": "active"}
     site.wanted["backend"] = "consul"
@@ -355,8 +362,8 @@ def test_several_refusals_are_one_error_that_says_all_of_them():
     )
 
 
-def test_hosts_whose_addresses_are_all_refused_are_refused_and_no_crash():
-    site = deployed()
+def test_missing_advertise_interface_on_all_hosts_is_refused():
+    site = make_deployed_site()
     site.wanted = site.wanted | {
         "hosts": {n: h | {"advertise": "eth9"} for n, h in site.wanted["hosts"].items()}
     }
@@ -364,20 +371,22 @@ def test_hosts_whose_addresses_are_all_refused_are_refused_and_no_crash():
         plan_deployment(site.facts())
 
 
-def test_a_teardown_of_a_part_of_an_overlay_names_who_would_lose_it():
-    site = deployed()
+def test_partial_teardown_refusal_names_other_engines_using_store():
+    site = make_deployed_site()
     nodes = frozenset({"10.0.0.11:2376", "10.0.0.12:2376"})
-    assert store.others(site.facts(), frozenset()) == [], "each is known by what its engine announces"
+    assert store.check_no_foreign_engines(site.facts(), frozenset()) == [], (
+        "each is known by what its engine announces"
+    )
     site.wanted = site.wanted | {"hosts": {n: site.wanted["hosts"][n] for n in ("host1", "host2")}}
-    assert [str(e) for e in refusals(store.others(site.facts(), nodes))] == [
+    assert [str(e) for e in findings_to_refusals(store.check_no_foreign_engines(site.facts(), nodes))] == [
         "other engines use this store: 10.0.0.13:2376\n"
         "  -> name all hosts of the overlay: these engines would lose their overlay with the store"
     ]
-    assert store.others(site.facts(), nodes | {"10.0.0.13:2376"}) == []
-    assert store.others(Site().facts(), frozenset()) == []
+    assert store.check_no_foreign_engines(site.facts(), nodes | {"10.0.0.13:2376"}) == []
+    assert store.check_no_foreign_engines(Site().facts(), frozenset()) == []
 
 
-def test_a_teardown_leaves_a_site_as_it_was():
+def test_store_teardown_restores_original_site():
     site = Site()
     site.boxes["host2"].images = ["busybox:1.36", "nginx:1"]
     site.boxes["host3"].drop_in_folder = True
@@ -385,10 +394,10 @@ def test_a_teardown_leaves_a_site_as_it_was():
     site.carry_out(plan_deployment(before))
     assert site.facts() != before
     facts = site.facts()
-    site.carry_out(teardown(facts))
+    site.carry_out(plan_teardown(facts))
     for box in site.boxes.values():
         assert box.started == 3
         box.started = 1
         box.registered = box.gossips = True
     assert site.facts() == before
-    assert not teardown(site.facts())
+    assert not plan_teardown(site.facts())

@@ -10,16 +10,16 @@ from importlib import resources
 from pathlib import Path
 
 import pytest
-from tests.unit.agent.test_policy import MEMBERS, rules_of
+from tests.unit.agent.model.test_policy import MEMBERS, parse_rules
 
-from overweave.agent import policy_tables, routed_guard
-from overweave.agent.policy import Policy, terms_of
-from overweave.agent.routed_bgp import Bgp, Router, Uplink
-from overweave.agent.routed_config import Config
-from overweave.agent.routed_names import Container
+from overweave.agent.model.policy import Policy, build_container_terms
+from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink
+from overweave.agent.model.routed_config import RoutedConfig
+from overweave.agent.routed import guard, policy_tables
+from overweave.agent.routed.names import RoutedContainer
 
-CONFIG = Config("net", "10.211.0.0/16", "fd4f:5700::/48", 24, "vxlan", 8472, 1450, 1, MEMBERS, number=1)
-BGP = Bgp(65001, (Router("10.0.0.254", 65000),), ("192.0.2.0/24",), (Uplink(1, ("eth0",), ()),))
+CONFIG = RoutedConfig("net", "10.211.0.0/16", "fd4f:5700::/48", 24, "vxlan", 8472, 1450, 1, MEMBERS, number=1)
+BGP = BgpConfig(65001, (Router("10.0.0.254", 65000),), ("192.0.2.0/24",), (Uplink(1, ("eth0",), ()),))
 POLICY = [
     {
         "to": {"name": "db"},
@@ -32,24 +32,32 @@ POLICY = [
 def render_routed_guard(**settings):
     config = CONFIG._replace(**settings)
     policies = (
-        f"# ip xfrm policy add {key} {action}\n" for key, action in routed_guard.policies(config).items()
+        f"# ip xfrm policy add {key} {action}\n" for key, action in guard.build_xfrm_policies(config).items()
     )
-    openings = (f"# iptables -A {rule}\n" for rule in routed_guard.openings(config, 0))
-    return "".join((routed_guard.table(config), *policies, *openings))
+    openings = (f"# iptables -A {rule}\n" for rule in guard.build_iptables_accepts(config, 0))
+    return "".join((guard.render_guard_table(config), *policies, *openings))
 
 
 def render_policy(*names):
-    """Each name is that of one host's container."""
+    """Render the policy tables for one container per host, with the given names."""
     containers = {}
     for number, name in enumerate(names, 1):
-        addresses, terms = tuple(str(own[2]) for own in CONFIG.slices(number)), tuple(terms_of(name, {}))
-        containers[number] = [Container(addresses, (name,), terms, "veth0", (("tcp", "", 15432, 5432),))]
-    return policy_tables.tables(Policy(rules_of(POLICY), CONFIG), containers, ["10.0.0.53"])
+        addresses, terms = (
+            tuple(str(subnet[2]) for subnet in CONFIG.slices(number)),
+            tuple(build_container_terms(name, {})),
+        )
+        containers[number] = [
+            RoutedContainer(addresses, (name,), terms, "veth0", (("tcp", "", 15432, 5432),))
+        ]
+    return policy_tables.render_policy_tables(Policy(parse_rules(POLICY), CONFIG), containers, ["10.0.0.53"])
 
 
 def render_tunnel_guard():
-    """Without a verb, the script only defines its functions. Two more stand for the host's file and link."""
-    script = (resources.files("overweave.core") / "templates/tunnel-guard.sh").read_text()
+    """Render the tunnel guard's rules.
+
+    Without a verb, the script only defines its functions. Two stubs replace the host's file and link.
+    """
+    script = (resources.files("overweave") / "overlay/tunnel/tunnel-guard.sh").read_text()
     script += """
         subnet=10.64.0.0/24 sources='10.64.0.1 10.0.0.1' targets=10.0.0.2 ports='udp/4789 udp/7946 tcp/7946'
         cat() { echo "$ports"; }
@@ -72,7 +80,7 @@ RULESETS = {
 
 
 @pytest.mark.parametrize("name", RULESETS)
-def test_ruleset_is_as_recorded(name):
+def test_ruleset_matches_golden_file(name):
     path, text = Path(__file__).with_name("rulesets") / f"{name}.nft", RULESETS[name]()
     if os.environ.get("OVERWEAVE_GOLDEN") == "write":
         path.write_text(text)

@@ -9,25 +9,25 @@ import sys
 
 import pytest
 
-ROOM = 100
-"""Calls within calls that are enough for pytest to describe an error."""
+MIN_FREE_FRAMES = 100
+"""The number of stack frames that are enough for pytest to describe an error."""
 
 
-def has_room(calls=ROOM):
+def has_free_stack(calls=MIN_FREE_FRAMES):
     try:
-        return calls == 0 or has_room(calls - 1)
+        return calls == 0 or has_free_stack(calls - 1)
     except RecursionError:
         return False
 
 
 @pytest.fixture(autouse=True, scope="session")
 def _ignore_finalizers_without_stack():
-    of_pytest = sys.unraisablehook
+    pytest_hook = sys.unraisablehook
 
     def hook(unraisable):
-        if has_room():
-            of_pytest(unraisable)
+        if has_free_stack():
+            pytest_hook(unraisable)
 
     sys.unraisablehook = hook
     yield
-    sys.unraisablehook = of_pytest
+    sys.unraisablehook = pytest_hook

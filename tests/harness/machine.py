@@ -25,11 +25,11 @@ PROGRAMS_BY_TEST = {
         "vagrant": "vagrant",
         "/usr/share/vagrant-plugins/plugins.d/vagrant-libvirt.json": "vagrant-libvirt",
     },
-    "unit/cli/test_completion.py.*zsh": {"zsh": "zsh"},
-    "unit/cli/test_completion.py.*fish": {"fish": "fish"},
+    "unit/cli/shell/test_completion.py.*zsh": {"zsh": "zsh"},
+    "unit/cli/shell/test_completion.py.*fish": {"fish": "fish"},
     # It unpacks Debian's Prometheus.
     "test_alerts.py": {"apt-get": "apt"},
-    "unit/remote/ssh/|unit/cli/test_vagrant_option": {"ssh": "openssh-client"},
+    "unit/remote/ssh/|unit/cli/execution/test_vagrant_option": {"ssh": "openssh-client"},
     "unit/inventory/test_(ansible|recognise|ssh_config|vagrant_program)": {"ssh": "openssh-client"},
     "unit/test_package.py|test_released.py|test_routed_upgrade.py": {"git": "git"},
     "test_other_swarms.py.*external_authority": {"cfssl": "golang-cfssl"},
@@ -50,7 +50,7 @@ def list_missing_packages(item):
         programs |= needed if item.get_closest_marker(mark) else {}
     for pattern, needed in PROGRAMS_BY_TEST.items():
         programs |= needed if re.search(pattern, item.nodeid) else {}
-    return requirements.missing_packages(programs, _is_installed)
+    return requirements.list_missing_packages(programs, _is_installed)
 
 
 def find_missing_privilege(item):

@@ -1,7 +1,7 @@
-"""A pytest plugin for the order of the tests, their workers and their shards.
+"""A pytest plugin that orders tests and assigns them to workers and shards.
 
-To boot a worker's hosts, deploy on them and clean them takes longer than most tests. So files that need them
-alike follow each other on one worker. No test may depend on that, and `--reverse` shows whether one does.
+Booting, deploying and cleaning a worker's hosts takes longer than most tests, so files that need the same
+setup run in a row on one worker. No test may depend on that order, and `--reverse` shows whether one does.
 """
 
 import argparse
@@ -13,12 +13,12 @@ from tests.lab.marks import CURRENT_ID
 from xdist.scheduler import LoadFileScheduling
 
 MAX_WORKERS = 6
-MIXED = (
+MIXED_STATE_FILES = (
     "packages preflight_hosts refusals preflight_pairs apply_networks commands access swarm batches "
     "interrupt audit hostile lock take_back ssh drop_in names firewalld_reload"
 )
 """Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
-LONGEST = (
+LONGEST_FILES = (
     "campaign other_swarms conformance differential routed_procedures tunnel_move store_servers released"
 )
 CHAINS = (
@@ -34,11 +34,12 @@ CHAINS = (
         "tunnel_move diagnosis tunnel interrupt",
     ),
     ("", "deploy store secrets reports proof diagnosis trace faults runbooks doctor data_lost boot migrate"),
-    ("", MIXED),
-    *(("", name) for name in LONGEST.split()),
+    ("", MIXED_STATE_FILES),
+    *(("", name) for name in LONGEST_FILES.split()),
 )
-"""Files of tests/lab, a chain for one worker in each entry: for their tests on the shared hosts with the
-current engine, or for all others. These come first, so that no long one is left alone at the end."""
+"""Sequences of tests/lab files, each for one worker. An entry covers either the tests on the shared hosts
+with the current engine, or all others. Chains run first, so that no long one is left running alone at the
+end."""
 
 
 def pytest_addoption(parser):
@@ -53,7 +54,7 @@ def parse_shard(text):
     return int(found[1]), int(found[2])
 
 
-def find_place(nodeid):
+def find_chain_position(nodeid):
     """Return the number of the first chain that has a test, and the position of its file there."""
     name = nodeid.partition("::")[0].removeprefix("tests/lab/test_").removesuffix(".py")
     wanted = CURRENT_ID if CURRENT_ID in nodeid else ""
@@ -65,7 +66,7 @@ def find_place(nodeid):
 
 def find_group(nodeid):
     """Name the tests that run together, in one shard and on one worker: a chain, or else a file."""
-    chain, _ = find_place(nodeid)
+    chain, _ = find_chain_position(nodeid)
     return f"chain {chain}" if chain < len(CHAINS) else nodeid.partition("::")[0]
 
 
@@ -74,8 +75,8 @@ def pytest_collection_modifyitems(config, items):
     """Sort after pytest itself, which groups tests by the parameters of their fixtures."""
 
     def rank(item):
-        chain, file = find_place(item.nodeid)
-        late = chain == CHAINS.index(("", MIXED)) and "deployed" in item.fixturenames
+        chain, file = find_chain_position(item.nodeid)
+        late = chain == CHAINS.index(("", MIXED_STATE_FILES)) and "deployed" in item.fixturenames
         return item.get_closest_marker("lab") is None, chain, late, file
 
     groups = {}
@@ -98,7 +99,10 @@ def pytest_xdist_make_scheduler(config, log):
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers():
-    """A lab waits for part of its time, so one more than the cores keeps them busy. With more, the hosts'
-    own timeouts begin to expire."""
+    """Choose the number of workers.
+
+    A lab waits for part of its time, so one more than the cores keeps them busy. With more, the hosts'
+    own timeouts begin to expire.
+    """
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     return min(cores + 1, MAX_WORKERS)

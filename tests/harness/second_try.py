@@ -16,19 +16,19 @@ import pytest
 
 from overweave.core.errors import DeadlineExceeded
 
-HANDFUL = 5
-"""With more to run again, something is wrong that is no bad luck."""
+MAX_RETRIED_TESTS = 5
+"""More timeouts than this indicate a real fault, not bad luck."""
 
-TIMEOUTS = (DeadlineExceeded, subprocess.TimeoutExpired)
+TIMEOUT_ERRORS = (DeadlineExceeded, subprocess.TimeoutExpired)
 
-KEPT = Path("build/flaky.txt")
-"""How each flaky test failed, in the checkout."""
+FLAKY_REPORT = Path("build/flaky.txt")
+"""The file in the checkout that records how each flaky test failed."""
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item, call):
     report = yield
-    is_timeout = call.excinfo is not None and call.excinfo.errisinstance(TIMEOUTS)
+    is_timeout = call.excinfo is not None and call.excinfo.errisinstance(TIMEOUT_ERRORS)
     report.may_retry = is_timeout and item.get_closest_marker("lab") is not None
     return report
 
@@ -48,7 +48,7 @@ def pytest_configure(config: pytest.Config) -> None:
 class SecondTry:
     def __init__(self, config: pytest.Config) -> None:
         self.config = config
-        self.kept = config.rootpath / KEPT
+        self.kept = config.rootpath / FLAKY_REPORT
         self.kept.unlink(missing_ok=True)
         self.failed: dict[str, list[pytest.TestReport]] = {}
         self.flaky: list[pytest.TestReport] = []
@@ -61,11 +61,11 @@ class SecondTry:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
-        """Behind xdist's, which ends the workers."""
+        """Retry the tests that timed out. This runs after xdist's hook, which ends the workers."""
         if exitstatus != pytest.ExitCode.TESTS_FAILED or session.shouldfail or session.shouldstop:
             return
-        if len(self.failed) > HANDFUL:
-            self.told.append(f"none: {len(self.failed)} timed out, and {HANDFUL} at most get one")
+        if len(self.failed) > MAX_RETRIED_TESTS:
+            self.told.append(f"none: {len(self.failed)} timed out, and {MAX_RETRIED_TESTS} at most get one")
             return
         try:
             for name, reports in self.failed.items():
@@ -80,7 +80,7 @@ class SecondTry:
         self.correct(self.config.pluginmanager.getplugin("terminalreporter").stats)
 
     def correct(self, stats: dict[str, list[pytest.TestReport]]) -> None:
-        """What is flaky has passed, in the list of failures and in the last line, which counts."""
+        """Count flaky tests as passed, in the list of failures and in the final totals."""
         for kind in ("failed", "error"):
             stats[kind] = [report for report in stats.get(kind, ()) if report not in self.flaky]
             if not stats[kind]:
@@ -88,8 +88,9 @@ class SecondTry:
         # One that failed when it was cleaned up is among those that passed already.
         stats.setdefault("passed", []).extend(report for report in self.flaky if report.when != "teardown")
 
-    def passes(self, unit: str) -> bool:
-        words = ("-m", self.config.option.markexpr, "-p", "no:cacheprovider", "-q", unit)
+    def passes(self, nodeid: str) -> bool:
+        """Run one test again in its own process, and return whether it passed."""
+        words = ("-m", self.config.option.markexpr, "-p", "no:cacheprovider", "-q", nodeid)
         with subprocess.Popen(
             (sys.executable, "-m", "pytest", *words),
             cwd=self.config.rootpath,
@@ -101,13 +102,13 @@ class SecondTry:
             process_group=0,
         ) as child:
             try:
-                said, _ = child.communicate()
+                output, _ = child.communicate()
             except KeyboardInterrupt:
                 child.send_signal(signal.SIGINT)
                 child.communicate()
                 raise
         if child.returncode:
-            self.told.append(f"the second try of {unit} failed, too:\n{said}")
+            self.told.append(f"the second try of {nodeid} failed, too:\n{output}")
         return child.returncode == 0
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
@@ -115,10 +116,10 @@ class SecondTry:
             terminalreporter.section("second try")
             terminalreporter.write_line(text)
         if self.flaky:
-            how = "\n".join(f"{report.nodeid}\n{report.longreprtext}\n" for report in self.flaky)
+            details = "\n".join(f"{report.nodeid}\n{report.longreprtext}\n" for report in self.flaky)
             self.kept.parent.mkdir(exist_ok=True)
-            self.kept.write_text(how)
-            terminalreporter.section(f"timed out at first, and passed alone; {KEPT} has this, too")
-            terminalreporter.write_line(how)
+            self.kept.write_text(details)
+            terminalreporter.section(f"timed out at first, and passed alone; {FLAKY_REPORT} has this, too")
+            terminalreporter.write_line(details)
             for name in dict.fromkeys(report.nodeid for report in self.flaky):
                 terminalreporter.write_line(f"flaky: {name}")

@@ -11,7 +11,7 @@ from tests.harness import machine
 
 from overweave.lab import image, packages, recipe
 
-LACKS = "this machine lacks "
+SKIP_PREFIX = "this machine lacks "
 REQUIRE_ALL = "OVERWEAVE_REQUIRE_ALL"
 """If this variable is set, as in CI, a test that can't run is a failure."""
 
@@ -21,7 +21,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    config.pluginmanager.register(Summary())
+    config.pluginmanager.register(TierSummary())
 
 
 def pytest_itemcollected(item):
@@ -49,7 +49,7 @@ def pytest_runtestloop(session):
     if is_whole_run and {(machine.LAB, ""), (machine.LONG, "")} & obstacles.keys():
         packages.ensure(print)
         for engine in recipe.RECIPES:
-            image.ensure(engine, print)
+            image.ensure_engine_image(engine, print)
     return True
 
 
@@ -59,14 +59,14 @@ def pytest_runtest_setup(item):
         skip_for_lack_of(obstacle)
 
 
-def skip_for_lack_of(what):
+def skip_for_lack_of(requirement):
     if os.environ.get(REQUIRE_ALL):
-        pytest.fail(LACKS + what, pytrace=False)
-    pytest.skip(LACKS + what)
+        pytest.fail(SKIP_PREFIX + requirement, pytrace=False)
+    pytest.skip(SKIP_PREFIX + requirement)
 
 
-class Summary:
-    """Counts from the tests' reports, because with several workers the main process sees no test itself."""
+class TierSummary:
+    """Per-tier counts, taken from test reports because with several workers the main process runs no test."""
 
     def __init__(self):
         self.ran, self.seconds, self.not_run = Counter(), Counter(), Counter()
@@ -74,8 +74,8 @@ class Summary:
     def pytest_runtest_logreport(self, report):
         tier = dict(report.user_properties).get("tier")
         self.seconds[tier] += report.duration
-        if report.skipped and LACKS in str(report.longrepr):
-            self.not_run[tier, report.longrepr[2].partition(LACKS)[2]] += 1
+        if report.skipped and SKIP_PREFIX in str(report.longrepr):
+            self.not_run[tier, report.longrepr[2].partition(SKIP_PREFIX)[2]] += 1
         elif report.when == "call":
             self.ran[tier] += 1
 
@@ -96,4 +96,4 @@ class Summary:
 
 
 def _describe_obstacle(tier, obstacle, count):
-    return f"{tier}: {count} NOT RUN, because {LACKS}{obstacle}"
+    return f"{tier}: {count} NOT RUN, because {SKIP_PREFIX}{obstacle}"

@@ -1,4 +1,4 @@
-"""Engines and stores that answer garbage, or without an end: an error of ours, in bounded memory."""
+"""Malformed or endless responses from engines and stores give an Overweave error, in bounded memory."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ import threading
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.unit.remote.facts.test_host import TOLD, Asked
+from tests.unit.remote.facts.test_host import QUERY_OUTPUTS, CannedReader
 
-from overweave.backends.cluster_store.teardown import teardown
+from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.cli.report import data, terminal, text
 from overweave.core.command import Secret
 from overweave.core.errors import ConnectionProblem, EngineError, OverweaveError, StoreError
 from overweave.core.model import Access, Fleet, Host
-from overweave.overlay.plan import plan_deployment
+from overweave.overlay.planning.plan import plan_deployment
 from overweave.overlay.status import summarize
 from overweave.remote.clients import http
 from overweave.remote.clients.consul import ConsulHttp
@@ -30,54 +30,55 @@ from overweave.remote.facts.host import gather_host
 HOST = Host("web1", Access("10.0.0.1"))
 
 
-class Server:
-    """Makes streams at whose other end somebody answers each request with ``answer(request line)``."""
+class FakeHttpServer:
+    """A stream factory whose far end answers each request with ``answer(request line)``."""
 
     def __init__(self, answer):
         self._answer = answer
         self.requests = []
 
     def __call__(self):
-        ours, its = socket.socketpair()
-        threading.Thread(target=self._serve, args=(its,), daemon=True).start()
-        return ours
+        client_end, server_end = socket.socketpair()
+        threading.Thread(target=self._serve, args=(server_end,), daemon=True).start()
+        return client_end
 
-    def _serve(self, its):
-        with its, contextlib.suppress(OSError):
-            asked = b""
-            while data := its.recv(1 << 16):
-                asked += data
-                while b"\r\n\r\n" in asked:
-                    head, _, asked = asked.partition(b"\r\n\r\n")
+    def _serve(self, connection):
+        with connection, contextlib.suppress(OSError):
+            received = b""
+            while data := connection.recv(1 << 16):
+                received += data
+                while b"\r\n\r\n" in received:
+                    head, _, received = received.partition(b"\r\n\r\n")
                     line = head.partition(b"\r\n")[0].decode()
                     self.requests.append(line)
                     for piece in self._answer(line):
-                        its.sendall(piece)
+                        connection.sendall(piece)
 
 
-def reply(body, status="200 OK"):
+def make_http_response(body, status="200 OK"):
     return f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
 
 
-def says(*bodies):
-    """An engine that tells its version, and then these in turn, the last for ever."""
+def make_responder(*bodies):
+    """Return a responder that answers version requests, and others with ``bodies`` in turn, repeating the
+    last."""
     left = list(bodies)
 
     def answer(line):
         if line.startswith(("GET /_ping", "GET /version")):
-            yield reply(b'{"ApiVersion": "1.41"}')
+            yield make_http_response(b'{"ApiVersion": "1.41"}')
         else:
             yield left.pop(0) if len(left) > 1 else left[0]
 
     return answer
 
 
-def engine_that(answer):
-    return EngineApi(Server(answer), HOST)
+def make_engine_client(answer):
+    return EngineApi(FakeHttpServer(answer), HOST)
 
 
-def error_of(call, kind):
-    """What it raises of this kind, if it does."""
+def catch_error(call, kind):
+    """Return the error of type ``kind`` that ``call`` raises, or None."""
     try:
         call()
     except kind as e:
@@ -85,7 +86,7 @@ def error_of(call, kind):
     return None
 
 
-CALLS = {
+ENGINE_CALLS = {
     "info": lambda e: e.info(),
     "networks": lambda e: e.networks(),
     "network": lambda e: e.network("n"),
@@ -107,37 +108,37 @@ CALLS = {
 }
 GARBAGE = {
     "no HTTP": b"\x00\xff\x1b[31m garbage\r\n\r\n",
-    "no JSON": reply(b"<html>"),
-    "no text": reply(b"\xff\xfe\x00"),
-    "deep": reply(b"[" * 200_000),
-    "a word": reply(b'"x"'),
-    "null": reply(b"null"),
-    "huge number": reply(b"1" * 5000),
-    "error that is no JSON": reply(b"\x1b[31m<html>", "500 No"),
-    "error of another shape": reply(b"[1]", "409 No"),
-    "message of another shape": reply(b'{"message": {"a": ["\x1b"]}}', "500 No"),
+    "no JSON": make_http_response(b"<html>"),
+    "no text": make_http_response(b"\xff\xfe\x00"),
+    "deep": make_http_response(b"[" * 200_000),
+    "a word": make_http_response(b'"x"'),
+    "null": make_http_response(b"null"),
+    "huge number": make_http_response(b"1" * 5000),
+    "error that is no JSON": make_http_response(b"\x1b[31m<html>", "500 No"),
+    "error of another shape": make_http_response(b"[1]", "409 No"),
+    "message of another shape": make_http_response(b'{"message": {"a": ["\x1b"]}}', "500 No"),
 }
 
 
-@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize("call", ENGINE_CALLS)
 @pytest.mark.parametrize("garbage", GARBAGE)
-def test_garbage_is_an_error_of_ours(call, garbage):
-    made = engine_that(says(GARBAGE[garbage]))
-    error = error_of(lambda: CALLS[call](made), EngineError)
+def test_malformed_engine_response_raises_only_short_printable_engine_error(call, garbage):
+    engine = make_engine_client(make_responder(GARBAGE[garbage]))
+    error = catch_error(lambda: ENGINE_CALLS[call](engine), EngineError)
     assert error is None or (error.host, error.message.isprintable()) == ("web1", True)
     assert error is None or len(error.message) < 700
 
 
 @pytest.mark.parametrize("body", [b"[1]", b"{}", b'{"ApiVersion": 7}', b'{"ApiVersion": "\\u001b[1"}', b"["])
-def test_garbage_instead_of_a_version(body):
+def test_malformed_version_response_raises_engine_error(body):
     with pytest.raises(EngineError):
-        engine_that(lambda line: [reply(body)]).info()
+        make_engine_client(lambda line: [make_http_response(body)]).info()
 
 
-def endless(head, piece):
+def make_endless_responder(head, piece):
     def answer(line):
         if line.startswith(("GET /_ping", "GET /version")):
-            yield reply(b'{"ApiVersion": "1.41"}')
+            yield make_http_response(b'{"ApiVersion": "1.41"}')
             return
         yield head
         while True:
@@ -146,7 +147,7 @@ def endless(head, piece):
     return answer
 
 
-ENDLESS = {
+ENDLESS_RESPONSES = {
     "body": (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n[", b'"x",' * 4096),
     "chunks": (
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
@@ -157,40 +158,42 @@ ENDLESS = {
 }
 
 
-@pytest.mark.parametrize("kind", ENDLESS)
-def test_an_engine_that_answers_without_an_end_is_given_up_in_bounded_memory(kind):
+@pytest.mark.parametrize("kind", ENDLESS_RESPONSES)
+def test_endless_engine_response_is_aborted_in_bounded_memory(kind):
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     with pytest.raises(EngineError) as caught:
-        engine_that(endless(*ENDLESS[kind])).networks()
+        make_engine_client(make_endless_responder(*ENDLESS_RESPONSES[kind])).networks()
     if kind in ("body", "chunks"):
         assert caught.value.message == (
-            f"listing networks: the engine sends an answer of more than {http.ANSWER_LIMIT} bytes"
+            f"listing networks: the engine sends an answer of more than {http.MAX_RESPONSE_BYTES} bytes"
         )
     grown = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before
-    assert grown * 1024 < 5 * http.ANSWER_LIMIT
+    assert grown * 1024 < 5 * http.MAX_RESPONSE_BYTES
 
 
-def test_the_bound_is_for_one_answer_and_not_for_a_connection():
-    body = reply(json.dumps(["x" * 1000] * 8000).encode())
-    server = Server(says(body))
-    made = EngineApi(server, HOST)
-    for _ in range(http.ANSWER_LIMIT // len(body) + 2):
-        assert len(made.networks()) == 8000
+def test_size_limit_applies_per_response_not_per_connection():
+    body = make_http_response(json.dumps(["x" * 1000] * 8000).encode())
+    server = FakeHttpServer(make_responder(body))
+    engine = EngineApi(server, HOST)
+    for _ in range(http.MAX_RESPONSE_BYTES // len(body) + 2):
+        assert len(engine.networks()) == 8000
 
 
-@pytest.mark.parametrize("kind", ENDLESS)
-def test_a_store_that_answers_without_an_end_is_given_up(kind):
+@pytest.mark.parametrize("kind", ENDLESS_RESPONSES)
+def test_endless_store_response_raises_store_error(kind):
     with pytest.raises(StoreError):
-        ConsulHttp(Server(endless(*ENDLESS[kind])), "Consul on web1").keys("x")
+        ConsulHttp(FakeHttpServer(make_endless_responder(*ENDLESS_RESPONSES[kind])), "Consul on web1").keys(
+            "x"
+        )
 
 
 @pytest.mark.parametrize("garbage", GARBAGE)
-def test_garbage_of_a_store_is_an_error_of_ours(garbage):
-    made = ConsulHttp(Server(lambda line: [GARBAGE[garbage]]), "Consul on web1")
-    for call in (lambda: made.keys("x"), lambda: made.get("x"), lambda: made.put("x", b"y")):
-        error = error_of(call, StoreError)
+def test_malformed_store_response_raises_only_printable_store_error(garbage):
+    store = ConsulHttp(FakeHttpServer(lambda line: [GARBAGE[garbage]]), "Consul on web1")
+    for call in (lambda: store.keys("x"), lambda: store.get("x"), lambda: store.put("x", b"y")):
+        error = catch_error(call, StoreError)
         assert error is None or error.message.isprintable()
-    leader = made.leader()
+    leader = store.leader()
     assert isinstance(leader, str)
     assert leader.isprintable()
 
@@ -219,57 +222,68 @@ JSON = st.recursive(
 )
 
 
-class Told:
-    """An engine that says anything."""
+class CannedEngine:
+    """An engine that returns the given responses."""
 
-    def __init__(self, told):
-        self.info, self.containers, self.images, self.volumes, self.networks = (lambda t=t: t for t in told)
+    def __init__(self, responses):
+        self.info, self.containers, self.images, self.volumes, self.networks = (
+            lambda t=t: t for t in responses
+        )
 
 
-def facts_or_error(told, its_engine):
-    reader = Asked(told)
-    reader.engine = its_engine
+def gather_and_render(outputs, engine):
+    """Gather facts, then render the status and plans. Only Overweave's own errors are tolerated."""
+    reader = CannedReader(outputs)
+    reader.engine = engine
     fleet = Fleet((reader.host,))
     with contextlib.suppress(OverweaveError):
         facts = FleetFacts(fleet, {"web1": gather_host(reader)})
         state = summarize(facts)
-        json.dumps(data.state(state))
-        terminal.SafeConsole(file=io.StringIO()).print(text.state(state))
-        json.dumps(data.plan(teardown(facts)))
+        json.dumps(data.status_to_json(state))
+        terminal.SafeConsole(file=io.StringIO()).print(text.render_status(state))
+        json.dumps(data.plan(plan_teardown(facts)))
         json.dumps(data.plan(plan_deployment(facts)))
 
 
 @given(st.tuples(JSON, JSON, JSON, JSON, JSON))
 @settings(max_examples=300)
-def test_any_json_of_an_engine_is_facts_or_an_error_of_ours(told):
-    facts_or_error(TOLD, Told(told))
+def test_arbitrary_engine_json_gives_facts_or_overweave_error(told):
+    gather_and_render(QUERY_OUTPUTS, CannedEngine(told))
 
 
 OUTPUT = st.text(st.characters(exclude_categories=["Cs"]), max_size=40) | JSON.map(json.dumps)
 
 
-def nearly(valid):
-    """The same shape, with something else in a place or two."""
+def mutate_leaves(valid):
+    """Return a strategy for values shaped like ``valid``, with some leaves replaced by arbitrary JSON."""
     if isinstance(valid, dict):
-        return st.fixed_dictionaries({key: nearly(value) for key, value in valid.items()})
+        return st.fixed_dictionaries({key: mutate_leaves(value) for key, value in valid.items()})
     if isinstance(valid, list):
-        return st.tuples(*map(nearly, valid)).map(list)
+        return st.tuples(*map(mutate_leaves, valid)).map(list)
     return st.sampled_from([valid] * 9) | JSON
 
 
 ADDRESS = {"family": "inet", "local": "10.96.0.11", "prefixlen": 24, "scope": "global"}
-NEARLY = {
-    "ip -json -4 address": nearly([{"ifname": "eth0", "mtu": 1500, "addr_info": [ADDRESS, ADDRESS]}]),
-    "ip -json -4 route": nearly([{"dst": "default", "dev": "eth0"}, {"dst": "10.0.0.0/8", "dev": "eth0"}]),
-    "sh /etc/docker/daemon.json": nearly({"cluster-store": "x", "live-restore": True, "hosts": ["fd://"]}),
-    "/var/lib/overweave/before.json": nearly({"networks": ["a"], "images": ["b"], "drop_in_folder": True}),
+MUTATED_HOST_OUTPUTS = {
+    "ip -json -4 address": mutate_leaves([{"ifname": "eth0", "mtu": 1500, "addr_info": [ADDRESS, ADDRESS]}]),
+    "ip -json -4 route": mutate_leaves(
+        [{"dst": "default", "dev": "eth0"}, {"dst": "10.0.0.0/8", "dev": "eth0"}]
+    ),
+    "sh /etc/docker/daemon.json": mutate_leaves(
+        {"cluster-store": "x", "live-restore": True, "hosts": ["fd://"]}
+    ),
+    "/var/lib/overweave/before.json": mutate_leaves(
+        {"networks": ["a"], "images": ["b"], "drop_in_folder": True}
+    ),
 }
-ENGINE = st.tuples(
-    nearly({"ServerVersion": "20.10.5", "Swarm": {"LocalNodeState": "inactive"}}),
-    nearly([{"Names": ["/consul"], "Image": "i", "State": "running", "Labels": {"io.overweave.spec": "x"}}]),
-    nearly([{"RepoTags": ["consul:1.8.7", "busybox:1.36"]}]),
-    nearly([{"Name": "v"}]),
-    nearly(
+MUTATED_ENGINE_RESPONSES = st.tuples(
+    mutate_leaves({"ServerVersion": "20.10.5", "Swarm": {"LocalNodeState": "inactive"}}),
+    mutate_leaves(
+        [{"Names": ["/consul"], "Image": "i", "State": "running", "Labels": {"io.overweave.spec": "x"}}]
+    ),
+    mutate_leaves([{"RepoTags": ["consul:1.8.7", "busybox:1.36"]}]),
+    mutate_leaves([{"Name": "v"}]),
+    mutate_leaves(
         [
             {
                 "Id": "1",
@@ -284,28 +298,32 @@ ENGINE = st.tuples(
 )
 
 
-@given(st.fixed_dictionaries(NEARLY), ENGINE)
+@given(st.fixed_dictionaries(MUTATED_HOST_OUTPUTS), MUTATED_ENGINE_RESPONSES)
 @settings(max_examples=300)
-def test_answers_with_something_odd_in_the_right_place(told, of_engine):
-    facts_or_error(TOLD | {piece: json.dumps(answer) for piece, answer in told.items()}, Told(of_engine))
+def test_mutated_valid_responses_give_facts_or_overweave_error(told, of_engine):
+    gather_and_render(
+        QUERY_OUTPUTS | {piece: json.dumps(answer) for piece, answer in told.items()}, CannedEngine(of_engine)
+    )
 
 
 @given(
     st.dictionaries(
-        st.sampled_from(sorted(TOLD)),
+        st.sampled_from(sorted(QUERY_OUTPUTS)),
         OUTPUT | st.tuples(st.integers(0, 255), OUTPUT),
         max_size=4,
     )
 )
 @settings(max_examples=200)
-def test_any_output_of_a_host_is_facts_or_an_error_of_ours(told):
-    facts_or_error(TOLD | told, Told(([], [], [], [], [])))
+def test_arbitrary_host_output_gives_facts_or_overweave_error(told):
+    gather_and_render(QUERY_OUTPUTS | told, CannedEngine(([], [], [], [], [])))
 
 
 @given(JSON)
-def test_any_json_of_a_store_is_a_value_or_an_error_of_ours(told):
-    made = ConsulHttp(Server(lambda line: [reply(json.dumps(told).encode())]), "Consul on web1")
-    for call in (lambda: made.keys("x"), lambda: made.get("x")):
+def test_arbitrary_store_json_gives_value_or_store_error(told):
+    store = ConsulHttp(
+        FakeHttpServer(lambda line: [make_http_response(json.dumps(told).encode())]), "Consul on web1"
+    )
+    for call in (lambda: store.keys("x"), lambda: store.get("x")):
         try:
             found = call()
         except StoreError:
@@ -314,7 +332,7 @@ def test_any_json_of_a_store_is_a_value_or_an_error_of_ours(told):
         assert not isinstance(found, list) or all(isinstance(key, str) for key in found)
 
 
-def test_a_stream_that_can_not_be_made_says_why():
+def test_engine_client_propagates_connection_problem():
     def broken():
         raise ConnectionProblem("no way", host="web1")
 

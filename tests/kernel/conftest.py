@@ -4,12 +4,12 @@ from contextlib import ExitStack
 
 import pytest
 from tests.kernel.routed_fleet import Fleet
-from tests.kernel.spaces import on_one_wire
+from tests.kernel.spaces import create_bridged_namespaces
 
 
 @pytest.fixture
 def spaces():
-    with on_one_wire() as made:
+    with create_bridged_namespaces() as made:
         yield made
 
 

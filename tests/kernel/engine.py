@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler
 
 from tests.kernel.namespaces import Namespace
 
-from overweave.agent.records import ROUTED_LABEL
+from overweave.agent.model.records import ROUTED_LABEL
 
 NETWORK = "overweave"
 
@@ -59,7 +59,7 @@ class Container(Namespace):
         }
 
 
-class Requests(BaseHTTPRequestHandler):
+class EngineRequestHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def handle(self):
@@ -86,7 +86,7 @@ class Engine(socketserver.ThreadingUnixStreamServer):
     daemon_threads = True
 
     def __init__(self, path, subnet):
-        super().__init__(str(path), Requests)
+        super().__init__(str(path), EngineRequestHandler)
         self.containers, self.listeners = [], []
         self.network = {"Name": NETWORK, "Driver": "bridge", "Labels": {ROUTED_LABEL: subnet}}
 
@@ -98,7 +98,7 @@ class Engine(socketserver.ThreadingUnixStreamServer):
 
 
 @contextmanager
-def serving(server):
+def serve_in_background(server):
     with server:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:

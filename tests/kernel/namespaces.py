@@ -10,8 +10,8 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from overweave.agent.namespaces import inside
-from overweave.agent.sockets import family_of
+from overweave.agent.linux.namespaces import enter_namespace
+from overweave.agent.linux.sockets import get_address_family
 
 # A new namespace inherits some of these from the machine.
 SETUP = """\
@@ -49,7 +49,7 @@ class Namespace:
 
     def entered(self):
         """Return a context in which this thread opens its sockets in the namespace."""
-        return inside(f"/proc/{self.pid}/ns/net")
+        return enter_namespace(f"/proc/{self.pid}/ns/net")
 
     def open_socket(self, *kind):
         with self.entered():
@@ -62,7 +62,7 @@ class Namespace:
         return self.stack.enter_context(server)
 
     def connect(self, name, other, other_name):
-        """Lay a cable from the interface ``name`` to another namespace."""
+        """Connect the interface ``name`` to another namespace with a veth pair."""
         self.sh(f"ip link add {name} up type veth peer {other_name} netns {other.pid}")
         other.sh(f"ip link set {other_name} up")
 
@@ -86,7 +86,7 @@ def watch_port(receiver, port, send, *, expected):
 
 def send_datagram(sender, address, port, payload, source=""):
     """Send from any ``source``, also one that the namespace does not have."""
-    with sender.entered(), socket.socket(family_of(address), socket.SOCK_DGRAM) as sock:
+    with sender.entered(), socket.socket(get_address_family(address), socket.SOCK_DGRAM) as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         sock.setsockopt(socket.IPPROTO_IP, socket.IP_TRANSPARENT, 1)
         sock.bind((source, 0))

@@ -10,19 +10,19 @@ import signal
 import subprocess
 from contextlib import suppress
 
-from tests.kernel.engine import NETWORK, Container, Engine, serving
+from tests.kernel.engine import NETWORK, Container, Engine, serve_in_background
 from tests.kernel.namespaces import Namespace
 from tests.oldest_python import PYTHON
-from tests.unit.agent.test_policy import rules_of
+from tests.unit.agent.model.test_policy import parse_rules
 
-from overweave.agent.policy import GATE_FILE, POLICY_FILE, policy_text
-from overweave.agent.routed_config import BRIDGE, VXLAN, Config, Member
-from overweave.agent.routed_errors import RUN_FOLDER, STATE
+from overweave.agent.model.policy import GATE_FILE, POLICY_FILE, format_policy_file
+from overweave.agent.model.routed_config import BRIDGE, VXLAN, RoutedConfig, RoutedMember
+from overweave.agent.routed.errors import AGENT_STATE_FILE, RUN_FOLDER
 from overweave.lab.waiting import wait_for
-from overweave.remote.agent import bundle
-from overweave.remote.facts.routed import CONFIG, KEY, PROGRAM
+from overweave.remote.agent import bundle_program
+from overweave.remote.facts.installed.routed import CONFIG, KEY, PROGRAM
 
-MEMBERS = tuple(Member(n, f"host{n}", f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2))
+MEMBERS = tuple(RoutedMember(n, f"host{n}", f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2))
 RANGES = ("10.211.0.0/16", "fd4f:5700::/48")
 OUTSIDER, OUTSIDER6, VXLAN_PORT = "192.0.2.9", "2001:db8::9", 8472
 AGENT = (PYTHON, "-I", "-S", PROGRAM, CONFIG, KEY)
@@ -39,7 +39,7 @@ echo 1 | tee /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwardin
 """
 
 
-class Program:
+class AgentProcess:
     def __init__(self, process):
         self.process = process
 
@@ -56,26 +56,30 @@ class Program:
 class Host(Namespace):
     def __init__(self, stack, config, outsider):
         super().__init__(stack)
-        self.config, self.address, self.agent = config, config.own.address, None
+        self.config, self.address, self.agent = config, config.local_member.address, None
         self.slices, self.gateways = config.slices(config.number), config.gateways(config.number)
         self.numbers = itertools.count(2)
-        self.connect("eth0", outsider, config.own.name)
-        outsider.sh(f"ip link set {config.own.name} master lan")
+        self.connect("eth0", outsider, config.local_member.name)
+        outsider.sh(f"ip link set {config.local_member.name} master lan")
         self.sh(
             SETUP
-            + _configure("eth0", (self.address, config.own.address6), (OUTSIDER, OUTSIDER6))
-            + _configure(BRIDGE, self.gateways)
+            + _make_interface_script(
+                "eth0", (self.address, config.local_member.address6), (OUTSIDER, OUTSIDER6)
+            )
+            + _make_interface_script(BRIDGE, self.gateways)
         )
-        for path, text in ((PROGRAM, bundle("routed")), (CONFIG, config.text()), (KEY, "k" * 64)):
+        for path, text in ((PROGRAM, bundle_program("routed")), (CONFIG, config.text()), (KEY, "k" * 64)):
             self.find_file(path).write_text(text)
-        self.engine = stack.enter_context(serving(Engine(self.find_file("/run/docker.sock"), RANGES[0])))
+        self.engine = stack.enter_context(
+            serve_in_background(Engine(self.find_file("/run/docker.sock"), RANGES[0]))
+        )
         stack.callback(self.stop_agent)
 
     def find_file(self, path):
         return self.root / path.lstrip("/")
 
     def start_agent(self):
-        self.find_file(STATE).unlink(missing_ok=True)
+        self.find_file(AGENT_STATE_FILE).unlink(missing_ok=True)
         self.agent = subprocess.Popen((*self.enter, "setpriv", "--pdeathsig", "KILL", *AGENT))
 
     def stop_agent(self):
@@ -89,15 +93,15 @@ class Host(Namespace):
 
     def start_program(self, name, *arguments):
         """Start one of the programs that the tool sends over ssh. It ends with the test."""
-        self.find_file(f"/run/{name}.py").write_text(bundle(name))
+        self.find_file(f"/run/{name}.py").write_text(bundle_program(name))
         command = (*self.enter, PYTHON, "-I", "-S", f"/run/{name}.py", "token", *arguments)
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        return Program(self.stack.enter_context(process))
+        return AgentProcess(self.stack.enter_context(process))
 
     def read_state(self):
         assert self.agent.poll() is None, "the agent has ended"
         with suppress(FileNotFoundError, ValueError):
-            return json.loads(self.find_file(STATE).read_text())
+            return json.loads(self.find_file(AGENT_STATE_FILE).read_text())
         return {}
 
     def await_agent(self):
@@ -108,7 +112,7 @@ class Host(Namespace):
         wait_for(lambda: self.read_state() == wanted, 30, f"the state {wanted}")
 
     def write_policy(self, policy):
-        self.find_file(POLICY_FILE).write_text(policy_text(rules_of(policy)))
+        self.find_file(POLICY_FILE).write_text(format_policy_file(parse_rules(policy)))
         self.find_file(GATE_FILE).touch()
         if not policy:
             self.sh(f"rm {POLICY_FILE} {GATE_FILE}")
@@ -118,7 +122,7 @@ class Host(Namespace):
     def run(self, name, labels=None, *, aliases=(), addresses=(), health=""):
         """Start a container, in the order in which an engine does that."""
         number = next(self.numbers)
-        addresses = addresses or tuple(str(own[number]) for own in self.slices)
+        addresses = addresses or tuple(str(subnet[number]) for subnet in self.slices)
         container = Container(self.stack, name, addresses, labels or {}, aliases)
         container.health, path = health, container.sandbox
         self.connect(container.port, container, "eth0")
@@ -127,7 +131,8 @@ class Host(Namespace):
             f"ip link set {container.port} master {BRIDGE}; ip neigh flush dev {BRIDGE}"
         )
         container.sh(
-            f"ip link set eth0 mtu {self.config.mtu}\n" + _configure("eth0", addresses, self.gateways)
+            f"ip link set eth0 mtu {self.config.mtu}\n"
+            + _make_interface_script("eth0", addresses, self.gateways)
         )
         self.engine.containers.append(container)
         self.engine.announce("start", container)
@@ -140,15 +145,16 @@ class Host(Namespace):
 
 
 class Fleet:
-    """The outsider is the hosts' default router, and sends what is for the containers to host1."""
+    """Two routed hosts and an outsider, which is their default router and routes container addresses to
+    host1."""
 
     def __init__(self, stack, mode=VXLAN):
         self.outsider = Namespace(stack)
         self.outsider.address = OUTSIDER
         routers = (MEMBERS[0].address, MEMBERS[0].address6)
         bridge = "ip link add lan up address 02:00:00:00:00:09 type bridge\n"
-        self.outsider.sh(bridge + _configure("lan", (OUTSIDER, OUTSIDER6), routers))
-        config = Config(NETWORK, *RANGES, 24, mode, VXLAN_PORT, 1450, 1, MEMBERS, interface="eth0")
+        self.outsider.sh(bridge + _make_interface_script("lan", (OUTSIDER, OUTSIDER6), routers))
+        config = RoutedConfig(NETWORK, *RANGES, 24, mode, VXLAN_PORT, 1450, 1, MEMBERS, interface="eth0")
         self.hosts = [Host(stack, config._replace(number=one.number), self.outsider) for one in MEMBERS]
         self.host1, self.host2 = self.hosts
 
@@ -166,6 +172,8 @@ class Fleet:
             host.await_agent()
 
 
-def _configure(interface, addresses, routers=()):
-    lines = [f"ip address add {one}/{64 if ':' in one else 24} dev {interface}\n" for one in addresses]
-    return "".join((*lines, *(f"ip route add default via {one}\n" for one in routers)))
+def _make_interface_script(interface, addresses, routers=()):
+    lines = [
+        f"ip address add {address}/{64 if ':' in address else 24} dev {interface}\n" for address in addresses
+    ]
+    return "".join((*lines, *(f"ip route add default via {address}\n" for address in routers)))

@@ -1,4 +1,4 @@
-"""The program that measures how fast networks are, for real: three namespaces of this machine on one wire."""
+"""The benchmark agent, run in three network namespaces on one bridge."""
 
 from __future__ import annotations
 
@@ -7,48 +7,51 @@ import shutil
 import subprocess
 
 import pytest
-from tests.kernel.spaces import NETWORK, ONE, PREFIX, THREE, TWO, must
+from tests.kernel.spaces import NETWORK, ONE, PREFIX, THREE, TWO, run_checked
 
 from overweave.core.errors import Refused
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.overlay.bench.answers import Answers
-from overweave.overlay.bench.ends import End
-from overweave.overlay.bench.figures import MEASURES, OVERLAY, UNDERLAY, Device
-from overweave.overlay.bench.measure import Wanted, measure
-from overweave.remote.agent import NO_PYTHON, Program
+from overweave.overlay.bench.answers import BenchAgentReport
+from overweave.overlay.bench.ends import BenchEnd
+from overweave.overlay.bench.figures import MEASURES, OVERLAY, UNDERLAY, EgressDevice
+from overweave.overlay.bench.measure import BenchOptions, run_benchmark
+from overweave.remote.agent import NO_PYTHON, AgentProgram
 
 pytestmark = pytest.mark.kernel
 
-INSIDE = "10.98.10"
-"""Second addresses, in place of an overlay's."""
+OVERLAY_PREFIX = "10.98.10"
+"""The prefix of secondary addresses that stand for an overlay's."""
 
 
 @pytest.fixture
 def benched(spaces):
-    """Benchmark the namespaces; what it started is over then."""
+    """Yield a function that benchmarks the namespaces, then waits until its processes and listeners are
+    gone."""
     inner = {}
     for n, space in enumerate(spaces.values(), 1):
-        must("ip", "-n", space.name, "address", "add", f"{INSIDE}.{n}/24", "dev", "eth0")
+        run_checked("ip", "-n", space.name, "address", "add", f"{OVERLAY_PREFIX}.{n}/24", "dev", "eth0")
         inner[space.name] = process = space.run("sh", "-c", "echo there; exec sleep 300")
         assert process.stdout.readline() == "there\n"
 
     def run(*names, seconds=0.2, streams=3, port=0, outer=None):
-        cancel = Cancel()
+        cancel = CancelFlag()
         outer = outer or {name: space.address for name, space in spaces.items()}
         ends = {
-            name: End(outer[name], f"{INSIDE}.{n}", inner[name].pid, Device("eth0", 1500, 1450))
+            name: BenchEnd(
+                outer[name], f"{OVERLAY_PREFIX}.{n}", inner[name].pid, EgressDevice("eth0", 1500, 1450)
+            )
             for n, name in enumerate((ONE, TWO, THREE), 1)
             if name in (names or spaces)
         }
         before = [space.listening() for space in spaces.values()]
         try:
-            return measure(
+            return run_benchmark(
                 spaces,
                 ends,
                 "overlay",
-                Wanted(seconds, streams, port),
+                BenchOptions(seconds, streams, port),
                 clock=SystemClock(cancel),
                 cancel=cancel,
                 progress=lambda host, what: None,
@@ -68,7 +71,7 @@ def benched(spaces):
         process.stdout.close()
 
 
-def missing(result):
+def find_missing_measures(result):
     return {
         (p.source, p.target, plane): dict(p.planes[plane].missing)
         for p in result.pairs
@@ -77,12 +80,12 @@ def missing(result):
     }
 
 
-def test_every_figure_of_every_pair_is_there(benched):
+def test_bench_reports_all_measures_for_every_pair(benched):
     result = benched()
     assert {frozenset((p.source, p.target)) for p in result.pairs} == {
         frozenset(pair) for pair in ((ONE, TWO), (ONE, THREE), (TWO, THREE))
     }
-    assert missing(result) == {}
+    assert find_missing_measures(result) == {}
     for pair in result.pairs:
         for plane in pair.planes.values():
             assert set(plane.flows) | set(plane.trips) == set(MEASURES)
@@ -94,20 +97,20 @@ def test_every_figure_of_every_pair_is_there(benched):
                     # Read one after the other: of a machine that is busy all the time either may be more.
                     assert 0 < busy.all < busy.busiest + 0.05
                     assert busy.cores == os.cpu_count()
-            for its in plane.trips.values():
-                assert 0 < its.p50 <= its.p90 <= its.p99 <= its.longest < 1000
-                assert its.count > 10
-                assert its.seconds == pytest.approx(0.2, abs=0.1)
+            for latency in plane.trips.values():
+                assert 0 < latency.p50 <= latency.p90 <= latency.p99 <= latency.longest < 1000
+                assert latency.count > 10
+                assert latency.seconds == pytest.approx(0.2, abs=0.1)
 
 
-def test_an_underlay_of_ipv6_addresses_is_measured(spaces, benched):
+def test_bench_measures_ipv6_underlay(spaces, benched):
     outer = {name: spaces[name].add_ipv6() for name in (ONE, TWO)}
     (result,) = benched(ONE, TWO, outer=outer).pairs
     underlay = result.planes[UNDERLAY]
     assert (set(underlay.flows) | set(underlay.trips), underlay.missing) == (set(MEASURES), {})
 
 
-def test_figures_are_what_the_link_is_like(spaces, benched):
+def test_throughput_matches_link_rate_limit(spaces, benched):
     """The link is so narrow that a busy machine fills it, too."""
     narrow = ("rate", "10mbit", "burst", "16k", "latency", "200ms")
     spaces[ONE].do("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *narrow)
@@ -117,7 +120,7 @@ def test_figures_are_what_the_link_is_like(spaces, benched):
             assert 7e6 < flow.bits_per_second < 11.5e6
 
 
-def drop(space, *rule):
+def add_input_rule(space, *rule):
     space.do("iptables", "-A", "INPUT", *rule)
 
 
@@ -129,9 +132,9 @@ def test_stalled_stream_is_measured_over_the_whole_time(spaces, benched):
         assert plane.flows["one"].bits_per_second <= 8 * 500_000 / 0.3
 
 
-def test_a_closed_underlay_is_reported_and_the_overlay_is_measured(spaces, benched):
-    drop(spaces[TWO], "-d", spaces[TWO].address, "-p", "tcp", "-j", "DROP")
-    drop(spaces[TWO], "-d", spaces[TWO].address, "-p", "udp", "-j", "REJECT")
+def test_blocked_underlay_is_reported_and_overlay_still_measured(spaces, benched):
+    add_input_rule(spaces[TWO], "-d", spaces[TWO].address, "-p", "tcp", "-j", "DROP")
+    add_input_rule(spaces[TWO], "-d", spaces[TWO].address, "-p", "udp", "-j", "REJECT")
     (result,) = benched(ONE, TWO).pairs
     assert (result.source, result.target) == (ONE, TWO)
     why = result.planes[UNDERLAY].missing
@@ -142,15 +145,15 @@ def test_a_closed_underlay_is_reported_and_the_overlay_is_measured(spaces, bench
     assert result.planes[OVERLAY].missing == {}
 
 
-def test_a_port_that_is_open_can_be_named(spaces, benched):
+def test_bench_uses_given_port_through_firewall(spaces, benched):
     for protocol in ("tcp", "udp"):
         for name in (ONE, TWO):
-            drop(spaces[name], "-d", spaces[name].address, "-p", protocol, "!", "--dport", "5201",
+            add_input_rule(spaces[name], "-d", spaces[name].address, "-p", protocol, "!", "--dport", "5201",
                  "-m", "conntrack", "--ctstate", "NEW", "-j", "DROP")  # fmt: skip
-    assert missing(benched(ONE, TWO, port=5201)) == {}
+    assert find_missing_measures(benched(ONE, TWO, port=5201)) == {}
 
 
-def test_a_port_that_is_taken_is_refused(spaces, benched):
+def test_bench_refuses_port_in_use(spaces, benched):
     holding = (
         "import socket, signal; s = socket.create_server(('', 5201)); print(1, flush=True); signal.pause()"
     )
@@ -167,10 +170,10 @@ def test_a_port_that_is_taken_is_refused(spaces, benched):
     )
 
 
-def test_a_path_that_loses_full_packets_is_reported(spaces, benched):
+def test_bench_reports_path_dropping_full_size_packets(spaces, benched):
     # A veth passes a batch of segments whatever its MTU. A real wire gets them one by one.
     spaces[ONE].do("ip", "link", "set", "eth0", "gso_max_segs", "1")
-    must("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "mtu", "600")
+    run_checked("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "mtu", "600")
     (result,) = benched(ONE, TWO).pairs
     for plane in result.planes.values():
         assert plane.missing["one"] == (
@@ -181,26 +184,30 @@ def test_a_path_that_loses_full_packets_is_reported(spaces, benched):
         assert datagrams.lost * 20 < datagrams.count
 
 
-def test_a_host_without_python_does_not_keep_the_others_from_it(spaces, benched, tmp_path):
+def test_host_without_python_does_not_block_other_pairs(spaces, benched, tmp_path):
     for name in ("sh", "cat", "nsenter"):
         (tmp_path / name).symlink_to(shutil.which(name))
     spaces[TWO].path = str(tmp_path)
     result = benched(seconds=0.1)
-    assert {why for its in missing(result).values() for why in its.values()} == {f"{TWO}: {NO_PYTHON}"}
+    assert {why for reasons in find_missing_measures(result).values() for why in reasons.values()} == {
+        f"{TWO}: {NO_PYTHON}"
+    }
     assert [pair for pair in result.pairs if not pair.planes[OVERLAY].missing]
 
 
 @pytest.fixture
 def agent(spaces):
-    made = Program(spaces[ONE], "bench", "0123456789abcdef", (spaces[ONE].address, 0), Answers(), seconds=60)
-    cancel = Cancel()
-    assert made.listen(lambda said: said.port, 10, SystemClock(cancel), cancel)
-    yield made
-    made.close()
+    program = AgentProgram(
+        spaces[ONE], "bench", "0123456789abcdef", (spaces[ONE].address, 0), BenchAgentReport(), seconds=60
+    )
+    cancel = CancelFlag()
+    assert program.listen(lambda report: report.port, 10, SystemClock(cancel), cancel)
+    yield program
+    program.close()
 
 
-def test_a_stranger_gets_nothing(spaces, agent):
-    talk = """
+def test_agent_ignores_client_with_wrong_token(spaces, agent):
+    script = """
 import socket, sys
 at = (sys.argv[1], int(sys.argv[2]))
 with socket.create_connection(at, 10) as s:
@@ -215,26 +222,28 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as s:
     s.sendto(b"0123456789abcdef 1".ljust(64), at)
     print(len(s.recv(100)))
 """
-    said = spaces[TWO].do("python3", "-c", talk, spaces[ONE].address, str(agent.report.port))
-    assert said.splitlines() == ["b''", "b''", "64"]
+    output = spaces[TWO].do("python3", "-c", script, spaces[ONE].address, str(agent.report.port))
+    assert output.splitlines() == ["b''", "b''", "64"]
 
 
 @pytest.mark.parametrize("end", ["its input ends", "it is killed"])
-def test_nothing_is_left_when_it_ends_without_a_word(spaces, agent, end):
-    drop(spaces[TWO], "-p", "tcp", "-j", "DROP")
-    agent.tell([f"stream 1 {spaces[TWO].address} 9 1 3"])
-    wait_for(lambda: len(children(spaces[ONE].process.pid)) == 3, 10, "its children")
-    its = children(spaces[ONE].process.pid)
+def test_abrupt_agent_exit_leaves_no_listeners_or_children(spaces, agent, end):
+    add_input_rule(spaces[TWO], "-p", "tcp", "-j", "DROP")
+    agent.send_lines([f"stream 1 {spaces[TWO].address} 9 1 3"])
+    wait_for(lambda: len(list_child_pids(spaces[ONE].process.pid)) == 3, 10, "its children")
+    child_pids = list_child_pids(spaces[ONE].process.pid)
     if end == "its input ends":
         agent.close()
     else:
         spaces[ONE].process.kill()
     spaces[ONE].process.wait(10)
     wait_for(lambda: not spaces[ONE].listening(), 10, "the end of the listeners")
-    wait_for(lambda: not any(os.path.exists(f"/proc/{pid}") for pid in its), 20, "the end of its children")
+    wait_for(
+        lambda: not any(os.path.exists(f"/proc/{pid}") for pid in child_pids), 20, "the end of its children"
+    )
 
 
-def children(pid):
+def list_child_pids(pid):
     return subprocess.run(
         ("ps", "-o", "pid=", "--ppid", str(pid)), capture_output=True, text=True
     ).stdout.split()

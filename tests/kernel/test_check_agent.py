@@ -8,8 +8,8 @@ from tests.kernel.resolvers import RESOLVER, UPSTREAM, add_engine_resolver, awai
 from tests.kernel.routed_fleet import MEMBERS, OUTSIDER, RANGES
 from tests.kernel.test_policy import DB, WEB
 
-from overweave.agent.records import KINDS, Host, Result, Settings, Target, decode
-from overweave.agent.routed_config import POLICY_TABLE
+from overweave.agent.model.records import KINDS, Host, ProbeSettings, Result, Target, decode_records
+from overweave.agent.model.routed_config import POLICY_TABLE
 
 pytestmark = pytest.mark.kernel
 HOSTS = tuple(Host(one.name, one.address, 22, one.address) for one in MEMBERS)
@@ -42,26 +42,30 @@ def site(fleet):
     return fleet
 
 
-def measure(site, kinds=KINDS):
+def run_check_round(site, kinds=KINDS):
     """Return the results of one round on both hosts."""
-    programs = {host.config.own.name: host.start_program("check") for host in site.hosts}
+    programs = {host.config.local_member.name: host.start_program("check") for host in site.hosts}
     listings = {
-        name: program.ask("start", Settings(name, HOSTS, TARGETS), "", kinds)[0]
+        name: program.ask("start", ProbeSettings(name, HOSTS, TARGETS), "", kinds)[0]
         for name, program in programs.items()
     }
     results = []
     for name, program in programs.items():
         others = {other: listing for other, listing in listings.items() if other != name}
-        results += decode(Result, program.ask("measure", others))
+        results += decode_records(Result, program.ask("measure", others))
     return results
 
 
 def list_problems(results):
-    return {(one.check, one.source or one.source_host, one.problem) for one in results if one.problem}
+    return {
+        (result.check, result.source or result.source_host, result.problem)
+        for result in results
+        if result.problem
+    }
 
 
 def test_healthy_fleet_passes_every_kind_of_probe(site):
-    results = measure(site)
+    results = run_check_round(site)
     assert list_problems(results) == set()
     checks = ("peers.reach", "names.lookup", "egress.fleet", "egress.names", "egress.target")
     assert {(one.check, one.source or one.source_host) for one in results} == {
@@ -71,10 +75,10 @@ def test_healthy_fleet_passes_every_kind_of_probe(site):
     }
 
 
-def test_lost_large_packets_are_told_from_a_dead_peer(site):
+def test_large_packet_loss_is_distinguished_from_dead_peer(site):
     site.db.sh("iptables -A INPUT -p tcp --syn -j DROP")
     site.web.sh("iptables -A INPUT -m length --length 1000: -j DROP")
-    assert list_problems(measure(site, ["peers"])) == {
+    assert list_problems(run_check_round(site, ["peers"])) == {
         ("peers.reach", "web", f"no answer from {site.db.address}:80"),
         ("peers.size", "db", "packets of 1450 bytes are lost, and small ones arrive"),
     }
@@ -92,7 +96,7 @@ def test_lost_large_packets_are_told_from_a_dead_peer(site):
 )
 def test_names_are_resolved_with_the_files_of_the_container(site, file, text, problem):
     (site.web.root / "run" / file).write_text(text)
-    ((check, source, seen),) = list_problems(measure(site, ["names"]))
+    ((check, source, seen),) = list_problems(run_check_round(site, ["names"]))
     assert (check, source) == ("names.lookup", "web")
     assert problem in seen
 
@@ -100,14 +104,14 @@ def test_names_are_resolved_with_the_files_of_the_container(site, file, text, pr
 def test_failed_egress_says_whether_the_host_reaches_the_target(site):
     site.host1.sh("iptables -t mangle -A FORWARD -o eth0 -j DROP")
     site.outsider.sh(f"iptables -A INPUT -s {site.host1.address} -d {UPSTREAM} -j DROP")
-    assert list_problems(measure(site, ["egress"])) == {
+    assert list_problems(run_check_round(site, ["egress"])) == {
         ("egress.fleet", "web", f"no answer from {site.host2.address}:22, which its host reaches"),
         ("egress.target", "web", f"no answer from {OUTSIDER}:443, which its host reaches"),
         ("egress.target", "web", f"no answer from {UPSTREAM}:443, which its host can't reach either"),
     }
 
 
-def show_proxy(namespace, target):
+def start_fake_docker_proxy(namespace, target):
     """Start a process with the command line of a docker-proxy for port 8080."""
     flags = f"-proto tcp -host-ip 0.0.0.0 -host-port 8080 -container-ip {target} -container-port 80"
     words = ("docker-proxy", "-c", "read end", *flags.split())
@@ -119,24 +123,24 @@ def test_published_port_without_nat_passes_only_with_a_proxy_of_the_host(site):
     site.host2.sh("iptables -t nat -F OUTPUT")
     site.host2.listen(8080)
     # As with Docker in Docker, whose proxies are among the host's processes.
-    show_proxy(site.db, site.db.address)
-    assert list_problems(measure(site, ["ports"])) == {
+    start_fake_docker_proxy(site.db, site.db.address)
+    assert list_problems(run_check_round(site, ["ports"])) == {
         ("ports.local", "host2", f"{address}:8080 leads to a program of the host")
         for address in (site.host2.address, "127.0.0.1")
     }
-    show_proxy(site.host2, site.db.address)
-    assert list_problems(measure(site, ["ports"])) == set()
+    start_fake_docker_proxy(site.host2, site.db.address)
+    assert list_problems(run_check_round(site, ["ports"])) == set()
 
 
-def test_policy_raises_no_alarm_until_its_rules_are_gone(site):
+def test_check_passes_under_policy_and_detects_missing_rules(site):
     only_outsider = [{"to": {"range": f"{OUTSIDER}/32"}, "ports": ["tcp/443"]}]
     site.set_policy(
         [{"to": {"label": "role=db"}, "allow": []}, {"from": {"label": "role=web"}, "allow": only_outsider}]
     )
-    assert list_problems(measure(site)) == set()
+    assert list_problems(run_check_round(site)) == set()
     for host in site.hosts:
         host.stop_agent()
         host.sh(f"nft list tables | sed -n '/ {POLICY_TABLE}$/s/^/delete /p' | nft -f -")
-    problems = list_problems(measure(site, ["policy"]))
+    problems = list_problems(run_check_round(site, ["policy"]))
     assert {check for check, _, _ in problems} == {"policy.forbidden"}
     assert any(source == "web" and f"reaches {site.db.address}:80," in seen for _, source, seen in problems)

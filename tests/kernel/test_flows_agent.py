@@ -5,11 +5,11 @@ import socket
 import pytest
 from tests.kernel.engine import NETWORK
 from tests.kernel.namespaces import ARRIVAL_SECONDS, assert_arrives, assert_dropped
-from tests.kernel.resolvers import TRANSLATE
+from tests.kernel.resolvers import RESOLVER_DNAT_SCRIPT
 from tests.kernel.routed_fleet import OUTSIDER, RANGES
 from tests.kernel.test_policy import DB, WEB, WEB_TO_DB
 
-from overweave.agent.flows import MOST_STRANGERS, Counted
+from overweave.agent.tools.flows import MAX_OUTSIDE_ADDRESSES, FlowCount
 
 pytestmark = pytest.mark.kernel
 
@@ -19,11 +19,11 @@ def pair(fleet):
     """`web` on host1 and `db` on host2. The engine's NAT rules make their kernels track connections."""
     web, db = fleet.host1.run("web", WEB), fleet.host2.run("db", DB)
     for container in (web, db):
-        container.sh(TRANSLATE)
+        container.sh(RESOLVER_DNAT_SCRIPT)
     return web, db
 
 
-def call(client, address, server):
+def open_connection(client, address, server):
     """Open a connection that stays until the test ends."""
     with client.entered():
         connection = socket.create_connection((address, server.getsockname()[1]), ARRIVAL_SECONDS)
@@ -34,14 +34,14 @@ def call(client, address, server):
 def read_flows(host, apart=()):
     """Return the flows of a host's containers, and those that the policy has dropped."""
     _, *tables, _ = host.start_program("flows").ask("read", NETWORK, RANGES, [host.address], apart, True)
-    return [[Counted(*row) for row in table] for table in tables]
+    return [[FlowCount(*row) for row in table] for table in tables]
 
 
 def test_both_hosts_count_each_connection_once_in_both_families(fleet, pair):
     web, db = pair
     server = db.listen(80)
     for address in (db.address, db.address, db.address6):
-        call(web, address, server)
+        open_connection(web, address, server)
     for host in fleet.hosts:
         assert [flow[:6] for flow in read_flows(host)[0]] == [
             (web.address, db.address, "tcp", 80, 2, 2),
@@ -49,28 +49,28 @@ def test_both_hosts_count_each_connection_once_in_both_families(fleet, pair):
         ]
 
 
-def test_loopback_lookups_and_refused_connections_are_no_flows(fleet, pair):
+def test_flows_exclude_loopback_dns_and_refused_connections(fleet, pair):
     web, db = pair
     server = web.listen(80)
     for address in ("127.0.0.1", web.address):
-        call(web, address, server)
+        open_connection(web, address, server)
     assert_arrives(web, fleet.outsider, port=53)
     assert_arrives(web, fleet.outsider, port=123)
     with pytest.raises(ConnectionRefusedError):
-        call(web, db.address, server)
+        open_connection(web, db.address, server)
     assert [flow[:4] for flow in read_flows(fleet.host1)[0]] == [(web.address, OUTSIDER, "udp", 123)]
 
 
-def test_many_outside_addresses_become_one_flow_unless_a_policy_separates_them(fleet, pair):
+def test_many_external_addresses_merge_into_range_unless_kept_apart(fleet, pair):
     fleet.outsider.sh("ip route add local 198.51.100.0/24 dev lo")
-    addresses = [f"198.51.100.{number}" for number in range(1, MOST_STRANGERS + 3)]
+    addresses = [f"198.51.100.{number}" for number in range(1, MAX_OUTSIDE_ADDRESSES + 3)]
     for address in addresses:
         assert_arrives(pair[0], fleet.outsider, address)
     flows, _ = read_flows(fleet.host1, apart=addresses[:1])
     assert {(flow.server, flow.last) for flow in flows} == {(addresses[0], ""), (addresses[1], addresses[-1])}
 
 
-def test_packets_that_the_policy_drops_are_listed(fleet, pair):
+def test_flows_list_packets_dropped_by_policy(fleet, pair):
     web, db = pair
     fleet.set_policy(WEB_TO_DB)
     for address in db.addresses:

@@ -1,4 +1,4 @@
-"""Whether a host knows its own name, asked in a namespace whose name server is away."""
+"""Whether a host resolves its own name, tested in a namespace whose name server is unreachable."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 from tests.kernel.spaces import NETWORK, ONE
 
-from overweave.core.command import Result
-from overweave.remote.facts import dns
+from overweave.core.command import CommandResult
+from overweave.remote.facts.system import dns
 
 pytestmark = pytest.mark.kernel
 
 
 @pytest.fixture
 def knows_itself(spaces):
-    """Asks a namespace that has this text as /etc/hosts."""
+    """Yield a function that says whether the host name resolves with the given text as /etc/hosts."""
     # `ip netns exec` puts these files in the place of those in /etc.
     folder = Path("/etc/netns", ONE)
 
@@ -30,16 +30,16 @@ def knows_itself(spaces):
         for asked in dns.question.queries:
             words = ("ip", "netns", "exec", ONE, *asked.words)
             done = subprocess.run(words, capture_output=True, text=True, check=False)
-            results.append(Result(asked, done.returncode, done.stdout, done.stderr))
+            results.append(CommandResult(asked, done.returncode, done.stdout, done.stderr))
         return dns.question.parse(results).knows_itself
 
     yield ask
     shutil.rmtree(folder)
 
 
-def test_a_name_in_its_own_file_is_enough(knows_itself):
+def test_hostname_in_etc_hosts_resolves_without_dns(knows_itself):
     assert knows_itself(f"127.0.0.1 localhost\n127.0.1.1 {socket.gethostname()}\n") is True
 
 
-def test_a_name_that_nobody_knows(knows_itself):
+def test_hostname_missing_from_etc_hosts_does_not_resolve(knows_itself):
     assert knows_itself("127.0.0.1 localhost\n") is False

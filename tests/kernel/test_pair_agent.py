@@ -1,4 +1,4 @@
-"""The program that measures paths, for real: two or three namespaces of this machine on one wire."""
+"""The agent that measures paths, run in two or three network namespaces on one bridge."""
 
 from __future__ import annotations
 
@@ -7,31 +7,31 @@ import shutil
 import signal
 
 import pytest
-from tests.kernel.spaces import ONE, PREFIX, THREE, TWO, Space, must
+from tests.kernel.spaces import ONE, PREFIX, THREE, TWO, NamespaceHost, run_checked
 
-from overweave.agent.pairs import BYE, DONE, READY, UNDERLAY
-from overweave.core.parallel import Cancel
+from overweave.agent.probe.pairs import BYE, DONE, READY, UNDERLAY
+from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.remote.agent import NO_PYTHON, Program
-from overweave.remote.facts.between.measure import measure
-from overweave.remote.facts.between.paths import Listen
-from overweave.remote.facts.between.report import Port, Report
+from overweave.remote.agent import NO_PYTHON, AgentProgram
+from overweave.remote.facts.between.measure import measure_host_pairs
+from overweave.remote.facts.between.paths import PortListener
+from overweave.remote.facts.between.report import PairsAgentReport, Port
 
 pytestmark = pytest.mark.kernel
 
 TCP, UDP = Port("tcp", 7946), Port("udp", 7946)
-GOSSIP = (Listen(TCP, frozenset({"dockerd"})), Listen(UDP, frozenset({"dockerd"})))
+GOSSIP = (PortListener(TCP, frozenset({"dockerd"})), PortListener(UDP, frozenset({"dockerd"})))
 
 
 @pytest.fixture
 def measured(spaces):
     def run(*, mtu=1500, vxlan=4789, listens=GOSSIP, more=None, addresses=None, segments=False):
-        cancel = Cancel()
+        cancel = CancelFlag()
         listening = dict.fromkeys(spaces, listens) | (more or {})
         addresses = addresses or {name: space.address for name, space in spaces.items()}
         clock = SystemClock(cancel)
-        found = measure(
+        found = measure_host_pairs(
             spaces, addresses, listening, mtu=mtu, vxlan=vxlan, clock=clock, cancel=cancel, segments=segments
         )
         for name in addresses:
@@ -44,49 +44,49 @@ def measured(spaces):
     return run
 
 
-def bad(facts, mtu=1500):
-    """What of a direction is not as it should be."""
+def find_path_failures(facts, mtu=1500):
+    """Return the failed measurements of each direction that has any."""
     found = {}
     for direction, path in facts.paths.items():
         wrong = {str(port) for port, result in path.ports.items() if result != "ok"}
-        for name, its, size in (("icmp", path.underlay, mtu), ("vxlan", path.vxlan, mtu - path.overhead)):
-            if its is None or not its.arrived:
+        for name, echoes, size in (("icmp", path.underlay, mtu), ("vxlan", path.vxlan, mtu - path.overhead)):
+            if echoes is None or not echoes.arrived:
                 wrong.add(name)
-            elif its.largest != size:
-                wrong.add(f"{name} {its.largest}")
+            elif echoes.largest != size:
+                wrong.add(f"{name} {echoes.largest}")
         if wrong:
             found[direction] = wrong
     return found
 
 
-def test_all_is_well(measured):
+def test_healthy_network_passes_all_path_measurements(measured):
     facts = measured()
     assert len(facts.paths) == 6
-    assert bad(facts) == {}
+    assert find_path_failures(facts) == {}
     for path in facts.paths.values():
         assert set(path.ports) == {TCP, UDP}
-        for its in (path.underlay, path.vxlan):
-            assert (its.sent, its.arrived, its.error) == (10, 10, "")
-            assert 0 < its.milliseconds < 1000
+        for echoes in (path.underlay, path.vxlan):
+            assert (echoes.sent, echoes.arrived, echoes.error) == (10, 10, "")
+            assert 0 < echoes.milliseconds < 1000
 
 
-def test_hosts_at_ipv6_addresses_are_measured_alike(spaces, measured):
+def test_paths_are_measured_over_ipv6(spaces, measured):
     addresses = {name: space.add_ipv6() for name, space in spaces.items()}
     drop = ("INPUT", "-s", addresses[ONE], "-p", "udp", "--dport", "7946", "-j", "DROP")
     spaces[TWO].do("ip6tables", "-A", *drop)
-    tunnel = (Listen(TCP), Listen(UDP, heard=True))
-    with spaces[THREE].run("python3", "-c", HOLD, addresses[THREE], "7946") as holder:
+    tunnel = (PortListener(TCP), PortListener(UDP, heard=True))
+    with spaces[THREE].run("python3", "-c", HOLD_UDP_PORT_SCRIPT, addresses[THREE], "7946") as holder:
         assert holder.stdout.readline() == "1\n"
         try:
             facts = measured(addresses=addresses, listens=tunnel, more={ONE: tunnel})
         finally:
             holder.kill()
     assert len(facts.paths) == 6
-    assert bad(facts) == {(ONE, TWO): {"UDP 7946"}}
+    assert find_path_failures(facts) == {(ONE, TWO): {"UDP 7946"}}
     assert {path.vxlan.largest for path in facts.paths.values()} == {1430}
 
 
-def test_a_single_host_is_enough(spaces, measured):
+def test_single_host_gives_no_paths_and_no_errors(spaces, measured):
     facts = measured(addresses={ONE: spaces[ONE].address})
     assert (facts.paths, facts.ends[ONE].lost, facts.ends[ONE].no_vxlan) == ({}, "", "")
 
@@ -100,27 +100,27 @@ def test_a_single_host_is_enough(spaces, measured):
         (("-p", "icmp", "--icmp-type", "echo-request"), "icmp"),
     ],
 )
-def test_what_is_dropped_one_way_is_missing_one_way(spaces, measured, rule, expected):
+def test_dropped_traffic_fails_only_affected_direction(spaces, measured, rule, expected):
     spaces[TWO].do("iptables", "-A", "INPUT", "-s", spaces[ONE].address, *rule, "-j", "DROP")
-    assert bad(measured()) == {(ONE, TWO): {expected}}
+    assert find_path_failures(measured()) == {(ONE, TWO): {expected}}
 
 
-def test_a_connection_that_loses_its_syns_gets_a_second_try(spaces, measured):
+def test_connection_is_retried_after_lost_syns(spaces, measured):
     rule = ("INPUT", "-s", spaces[ONE].address, "-p", "tcp", "--syn", "--dport", "7946")
     spaces[TWO].do("iptables", "-A", *rule, "-m", "quota", "--quota", "150", "-j", "DROP")
-    assert bad(measured()) == {}
+    assert find_path_failures(measured()) == {}
     assert spaces[TWO].do("iptables", "-vnL", "INPUT").splitlines()[-1].split()[0] == "2"
 
 
-def test_frames_go_to_the_port_that_the_overlay_is_to_have(spaces, measured):
+def test_vxlan_probe_uses_configured_port(spaces, measured):
     rule = ("INPUT", "-s", spaces[ONE].address, "-p", "udp", "--dport", "4790", "-j", "DROP")
     spaces[TWO].do("iptables", "-A", *rule)
     found = measured(vxlan=4790)
-    assert (bad(found), found.vxlan) == ({(ONE, TWO): {"vxlan"}}, 4790)
-    assert bad(measured()) == {}
+    assert (find_path_failures(found), found.vxlan) == ({(ONE, TWO): {"vxlan"}}, 4790)
+    assert find_path_failures(measured()) == {}
 
 
-def test_how_a_port_is_closed_is_reported(spaces, measured):
+def test_blocked_port_is_reported_with_errno(spaces, measured):
     def reject(space, protocol, how):
         rule = ("INPUT", "-s", spaces[ONE].address, "-p", protocol, "--dport", "7946")
         space.do("iptables", "-A", *rule, "-j", "REJECT", "--reject-with", how)
@@ -140,28 +140,28 @@ def test_connections_stall_where_large_segments_get_lost_in_either_direction(spa
     large = ("-p", "tcp", "-m", "length", "--length", "1401:")
     spaces[TWO].do("iptables", "-A", "INPUT", "-s", spaces[ONE].address, *large, "-j", "DROP")
     facts = measured(segments=True)
-    assert bad(facts) == {}
+    assert find_path_failures(facts) == {}
     assert {pair for pair, path in facts.paths.items() if path.stalls} == {(ONE, TWO), (TWO, ONE)}
 
 
-def test_the_largest_packet_that_passes_whole(spaces, measured):
-    must("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "mtu", "1420")
+def test_largest_packet_size_matches_path_mtu(spaces, measured):
+    run_checked("ip", "-n", f"{PREFIX}0", "link", "set", "port2", "mtu", "1420")
     facts = measured()
     # A wire lets 4 bytes more pass, for the tag of a VLAN.
     assert 1420 <= facts.paths[TWO, ONE].underlay.largest <= 1424
     assert 1420 <= facts.paths[TWO, ONE].vxlan.largest + 50 <= 1424
     assert facts.paths[ONE, THREE].underlay.largest == 1500
-    assert bad(measured(mtu=1400), mtu=1400) == {}
+    assert find_path_failures(measured(mtu=1400), mtu=1400) == {}
 
 
-def test_jumbo_frames(spaces, measured):
+def test_jumbo_frames_pass_at_mtu_9000(spaces, measured):
     for n, space in enumerate(spaces.values(), 1):
-        must("ip", "-n", f"{PREFIX}0", "link", "set", f"port{n}", "mtu", "9000")
-        must("ip", "-n", space.name, "link", "set", "eth0", "mtu", "9000")
-    assert bad(measured(mtu=9000), mtu=9000) == {}
+        run_checked("ip", "-n", f"{PREFIX}0", "link", "set", f"port{n}", "mtu", "9000")
+        run_checked("ip", "-n", space.name, "link", "set", "eth0", "mtu", "9000")
+    assert find_path_failures(measured(mtu=9000), mtu=9000) == {}
 
 
-SERVE = """\
+FAKE_DOCKERD_SCRIPT = """\
 import socket, sys
 from pathlib import Path
 Path("/proc/self/comm").write_text("dockerd")
@@ -178,18 +178,18 @@ while True:
 """
 
 
-def test_an_owner_of_a_port_answers_for_itself_and_a_stranger_is_named(spaces, measured):
-    with spaces[TWO].run("python3", "-c", SERVE, spaces[TWO].address) as engine:
+def test_expected_port_owner_is_probed_and_unexpected_owner_is_named(spaces, measured):
+    with spaces[TWO].run("python3", "-c", FAKE_DOCKERD_SCRIPT, spaces[TWO].address) as engine:
         assert engine.stdout.readline() == "up\n"
         try:
             facts = measured(more={ONE: GOSSIP})
             strangers = measured(
-                more={name: (Listen(TCP, frozenset({"consul"})), Listen(UDP)) for name in spaces}
+                more={name: (PortListener(TCP, frozenset({"consul"})), PortListener(UDP)) for name in spaces}
             )
         finally:
             engine.kill()
         pings = engine.stdout.read().split()
-    assert bad(facts) == {}
+    assert find_path_failures(facts) == {}
     assert facts.paths[ONE, TWO].ports == {TCP: "ok", UDP: "ok"}
     assert [(t.port, t.errno, t.process) for t in facts.ends[TWO].taken] == [
         (TCP, "EADDRINUSE", "dockerd"),
@@ -201,11 +201,11 @@ def test_an_owner_of_a_port_answers_for_itself_and_a_stranger_is_named(spaces, m
     assert [t.process for t in strangers.ends[TWO].taken] == ["dockerd", "dockerd"]
 
 
-def test_a_kernels_own_vxlan_devices_share_the_port_and_another_socket_does_not(spaces, measured):
+def test_vxlan_probe_shares_port_with_vxlan_device_but_not_udp_socket(spaces, measured):
     spaces[ONE].do("ip", "link", "add", "vx0", "up", "type", "vxlan", "id", "256", "dstport", "4789",
                    "local", spaces[ONE].address)  # fmt: skip
-    assert bad(measured(more={ONE: GOSSIP})) == {}
-    with spaces[TWO].run("python3", "-c", HOLD, spaces[TWO].address, "4789") as holder:
+    assert find_path_failures(measured(more={ONE: GOSSIP})) == {}
+    with spaces[TWO].run("python3", "-c", HOLD_UDP_PORT_SCRIPT, spaces[TWO].address, "4789") as holder:
         assert holder.stdout.readline() == "1\n"
         try:
             facts = measured(more={ONE: GOSSIP})
@@ -214,10 +214,10 @@ def test_a_kernels_own_vxlan_devices_share_the_port_and_another_socket_does_not(
     assert "Address already in use" in facts.ends[TWO].no_vxlan
     assert facts.ends[ONE].no_vxlan == ""
     assert [d for d, path in facts.paths.items() if path.vxlan] == [(ONE, THREE), (THREE, ONE)]
-    assert bad(facts) == {d: {"vxlan"} for d in facts.paths if TWO in d}
+    assert find_path_failures(facts) == {d: {"vxlan"} for d in facts.paths if TWO in d}
 
 
-HOLD = """\
+HOLD_UDP_PORT_SCRIPT = """\
 import signal, socket, sys
 udp = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
 udp.bind((sys.argv[1], int(sys.argv[2])))
@@ -226,37 +226,36 @@ signal.pause()
 """
 
 
-def without(tmp_path, *missing):
-    """A PATH of what the program needs, without some."""
+def make_path_without(tmp_path, *missing):
+    """Return a PATH with the programs that the agent needs, except ``missing``."""
     for name in {"sh", "python3", "ip", "bridge", "ss", "cat"} - {*missing}:
-        (tmp_path / name).symlink_to(shutil.which(name, path=Space.path))
+        (tmp_path / name).symlink_to(shutil.which(name, path=NamespaceHost.path))
     return str(tmp_path)
 
 
-def test_a_host_without_python_does_not_keep_the_others_from_it(spaces, measured, tmp_path):
-    spaces[TWO].path = without(tmp_path, "python3")
+def test_host_without_python_does_not_block_other_pairs(spaces, measured, tmp_path):
+    spaces[TWO].path = make_path_without(tmp_path, "python3")
     facts = measured()
     assert facts.ends[TWO].lost == NO_PYTHON
     assert set(facts.paths) == {(ONE, THREE), (THREE, ONE)}
-    assert bad(facts) == {}
+    assert find_path_failures(facts) == {}
 
 
-def test_a_host_without_namespaces_measures_the_rest(spaces, measured, tmp_path):
-    spaces[TWO].path = without(tmp_path, "python3")
-    limited = (
-        f"{shutil.which('setpriv')} --bounding-set -sys_admin {shutil.which('python3', path=Space.path)}"
-    )
+def test_host_without_namespace_privilege_skips_only_vxlan(spaces, measured, tmp_path):
+    spaces[TWO].path = make_path_without(tmp_path, "python3")
+    python = shutil.which("python3", path=NamespaceHost.path)
+    limited = f"{shutil.which('setpriv')} --bounding-set -sys_admin {python}"
     (tmp_path / "python3").write_text(f'#!/bin/sh\nexec {limited} "$@"\n')
     (tmp_path / "python3").chmod(0o755)
     facts = measured()
     assert facts.ends[TWO].no_vxlan == "namespace: Operation not permitted"
-    assert bad(facts) == {d: {"vxlan"} for d in facts.paths if TWO in d}
+    assert find_path_failures(facts) == {d: {"vxlan"} for d in facts.paths if TWO in d}
 
 
-def test_what_comes_for_a_port_counts_although_another_process_has_it(spaces, measured):
-    """As for that of a tunnel that runs already."""
-    tunnel = (Listen(UDP, heard=True),)
-    with spaces[TWO].run("python3", "-c", SERVE, spaces[TWO].address) as engine:
+def test_udp_arrival_is_detected_on_port_held_by_other_process(spaces, measured):
+    """The port of a tunnel that is already running is such a case."""
+    tunnel = (PortListener(UDP, heard=True),)
+    with spaces[TWO].run("python3", "-c", FAKE_DOCKERD_SCRIPT, spaces[TWO].address) as engine:
         assert engine.stdout.readline() == "up\n"
         try:
             facts = measured(listens=tunnel, more={ONE: tunnel})
@@ -268,9 +267,9 @@ def test_what_comes_for_a_port_counts_although_another_process_has_it(spaces, me
     assert {d for d, path in facts.paths.items() if path.ports[UDP] != "ok"} == {(ONE, THREE), (TWO, THREE)}
 
 
-def test_a_host_without_ss_can_not_say_whose_a_port_is(spaces, measured, tmp_path):
-    spaces[TWO].path = without(tmp_path, "ss")
-    with spaces[TWO].run("python3", "-c", SERVE, spaces[TWO].address) as engine:
+def test_port_owner_is_unknown_without_ss(spaces, measured, tmp_path):
+    spaces[TWO].path = make_path_without(tmp_path, "ss")
+    with spaces[TWO].run("python3", "-c", FAKE_DOCKERD_SCRIPT, spaces[TWO].address) as engine:
         assert engine.stdout.readline() == "up\n"
         try:
             facts = measured(more={ONE: GOSSIP})
@@ -279,25 +278,27 @@ def test_a_host_without_ss_can_not_say_whose_a_port_is(spaces, measured, tmp_pat
     assert [t.process for t in facts.ends[TWO].taken] == ["", ""]
 
 
-def order(agent, *lines, until):
-    cancel = Cancel()
-    agent.tell(lines)
+def send_and_await_stage(agent, *lines, until):
+    cancel = CancelFlag()
+    agent.send_lines(lines)
     assert agent.listen(lambda report: until in report.stages, 20, SystemClock(cancel), cancel)
 
 
-def prepared(space, number=0, seconds=60):
-    """An agent that has a listener and its device."""
+def start_prepared_agent(space, number=0, seconds=60):
+    """Start an agent, and wait until it has a listener and its VXLAN device."""
     arguments = number, space.address, 1500, 16_000_001, 4789, 1450
-    agent = Program(space, "pairs", "ab" * 8, arguments, Report(), seconds=seconds)
-    order(agent, f"listen tcp 7946 {space.address} 0", "prepare", until=READY)
+    agent = AgentProgram(space, "pairs", "ab" * 8, arguments, PairsAgentReport(), seconds=seconds)
+    send_and_await_stage(agent, f"listen tcp 7946 {space.address} 0", "prepare", until=READY)
     assert len(space.listening()) == 2
     return agent
 
 
 @pytest.mark.parametrize("end", ["its input ends", "it is killed", "its time is over"])
-def test_nothing_is_left_when_it_ends_without_a_word(spaces, end):
+def test_abrupt_agent_exit_leaves_no_listeners(spaces, end):
     """A machine that dies leaves the connection open for a long while. One listener is the device's."""
-    with contextlib.closing(prepared(spaces[ONE], seconds=5 if end == "its time is over" else 60)) as agent:
+    with contextlib.closing(
+        start_prepared_agent(spaces[ONE], seconds=5 if end == "its time is over" else 60)
+    ) as agent:
         if end == "its input ends":
             agent.close()
         elif end == "it is killed":
@@ -306,13 +307,15 @@ def test_nothing_is_left_when_it_ends_without_a_word(spaces, end):
         wait_for(lambda: not spaces[ONE].listening(), 10, "the end of the listeners")
 
 
-def test_a_host_that_is_too_busy_to_read_loses_no_echoes_of_a_large_fleet(spaces):
-    sender, busy = prepared(spaces[ONE], 0), prepared(spaces[TWO], 1)
+def test_stalled_agent_loses_no_echoes_in_large_fleet(spaces):
+    sender, busy = start_prepared_agent(spaces[ONE], 0), start_prepared_agent(spaces[TWO], 1)
     with contextlib.closing(sender), contextlib.closing(busy):
         spaces[TWO].process.send_signal(signal.SIGSTOP)
         try:
-            order(sender, *(f"peer {n} {spaces[TWO].address}" for n in range(1, 400)), "go", until=DONE)
+            send_and_await_stage(
+                sender, *(f"peer {n} {spaces[TWO].address}" for n in range(1, 400)), "go", until=DONE
+            )
         finally:
             spaces[TWO].process.send_signal(signal.SIGCONT)
-        order(busy, "end", until=BYE)
+        send_and_await_stage(busy, "end", until=BYE)
     assert busy.report.arrived[UNDERLAY, 0][0] == sender.report.pinged[UNDERLAY, 1][0] >= 10

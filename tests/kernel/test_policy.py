@@ -20,9 +20,9 @@ from tests.kernel.namespaces import (
 from tests.kernel.routed_fleet import OUTSIDER, RANGES, Fleet
 from tests.policy_model import Party
 
-from overweave.agent.policy import POLICY_FILE
-from overweave.agent.routed_config import POLICY_TABLE
-from overweave.agent.sockets import family_of
+from overweave.agent.linux.sockets import get_address_family
+from overweave.agent.model.policy import POLICY_FILE
+from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.kernel
@@ -37,7 +37,7 @@ def start_probe(namespace, address, protocol, port):
     is_ipv6 = ":" in address
     kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
     icmp = socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
-    sock = namespace.open_socket(family_of(address), kind, icmp if protocol == "icmp" else 0)
+    sock = namespace.open_socket(get_address_family(address), kind, icmp if protocol == "icmp" else 0)
     sock.setblocking(False)
     sock.connect_ex((address, port))
     if protocol != "tcp":
@@ -47,7 +47,7 @@ def start_probe(namespace, address, protocol, port):
 
 
 def find_answered(probes, namespaces, expected):
-    """Probe until all ``expected`` ones are answered: a kernel sends only so many refusals at once."""
+    """Probe until all ``expected`` probes are answered, because a kernel rate-limits its refusals."""
     answered, deadline = set(), time.monotonic() + ARRIVAL_SECONDS
     while True:
         with ExitStack() as stack:
@@ -65,14 +65,18 @@ def find_answered(probes, namespaces, expected):
             return answered
 
 
-def test_packets_pass_exactly_as_a_model_of_random_policies_says(stack):
+def test_kernel_enforcement_matches_model_for_random_policies(stack):
     fleet, random, namespaces = Fleet(stack), Random(1), {}
     for number in range(5):
         container = fleet.hosts[number % 2].run(f"c{number}", policy_model.random_labels(random))
-        namespaces |= {Party(container.name, one, container.labels): container for one in container.addresses}
+        namespaces |= {
+            Party(container.name, address, container.labels): container for address in container.addresses
+        }
     containers = list(namespaces)
     gateways = {
-        Party("", at, host=host.config.own.name): host for host in fleet.hosts for at in host.gateways
+        Party("", gateway, host=host.config.local_member.name): host
+        for host in fleet.hosts
+        for gateway in host.gateways
     }
     servers = {Party("", OUTSIDER): fleet.outsider, Party("", fleet.host2.address, host="host2"): fleet.host2}
     namespaces |= gateways | servers
@@ -88,7 +92,7 @@ def test_packets_pass_exactly_as_a_model_of_random_policies_says(stack):
     probes = {
         (client, server, *port)
         for (client, server), port in itertools.product(pairs, PORTS)
-        if client != server and family_of(client.address) == family_of(server.address)
+        if client != server and get_address_family(client.address) == get_address_family(server.address)
     }
     fleet.start_agents()
     assert find_answered(probes, namespaces, probes) == probes
@@ -97,7 +101,7 @@ def test_packets_pass_exactly_as_a_model_of_random_policies_says(stack):
         ranges = [OUTSIDER, "192.0.2.0/24", "10.0.0.0/8"]
         policy = policy_model.random_policy(random, ["c0", "c1", "c2"], ["host1", "host2"], ranges)
         fleet.set_policy(policy)
-        allowed = {probe for probe in probes if policy_model.allows(policy, RANGES, *probe)}
+        allowed = {probe for probe in probes if policy_model.is_allowed(policy, RANGES, *probe)}
         assert find_answered(probes, namespaces, allowed) == allowed, policy
 
 
@@ -118,7 +122,7 @@ def test_revocation_ends_an_established_connection(fleet):
         assert select.select([client, server], [], [], SILENCE_SECONDS)[0] == []
 
 
-def test_new_container_does_not_inherit_the_rights_of_its_address_while_the_agent_is_dead(fleet):
+def test_reused_address_inherits_no_access_while_agent_is_down(fleet):
     fleet.set_policy(WEB_TO_DB)
     host, db, stranger = fleet.host1, fleet.host2.run("db", DB), fleet.host2.run("stranger")
     web, unprotected = host.run("web", WEB), host.run("unprotected")
@@ -138,7 +142,7 @@ def test_new_container_does_not_inherit_the_rights_of_its_address_while_the_agen
         assert_arrives(stranger, new_db, expected=expected)
 
 
-def test_neighbour_gets_in_neither_by_broadcast_nor_by_forgery_nor_by_vlan_tags(fleet):
+def test_policy_blocks_broadcast_spoofed_and_vlan_tagged_packets(fleet):
     fleet.set_policy(WEB_TO_DB)
     stranger, web, db = fleet.host1.run("stranger"), fleet.host1.run("web", WEB), fleet.host1.run("db", DB)
     assert_arrives(web, db)
@@ -164,7 +168,7 @@ def test_neighbour_gets_in_neither_by_broadcast_nor_by_forgery_nor_by_vlan_tags(
         assert not passes(stranger, tags, target, expected=False), (tags, target)
 
 
-def test_gate_closes_all_containers_at_a_boot_until_the_agent_runs(stack):
+def test_boot_gate_blocks_containers_until_agent_runs(stack):
     fleet = Fleet(stack)
     web, db = fleet.host1.run("web", WEB), fleet.host1.run("db", DB)
     assert_arrives(web, db)
@@ -176,7 +180,7 @@ def test_gate_closes_all_containers_at_a_boot_until_the_agent_runs(stack):
 
 
 @pytest.mark.parametrize("damage", ["rm", ": >", "truncate -s 30"])
-def test_damaged_policy_file_closes_everything(fleet, damage):
+def test_damaged_policy_file_fails_closed(fleet, damage):
     fleet.set_policy(WEB_TO_DB)
     host, web, cache = fleet.host1, fleet.host1.run("web", WEB), fleet.host1.run("cache")
     assert_arrives(web, cache)

@@ -7,20 +7,20 @@ from types import SimpleNamespace
 
 import pytest
 from tests.kernel.spaces import ONE, THREE, TWO
-from tests.kernel.test_proof_agent import drop, running
+from tests.kernel.test_proof_agent import add_drop_rule, run_in_background
 
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
-from overweave.networks.trace.capture import watch
-from overweave.networks.trace.echo import NOT_SENT, Count, Echo, send_echoes
-from overweave.networks.trace.model import Space
-from overweave.networks.trace.port import UDP, Port, PortCheck, send_datagrams
-from overweave.overlay.syn_probes import CLOSED, OPEN, Netns, Request, SynProbe, send_probes
+from overweave.networks.trace.capture import capture_packets
+from overweave.networks.trace.echo import NOT_SENT_MESSAGE, EchoCount, EchoResult, send_echoes
+from overweave.networks.trace.model import NamespaceRef
+from overweave.networks.trace.port import UDP, Port, PortCheck, probe_udp_port
+from overweave.overlay.probing.syn_probes import CLOSED, OPEN, Netns, SynProbe, SynRequest, send_probes
 
 pytestmark = pytest.mark.kernel
 
 TOKEN = "0123456789abcdef"
-OWN = "/proc/self/ns/net"
+OWN_NETNS = "/proc/self/ns/net"
 SERVER = """\
 import socket, struct
 web = socket.create_server(("::", 80), family=socket.AF_INET6, dualstack_ipv6=True)
@@ -37,18 +37,18 @@ while True:
 
 @pytest.fixture
 def session(spaces):
-    cancel = Cancel()
+    cancel = CancelFlag()
     return SimpleNamespace(hosts=spaces, cancel=cancel, clock=SystemClock(cancel))
 
 
-def without_python(space, folder):
+def hide_python(space, folder):
     for tool in ("sh", "cat", "nsenter"):
         (folder / tool).symlink_to(shutil.which(tool))
     space.path = str(folder)
 
 
 @pytest.mark.parametrize("family", ["IPv4", "IPv6"])
-def test_a_probe_is_answered_and_seen_where_it_arrives(spaces, session, family):
+def test_syn_probe_reports_port_state_and_receiving_namespace(spaces, session, family):
     source, target = spaces[ONE].address, spaces[TWO].address
     if family == "IPv6":
         source, target = "fd00:98::1", "fd00:98::2"
@@ -57,8 +57,8 @@ def test_a_probe_is_answered_and_seen_where_it_arrives(spaces, session, family):
     firewall = "ip6tables" if family == "IPv6" else "iptables"
     spaces[TWO].do(firewall, "-A", "INPUT", "-p", "tcp", "--dport", "82", "-j", "DROP")
     tasks = {Netns(THREE, f"/run/netns/{name}"): name for name in (THREE, "gone", TWO)}
-    request = Request(probes={(target, 80): 250, (target, 81): 1, (target, 82): 1, ("fd00:99::1", 80): 1})
-    with running(spaces[TWO], "python3", "-c", SERVER):
+    request = SynRequest(probes={(target, 80): 250, (target, 81): 1, (target, 82): 1, ("fd00:99::1", 80): 1})
+    with run_in_background(spaces[TWO], "python3", "-c", SERVER):
         done = send_probes(session, {Netns(ONE): request}, tasks)
         assert spaces[TWO].do("ss", "-Htn", "state", "established") == ""
     assert done.watched == {TWO, THREE}
@@ -70,65 +70,65 @@ def test_a_probe_is_answered_and_seen_where_it_arrives(spaces, session, family):
     }
 
 
-def test_a_name_has_more_addresses_than_fit_a_datagram_and_only_python_can_ask(spaces, session, tmp_path):
-    without_python(spaces[THREE], tmp_path)
-    with running(spaces[ONE], "python3", "-c", SERVER):
-        done = send_probes(session, {Netns(name): Request(("tasks.web",)) for name in spaces}, {}).by_spot
+def test_lookup_returns_large_dns_answer_and_requires_python(spaces, session, tmp_path):
+    hide_python(spaces[THREE], tmp_path)
+    with run_in_background(spaces[ONE], "python3", "-c", SERVER):
+        done = send_probes(session, {Netns(name): SynRequest(("tasks.web",)) for name in spaces}, {}).by_spot
     assert done[Netns(ONE)].names == {"tasks.web": {f"10.0.0.{n}" for n in range(100)}}
     assert done[Netns(TWO)].names == {"tasks.web": set()}
     assert done[Netns(THREE)].problem == "the host has no Python 3.8 or later: install python3"
 
 
 @pytest.mark.parametrize(("port", "expected"), [(53, (True, CLOSED)), (54, (False, ""))])
-def test_a_datagram_arrives_unless_the_firewall_drops_it(spaces, session, port, expected):
-    drop(spaces[TWO], "-p", "udp", "--dport", "54")
+def test_udp_probe_arrives_unless_firewalled(spaces, session, port, expected):
+    add_drop_rule(spaces[TWO], "-p", "udp", "--dport", "54")
     check = PortCheck(Port(port, UDP), spaces[TWO].address)
-    check = send_datagrams(session, check, Netns(ONE), Netns(TWO), spaces[ONE].address)
+    check = probe_udp_port(session, check, Netns(ONE), Netns(TWO), spaces[ONE].address)
     assert (check.arrives, check.answer) == expected
 
 
-def ping(session, address, size=1500, sandbox=OWN):
+def ping(session, address, size=1500, sandbox=OWN_NETNS):
     host, clock, cancel = session.hosts[ONE], session.clock, session.cancel
     return send_echoes(host, sandbox, address, size=size, token=TOKEN, clock=clock, cancel=cancel)
 
 
-def test_pings_tell_who_refused_them_and_what_is_too_large(spaces, session):
-    assert ping(session, spaces[TWO].address).whole
+def test_ping_reports_rejecting_host_and_oversized_packet(spaces, session):
+    assert ping(session, spaces[TWO].address).all_sizes_answered
     large = ping(session, spaces[TWO].address, size=1501)
-    assert (large.answered, large.whole, large.full.errno) == (True, False, "EMSGSIZE")
+    assert (large.answered, large.all_sizes_answered, large.full.errno) == (True, False, "EMSGSIZE")
     spaces[TWO].do("iptables", "-A", "INPUT", "-j", "REJECT", "--reject-with", "icmp-admin-prohibited")
     refused = ping(session, spaces[TWO].address)
     assert (refused.small.sent, refused.small.answered) == (5, 0)
     assert refused.refusals == (f"{spaces[TWO].address} says: prohibited by a firewall",)
 
 
-PING = """\
+PING_STUB = """\
 #!/bin/sh
 case "$*" in *1472*) exit 1;; esac
 echo "3 packets transmitted, 2 received, 33% packet loss, time 400ms"
 echo "rtt min/avg/max/mdev = 0.060/0.070/0.084/0.010 ms"
 """
-"""Prints what Debian's prints, which this machine need not have."""
+"""A stub with the output of Debian's ping, which this machine may lack."""
 
 
-def test_a_host_without_python_uses_ping(spaces, session, tmp_path):
-    without_python(spaces[ONE], tmp_path)
+def test_echo_falls_back_to_ping_without_python(spaces, session, tmp_path):
+    hide_python(spaces[ONE], tmp_path)
     assert ping(session, spaces[TWO].address).problem == "the host has neither Python nor ping"
-    (tmp_path / "ping").write_text(PING)
+    (tmp_path / "ping").write_text(PING_STUB)
     (tmp_path / "ping").chmod(0o755)
-    assert ping(session, spaces[TWO].address) == Echo(Count(3, 2, 0.06), Count(0, 0), 1500)
-    assert ping(session, spaces[TWO].address, sandbox="/gone").problem == NOT_SENT
+    assert ping(session, spaces[TWO].address) == EchoResult(EchoCount(3, 2, 0.06), EchoCount(0, 0), 1500)
+    assert ping(session, spaces[TWO].address, sandbox="/gone").problem == NOT_SENT_MESSAGE
 
 
 @pytest.mark.parametrize("vteps", [("10.98.8.1", "10.98.8.2"), ("fd00:98::1", "fd00:98::2")])
-def test_a_capture_sees_the_pings_plain_and_inside_vxlan(spaces, session, vteps):
-    for n, (name, own, other) in enumerate(((ONE, *vteps), (TWO, *vteps[::-1])), start=1):
-        prefix = ("/64", "nodad") if ":" in own else ("/24",)
-        spaces[name].do("ip", "address", "add", own + prefix[0], "dev", "eth0", *prefix[1:])
-        vxlan = f"ip link add vx0 index 77 up type vxlan id 256 local {own} remote {other} dstport 4789"
+def test_capture_sees_plain_and_vxlan_encapsulated_pings(spaces, session, vteps):
+    for n, (name, local, remote) in enumerate(((ONE, *vteps), (TWO, *vteps[::-1])), start=1):
+        prefix = ("/64", "nodad") if ":" in local else ("/24",)
+        spaces[name].do("ip", "address", "add", local + prefix[0], "dev", "eth0", *prefix[1:])
+        vxlan = f"ip link add vx0 index 77 up type vxlan id 256 local {local} remote {remote} dstport 4789"
         spaces[name].do("sh", "-c", f"{vxlan} && ip address add 10.98.7.{n}/24 dev vx0")
-    place, link = Space(TWO, "own", "", 1), int(spaces[TWO].do("cat", "/sys/class/net/eth0/ifindex"))
-    capture = watch(
+    place, link = NamespaceRef(TWO, "own", "", 1), int(spaces[TWO].do("cat", "/sys/class/net/eth0/ifindex"))
+    capture = capture_packets(
         spaces,
         (place,),
         lambda: ping(session, "10.98.7.2", size=1400),

@@ -7,7 +7,11 @@ import pytest
 from tests.lab.bed import CHECKOUT
 
 pytestmark = pytest.mark.kernel
-CHECK = (sys.executable, "-c", "from overweave.lab import requirements; requirements.check(building=True)")
+CHECK = (
+    sys.executable,
+    "-c",
+    "from overweave.lab import requirements; requirements.check_lab_requirements(building=True)",
+)
 
 
 @pytest.mark.parametrize("capability", ["sys_admin", "net_admin"])

@@ -1,4 +1,4 @@
-"""The program that checks between containers, for real: namespaces of this machine stand for containers."""
+"""The proof agent, run in network namespaces that stand for containers."""
 
 from __future__ import annotations
 
@@ -7,25 +7,25 @@ import os
 from dataclasses import replace
 
 import pytest
-from tests.kernel.spaces import NETWORK, ONE, THREE, TWO, must
+from tests.kernel.spaces import NETWORK, ONE, THREE, TWO, run_checked
 
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
-from overweave.overlay.agent_stages import READY, reaches
-from overweave.overlay.proof.agents import LIGHT, AgentReport, ProbeEndpoint, run_checks
+from overweave.overlay.probing.agent_stages import READY, wait_for_stage
+from overweave.overlay.proof.agents import LIGHT_STAGE, AgentReport, ProbeEndpoint, run_checks
 from overweave.overlay.proof.matrix import Verdict
-from overweave.remote.agent import Program
+from overweave.remote.agent import AgentProgram
 
 pytestmark = pytest.mark.kernel
 
-PACKETS = ("icmp", "udp", "connect", "tcp", "mtu")
-BOTH = [(ONE, TWO), (TWO, ONE)]
+PACKET_CHECKS = ("icmp", "udp", "connect", "tcp", "mtu")
+BOTH_DIRECTIONS = [(ONE, TWO), (TWO, ONE)]
 
 
 @contextlib.contextmanager
-def running(space, *words):
-    """A program in a namespace, from when it said that it is up."""
+def run_in_background(space, *words):
+    """Run a program in a namespace, yield once it reports that it is up, and kill it afterwards."""
     with space.run(*words) as process:
         try:
             assert process.stdout.readline() == "up\n"
@@ -39,24 +39,27 @@ def pids(spaces):
     """A process in each namespace, as a container has one."""
     with contextlib.ExitStack() as stack:
         idle = ("sh", "-c", "echo up; exec sleep 300")
-        yield {name: stack.enter_context(running(space, *idle)).pid for name, space in spaces.items()}
+        yield {
+            name: stack.enter_context(run_in_background(space, *idle)).pid for name, space in spaces.items()
+        }
 
 
 @pytest.fixture
 def check(spaces, pids):
-    """Make checks between namespaces, which hold nothing afterwards. Answers, and seconds that it took."""
+    """Return a function that runs checks between namespaces and returns the answers and elapsed seconds. No
+    listener may remain."""
 
-    def run(*names, checks=PACKETS, timeout=1.0, mtu=1500, avoid=None):
+    def run(*names, checks=PACKET_CHECKS, timeout=1.0, mtu=1500, avoid=None):
         names = names or tuple(spaces)
         endpoints = {n: ProbeEndpoint(n, "", spaces[n].address, pids[n]) for n in names}
         wanted = {(a, b): checks for a in names for b in names if a != b}
-        return asked({n: spaces[n] for n in names}, endpoints, wanted, timeout, mtu, avoid)
+        return run_timed_checks({n: spaces[n] for n in names}, endpoints, wanted, timeout, mtu, avoid)
 
     return run
 
 
-def asked(readers, endpoints, wanted, timeout=1.0, mtu=1500, avoid=None):
-    cancel = Cancel()
+def run_timed_checks(readers, endpoints, wanted, timeout=1.0, mtu=1500, avoid=None):
+    cancel = CancelFlag()
     clock = SystemClock(cancel)
     began = clock.monotonic()
     endpoints = {name: replace(its, name=its.name or "x") for name, its in endpoints.items()}
@@ -70,8 +73,8 @@ def asked(readers, endpoints, wanted, timeout=1.0, mtu=1500, avoid=None):
     return found, took
 
 
-def red(answers):
-    """What is wrong, by pair."""
+def find_failed_checks(answers):
+    """Return the details of the failed checks, by pair."""
     wrong = {
         pair: {check: its.detail for check, its in verdicts.items() if not its.ok}
         for pair, verdicts in answers.verdicts.items()
@@ -79,18 +82,18 @@ def red(answers):
     return {pair: its for pair, its in wrong.items() if its}
 
 
-def drop(space, *rule, chain="INPUT"):
+def add_drop_rule(space, *rule, chain="INPUT"):
     space.do("iptables", "-A", chain, *rule, "-j", "DROP")
 
 
-def test_all_checks_pass_on_a_sound_wire(check):
+def test_all_checks_pass_on_healthy_network(check):
     answers, _ = check(avoid={"nobody": f"{NETWORK}.77"})
-    assert red(answers) == {}
+    assert find_failed_checks(answers) == {}
     assert answers.lost == {}
     assert answers.reached == {ONE: (), TWO: (), THREE: ()}
     assert len(answers.verdicts) == 6
     for verdicts in answers.verdicts.values():
-        assert tuple(verdicts) == PACKETS
+        assert tuple(verdicts) == PACKET_CHECKS
         assert verdicts["udp"].detail == "3 of 3 datagrams arrived"
         assert (verdicts["tcp"].detail, verdicts["mtu"].detail) == ("1048576", "1500")
         assert verdicts["icmp"].loss == 0
@@ -98,7 +101,7 @@ def test_all_checks_pass_on_a_sound_wire(check):
         assert 0 < verdicts["connect"].milliseconds < 1000
 
 
-DEAD = {
+DEAD_PATH_DETAILS = {
     "icmp": "no reply to 11 pings",
     "udp": "none of 3 datagrams arrived",
     "connect": "no answer",
@@ -107,11 +110,11 @@ DEAD = {
 }
 
 
-def test_one_direction_alone_is_dead_and_only_datagrams_can_tell_which(spaces, check):
-    drop(spaces[TWO], "-s", spaces[ONE].address)
+def test_only_udp_check_identifies_dead_direction(spaces, check):
+    add_drop_rule(spaces[TWO], "-s", spaces[ONE].address)
     answers, _ = check()
-    silent = {check: why for check, why in DEAD.items() if check != "udp"}
-    assert red(answers) == {(ONE, TWO): DEAD, (TWO, ONE): silent}
+    silent = {check: why for check, why in DEAD_PATH_DETAILS.items() if check != "udp"}
+    assert find_failed_checks(answers) == {(ONE, TWO): DEAD_PATH_DETAILS, (TWO, ONE): silent}
     assert answers.verdicts[TWO, ONE]["udp"] == Verdict(True, "3 of 3 datagrams arrived")
 
 
@@ -125,47 +128,49 @@ def test_one_direction_alone_is_dead_and_only_datagrams_can_tell_which(spaces, c
     ],
     ids=["icmp", "tcp", "large packets"],
 )
-def test_what_is_dropped_both_ways_is_missing_and_nothing_else(spaces, check, rule, wrong):
+def test_dropped_traffic_fails_only_matching_checks(spaces, check, rule, wrong):
     for chain in ("INPUT", "OUTPUT"):
         end = "-s" if chain == "INPUT" else "-d"
-        drop(spaces[TWO], end, spaces[ONE].address, *rule, chain=chain)
-    found = red(check()[0])
-    assert {pair: tuple(its) for pair, its in found.items()} == dict.fromkeys(BOTH, wrong)
+        add_drop_rule(spaces[TWO], end, spaces[ONE].address, *rule, chain=chain)
+    found = find_failed_checks(check()[0])
+    assert {pair: tuple(failures) for pair, failures in found.items()} == dict.fromkeys(
+        BOTH_DIRECTIONS, wrong
+    )
     if "mtu" in wrong and "tcp" in wrong:
         assert found[ONE, TWO]["tcp"].startswith("stalled after ")
 
 
-def test_a_refusal_is_told_as_one(spaces, check):
+def test_rejected_packets_are_reported_with_reason(spaces, check):
     rule = ("INPUT", "-s", spaces[ONE].address, "-p", "tcp", "-j", "REJECT", "--reject-with")
     spaces[TWO].do("iptables", "-A", *rule, "tcp-reset")
     spaces[THREE].do("iptables", "-A", *rule, "icmp-host-unreachable")
     spaces[THREE].do("iptables", "-A", "OUTPUT", "-d", spaces[TWO].address, "-p", "icmp", "-j", "DROP")
-    found = red(check()[0])
+    found = find_failed_checks(check()[0])
     assert found[ONE, TWO] == {"connect": "refused", "tcp": "no connection"}
     assert found[ONE, THREE]["connect"] == "no route to it, or no neighbour entry"
     assert found[THREE, TWO]["icmp"] == "an egress firewall rule forbids it"
 
 
-def test_loss_is_measured_and_no_failure(spaces, check):
+def test_partial_loss_is_measured_without_failing(spaces, check):
     every_third = ("-m", "statistic", "--mode", "nth", "--every", "3", "--packet", "2")
     small = ("-p", "icmp", "--icmp-type", "echo-request", "-m", "length", "--length", "84")
-    drop(spaces[TWO], "-s", spaces[ONE].address, *small, *every_third)
+    add_drop_rule(spaces[TWO], "-s", spaces[ONE].address, *small, *every_third)
     answers, _ = check(ONE, TWO)
-    assert red(answers) == {}
+    assert find_failed_checks(answers) == {}
     assert answers.verdicts[ONE, TWO]["icmp"].loss == pytest.approx(8 / 25)
     assert answers.verdicts[ONE, TWO]["icmp"].detail.endswith(" ms, 32% lost")
     assert answers.verdicts[TWO, ONE]["icmp"].loss == 0
 
 
-def test_a_slow_way_is_waited_for_as_long_as_something_moves(spaces, check):
+def test_slow_transfer_does_not_time_out_while_progressing(spaces, check):
     slow = ("tbf", "rate", "4mbit", "burst", "16kb", "latency", "5s")
     spaces[ONE].do("tc", "qdisc", "add", "dev", "eth0", "root", *slow)
     answers, took = check(ONE, TWO)
-    assert red(answers) == {}
+    assert find_failed_checks(answers) == {}
     assert took > 2, "8 Mbit at 4 Mbit/s, although the timeout is of 1 s"
 
 
-PROXY = """\
+CORRUPTING_PROXY = """\
 import socket, struct, sys, threading
 listener = socket.socket()
 listener.bind(("0.0.0.0", 9999))
@@ -185,11 +190,11 @@ while True:
 """
 
 
-def test_bytes_that_something_on_the_way_changed_are_not_ok(spaces, check):
+def test_tcp_check_detects_corrupted_bytes(spaces, check):
     redirect = ("-t", "nat", "-A", "PREROUTING", "-s", spaces[ONE].address, "-p", "tcp")
     spaces[TWO].do("iptables", *redirect, "-j", "REDIRECT", "--to-ports", "9999")
-    with running(spaces[TWO], "python3", "-c", PROXY):
-        assert red(check(ONE, TWO)[0]) == {(ONE, TWO): {"tcp": "other bytes came"}}
+    with run_in_background(spaces[TWO], "python3", "-c", CORRUPTING_PROXY):
+        assert find_failed_checks(check(ONE, TWO)[0]) == {(ONE, TWO): {"tcp": "other bytes came"}}
 
 
 RESOLVER = """\
@@ -230,20 +235,20 @@ while True:
 """
 
 
-def named(spaces, pids, names):
-    """Check of ONE that the names of containers in TWO are resolved."""
+def run_dns_checks(spaces, pids, names):
+    """Resolve, from the first namespace, the names of containers in the second, and return the verdicts."""
     readers = {ONE: spaces[ONE]} | {name: replace(spaces[TWO]) for name in names}
     endpoints = {
-        name: ProbeEndpoint(name, f"{name}.example", its.address, pids[its.name])
-        for name, its in readers.items()
+        name: ProbeEndpoint(name, f"{name}.example", reader.address, pids[reader.name])
+        for name, reader in readers.items()
     }
-    answers, _ = asked(readers, endpoints, {(ONE, name): ("dns",) for name in names}, timeout=2.0)
+    answers, _ = run_timed_checks(readers, endpoints, {(ONE, name): ("dns",) for name in names}, timeout=2.0)
     return {name: answers.verdicts[ONE, name]["dns"] for name in names}
 
 
-def test_whatever_a_resolver_answers_is_told(spaces, pids):
+def test_dns_check_reports_each_kind_of_resolver_response(spaces, pids):
     address = spaces[TWO].address
-    told = {
+    expected = {
         "right": address,
         "late": address,
         "new": address,
@@ -260,24 +265,24 @@ def test_whatever_a_resolver_answers_is_told(spaces, pids):
         "short": "no answer",
         "mute": "no answer",
     }
-    with running(spaces[ONE], "python3", "-c", RESOLVER, address):
-        found = named(spaces, pids, tuple(told))
-    assert found == {name: Verdict(said == address, said) for name, said in told.items()}
+    with run_in_background(spaces[ONE], "python3", "-c", RESOLVER, address):
+        found = run_dns_checks(spaces, pids, tuple(expected))
+    assert found == {name: Verdict(detail == address, detail) for name, detail in expected.items()}
 
 
-def test_a_container_without_a_resolver(spaces, pids):
-    assert named(spaces, pids, ("right",)) == {"right": Verdict(False, "refused")}
+def test_dns_check_fails_without_resolver(spaces, pids):
+    assert run_dns_checks(spaces, pids, ("right",)) == {"right": Verdict(False, "refused")}
 
 
-def test_what_must_not_answer_and_does_is_told_by_name(spaces, check):
+def test_isolation_check_names_reachable_forbidden_target(spaces, check):
     avoid = {"a stranger": spaces[THREE].address, "nobody": f"{NETWORK}.77"}
-    drop(spaces[THREE], "-s", spaces[TWO].address)
+    add_drop_rule(spaces[THREE], "-s", spaces[TWO].address)
     answers, _ = check(ONE, TWO, checks=("icmp",), avoid=avoid)
     assert answers.reached == {ONE: ("a stranger",), TWO: ()}
-    assert red(answers) == {}
+    assert find_failed_checks(answers) == {}
 
 
-HOSTILE = """\
+FLOOD_SCRIPT = """\
 import errno, socket, sys
 target = sys.argv[1]
 icmp = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
@@ -313,8 +318,8 @@ while True:
 """
 
 
-class Few:
-    """A namespace whose programs may hold few files."""
+class FileLimitedHost:
+    """A namespace whose programs have a low limit on open files."""
 
     def __init__(self, space):
         self._space = space
@@ -327,18 +332,18 @@ class Few:
         return self._space.start(replace(command, words=words))
 
 
-def test_a_stranger_on_the_network_with_packets_and_connections_without_end_changes_nothing(spaces, check):
+def test_checks_pass_during_packet_and_connection_flood(spaces, check):
     # Of this range are the ports that the program listens on: the stranger has not to look for them.
     spaces[TWO].do("sysctl", "-w", "net.ipv4.ip_local_port_range=40000 40009")
-    spaces[TWO] = Few(spaces[TWO])
-    with running(spaces[THREE], "python3", "-c", HOSTILE, spaces[TWO].address) as stranger:
+    spaces[TWO] = FileLimitedHost(spaces[TWO])
+    with run_in_background(spaces[THREE], "python3", "-c", FLOOD_SCRIPT, spaces[TWO].address) as stranger:
         answers, _ = check(ONE, TWO, timeout=3.0)
         assert stranger.poll() is None
     assert answers.lost == {}
-    assert red(answers) == {}
+    assert find_failed_checks(answers) == {}
 
 
-CROWD = """\
+MANY_CLIENTS_SCRIPT = """\
 import socket, sys, time
 target = sys.argv[1]
 for n in range(100, 130):
@@ -354,25 +359,25 @@ time.sleep(300)
 """
 
 
-def test_without_a_free_file_number_it_goes_on_without_turning_in_circles(spaces, pids):
+def test_agent_out_of_file_descriptors_responds_without_spinning(spaces, pids):
     spaces[TWO].do("sysctl", "-w", "net.ipv4.ip_local_port_range=40000 40009")
     for n in range(100, 130):
-        must("ip", "-n", THREE, "address", "add", f"{NETWORK}.{n}/24", "dev", "eth0")
+        run_checked("ip", "-n", THREE, "address", "add", f"{NETWORK}.{n}/24", "dev", "eth0")
     report = AgentReport()
-    program, clock, cancel = started(Few(spaces[TWO]), pids[TWO], report)
-    with running(spaces[THREE], "python3", "-c", CROWD, spaces[TWO].address):
+    program, clock, cancel = start_proof_agent(FileLimitedHost(spaces[TWO]), pids[TWO], report)
+    with run_in_background(spaces[THREE], "python3", "-c", MANY_CLIENTS_SCRIPT, spaces[TWO].address):
         process = spaces[TWO].process
         wait_for(lambda: len(os.listdir(f"/proc/{process.pid}/fd")) >= 38, 10, "that it holds all it can")
-        program.tell(["light"])
-        assert reaches(program, LIGHT, 5, clock, cancel)
-        before = ticks(process.pid)
+        program.send_lines(["light"])
+        assert wait_for_stage(program, LIGHT_STAGE, 5, clock, cancel)
+        before = read_cpu_ticks(process.pid)
         assert not program.listen(lambda its: False, 1.0, clock, cancel)
-        assert ticks(process.pid) - before < 30, "hundredths of a second, in a second"
+        assert read_cpu_ticks(process.pid) - before < 30, "hundredths of a second, in a second"
     program.close()
     process.wait(10)
 
 
-def ticks(pid):
+def read_cpu_ticks(pid):
     with open(f"/proc/{pid}/stat") as stat:
         words = stat.read().rpartition(")")[2].split()
     return int(words[11]) + int(words[12])
@@ -381,20 +386,20 @@ def ticks(pid):
 TOKEN = "0123456789abcdef"
 
 
-def started(space, pid, report, seconds=60):
-    cancel = Cancel()
+def start_proof_agent(space, pid, report, seconds=60):
+    cancel = CancelFlag()
     clock = SystemClock(cancel)
     arguments, namespace = (0, space.address, 1500, 1), f"/proc/{pid}/ns/net"
-    program = Program(space, "proof", TOKEN, arguments, report, seconds=seconds, namespace=namespace)
-    assert reaches(program, READY, 10, clock, cancel)
+    program = AgentProgram(space, "proof", TOKEN, arguments, report, seconds=seconds, namespace=namespace)
+    assert wait_for_stage(program, READY, 10, clock, cancel)
     assert len([line for line in space.listening() if space.address in line]) == 2
     return program, clock, cancel
 
 
 @pytest.mark.parametrize("end", ["its stream ends", "it is killed", "nobody ends it"])
-def test_nothing_is_left_of_it_however_it_ends(spaces, pids, end):
+def test_agent_leaves_no_listeners_after_close_kill_or_timeout(spaces, pids, end):
     space = spaces[ONE]
-    program, *_ = started(space, pids[ONE], AgentReport(), seconds=3)
+    program, *_ = start_proof_agent(space, pids[ONE], AgentReport(), seconds=3)
     if end == "its stream ends":
         program.close()
     elif end == "it is killed":
@@ -404,12 +409,12 @@ def test_nothing_is_left_of_it_however_it_ends(spaces, pids, end):
     program.close()
 
 
-def test_an_address_that_is_not_the_containers_is_a_reason_not_to_take_part(spaces, pids):
+def test_endpoint_with_unassigned_address_is_reported_and_skipped(spaces, pids):
     endpoints = {
         ONE: ProbeEndpoint(ONE, "x", spaces[ONE].address, pids[ONE]),
         TWO: ProbeEndpoint(TWO, "x", "10.9.9.9", pids[TWO]),
     }
-    wanted = {(ONE, TWO): PACKETS, (TWO, ONE): PACKETS}
-    answers, _ = asked({ONE: spaces[ONE], TWO: spaces[TWO]}, endpoints, wanted)
+    wanted = {(ONE, TWO): PACKET_CHECKS, (TWO, ONE): PACKET_CHECKS}
+    answers, _ = run_timed_checks({ONE: spaces[ONE], TWO: spaces[TWO]}, endpoints, wanted)
     assert answers.lost == {TWO: "the checks can't be made: EADDRNOTAVAIL"}
     assert answers.verdicts == {(ONE, TWO): {}, (TWO, ONE): {}}

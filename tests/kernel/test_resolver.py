@@ -8,13 +8,13 @@ from tests.kernel.resolvers import (
     UPSTREAM,
     add_engine_resolver,
     await_answer,
-    look_up,
+    resolve_name,
     serve_upstream,
 )
 from tests.kernel.routed_fleet import OUTSIDER
 
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.routed import KEY
+from overweave.remote.facts.installed.routed import KEY
 
 pytestmark = pytest.mark.kernel
 TRANSPORTS = (dns.query.udp, dns.query.tcp)
@@ -30,11 +30,13 @@ def test_container_resolves_every_form_of_a_remote_name(fleet, client, transport
     db = fleet.host2.run("db", aliases=["db.example.com"])
     await_answer(client, "db", db.address)
     for name in ("DB", "db.overweave", "db.example.com", db.id[:12]):
-        assert look_up(client, name, "A", transport) == {db.address}
-        assert look_up(client, name, "AAAA", transport) == {db.address6}
+        assert resolve_name(client, name, "A", transport) == {db.address}
+        assert resolve_name(client, name, "AAAA", transport) == {db.address6}
     for address in db.addresses:
-        assert look_up(client, dns.reversename.from_address(address), "PTR", transport) == {"db.overweave."}
-    assert look_up(client, "example.org", "A", transport) == {UPSTREAM}
+        assert resolve_name(client, dns.reversename.from_address(address), "PTR", transport) == {
+            "db.overweave."
+        }
+    assert resolve_name(client, "example.org", "A", transport) == {UPSTREAM}
     fleet.host2.remove(db)
     await_answer(client, "db", UPSTREAM)
 
@@ -51,28 +53,28 @@ def test_answers_leave_out_replicas_that_are_unhealthy_or_stopping(fleet, client
     await_answer(client, "api", far.address)
 
 
-def test_engine_answers_while_the_agent_is_away_and_the_next_agent_remembers_a_silent_peer(fleet, client):
+def test_dns_falls_back_to_engine_and_restarted_agent_keeps_peer_names(fleet, client):
     db = fleet.host2.run("db")
     await_answer(client, "db", db.address)
     for host in fleet.hosts:
         host.stop_agent()
     wait_for(lambda: client.sh("ss -Hlntu").count("\n") == 2, 30, "the end of the agent's sockets")
-    assert [look_up(client, "example.org", "A", one) for one in TRANSPORTS] == [{UPSTREAM}] * 2
+    assert [resolve_name(client, "example.org", "A", one) for one in TRANSPORTS] == [{UPSTREAM}] * 2
     fleet.host1.start_agent()
     await_answer(client, "db", db.address)
 
 
-def test_host_resolves_short_names_and_no_alias_takes_a_public_name_from_it(fleet):
+def test_host_resolves_container_names_but_alias_cannot_shadow_public_name(fleet):
     serve_upstream(fleet.outsider, (OUTSIDER, 53))
     db = fleet.host2.run("db", aliases=["example.com"])
     for name in ("db", "db.overweave"):
         await_answer(fleet.host1, name, db.address, server=OUTSIDER)
-    assert look_up(fleet.host1, "example.com", server=OUTSIDER) == {UPSTREAM}
+    assert resolve_name(fleet.host1, "example.com", server=OUTSIDER) == {UPSTREAM}
     fleet.host2.remove(db)
     await_answer(fleet.host1, "db", UPSTREAM, server=OUTSIDER)
 
 
-def test_peer_is_heard_only_with_the_fleets_key(fleet, client):
+def test_peer_names_are_accepted_only_with_fleet_key(fleet, client):
     key, peer = fleet.host2.find_file(KEY).read_text(), fleet.host2
     peer.stop_agent()
     db = peer.run("db")
@@ -80,6 +82,6 @@ def test_peer_is_heard_only_with_the_fleets_key(fleet, client):
     peer.start_agent()
     refused = {"1": "it has closed the connection"}
     wait_for(lambda: peer.read_state().get("unheard") == refused, 30, "the refusal")
-    assert look_up(client, "db") == {UPSTREAM}
+    assert resolve_name(client, "db") == {UPSTREAM}
     peer.find_file(KEY).write_text(key)
     await_answer(client, "db", db.address)

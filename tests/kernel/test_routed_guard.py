@@ -7,16 +7,18 @@ import pytest
 from tests.kernel.namespaces import assert_arrives, assert_dropped, send_datagram, watch_port
 from tests.kernel.routed_fleet import VXLAN_PORT, Fleet
 
-from overweave.agent.routed_config import DIRECT, GUARD_TABLE, VNI, VXLAN
+from overweave.agent.model.routed_config import DIRECT, GUARD_TABLE, VNI, VXLAN
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.kernel
 NO_TABLE, NO_POLICIES = "nft flush ruleset", "ip xfrm policy flush"
-STATE = "ip -br address | sed 's/ fe80.*//'; ip route; ip xfrm policy; iptables -S; nft list tables inet"
+DUMP_STATE_SCRIPT = (
+    "ip -br address | sed 's/ fe80.*//'; ip route; ip xfrm policy; iptables -S; nft list tables inet"
+)
 
 
 @pytest.mark.parametrize("mode", [VXLAN, DIRECT])
-def test_containers_see_each_others_addresses_and_the_outside_sees_their_host(stack, mode):
+def test_source_address_is_kept_between_containers_and_masqueraded_outside(stack, mode):
     fleet = Fleet(stack, mode).start_agents()
     web, db = fleet.host1.run("web"), fleet.host2.run("db")
     for host in fleet.hosts:
@@ -27,7 +29,7 @@ def test_containers_see_each_others_addresses_and_the_outside_sees_their_host(st
 
 
 @pytest.mark.parametrize(("first", "second"), [(NO_TABLE, NO_POLICIES), (NO_POLICIES, NO_TABLE)])
-def test_each_layer_alone_keeps_an_outsider_from_a_container(fleet, first, second):
+def test_nft_table_or_xfrm_policies_alone_block_outsider(fleet, first, second):
     db = fleet.host1.run("db")
     fleet.host1.stop_agent()
     for harm, expected in ((first, False), (second, True)):
@@ -36,7 +38,7 @@ def test_each_layer_alone_keeps_an_outsider_from_a_container(fleet, first, secon
             assert_arrives(fleet.outsider, db, address, expected=expected)
 
 
-def test_forged_sources_and_the_gateway_are_closed(fleet):
+def test_guard_blocks_spoofed_sources_and_outside_access_to_gateway(fleet):
     host, web, db = fleet.host1, fleet.host1.run("web"), fleet.host2.run("db")
     host.stop_agent()
     for harm, expected in (("true", False), (NO_TABLE, True)):
@@ -47,9 +49,9 @@ def test_forged_sources_and_the_gateway_are_closed(fleet):
         assert_arrives(web, db, source="10.211.7.7", expected=expected)
 
 
-def test_only_a_host_of_the_fleet_can_send_vxlan_frames(fleet):
+def test_guard_accepts_vxlan_only_from_fleet_hosts(fleet):
     db, local, remote = fleet.host1.run("db"), fleet.host1.run("local"), fleet.host2.run("remote")
-    target, source = (bytes.fromhex(host.config.own.mac.replace(":", "")) for host in fleet.hosts)
+    target, source = (bytes.fromhex(host.config.local_member.mac.replace(":", "")) for host in fleet.hosts)
 
     def passes(sender, *, expected):
         def send(payload):
@@ -66,7 +68,7 @@ def test_only_a_host_of_the_fleet_can_send_vxlan_frames(fleet):
     assert [passes(sender, expected=False) for sender in (fleet.outsider, local, remote)] == [False] * 3
 
 
-def test_packets_for_the_range_never_leave_by_the_default_route(fleet):
+def test_overlay_packets_never_leak_through_default_route(fleet):
     web, lost = fleet.host1.run("web"), "10.211.2.9"
     fleet.outsider.sh(f"ip address add {lost}/32 dev lo")
     fleet.host1.stop_agent()
@@ -76,7 +78,7 @@ def test_packets_for_the_range_never_leave_by_the_default_route(fleet):
     assert_arrives(web, fleet.outsider, lost)
 
 
-def test_check_names_each_damage_and_the_agent_repairs_all(fleet):
+def test_agent_reports_and_repairs_missing_rules_routes_and_device(fleet):
     host, web, db = fleet.host1, fleet.host1.run("web"), fleet.host2.run("db")
     harm = f"{NO_TABLE}; {NO_POLICIES}; ip link delete ow-vxlan; iptables -P FORWARD DROP"
     host.stop_agent()
@@ -92,7 +94,7 @@ def test_check_names_each_damage_and_the_agent_repairs_all(fleet):
     assert_dropped(fleet.outsider, web)
 
 
-def test_removal_keeps_what_others_have_made(stack):
+def test_agent_teardown_keeps_foreign_rules_routes_and_addresses(stack):
     fleet = Fleet(stack)
     host = fleet.host1
     host.sh(
@@ -100,9 +102,9 @@ def test_removal_keeps_what_others_have_made(stack):
         "ip route add blackhole 10.211.99.0/24; ip address add 198.51.100.2/32 dev lo\n"
         "ip xfrm policy add dst 198.51.100.0/24 dir fwd action block priority 5"
     )
-    before = host.sh(STATE)
+    before = host.sh(DUMP_STATE_SCRIPT)
     fleet.start_agents().set_policy([{"to": {}, "allow": []}])
-    assert host.sh(STATE) != before
+    assert host.sh(DUMP_STATE_SCRIPT) != before
     host.stop_agent()
     assert host.run_agent("down") == ""
-    assert host.sh(STATE).split() == before.split()
+    assert host.sh(DUMP_STATE_SCRIPT).split() == before.split()

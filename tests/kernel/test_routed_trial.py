@@ -5,14 +5,14 @@ import os
 import pytest
 from tests.kernel.routed_fleet import Fleet
 
-from overweave.agent.routed_config import VXLAN
-from overweave.agent.routed_trial import GUARD, IPV6, NAMES, POLICY, WITH_BGP
+from overweave.agent.model.routed_config import VXLAN
+from overweave.agent.routed.filter_trial import GUARD, IPV6, NAMES, POLICY, WITH_BGP
 
 pytestmark = pytest.mark.kernel
 
 
 def run_trial(host):
-    return host.start_program("routed_trial", VXLAN, IPV6, POLICY, WITH_BGP).read_answer()
+    return host.start_program("filter_trial", VXLAN, IPV6, POLICY, WITH_BGP).read_answer()
 
 
 def test_trial_passes_and_changes_no_rule_of_the_host(stack):

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.kernel.spaces import ONE, THREE, TWO, must
-from tests.kernel.test_proof_agent import running
+from tests.kernel.spaces import ONE, THREE, TWO, run_checked
+from tests.kernel.test_proof_agent import run_in_background
 from tests.oldest_python import PYTHON
 
-from overweave.remote.agent import bundle
+from overweave.remote.agent import bundle_program
 
 pytestmark = pytest.mark.kernel
 
@@ -34,30 +34,38 @@ kept = [
 print("up", flush=True)
 kept[0].accept()
 """
-NAMES = "".join(
-    f"from agent.{module} import *\n"
-    for module in ("listeners", "namespaces", "records", "measurements", "policy")
+AGENT_IMPORTS = "".join(
+    f"from overweave.agent.{module} import *\n"
+    for module in (
+        "linux.listeners",
+        "linux.namespaces",
+        "model.records",
+        "check.measurements",
+        "model.policy",
+    )
 )
 
 
-def evaluate(space, expression):
-    """In a namespace, with the agent's names."""
-    modules = bundle("check").rpartition("sys.exit(")[0]
-    program = f"{modules}{NAMES}print(encode({expression}))"
-    return json.loads(must("ip", "netns", "exec", space.name, str(PYTHON), "-I", "-S", "-", text=program))
+def evaluate_in_agent(space, expression):
+    """Evaluate an expression in a namespace, with the agent's modules imported."""
+    modules = bundle_program("check").rpartition("sys.exit(")[0]
+    program = f"{modules}{AGENT_IMPORTS}print(encode_json_word({expression}))"
+    return json.loads(
+        run_checked("ip", "netns", "exec", space.name, str(PYTHON), "-I", "-S", "-", text=program)
+    )
 
 
-def reach(spaces, ports):
+def probe_peer(spaces, ports):
     source, target = f"Endpoint(namespace='/run/netns/{ONE}')", f"Endpoint(address='{spaces[TWO].address}')"
-    ((check, problem, *_),) = evaluate(
-        spaces[THREE], f"run([reach({source}, {target}._replace(ports={ports}))])"
+    ((check, problem, *_),) = evaluate_in_agent(
+        spaces[THREE], f"run_measurements([measure_peer_reach({source}, {target}._replace(ports={ports}))])"
     )
     return check, problem
 
 
-def test_listeners_are_those_that_would_answer_ipv4(spaces):
-    with running(spaces[TWO], "python3", "-c", SERVERS):
-        assert sorted(evaluate(spaces[TWO], "listeners()"), key=lambda one: one[1]) == [
+def test_listeners_include_only_sockets_accepting_ipv4(spaces):
+    with run_in_background(spaces[TWO], "python3", "-c", SERVERS):
+        assert sorted(evaluate_in_agent(spaces[TWO], "list_tcp_listeners()"), key=lambda one: one[1]) == [
             ["0.0.0.0", 80],
             ["127.0.0.1", 81],
             ["0.0.0.0", 82],
@@ -65,10 +73,10 @@ def test_listeners_are_those_that_would_answer_ipv4(spaces):
         ]
 
 
-def test_a_peer_is_reached_without_a_connection_and_each_loss_has_its_name(spaces):
+def test_peer_probe_opens_no_connection_and_reports_reset_or_mtu_loss(spaces):
     address = spaces[TWO].address
-    with running(spaces[TWO], "python3", "-c", SERVERS) as server:
-        assert reach(spaces, (80,)) == reach(spaces, ()) == ("peers.reach", "")
+    with run_in_background(spaces[TWO], "python3", "-c", SERVERS) as server:
+        assert probe_peer(spaces, (80,)) == probe_peer(spaces, ()) == ("peers.reach", "")
         spaces[TWO].do(
             "iptables",
             "-A",
@@ -82,26 +90,32 @@ def test_a_peer_is_reached_without_a_connection_and_each_loss_has_its_name(space
             "--reject-with",
             "tcp-reset",
         )
-        assert reach(spaces, (80,)) == ("peers.reach", f"a reset from {address}:80")
-        assert reach(spaces, (80, 82)) == ("peers.reach", "")
+        assert probe_peer(spaces, (80,)) == ("peers.reach", f"a reset from {address}:80")
+        assert probe_peer(spaces, (80, 82)) == ("peers.reach", "")
         spaces[TWO].do("ip", "link", "set", "eth0", "mtu", "1400")
-        assert reach(spaces, (82,)) == ("peers.size", "packets of 1500 bytes are lost, and small ones arrive")
+        assert probe_peer(spaces, (82,)) == (
+            "peers.size",
+            "packets of 1500 bytes are lost, and small ones arrive",
+        )
         assert server.poll() is None
 
 
-def test_a_routing_rule_for_one_port_stops_its_probes_as_it_stops_connections(spaces):
+def test_probe_obeys_port_specific_routing_rule(spaces):
     spaces[ONE].do("ip", "rule", "add", "ipproto", "tcp", "dport", "80", "prohibit")
-    assert reach(spaces, (80,))[1] == f"can't send to {spaces[TWO].address}:80 (permission denied)"
-    assert reach(spaces, ())[1] == ""
+    assert probe_peer(spaces, (80,))[1] == f"can't send to {spaces[TWO].address}:80 (permission denied)"
+    assert probe_peer(spaces, ())[1] == ""
 
 
-def test_a_forbidden_syn_is_a_hole_where_it_arrives_even_without_an_answer(spaces):
+def test_forbidden_syn_arrival_is_policy_hole_even_without_reply(spaces):
     one, two = (f"/run/netns/{name}" for name in (ONE, TWO))
 
     def problems():
         probes = (f"Probe('{one}', '{spaces[TWO].address}', 80, watch=('{path}',))" for path in (two, one))
-        measurements = ", ".join(f"kept_out({probe}, Denial('to', (3,)))" for probe in probes)
-        return [problem for _, problem, *_ in evaluate(spaces[THREE], f"run([{measurements}])")]
+        measurements = ", ".join(f"measure_forbidden_probe({probe}, Denial('to', (3,)))" for probe in probes)
+        return [
+            problem
+            for _, problem, *_ in evaluate_in_agent(spaces[THREE], f"run_measurements([{measurements}])")
+        ]
 
     spaces[TWO].do("iptables", "-A", "OUTPUT", "-p", "tcp", "-j", "DROP")
     assert problems() == [f"a hole: it reaches {spaces[TWO].address}:80, which rule 3 forbids", ""]
@@ -109,16 +123,18 @@ def test_a_forbidden_syn_is_a_hole_where_it_arrives_even_without_an_answer(space
     assert problems() == ["", ""]
 
 
-def test_more_probes_than_a_batch_takes_are_all_answered(spaces):
+def test_probes_beyond_batch_size_are_all_answered(spaces):
     probes = f"[Probe('/run/netns/{ONE}', '{spaces[TWO].address}', port) for port in range(1500)]"
-    kinds = evaluate(spaces[THREE], f"[answer.kind for answer in send({probes}).values()]")
+    kinds = evaluate_in_agent(spaces[THREE], f"[answer.kind for answer in send_probes({probes}).values()]")
     assert kinds == ["reply", *["closed"] * 1499]
 
 
-def test_egress_falls_back_to_a_ping_and_is_not_measured_if_the_host_gets_no_answer(spaces):
+def test_egress_falls_back_to_ping_and_is_unmeasured_if_host_gets_no_reply(spaces):
     def outcome():
         hosts = f"[Host('b', '{spaces[TWO].address}', 7946, '{spaces[TWO].address}')]"
-        return evaluate(spaces[THREE], f"run([reach_fleet('/run/netns/{ONE}', {hosts})])")[0][:2]
+        return evaluate_in_agent(
+            spaces[THREE], f"run_measurements([measure_egress_to_hosts('/run/netns/{ONE}', {hosts})])"
+        )[0][:2]
 
     spaces[TWO].do("iptables", "-A", "INPUT", "-p", "tcp", "-j", "DROP")
     assert outcome() == ["egress.fleet", ""]

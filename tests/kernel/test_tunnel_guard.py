@@ -5,11 +5,12 @@ The guard knows the tunnel only by the name of its interface, so a second cable 
 
 import socket
 from contextlib import suppress
-from importlib import resources
 
 import dpkt
 import pytest
 from tests.kernel.namespaces import ARRIVAL_SECONDS, Namespace, assert_arrives, assert_dropped, send_datagram
+
+from overweave.core.render import read_bundled_script
 
 pytestmark = pytest.mark.kernel
 OWN, PEER, ROUTER, OWN_INSIDE, PEER_INSIDE = "192.0.2.1", "192.0.2.2", "192.0.2.9", "10.64.0.1", "10.64.0.2"
@@ -20,33 +21,33 @@ FILES = {
     "routes.conf": f"ports='{PORTS}'\n",
     "closed": PORTS,
 }
-RULE = f"ip route add default via {ROUTER} table 52; ip rule add pref 7 lookup 52"
-NO_RULES = "while ip rule delete table 4789; do :; done"
+ADD_VPN_RULE = f"ip route add default via {ROUTER} table 52; ip rule add pref 7 lookup 52"
+DELETE_TUNNEL_RULES = "while ip rule delete table 4789; do :; done"
 MARK = (
     "nft 'add table ip vpn; add chain ip vpn out { type route hook output priority 0; };"
     " add rule ip vpn out meta mark set 7'"
 )
 FAULTS = {
-    "a rule before the tunnel's": RULE,
-    "a rule for marks of the firewall": f"{RULE.replace('lookup', 'fwmark 7 lookup')}; {MARK}",
+    "a rule before the tunnel's": ADD_VPN_RULE,
+    "a rule for marks of the firewall": f"{ADD_VPN_RULE.replace('lookup', 'fwmark 7 lookup')}; {MARK}",
     "flushed routes": "ip route flush table 4789; ip route flush dev overweave0",
     "foreign routes in the tunnel's table": (
         f"for to in {PEER} {PEER_INSIDE}; do ip route replace $to via {ROUTER} table 4789; done"
     ),
-    "deleted rules, and a route": f"{NO_RULES}; ip route add {PEER_INSIDE} via {ROUTER}",
+    "deleted rules, and a route": f"{DELETE_TUNNEL_RULES}; ip route add {PEER_INSIDE} via {ROUTER}",
     "the interface down": "ip link set overweave0 down; ip route flush table 4789",
-    "the interface deleted": f"ip link delete overweave0; {NO_RULES}",
+    "the interface deleted": f"ip link delete overweave0; {DELETE_TUNNEL_RULES}",
 }
-LAYERS = {"table": "nft delete table inet overweave", "policies": "ip xfrm policy flush"}
+LAYER_REMOVALS = {"table": "nft delete table inet overweave", "policies": "ip xfrm policy flush"}
 """How each layer is removed."""
-PACKETS = {
+OVERLAY_PACKETS = {
     (socket.SOCK_DGRAM, 1001, PEER, 4789),
     (socket.SOCK_DGRAM, 1002, PEER, 7946),
     (socket.SOCK_STREAM, 1003, PEER, 7946),
     (socket.SOCK_STREAM, 7946, PEER, 1004),
     (socket.SOCK_DGRAM, 1005, PEER_INSIDE, 81),
 }
-"""Of the overlay: the type of socket, the source port, the target and its port."""
+"""The overlay's packets, as socket type, source port, target address and target port."""
 
 
 @pytest.fixture
@@ -62,8 +63,9 @@ def host(stack, peer):
     for one, outside, inside in ((host, OWN, OWN_INSIDE), (peer, PEER, PEER_INSIDE)):
         one.sh(f"ip address add {outside}/24 dev eth0; ip address add {inside}/24 dev overweave0")
     peer.sh(f"ip address add {ROUTER}/24 dev eth0")
-    templates = resources.files("overweave.core") / "templates"
-    scripts = {name: (templates / f"tunnel-{name}").read_text() for name in ("guard.sh", "routes.sh")}
+    scripts = {
+        name: read_bundled_script(f"overlay/tunnel/tunnel-{name}") for name in ("guard.sh", "routes.sh")
+    }
     for name, text in (FILES | scripts).items():
         (host.root / "run" / name).write_text(text)
     host.sh(f"ip route add default via {ROUTER}; sh /run/routes.sh up")
@@ -80,7 +82,7 @@ def capture_leaks(host):
     with host.open_socket(socket.AF_PACKET, socket.SOCK_RAW) as capture:
         capture.bind(("eth0", 3))
         capture.settimeout(ARRIVAL_SECONDS)
-        for kind, source_port, *target in PACKETS:
+        for kind, source_port, *target in OVERLAY_PACKETS:
             with host.open_socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK) as sock:
                 sock.bind((OWN, source_port))
                 with suppress(OSError):
@@ -91,18 +93,18 @@ def capture_leaks(host):
         ports = set()
         while not (frame := capture.recv(2048)).endswith(b"end"):
             ports.add(getattr(dpkt.ethernet.Ethernet(frame).data.data, "sport", 0))
-    return {packet for packet in PACKETS if packet[1] in ports}
+    return {packet for packet in OVERLAY_PACKETS if packet[1] in ports}
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_each_layer_alone_stops_the_leaks_of_a_fault(host, fault):
+def test_each_guard_layer_alone_prevents_leaks_after_routing_fault(host, fault):
     host.sh(FAULTS[fault])
-    for layer, removal in LAYERS.items():
+    for layer, removal in LAYER_REMOVALS.items():
         assert host.sh(f"{removal}; sh /run/guard.sh check").split() == [layer]
         assert capture_leaks(host) == set(), f"without the {layer}"
         host.sh("sh /run/guard.sh update")
-    host.sh("; ".join(LAYERS.values()))
-    assert capture_leaks(host) == PACKETS
+    host.sh("; ".join(LAYER_REMOVALS.values()))
+    assert capture_leaks(host) == OVERLAY_PACKETS
 
 
 def test_overlay_ports_are_open_only_through_the_tunnel(host, peer):
@@ -112,10 +114,13 @@ def test_overlay_ports_are_open_only_through_the_tunnel(host, peer):
     assert_dropped(peer, host, OWN, 4789)
 
 
-def test_icmp_error_does_not_quote_the_overlay_in_clear(host, peer):
+def test_icmp_error_does_not_leak_overlay_payload(host, peer):
     peer.sh(f"ip route add {OWN} dev overweave0 src {PEER}")
-    host.sh(RULE)
-    for harm, error, seconds in (("true", TimeoutError, 0.2), (LAYERS["table"], ConnectionRefusedError, 15)):
+    host.sh(ADD_VPN_RULE)
+    for harm, error, seconds in (
+        ("true", TimeoutError, 0.2),
+        (LAYER_REMOVALS["table"], ConnectionRefusedError, 15),
+    ):
         host.sh(harm)
         with peer.open_socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             sock.settimeout(seconds)

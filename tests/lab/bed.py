@@ -33,10 +33,10 @@ from tests.lab.preloaded import Preloaded
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab import Lab, LabHost, faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.credentials import OPERATOR
+from overweave.remote.facts.installed.credentials import OPERATOR_TOKEN_FILE
 
 
-def _lock(name: str) -> int:
+def _open_lock_file(name: str) -> int:
     # Only root runs labs. Other users merely import this, on machines that may have no /run/lock.
     parent = "/run/lock" if os.access("/run/lock", os.W_OK) else tempfile.gettempdir()
     folder = Path(parent, f"overweave-tests-{os.getuid()}")
@@ -44,10 +44,10 @@ def _lock(name: str) -> int:
     return os.open(folder / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
 
-def _slot() -> int:
-    """The first number that no other process on this machine has, until this process ends."""
+def _claim_slot() -> int:
+    """Claim the lowest slot number that no other process on this machine holds, until this process ends."""
     for number in range(50):
-        lock = _lock(f"slot-{number}")
+        lock = _open_lock_file(f"slot-{number}")
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -57,24 +57,24 @@ def _slot() -> int:
     raise RuntimeError("50 runs of the tests hold a bed on this machine")
 
 
-SLOT = _slot()
+SLOT = _claim_slot()
 """Each process has a bed of its own: workers of pytest-xdist, and two runs of the tests at one time."""
 LAB = f"x{SLOT}"
 NET = f"10.98.{20 + SLOT}"
-"""What the addresses of the bed's hosts begin with."""
+"""The first three octets of the addresses of the bed's hosts."""
 CHECKOUT = Path(__file__).parents[2]
 FAB = Path(sys.executable).with_name("fab")
 OVERWEAVE = Path(sys.executable).with_name("overweave")
-DOWN = (docker.errors.DockerException, requests.RequestException)
-"""What a call of an engine ends with that does not run, or goes down under it."""
-SECONDS = 600
+ENGINE_DOWN_ERRORS = (docker.errors.DockerException, requests.RequestException)
+"""The errors of a call to an engine that is down, or goes down during the call."""
+COMMAND_TIMEOUT_SECONDS = 600
 """The longest that one command may take, on a busy machine."""
 
 
 @contextmanager
-def in_turn(name: str) -> Iterator[None]:
-    """Wait until no other run of the tests is in here: for labs whose names and addresses are fixed."""
-    lock = _lock(name)
+def hold_machine_lock(name: str) -> Iterator[None]:
+    """Hold a lock against other test runs on this machine, for labs with fixed names and addresses."""
+    lock = _open_lock_file(name)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
@@ -82,7 +82,7 @@ def in_turn(name: str) -> Iterator[None]:
         os.close(lock)
 
 
-def fresh(
+def create_fresh_lab(
     name: str,
     hosts: int,
     subnet: str,
@@ -90,7 +90,8 @@ def fresh(
     behind_nat: int = 0,
     like: Sequence[str] = (),
 ) -> Lab:
-    """A new lab. What a killed run left of one of this name is removed: the slot says nobody uses it."""
+    """Create a lab. One of this name that a killed run left is removed first: the slot guarantees it is
+    unused."""
     for lab in Lab.all():
         if lab.name == name:
             lab.down()
@@ -98,37 +99,37 @@ def fresh(
 
 
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
-STORY = "log: "
+LOG_LINE_PREFIX = "log: "
 PROBE_LABEL = "io.overweave.probe"
 NOTHING_TO_DO = "nothing to do: everything is as wanted, and proven since the engines last started\n"
-GREEN = "6 of 6 directed pairs green on overweave"
+ALL_PAIRS_GREEN = "6 of 6 directed pairs green on overweave"
 
-FILES = """\
+LIST_FILES_SCRIPT = """\
 cd / && find etc/systemd/system etc/docker etc/default etc/overweave var/lib/overweave run/systemd/system \
     -printf '%p %y %m %l\\n' -type f -exec md5sum {} + 2>/dev/null | sort
 """
-CUT = "-- 8< --\n"
-STATE = f"""\
-{FILES}
-echo '{CUT.strip()}'
+SECTION_SEPARATOR = "-- 8< --\n"
+HOST_STATE_SCRIPT = f"""\
+{LIST_FILES_SCRIPT}
+echo '{SECTION_SEPARATOR.strip()}'
 pid=$(systemctl show -p MainPID --value docker.service)
 echo "$pid"
 tr '\\0' ' ' < /proc/$pid/cmdline
 echo
 ip -o link show | sed -n 's/^[0-9]*: \\([^:@]*\\).*/\\1/p' | grep -v '^veth' | sort | tr '\\n' ' '
 echo
-echo '{CUT.strip()}'
+echo '{SECTION_SEPARATOR.strip()}'
 systemctl cat docker.service
 """
 
 
-CURL = f'curl -sf -H "X-Consul-Token: $(cat {OPERATOR})"'
-"""With the token that opens all of the store, on a host with a server."""
+CONSUL_CURL = f'curl -sf -H "X-Consul-Token: $(cat {OPERATOR_TOKEN_FILE})"'
+"""A curl command with the store's management token, for a host that runs a server."""
 
 
 @dataclass(frozen=True)
-class Ran:
-    """How a command ended."""
+class CommandOutcome:
+    """The exit status and output of a command."""
 
     status: int
     out: str
@@ -136,20 +137,20 @@ class Ran:
 
     @property
     def said(self) -> str:
-        """stderr without the lines of progress, and without the log's path: what went wrong."""
+        """The error message: stderr without progress lines and the log's path."""
         return "".join(
             line
             for line in self.err.splitlines(keepends=True)
-            if not _is_progress(line) and not line.startswith(STORY)
+            if not _is_progress(line) and not line.startswith(LOG_LINE_PREFIX)
         ).rstrip("\n")
 
     @property
     def story(self) -> Path | None:
         """The log that the last line of stderr names."""
         *_, last = self.err.splitlines() or [""]
-        return Path(last.removeprefix(STORY)) if last.startswith(STORY) else None
+        return Path(last.removeprefix(LOG_LINE_PREFIX)) if last.startswith(LOG_LINE_PREFIX) else None
 
-    def ok(self) -> Ran:
+    def ok(self) -> CommandOutcome:
         assert self.status == 0, f"{self}\n{self._last_of_story()}"
         return self
 
@@ -165,7 +166,7 @@ def _is_progress(line: str) -> bool:
 
 @dataclass(frozen=True)
 class HostState:
-    """What is on a host. ``as_made`` stays as it is over a restart of the engine, ``alive`` does not."""
+    """A snapshot of a host. ``as_made`` is unchanged by an engine restart; ``alive`` changes with one."""
 
     as_made: dict[str, Any]
     alive: dict[str, Any]
@@ -210,11 +211,11 @@ class Bed:
 
     @property
     def image(self) -> str:
-        """That of the probes, busybox: each Debian has another version."""
+        """The probe image, busybox. Each Debian release has a different version."""
         return self.wanted()["images"]["probe"]
 
     def wanted(self) -> dict[str, Any]:
-        """The inventory, to change it and to write it with `write`."""
+        """Read the inventory, which a test can change and save with `write`."""
         found = yaml.safe_load(self.inventory.read_text())
         assert isinstance(found, dict)
         return found
@@ -225,7 +226,7 @@ class Bed:
         return path
 
     def write_inventory(self, **store: Any) -> None:
-        """Let the store of the inventory have other settings, from here on."""
+        """Update the store settings in the bed's inventory."""
         wanted = self.wanted()
         self.write(self.inventory.name, wanted | {"store": wanted["store"] | store})
 
@@ -238,9 +239,10 @@ class Bed:
         environment: Mapping[str, str] | None = None,
         **more: Any,
     ) -> subprocess.Popen[str]:
-        """Start a command. ``inventory`` is told by the environment; None for none.
+        """Start a command, with ``inventory`` passed in the environment unless it is None.
 
-        With something special about its start, such as words ``before`` it, it has an interpreter of its own.
+        With special options, such as a ``before`` prefix, it runs in a new interpreter and not a preloaded
+        one.
         """
         variables = {key: os.environ[key] for key in ("PATH", "LANG", "TERM") if key in os.environ}
         variables |= {"HOME": str(self.home), **(environment or {})}
@@ -256,7 +258,7 @@ class Bed:
             **(streams | more),
         )
 
-    def run(self, *words: str, seconds: float = SECONDS, **more: Any) -> Ran:
+    def run(self, *words: str, seconds: float = COMMAND_TIMEOUT_SECONDS, **more: Any) -> CommandOutcome:
         """Run a command to its end, whatever that is. No command may ever end with a traceback."""
         with self.start(*words, **more) as process:
             try:
@@ -265,15 +267,16 @@ class Bed:
                 process.kill()
                 raise AssertionError(f"{words} did not end: {process.communicate()}") from None
         assert "Traceback" not in err, err
-        return Ran(process.returncode, out, err)
+        return CommandOutcome(process.returncode, out, err)
 
-    def fab(self, *words: str, **more: Any) -> Ran:
-        """`fab` in the checkout, on the hosts of the inventory."""
+    def fab(self, *words: str, **more: Any) -> CommandOutcome:
+        """Run `fab` in the checkout, on the hosts of the inventory."""
         return self.run(*words, **{"inventory": self.inventory} | more)
 
-    def prove(self, wanted: str, seconds: float = 60) -> Ran:
-        """Until a proof says ``wanted``; if none does, the last one tells why."""
-        last: list[Ran] = []
+    def prove(self, wanted: str, seconds: float = 60) -> CommandOutcome:
+        """Repeat `validate-overlay` until its output contains ``wanted``. On timeout, fail with the last
+        run."""
+        last: list[CommandOutcome] = []
 
         def proven() -> bool:
             last[:] = [self.fab("validate-overlay")]
@@ -284,13 +287,13 @@ class Bed:
         assert wanted in last[0].ok().out
         return last[0]
 
-    def deploy(self, *words: str, **more: Any) -> Ran:
+    def deploy(self, *words: str, **more: Any) -> CommandOutcome:
         return self.fab("deploy-overlay", "--yes", *words, **more)
 
-    def broken_off(self, line: str, number: signal.Signals, *words: str) -> Ran:
+    def broken_off(self, line: str, number: signal.Signals, *words: str) -> CommandOutcome:
         """Start a command, and send it a signal as soon as it has printed a line with ``line``."""
         process = self.start(*words, inventory=self.inventory)
-        watchdog = threading.Timer(SECONDS, process.kill)
+        watchdog = threading.Timer(COMMAND_TIMEOUT_SECONDS, process.kill)
         watchdog.start()
         seen = []
         assert process.stderr is not None
@@ -305,7 +308,7 @@ class Bed:
                 raise AssertionError(f"it never said '{line}':\n{''.join(seen)}")
             seen.append(process.stderr.read())
             out = process.stdout.read()
-            return Ran(process.wait(), out, "".join(seen))
+            return CommandOutcome(process.wait(), out, "".join(seen))
         finally:
             watchdog.cancel()
             process.kill()
@@ -314,7 +317,7 @@ class Bed:
             process.stdout.close()
 
     def at(self, name: str) -> docker.APIClient:
-        """The engine of a host, through its own socket."""
+        """Return a Docker client on the engine socket of a host."""
         host = self.lab.host(name)
         # To tell its version, an engine starts programs, which costs more than most calls.
         known = self.api_versions.get(host.engine)
@@ -324,24 +327,27 @@ class Bed:
 
     def do(self, name: str, script: str) -> str:
         """Run a shell script on a host, which must succeed."""
-        result = self.lab.host(name).run(("sh", "-ec", script), timeout=SECONDS)
+        result = self.lab.host(name).run(("sh", "-ec", script), timeout=COMMAND_TIMEOUT_SECONDS)
         assert result.ok, f"{name}: {script}: {result.output}"
         return result.stdout
 
     def vni(self, name: str = "host1") -> int:
-        """Of the one overlay that a host has; a store that has had others before gives higher ones."""
+        """Return the VNI of a host's only overlay. A store that had other overlays before assigns higher
+        ones."""
         spaces = "for space in /run/docker/netns/1-*; do nsenter --net=$space ip -d -o link; done"
         (number,) = re.findall(r" vxlan id (\d+) ", self.do(name, spaces))
         return int(number)
 
     def state(self) -> dict[str, HostState]:
-        """What is on all hosts now."""
+        """Take a snapshot of every host."""
         with ThreadPoolExecutor(len(self.hosts)) as pool:
             return dict(zip((h.name for h in self.hosts), pool.map(self._state, self.hosts), strict=True))
 
     def _state(self, host: LabHost) -> HostState:
-        files, engine_is, unit = host.run(("sh", "-c", STATE)).stdout.split(CUT)
-        pid, arguments, links = engine_is.split("\n", 2)
+        files, engine_section, unit = host.run(("sh", "-c", HOST_STATE_SCRIPT)).stdout.split(
+            SECTION_SEPARATOR
+        )
+        pid, arguments, links = engine_section.split("\n", 2)
         with closing(self.at(host.name)) as engine:
             containers = [engine.inspect_container(c["Id"]) for c in engine.containers(all=True)]
             networks = engine.networks()
@@ -371,63 +377,69 @@ class Bed:
         )
 
     def living(self, *names: str) -> dict[str, tuple[str, str, str]]:
-        """Main process of each engine, and since when app-NAME runs there, a user's container."""
+        """Return, for each host, the engine's PID and the id and start time of the user's container
+        app-NAME."""
         found = {}
         for name in names:
             with closing(self.at(name)) as engine:
-                its = engine.inspect_container(f"app-{name}")
+                container = engine.inspect_container(f"app-{name}")
             pid = self.do(name, "systemctl show -p MainPID --value docker.service")
-            found[name] = (pid, its["Id"], its["State"]["StartedAt"])
+            found[name] = (pid, container["Id"], container["State"]["StartedAt"])
         return found
 
     def pids(self) -> list[int]:
-        """Main process of every engine."""
-        return [its.alive["pid"] for its in self.state().values()]
+        """Return the PID of every engine."""
+        return [host_state.alive["pid"] for host_state in self.state().values()]
 
     def probes(self) -> list[str]:
-        """Names of all probe containers on all hosts, running or not."""
+        """Return the names of all probe containers on all hosts, running or not."""
         found = []
         for host in self.hosts:
             with closing(self.at(host.name)) as engine:
-                mine = engine.containers(all=True, filters={"label": PROBE_LABEL})
-            found += [name for container in mine for name in container["Names"]]
+                containers = engine.containers(all=True, filters={"label": PROBE_LABEL})
+            found += [name for container in containers for name in container["Names"]]
         return found
 
     def leave_endpoint(self, name: str) -> None:
-        """Write a container's endpoint into the store a second time, as one that nobody has any more: an
-        engine whose containers end while the store has no leader leaves such."""
+        """Copy a container's endpoint in the store as an orphan.
+
+        An engine leaves such endpoints when its containers end while the store has no leader.
+        """
         url = "http://127.0.0.1:8500/v1/kv/"
-        for row in json.loads(self.do("host1", f"{CURL} '{url}docker/network/v1.0/endpoint/?recurse'")):
+        for row in json.loads(
+            self.do("host1", f"{CONSUL_CURL} '{url}docker/network/v1.0/endpoint/?recurse'")
+        ):
             value = base64.b64decode(row["Value"] or "").decode()
             if f'"{name}"' in value:
                 old = row["Key"].rstrip("/").rsplit("/", 1)[-1]
                 key, value = (text.replace(old, old[::-1]) for text in (row["Key"], value))
-                self.do("host1", f"{CURL} -X PUT -d @- '{url}{key}' <<'END'\n{value}\nEND")
+                self.do("host1", f"{CONSUL_CURL} -X PUT -d @- '{url}{key}' <<'END'\n{value}\nEND")
 
     def make_clean(self) -> None:
-        """The hosts as they were after their first boot, and the pristine state from then on."""
+        """Reset the hosts to their state after the first boot. The first call records that pristine state."""
         if not self.pristine:
             self._wipe(host.name for host in self.hosts)
             self.pristine = self.state()
-        if as_made(self._state_or_wiped()) == as_made(self.pristine):
+        if get_persistent_state(self._state_or_wiped()) == get_persistent_state(self.pristine):
             return
         self.fab("destroy-overlay", "--yes")
         now = self._state_or_wiped()
         self._wipe(name for name in now if now[name].as_made != self.pristine[name].as_made)
-        left = differences(self.pristine, self.state())
+        left = diff_persistent_state(self.pristine, self.state())
         assert not left, left
 
     def _state_or_wiped(self) -> dict[str, HostState]:
-        """What one test has killed must not fail the next, nor what it has removed."""
+        """Return the hosts' state, after reloading images, and wiping if an engine is down, so that one
+        test's damage does not fail the next."""
         try:
             self._load(host.name for host in self.hosts)
             return self.state()
-        except DOWN:
+        except ENGINE_DOWN_ERRORS:
             self._wipe(host.name for host in self.hosts)
             return self.state()
 
     def make_bare(self) -> None:
-        """Clean hosts, which have no image at all."""
+        """Clean the hosts and remove all images."""
         self.make_clean()
         for host in self.hosts:
             with closing(self.at(host.name)) as engine:
@@ -435,18 +447,19 @@ class Bed:
                     engine.remove_image(image)
 
     def _images(self, name: str) -> tuple[str, ...]:
-        """That of the store takes seconds to load, and only the first host has a server."""
+        """Return the images that a host needs. The store's takes seconds to load, and only the first host has
+        a server."""
         store = self.wanted().get("store", {}).get("image")
         return (store, self.image) if store and name == self.hosts[0].name else (self.image,)
 
     def _load(self, names: Iterable[str]) -> None:
-        """Give hosts what they lack of the images."""
+        """Load the missing images on the given hosts."""
 
         def load(name: str) -> None:
             with closing(self.at(name)) as engine:
-                there = {tag for its in engine.images() for tag in its["RepoTags"] or ()}
+                existing = {tag for entry in engine.images() for tag in entry["RepoTags"] or ()}
             for image in self._images(name):
-                if image not in there:
+                if image not in existing:
                     archive = Path(self.wanted()["images"]["archives"][image])
                     assert self.lab.host(name).run(("docker", "load"), stdin=archive.read_bytes()).ok
 
@@ -458,7 +471,7 @@ class Bed:
 
         def wipe(name: str) -> None:
             host = self.lab.host(name)
-            assert host.run(("sh", "-c", WIPE), timeout=SECONDS).ok
+            assert host.run(("sh", "-c", WIPE_SCRIPT), timeout=COMMAND_TIMEOUT_SECONDS).ok
             faults.start_engine(host)
 
         with ThreadPoolExecutor(len(self.hosts)) as pool:
@@ -466,7 +479,7 @@ class Bed:
         self._load(names)
 
     def make_deployed(self) -> None:
-        """The overlay of the inventory on all hosts, proven."""
+        """Ensure that the inventory's overlay is deployed and proven on all hosts."""
         if self.deployed is None or self._state_or_wiped() != self.deployed:
             ran = self.deploy("--replace-network")
             if ran.status:
@@ -477,20 +490,20 @@ class Bed:
             self.deployed = self.state()
 
     def mend(self) -> None:
-        """Take back what a test has broken, the last first."""
+        """Run the test's undo actions, in reverse order."""
         while self.undo:
             self.undo.pop()()
 
     def drop(self, name: str, protocol: str, port: int, peer: str) -> None:
         """Drop a port between two hosts, until the end of the test."""
         host = self.lab.host(name)
-        faults.drop(host, protocol, port, self.lab.host(peer).address)
-        self.undo.append(lambda: faults.clear(host))
+        faults.drop_port(host, protocol, port, self.lab.host(peer).address)
+        self.undo.append(lambda: faults.clear_faults(host))
 
 
 @contextmanager
-def bed_of(lab: Lab, folder: Path) -> Iterator[Bed]:
-    """A lab with an inventory of it and a home that knows its hosts, as long as the block lasts."""
+def open_bed(lab: Lab, folder: Path) -> Iterator[Bed]:
+    """Yield a bed for a lab, with an inventory and known_hosts, and take the lab down afterwards."""
     try:
         bed = Bed(lab, folder)
         lab.write_inventory(bed.inventory)
@@ -502,7 +515,7 @@ def bed_of(lab: Lab, folder: Path) -> Iterator[Bed]:
 
 
 # First an engine without a store: one whose store is gone can't remove its networks.
-WIPE = """\
+WIPE_SCRIPT = """\
 systemctl --quiet disable --now overweave-boot.service overweave-backup.timer 2>/dev/null
 systemctl --quiet disable --now overweave-address.service overweave-consul.service 2>/dev/null
 systemctl --quiet disable --now overweave-tunnel.service overweave-monitor.service 2>/dev/null
@@ -530,36 +543,36 @@ docker images -q | sort -u | xargs -r docker rmi -f
 """
 
 
-def as_made(states: Mapping[str, HostState]) -> dict[str, dict[str, Any]]:
-    return {name: its.as_made for name, its in states.items()}
+def get_persistent_state(states: Mapping[str, HostState]) -> dict[str, dict[str, Any]]:
+    return {name: state.as_made for name, state in states.items()}
 
 
-def differences(before: Mapping[str, HostState], after: Mapping[str, HostState]) -> list[str]:
-    """What of the hosts is not as it was, in a form that fits a message."""
+def diff_persistent_state(before: Mapping[str, HostState], after: Mapping[str, HostState]) -> list[str]:
+    """Describe each difference in the hosts' persistent state, for a failure message."""
     return [
-        f"{name}: {key}: {before[name].as_made[key]} became {its.as_made[key]}"
-        for name, its in after.items()
-        for key in its.as_made
-        if its.as_made[key] != before[name].as_made[key]
+        f"{name}: {key}: {before[name].as_made[key]} became {state.as_made[key]}"
+        for name, state in after.items()
+        for key in state.as_made
+        if state.as_made[key] != before[name].as_made[key]
     ]
 
 
-def changes(before: Mapping[str, HostState], after: Mapping[str, HostState]) -> list[str]:
-    """As `differences`, and what was restarted or made anew."""
-    return differences(before, after) + [
-        f"{name}: {key}: {before[name].alive[key]} became {its.alive[key]}"
-        for name, its in after.items()
-        for key in its.alive
-        if its.alive[key] != before[name].alive[key]
+def diff_full_state(before: Mapping[str, HostState], after: Mapping[str, HostState]) -> list[str]:
+    """Describe the persistent differences, and also what was restarted or recreated."""
+    return diff_persistent_state(before, after) + [
+        f"{name}: {key}: {before[name].alive[key]} became {state.alive[key]}"
+        for name, state in after.items()
+        for key in state.alive
+        if state.alive[key] != before[name].alive[key]
     ]
 
 
-def directed(*hosts: str) -> set[tuple[str, str]]:
+def make_directed_pairs(*hosts: str) -> set[tuple[str, str]]:
     return {(a, b) for a in hosts for b in hosts if a != b}
 
 
-def red(proof: Mapping[str, Any]) -> dict[tuple[str, str], set[str]]:
-    """The red pairs of a proof's JSON, each with its failed checks."""
+def find_red_pairs(proof: Mapping[str, Any]) -> dict[tuple[str, str], set[str]]:
+    """Return the red pairs of a proof's JSON, each with its failed checks."""
     return {
         (p["from"], p["to"]): {name for name, check in p["checks"].items() if not check["ok"]}
         for p in proof["pairs"]
@@ -567,7 +580,7 @@ def red(proof: Mapping[str, Any]) -> dict[tuple[str, str], set[str]]:
     }
 
 
-def load(path: Path) -> dict[str, Any]:
+def load_json_report(path: Path) -> dict[str, Any]:
     found = json.loads(path.read_text())
     assert isinstance(found, dict)
     return found

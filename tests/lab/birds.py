@@ -9,11 +9,11 @@ import shutil
 import tarfile
 
 from tests.lab import swarms
-from tests.lab.policies import serve
+from tests.lab.policies import start_echo_server
 
 from overweave.lab import packages
 from overweave.lab.locking import locked
-from overweave.lab.recipe import recipe
+from overweave.lab.recipe import get_recipe
 from overweave.lab.spec import cache_root
 from overweave.lab.waiting import wait_for
 
@@ -26,8 +26,8 @@ WITHOUT_NAT = (
 )
 
 
-def repository(suite, package="bird2"):
-    """A folder with a package and all that it needs, fetched once."""
+def ensure_apt_repository(suite, package="bird2"):
+    """Return a folder with a package and its dependencies, downloaded once."""
     folder = cache_root() / f"{package}-{suite}"
     with locked(cache_root() / "bird2.lock"):
         if not folder.is_dir():
@@ -40,52 +40,58 @@ def repository(suite, package="bird2"):
     return folder
 
 
-def upload(bed, name, folder, to):
+def upload_folder(bed, name, folder, to):
     with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as archive:
         archive.add(folder, ".")
     unpack = f"mkdir -p {to} && tar -xC {to} --keep-directory-symlink --no-overwrite-dir"
     assert bed.lab.host(name).run(("sh", "-c", unpack), stdin=packed.getvalue()).ok
 
 
-def offer(bed, name, package="bird2"):
-    """Let a host's apt find a package. Its lists don't have it yet."""
-    upload(bed, name, repository(recipe(bed.lab.host(name).engine).suite, package), f"/srv/{package}")
+def add_apt_source(bed, name, package="bird2"):
+    """Add a local apt source with a package to a host, without updating its package lists."""
+    upload_folder(
+        bed,
+        name,
+        ensure_apt_repository(get_recipe(bed.lab.host(name).engine).suite, package),
+        f"/srv/{package}",
+    )
     bed.do(name, f"echo 'deb [trusted=yes lang=none] file:/srv/{package} ./' >> /etc/apt/sources.list")
 
 
-def install(bed, name, package="bird2"):
+def install_package(bed, name, package="bird2"):
     bed.do(name, f"apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq -y install {package}")
 
 
-def address6(bed, name):
+def get_ipv6_address(bed, name):
     return f"fd64::{bed.lab.host(name).address.rpartition('.')[2]}"
 
 
 def make_router(bed, router):
-    """The containers `office` and `elsewhere` on it stand for the site's machines. Hosts route to both."""
+    """Set up a host as a BGP router. Its containers `office` and `elsewhere` stand for the site's machines,
+    and hosts route to both."""
     for host in bed.hosts:
         if host.run(("test", "-d", "/etc/apt")).ok:
-            offer(bed, host.name)
-        bed.do(host.name, f"ip address add {address6(bed, host.name)}/64 dev eth0 nodad")
+            add_apt_source(bed, host.name)
+        bed.do(host.name, f"ip address add {get_ipv6_address(bed, host.name)}/64 dev eth0 nodad")
         routes = dict.fromkeys((OFFICE, ELSEWHERE), bed.lab.host(router).address)
         for network, via in (
-            (routes | {OFFICE6: address6(bed, router)}).items() if host.name != router else ()
+            (routes | {OFFICE6: get_ipv6_address(bed, router)}).items() if host.name != router else ()
         ):
             bed.do(host.name, f"ip route add {network} via {via}")
-    install(bed, router)
+    install_package(bed, router)
     image = bed.wanted()["images"]["archives"][bed.image]
     with open(image, "rb") as archive:
         assert bed.lab.host(router).run(("docker", "load"), stdin=archive.read()).ok
     for name, subnets in {"office": f"{OFFICE} --ipv6 --subnet {OFFICE6}", "elsewhere": ELSEWHERE}.items():
         bed.do(router, f"docker network create --subnet {subnets} {WITHOUT_NAT} {name}")
-        swarms.run(bed, router, name, f"--network {name}")
-        serve(bed, router, name)
-    configure(bed, router)
+        swarms.run_idle_container(bed, router, name, f"--network {name}")
+        start_echo_server(bed, router, name)
+    configure_router(bed, router)
 
 
-def configure(bed, router, password="", asn=ROUTER_AS):
-    """It takes all other hosts as neighbours, and offers them a route that they must not take."""
-    secret = f'password "{password}";' * bool(password)
+def configure_router(bed, router, password="", asn=ROUTER_AS):
+    """Make all other hosts BGP neighbours of the router, and announce a route that they must not accept."""
+    secret = f'password "{password}";' if password else ""
     lines = [
         "protocol device {}",
         "protocol static { ipv4; route 203.0.113.0/24 unreachable; }",
@@ -95,7 +101,7 @@ def configure(bed, router, password="", asn=ROUTER_AS):
             f"direct; passive; error wait time 1, 1; {secret} ipv{v} {{ import all; export all; }}; }}"
             for host in bed.hosts
             if host.name != router
-            for v, address in ((4, host.address), (6, address6(bed, host.name)))
+            for v, address in ((4, host.address), (6, get_ipv6_address(bed, host.name)))
         ),
     ]
     text = shlex.quote("\n".join(lines))
@@ -103,11 +109,11 @@ def configure(bed, router, password="", asn=ROUTER_AS):
     wait_for(lambda: bed.lab.host(router).run(("birdc", "show", "status")).ok, 30, "the router's BIRD")
 
 
-def learnt(bed, router):
-    """The next hop of each route that the router's kernel has from BGP."""
+def read_bgp_routes(bed, router):
+    """Return the next hop of each BGP route in the router's kernel."""
     routes = bed.do(router, "ip route show proto bird; ip -6 route show proto bird")
     return dict(re.findall(r"^(\S+) via (\S+)", routes, re.MULTILINE))
 
 
-def learns(bed, router, wanted):
-    wait_for(lambda: learnt(bed, router) == wanted, 60, f"the routes {wanted}")
+def wait_for_bgp_routes(bed, router, wanted):
+    wait_for(lambda: read_bgp_routes(bed, router) == wanted, 60, f"the routes {wanted}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 import pytest
-from tests.lab.bed import LAB, NET, bed_of, fresh
+from tests.lab.bed import LAB, NET, create_fresh_lab, open_bed
 
 
 class SharedHosts:
@@ -17,8 +17,8 @@ class SharedHosts:
     def provide(self, engine):
         if engine not in self.beds:
             self.remove()
-            lab = fresh(LAB, hosts=3, subnet=f"{NET}.0/24", engines=[engine] if engine else ())
-            bed = self.stack.enter_context(bed_of(lab, self.folders.mktemp("bed")))
+            lab = create_fresh_lab(LAB, hosts=3, subnet=f"{NET}.0/24", engines=[engine] if engine else ())
+            bed = self.stack.enter_context(open_bed(lab, self.folders.mktemp("bed")))
             if not engine:
                 # What happens on a host is the same with one server, and three take longer.
                 bed.write_inventory(servers=1)

@@ -15,23 +15,26 @@ from pathlib import Path
 
 from tests.lab.bed import Bed
 
-from overweave.lab.image import ensure
+from overweave.lab.image import ensure_engine_image
 from overweave.lab.waiting import wait_for
 
 SERVER = "counter"
 """Name of the server's container, by which the clients reach it."""
-WAYS = ("kept", "anew")
-"""How a client is connected: as long as that lives, or anew for each increment."""
-PAUSE = 0.05
+CONNECTION_MODES = ("kept", "anew")
+"""How a client connects: with one persistent connection, or a new one for each increment."""
+PAUSE_SECONDS = 0.05
 PROGRAM = Path(__file__).with_name("counter.pl")
-SECONDS = 30
+TIMEOUT_SECONDS = 30
 
 
 @dataclass(frozen=True)
-class Figures:
-    """``lost`` are increments that the server had acknowledged and does not have. ``unanswered`` were given
+class CounterStats:
+    """The statistics of the counter's clients over a period.
+
+    ``lost`` are increments that the server had acknowledged and does not have. ``unanswered`` were given
     up: nobody knows whether they were made. ``longest`` is the longest time without an acknowledged
-    increment, in seconds."""
+    increment, in seconds.
+    """
 
     acknowledged: int
     lost: int
@@ -39,8 +42,8 @@ class Figures:
     longest: float
     connections: int
 
-    def __add__(self, other: Figures) -> Figures:
-        return Figures(
+    def __add__(self, other: CounterStats) -> CounterStats:
+        return CounterStats(
             self.acknowledged + other.acknowledged,
             self.lost + other.lost,
             self.unanswered + other.unanswered,
@@ -49,23 +52,23 @@ class Figures:
         )
 
 
-def figures(notes: Iterable[str], stored: int, since: float, until: float) -> Figures:
-    """What the notes of a client say of the time between two times, in seconds since 1970.
+def compute_counter_stats(notes: Iterable[str], stored: int, since: float, until: float) -> CounterStats:
+    """Compute the statistics of a client's log between two Unix times.
 
-    ``stored`` is the server's value at the end. Lost is what is lost ever, and the time from the last
-    acknowledged increment to the end counts, too. Raises `ValueError` for what is no client's note.
+    ``stored`` is the server's final value. Lost increments are counted over the whole log, and the time from
+    the last acknowledged increment to the end counts as a gap. Raises `ValueError` for a malformed line.
     """
     acknowledged: list[float] = []
     before = lost = unanswered = connections = 0
     for note in notes:
-        stamp, _, what = note.partition(" ")
+        stamp, _, event = note.partition(" ")
         inside = since <= float(stamp) <= until
-        if what.startswith("!"):
+        if event.startswith("!"):
             unanswered += inside
-        elif what == "+":
+        elif event == "+":
             connections += inside
         else:
-            value = int(what)
+            value = int(event)
             lost += max(0, before + 1 - value)
             before = value
             if inside:
@@ -73,32 +76,33 @@ def figures(notes: Iterable[str], stored: int, since: float, until: float) -> Fi
     lost += max(0, before - stored)
     times = [since, *acknowledged, until]
     longest = max(b - a for a, b in pairwise(times))
-    return Figures(len(acknowledged), lost, unanswered, longest, connections)
+    return CounterStats(len(acknowledged), lost, unanswered, longest, connections)
 
 
 @dataclass(frozen=True)
 class Counter:
-    """``clients`` are their containers, each with its host."""
+    """A running Redis counter. ``clients`` maps each client container to its host."""
 
     bed: Bed
     server: str
     clients: Mapping[str, str]
 
     def notes(self, client: str) -> Sequence[str]:
-        """All that a client has noted, the last line only if it is whole."""
+        """Return the complete lines of a client's log."""
         with closing(self.bed.at(self.clients[client])) as engine:
-            said: str = engine.logs(client, stderr=False).decode()
-        return said[: said.rfind("\n") + 1].splitlines()
+            log: str = engine.logs(client, stderr=False).decode()
+        return log[: log.rfind("\n") + 1].splitlines()
 
     def stored(self, client: str) -> int:
         """The server's value for a client, which is at least what it has acknowledged to it by now."""
         return int(self.bed.do(self.server, f"docker exec {SERVER} redis-cli get {client}") or 0)
 
-    def figures(self, since: float, *, of: str = "") -> Figures:
-        """Of all clients from a time in seconds since 1970 until now; ``of``: only those of one of `WAYS`."""
+    def figures(self, since: float, *, of: str = "") -> CounterStats:
+        """Return all clients' statistics from a Unix time until now. ``of`` restricts them to one of
+        `CONNECTION_MODES`."""
         until = time.time()
         found = [
-            figures(self.notes(client), self.stored(client), since, until)
+            compute_counter_stats(self.notes(client), self.stored(client), since, until)
             for client in self.clients
             if client.endswith(of)
         ]
@@ -112,20 +116,26 @@ class Counter:
             *_, last = [n for n in self.notes(client) if n.partition(" ")[2].isdigit()] or ["0 0"]
             return float(last.partition(" ")[0]) > begun
 
-        wait_for(lambda: all(map(counts, self.clients)), SECONDS, "an increment of every client")
+        wait_for(lambda: all(map(counts, self.clients)), TIMEOUT_SECONDS, "an increment of every client")
 
 
 @contextmanager
-def counting(
-    bed: Bed, server: str, clients: Iterable[str], *, ways: Sequence[str] = WAYS, wait: bool = True
+def run_counter(
+    bed: Bed,
+    server: str,
+    clients: Iterable[str],
+    *,
+    ways: Sequence[str] = CONNECTION_MODES,
+    wait: bool = True,
 ) -> Iterator[Counter]:
-    """A server on one host and a client of each way on others, which count from here on if ``wait``.
+    """Run a server on one host, and a client of each connection mode on others. With ``wait``, yield once all
+    count.
 
-    All come back after a reboot, and the server never forgets what it has acknowledged.
+    All restart after a reboot, and the server persists every acknowledged increment.
     """
     names = {f"count-{host}-{way}": host for host in clients for way in ways}
     # Only the lab's Debian 11 comes with Redis, and every engine runs it.
-    archives = ensure("20.10-consul", print).archives
+    archives = ensure_engine_image("20.10-consul", print).archives
     (image,) = (name for name in archives if name.startswith("redis:"))
     content = archives[image].read_bytes()
     run = "docker run -d --restart always --network overweave"
@@ -139,7 +149,15 @@ def counting(
         for name, host in names.items():
             # A question that is lost must not look like a connection that is.
             resolver = "--dns-opt timeout:1 --dns-opt attempts:2"
-            words = ("perl", "-e", PROGRAM.read_text(), SERVER, name, str(PAUSE), name.rpartition("-")[2])
+            words = (
+                "perl",
+                "-e",
+                PROGRAM.read_text(),
+                SERVER,
+                name,
+                str(PAUSE_SECONDS),
+                name.rpartition("-")[2],
+            )
             bed.do(host, f"{run} {resolver} --name {name} {image} {shlex.join(words)}")
         if wait:
             counter.wait()

@@ -16,35 +16,35 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.lab.bed import LAB, NET, Bed, Ran, bed_of, fresh, load
+from tests.lab.bed import LAB, NET, Bed, CommandOutcome, create_fresh_lab, load_json_report, open_bed
 
 from overweave.core.errors import DeadlineExceeded, OverweaveError
 from overweave.lab import LabHost, faults
 from overweave.lab.waiting import wait_for
 
-POLICIES = ("always", "unless-stopped", "on-failure")
-SECONDS = 60
-"""Until everything has to be whole, from the last boot."""
-WHY = r"""
+RESTART_POLICIES = ("always", "unless-stopped", "on-failure")
+RECOVERY_SECONDS = 60
+"""The deadline for full recovery, counted from the last boot."""
+DIAGNOSTICS_SCRIPT = r"""
 date +%T
 journalctl -b -u docker -o short --no-pager | grep -v 'level=info msg="Container' | tail -n 30 | cut -c 1-250
 cd /var/lib/docker/containers
 grep -oE '"(Name":"/app|Error":"|FinishedAt":")[^"]*"|"HasBeen[A-Za-z]*":true' */config.v2.json |
   cut -c 1-12,65-
 """
-"""What an engine has done, and what it knows of containers."""
-STATES = """\
+"""A script that prints an engine's recent log and its stored state of containers."""
+APP_STATES_SCRIPT = """\
 docker ps -aq --filter name=^app- | xargs -r docker inspect --format \
     '{{.Name}} {{.State.Status}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'
 """
 
 
-def populate(bed: Bed) -> None:
-    """Users' containers on every host: one of each restart policy, and one that somebody has stopped."""
+def start_app_containers(bed: Bed) -> None:
+    """Start users' containers on every host: one of each restart policy, and one that is then stopped."""
     image = bed.wanted()["images"]["probe"]
 
-    def one(host: LabHost) -> None:
-        policies = {policy: policy for policy in POLICIES} | {"halted": "unless-stopped"}
+    def start_on_host(host: LabHost) -> None:
+        policies = {policy: policy for policy in RESTART_POLICIES} | {"halted": "unless-stopped"}
         lines = [
             f"docker run -d --name app-{host.name}-{name} --restart {policy} "
             f"--network overweave {image} sleep 9999"
@@ -53,20 +53,20 @@ def populate(bed: Bed) -> None:
         bed.do(host.name, "\n".join([*lines, f"docker stop -t 0 app-{host.name}-halted"]))
 
     with ThreadPoolExecutor(len(bed.hosts)) as pool:
-        list(pool.map(one, bed.hosts))
+        list(pool.map(start_on_host, bed.hosts))
 
 
-def clear(bed: Bed) -> None:
+def remove_app_containers(bed: Bed) -> None:
     for host in bed.hosts:
         bed.do(host.name, "docker ps -aq --filter name=^app- | xargs -r docker rm -f")
 
 
-def off(hosts: Sequence[LabHost], *, hard: bool = True) -> None:
+def power_off_hosts(hosts: Sequence[LabHost], *, hard: bool = True) -> None:
     with ThreadPoolExecutor(len(hosts)) as pool:
         list(pool.map(lambda host: faults.power_off(host, hard=hard), hosts))
 
 
-def on(hosts: Sequence[LabHost]) -> None:
+def power_on_hosts(hosts: Sequence[LabHost]) -> None:
     """Boot hosts; returns when their engines are active."""
     with ThreadPoolExecutor(len(hosts)) as pool:
         list(pool.map(faults.power_on, hosts))
@@ -94,8 +94,8 @@ def restart_and_reboot(bed: Bed, rebooted: str, *words: str) -> None:
     policy = '{{if ne .HostConfig.RestartPolicy.Name "no"}}{{.Name}}{{end}}'
     returning = f"docker ps -q | xargs -r docker inspect -f '{policy}'"
     before, host = set(bed.do(rebooted, returning).split()), bed.lab.host(rebooted)
-    off([host], hard=False)
-    on([host])
+    power_off_hosts([host], hard=False)
+    power_on_hosts([host])
     wait_for(lambda: before <= set(host.run(("sh", "-c", returning)).stdout.split()), 180, f"{before} to run")
     with suppress(DeadlineExceeded):
         wait_for(lambda: bed.fab("check", *words).status == 0, 120, "a green check")
@@ -104,29 +104,29 @@ def restart_and_reboot(bed: Bed, rebooted: str, *words: str) -> None:
 
 
 @contextmanager
-def booting(hosts: Sequence[LabHost]) -> Iterator[None]:
-    """Boot hosts beside what is done in here."""
+def boot_in_background(hosts: Sequence[LabHost]) -> Iterator[None]:
+    """Boot hosts while the block runs."""
     with ThreadPoolExecutor(1) as pool:
-        boot = pool.submit(on, hosts)
+        boot = pool.submit(power_on_hosts, hosts)
         yield
         boot.result()
 
 
 @dataclass(frozen=True)
-class Look:
-    """What is not as it should be."""
+class RecoveryStatus:
+    """The problems that remain after a drill."""
 
     wrong: tuple[str, ...]
 
 
-def look(bed: Bed) -> Look:
+def inspect_recovery(bed: Bed) -> RecoveryStatus:
     wrong: list[str] = []
     addresses: dict[str, str] = {}
     for host in bed.hosts:
         try:
-            lines = bed.do(host.name, STATES).splitlines()
+            lines = bed.do(host.name, APP_STATES_SCRIPT).splitlines()
         except (OverweaveError, AssertionError):
-            return Look((f"the engine of {host.name} does not answer",))
+            return RecoveryStatus((f"the engine of {host.name} does not answer",))
         for line in lines:
             name, state, *address = line.strip("/").split(" ")
             if (state == "running") == name.endswith("-halted"):
@@ -134,26 +134,28 @@ def look(bed: Bed) -> Look:
             elif name.endswith("-always"):
                 addresses[host.name] = address[0]
     if wrong:
-        return Look(tuple(wrong))
+        return RecoveryStatus(tuple(wrong))
     file = bed.folder / "status.json"
     file.unlink(missing_ok=True)
     bed.fab("status", "--json", str(file))
-    if load(file)["kind"] != "status":
-        return Look(("no status",))
-    for its in load(file)["hosts"]:
-        if not its["registered"] or its["sees"] != len(bed.hosts) - 1:
-            wrong.append(f"{its['name']}: registered {its['registered']}, sees {its['sees']}")
-    return Look(tuple(wrong or dead(bed, addresses)))
+    if load_json_report(file)["kind"] != "status":
+        return RecoveryStatus(("no status",))
+    for host_status in load_json_report(file)["hosts"]:
+        if not host_status["registered"] or host_status["sees"] != len(bed.hosts) - 1:
+            wrong.append(
+                f"{host_status['name']}: registered {host_status['registered']}, sees {host_status['sees']}"
+            )
+    return RecoveryStatus(tuple(wrong or find_unreachable_pairs(bed, addresses)))
 
 
-def address(bed: Bed, name: str) -> str:
-    """Of the users' container of a host that `dead` asks."""
-    its = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
-    return bed.do(name, f"docker inspect -f '{its}' app-{name}-always").strip()
+def get_app_address(bed: Bed, name: str) -> str:
+    """Return the address of the user's container that `find_unreachable_pairs` pings on a host."""
+    template = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
+    return bed.do(name, f"docker inspect -f '{template}' app-{name}-always").strip()
 
 
-def dead(bed: Bed, addresses: dict[str, str]) -> list[str]:
-    """Directed pairs of hosts whose users' containers don't reach each other."""
+def find_unreachable_pairs(bed: Bed, addresses: dict[str, str]) -> list[str]:
+    """Return the directed pairs of hosts whose users' containers don't reach each other."""
     pairs = [(a, b) for a in addresses for b in addresses if a != b]
 
     def pings(pair: tuple[str, str]) -> bool:
@@ -164,97 +166,101 @@ def dead(bed: Bed, addresses: dict[str, str]) -> list[str]:
         return [f"{a} -> {b}" for (a, b), well in zip(pairs, pool.map(pings, pairs), strict=True) if not well]
 
 
-def whole_within(bed: Bed, since: float, seconds: float = SECONDS) -> float:
-    """Wait until everything is whole, and return how long that took since a (monotonic) time in s.
+def wait_for_recovery(bed: Bed, since: float, seconds: float = RECOVERY_SECONDS) -> float:
+    """Wait for full recovery, and return the seconds since the monotonic time ``since``.
 
-    Raises `AssertionError` with what is wrong and what the units have said.
+    Raises `AssertionError` with the remaining problems and the units' logs.
     """
-    last = Look(())
+    last = RecoveryStatus(())
 
-    def whole() -> bool:
+    def has_recovered() -> bool:
         nonlocal last
-        last = look(bed)
+        last = inspect_recovery(bed)
         return not last.wrong
 
     try:
-        wait_for(whole, max(1, since + seconds - time.monotonic()), "everything to be whole")
+        wait_for(has_recovered, max(1, since + seconds - time.monotonic()), "everything to be whole")
     except OverweaveError as e:
-        said = "\n".join(
-            f"{h.name}:\n{journal(bed, h.name)}\n{bed.do(h.name, WHY)}" for h in bed.hosts if h.running
+        logs = "\n".join(
+            f"{h.name}:\n{read_boot_journal(bed, h.name)}\n{bed.do(h.name, DIAGNOSTICS_SCRIPT)}"
+            for h in bed.hosts
+            if h.running
         )
-        raise AssertionError(f"{'; '.join(last.wrong)}\n{said}") from e
+        raise AssertionError(f"{'; '.join(last.wrong)}\n{logs}") from e
     return time.monotonic() - since
 
 
-def journal(bed: Bed, name: str) -> str:
-    """What the unit of a host has said since the last boot."""
+def read_boot_journal(bed: Bed, name: str) -> str:
+    """Return the log of a host's overweave-boot unit since the last boot."""
     return bed.do(name, "journalctl -b -u overweave-boot -o cat --no-pager")
 
 
-def proven(bed: Bed) -> Ran:
+def assert_overlay_proven(bed: Bed) -> CommandOutcome:
     return bed.fab("validate-overlay").ok()
 
 
-def one_by_one(bed: Bed, hosts: Sequence[LabHost] = ()) -> float:
-    """Some hosts, or all."""
+def reboot_one_by_one(bed: Bed, hosts: Sequence[LabHost] = ()) -> float:
+    """Reboot the given hosts, or all, in turn, and return the longest recovery time."""
     longest = 0.0
     for host in hosts or bed.hosts:
-        off([host], hard=False)
+        power_off_hosts([host], hard=False)
         since = time.monotonic()
-        on([host])
-        longest = max(longest, whole_within(bed, since))
+        power_on_hosts([host])
+        longest = max(longest, wait_for_recovery(bed, since))
     return longest
 
 
-def all_at_once(bed: Bed) -> float:
-    off(bed.hosts, hard=False)
+def reboot_all_at_once(bed: Bed) -> float:
+    power_off_hosts(bed.hosts, hard=False)
     since = time.monotonic()
-    on(bed.hosts)
-    return whole_within(bed, since)
+    power_on_hosts(bed.hosts)
+    return wait_for_recovery(bed, since)
 
 
-def power_loss(bed: Bed, *, ahead: float = 0) -> float:
-    """All at once, without a sync. ``ahead``: seconds that the others have booted before the store's host."""
-    off(bed.hosts)
+def simulate_power_loss(bed: Bed, *, ahead: float = 0) -> float:
+    """Cut the power of all hosts without a sync. The store's host boots ``ahead`` seconds after the
+    others."""
+    power_off_hosts(bed.hosts)
     store, *others = bed.hosts
     begun = time.monotonic()
-    with booting(others):
+    with boot_in_background(others):
         wait_for(lambda: time.monotonic() >= begun + ahead, ahead + 5, "the time that they boot before it")
         since = time.monotonic()
-        on([store])
-    return whole_within(bed, since)
+        power_on_hosts([store])
+    return wait_for_recovery(bed, since)
 
 
-def store_too_late(bed: Bed) -> float:
-    """The store answers only when Docker has given up what needs it."""
+def start_store_late(bed: Bed) -> float:
+    """Reboot the other hosts, and start the store only after Docker has given up on the containers that need
+    it."""
     store, *others = bed.hosts
     bed.do(store.name, "docker stop -t 0 consul")
-    off(others)
-    on(others)
+    power_off_hosts(others)
+    power_on_hosts(others)
     for host in others:
-        assert "exited" in bed.do(host.name, STATES), "Docker has not given up"
+        assert "exited" in bed.do(host.name, APP_STATES_SCRIPT), "Docker has not given up"
     since = time.monotonic()
     bed.do(store.name, "docker start consul")
-    return whole_within(bed, since)
+    return wait_for_recovery(bed, since)
 
 
 DRILLS = {
-    "each in turn": one_by_one,
-    "all at once": all_at_once,
-    "power loss": power_loss,
-    "power loss, store 90 s later": lambda bed: power_loss(bed, ahead=90),
-    "store after Docker gave up": store_too_late,
+    "each in turn": reboot_one_by_one,
+    "all at once": reboot_all_at_once,
+    "power loss": simulate_power_loss,
+    "power loss, store 90 s later": lambda bed: simulate_power_loss(bed, ahead=90),
+    "store after Docker gave up": start_store_late,
 }
 
 
 @contextmanager
-def populated(hosts: int, *words: str) -> Iterator[Bed]:
-    """So many hosts of this drill's own, with a proven overlay (``words``: of its deployment), and users'
-    containers on it."""
-    lab = fresh(LAB, hosts=hosts, subnet=f"{NET}.0/24")
-    with bed_of(lab, Path(tempfile.mkdtemp(prefix="overweave-drill-"))) as bed:
+def create_populated_bed(hosts: int, *words: str) -> Iterator[Bed]:
+    """Yield a new bed with a proven overlay and users' containers. ``words`` are the deployment's
+    arguments."""
+    lab = create_fresh_lab(LAB, hosts=hosts, subnet=f"{NET}.0/24")
+    with open_bed(lab, Path(tempfile.mkdtemp(prefix="overweave-drill-"))) as bed:
         bed.deploy(*words).ok()
-        populate(bed)
+        start_app_containers(bed)
         yield bed
 
 
@@ -265,18 +271,20 @@ def main() -> None:
     parser.add_argument("--only", choices=DRILLS, action="append")
     wanted = parser.parse_args()
     failed = 0
-    with populated(wanted.hosts) as bed:
+    with create_populated_bed(wanted.hosts) as bed:
         for turn in range(1, wanted.times + 1):
             for name in wanted.only or DRILLS:
                 try:
                     print(f"{turn}: {name}: whole after {DRILLS[name](bed):.1f} s", end="; ", flush=True)
-                    print(proven(bed).out.strip().splitlines()[-3], flush=True)
+                    print(assert_overlay_proven(bed).out.strip().splitlines()[-3], flush=True)
                 except AssertionError as e:
                     failed += 1
-                    print(f"{turn}: {name}: NOT WHOLE after {SECONDS} s: {e}", flush=True)
+                    print(f"{turn}: {name}: NOT WHOLE after {RECOVERY_SECONDS} s: {e}", flush=True)
                     bed.fab("repair", "--yes")
                 did = {
-                    h.name: [line for line in journal(bed, h.name).splitlines() if _told(line)]
+                    h.name: [
+                        line for line in read_boot_journal(bed, h.name).splitlines() if _is_notable_line(line)
+                    ]
                     for h in bed.hosts
                 }
                 for host, lines in did.items():
@@ -284,7 +292,7 @@ def main() -> None:
     sys.exit(1 if failed else 0)
 
 
-def _told(line: str) -> bool:
+def _is_notable_line(line: str) -> bool:
     return not line.startswith(("-- ", "Started ", "overweave-boot", "all there"))
 
 

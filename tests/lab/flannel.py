@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from tests.lab.policies import python
+from tests.lab.policies import make_python_command
 
 WHOLE, FILE = "10.5.0.0/16", "/run/flannel/subnet.env"
 MTUS = {"vxlan": 1450, "host-gw": 1500}
 # Only its name is flanneld's.
 DAEMON = 'import signal; open("/proc/self/comm", "w").write("flanneld"); signal.pause()'
 START = f"""\
-systemd-run --quiet --collect --unit flanneld {python(DAEMON)}
+systemd-run --quiet --collect --unit flanneld {make_python_command(DAEMON)}
 until grep -qsx flanneld /proc/[0-9]*/comm; do sleep 0.02; done
 """
 STOP = f"""\
@@ -23,8 +23,8 @@ iptables -S FLANNEL-FWD; iptables -t nat -S FLANNEL-POSTRTG
 """
 
 
-def _rules(subnet):
-    """With --ip-masq."""
+def _make_iptables_commands(subnet):
+    """Yield the commands for the rules that flanneld creates with --ip-masq."""
     masquerade = "-j MASQUERADE --random-fully"
     chains = {
         ("filter", "FORWARD", "FLANNEL-FWD"): (f"-s {WHOLE} -j ACCEPT", f"-d {WHOLE} -j ACCEPT"),
@@ -41,7 +41,7 @@ def _rules(subnet):
         yield from (f"iptables -t {table} -A {chain} {rule}" for rule in rules)
 
 
-def _path(bed, name, numbers, backend):
+def _make_route_commands(bed, name, numbers, backend):
     peers = {number: bed.lab.host(peer).address for peer, number in numbers.items() if peer != name}
     if backend == "host-gw":
         yield from (f"ip route add 10.5.{n}.0/24 via {address} dev eth0" for n, address in peers.items())
@@ -55,15 +55,18 @@ def _path(bed, name, numbers, backend):
         yield f"ip route add 10.5.{n}.0/24 via 10.5.{n}.0 dev flannel.1 onlink"
 
 
-def run(bed, numbers, backend="vxlan"):
-    """Each host has the lease 10.5.NUMBER.0/24 from now on."""
+def simulate_flannel(bed, numbers, backend="vxlan"):
+    """Give each host the lease 10.5.NUMBER.0/24."""
     for name, number in numbers.items():
         lease = {"NETWORK": WHOLE, "SUBNET": f"10.5.{number}.1/24", "MTU": MTUS[backend], "IPMASQ": "true"}
         lines = " ".join(f"FLANNEL_{key}={value}" for key, value in lease.items())
-        made = (*_path(bed, name, numbers, backend), *_rules(f"10.5.{number}.0/24"))
+        commands = (
+            *_make_route_commands(bed, name, numbers, backend),
+            *_make_iptables_commands(f"10.5.{number}.0/24"),
+        )
         file = f"mkdir -p /run/flannel; printf '%s\\n' {lines} > {FILE}"
-        bed.do(name, "\n".join((f"(set +e; {STOP}) || :", *made, file, START)))
+        bed.do(name, "\n".join((f"(set +e; {STOP}) || :", *commands, file, START)))
 
 
-def states(bed):
+def read_flannel_states(bed):
     return {host.name: bed.do(host.name, STATE) for host in bed.hosts}

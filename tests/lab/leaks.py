@@ -10,7 +10,7 @@ FOLDER = "/etc/overweave/tunnel"
 TUNNEL = "overweave-tunnel"
 
 # It holds the locks of the two programs that would repair it, so the moment before they do that lasts.
-TRY = """\
+LEAK_SCRIPT = """\
 peer={peer} router={router} inner={inner}
 ip route replace default via $router
 rm -f /tmp/captured
@@ -40,34 +40,34 @@ cat /tmp/captured /tmp/neighbours
 """
 
 
-def address_of(bed, name):
-    """The one by which the overlay knows a host."""
+def get_advertised_address(bed, name):
+    """Return the address by which the overlay knows a host."""
     return bed.do(name, f". {FOLDER}/interface.conf; echo ${{keeps:-${{address%/*}}}}").strip()
 
 
-def anchor(name):
+def get_anchor_name(name):
     return f"overweave-anchor-overweave-{name}"
 
 
-def inner_address(bed, name):
+def get_anchor_address(bed, name):
     form = "{{.NetworkSettings.Networks.overweave.IPAddress}}"
-    return bed.do(name, f"docker inspect -f '{form}' {anchor(name)}").strip()
+    return bed.do(name, f"docker inspect -f '{form}' {get_anchor_name(name)}").strip()
 
 
-def ping(bed):
-    """A command that waits until host2's container reaches host1's."""
-    once = f"docker exec {anchor('host2')} ping -c 1 -W 1 {inner_address(bed, 'host1')}"
+def make_ping_command(bed):
+    """Return a command that waits until host2's container reaches host1's."""
+    once = f"docker exec {get_anchor_name('host2')} ping -c 1 -W 1 {get_anchor_address(bed, 'host1')}"
     return f"timeout 90 sh -c 'until {once}; do sleep 0.1; done'"
 
 
-def leaked(bed, *, guarded=True):
-    """The overlay's packets that left host2 in clear while it was broken. Afterwards it works again."""
-    inner = inner_address(bed, "host1")
-    script = TRY.format(
-        peer=address_of(bed, "host1"),
+def capture_leaked_packets(bed, *, guarded=True):
+    """Break host2, repair it, and return the overlay packets that left it unencrypted in between."""
+    inner = get_anchor_address(bed, "host1")
+    script = LEAK_SCRIPT.format(
+        peer=get_advertised_address(bed, "host1"),
         router=bed.lab.host("host3").address,
         inner=inner,
-        container=anchor("host2"),
+        container=get_anchor_name("host2"),
         lock="/run/overweave-guard/lock" if guarded else "/dev/null",
     )
     captured = ""
@@ -81,7 +81,7 @@ def leaked(bed, *, guarded=True):
         if not guarded:
             bed.do("host2", f"sh {FOLDER}/guard.sh down")
         captured += (now := bed.do("host2", script))
-        bed.do("host2", f"iptables-restore < /tmp/rules; systemctl reload {TUNNEL}; {ping(bed)}")
+        bed.do("host2", f"iptables-restore < /tmp/rules; systemctl reload {TUNNEL}; {make_ping_command(bed)}")
         return f"{inner} dev vxlan0 lladdr" in now
 
     wait_for(sent, 120, "host2 knows host1's container while it is broken")

@@ -8,14 +8,14 @@ CURRENT_ID = f"docker{CURRENT}"
 
 current = pytest.param(CURRENT, id=CURRENT_ID)
 on_current = pytest.mark.parametrize("bed", [current], indirect=True)
-"""For what does not depend on the backend."""
+"""The mark for tests that do not depend on the backend."""
 on_both = pytest.mark.parametrize(
     "bed", [current, pytest.param(None, id="docker20.10", marks=pytest.mark.long)], indirect=True
 )
-"""For what does: the old engine is the variant."""
+"""The mark for tests that depend on the backend. The old engine runs in the long tier."""
 
 
-def long(*cases):
-    """Cases of a parametrized test that are variants. A tuple has a value for each parameter."""
+def mark_long(*cases):
+    """Put cases of a parametrized test in the long tier. A tuple has a value for each parameter."""
     values = (case if isinstance(case, tuple) else (case,) for case in cases)
-    return [pytest.param(*its, marks=pytest.mark.long) for its in values]
+    return [pytest.param(*arguments, marks=pytest.mark.long) for arguments in values]

@@ -1,17 +1,17 @@
-"""Pages whose commands are run: the `console` blocks of the scenarios, and how what they show is compared.
+"""Runs the `console` blocks of the scenario pages, and compares the output with the page.
 
-`host1$ …` is typed on that host, `$ …` on the machine that Overweave is on. The lines behind it are all that
-it says. A line `…` stands for any lines.
+`host1$ …` runs on that host, and `$ …` on the machine with Overweave. The lines after a command are its
+complete output. A line `…` matches any lines.
 
-What is never the same twice is compared by kind: addresses of hosts and containers, MACs, ids, names of veth
-devices. Such a value of a page stands for one value of the hosts, from where it is first said to the page's
-end, and in commands, too: two containers that have one address in the page have to have one on the hosts.
-Numbers of interfaces and processes, times, and how many spaces are between two words are not compared.
+Values that vary between runs are compared by kind: addresses of hosts and containers, MACs, ids and veth
+names. Each such value in a page is bound to one real value from its first appearance to the end of the page,
+in commands too: two containers that share an address in the page must share one on the hosts. Interface and
+process numbers, times and the amount of whitespace are not compared.
 
-What only asks is asked again until it says what the page tells: whoever types is slower than a container
+Read-only commands are retried until their output matches, because a person types more slowly than a container
 starts.
 
-``OVERWEAVE_PAGES=write`` writes what was said into the pages, where it is something else.
+``OVERWEAVE_PAGES=write`` writes differing output into the pages.
 """
 
 from __future__ import annotations
@@ -38,16 +38,16 @@ SCENARIOS = {
     if path != INDEX
 }
 PAGES_NET = "10.96.0"
-"""What the addresses of hosts begin with in the pages: those of the lab that `fab lab.up` makes by itself."""
-OF_PAGES = (0, 1, 11, 12, 13, 14, 64, 128, 255)
-"""What addresses on the hosts' own network end with in the pages, and mean here, too."""
+"""The prefix of host addresses in the pages, which is the default of `fab lab.up`."""
+FIXED_LAST_OCTETS = (0, 1, 11, 12, 13, 14, 64, 128, 255)
+"""The last octets of host network addresses that are the same in the pages and in the lab."""
 WRITE = os.environ.get("OVERWEAVE_PAGES") == "write"
-ASKS = re.compile(r"docker exec|curl|overweave (?!deploy|destroy)")
+READ_ONLY_COMMAND = re.compile(r"docker exec|curl|overweave (?!deploy|destroy)")
 BUSYBOX = re.compile(r"busybox:[\d.]+")
 """Hosts have the version of their Debian."""
-SECONDS = 3 if WRITE else 15
+RETRY_SECONDS = 3 if WRITE else 15
 ANY_LINES = "…"
-VALUE = re.compile(
+VARIABLE_VALUE = re.compile(
     r"(?P<id>\b(?:[0-9a-f]{64}|[0-9a-f]{12})\b|(?<=namespace \d-)[0-9a-z]{10}\b"
     r"|(?<= lb_)[0-9a-z]{9}\b)"
     r"|(?P<mac>\b[0-9a-f]{2}(?::[0-9a-f]{2}){5}\b)"
@@ -60,10 +60,10 @@ VALUE = re.compile(
     r"|\d+\.\d+(?:/\d+\.\d+)*(?= m?s\b))"
 )
 NOT_COMPARED = "number"
-OF_EARLIER_RULES = "# Warning: iptables-legacy tables present, "
+LEGACY_TABLES_WARNING = "# Warning: iptables-legacy tables present, "
 """A kernel keeps tables that other tests have had rules in, for as long as the host runs."""
-WHOLE_ID = 64
-SHORT_ID = 12
+FULL_ID_LENGTH = 64
+SHORT_ID_LENGTH = 12
 
 
 @dataclass(frozen=True)
@@ -77,8 +77,8 @@ class Step:
     line: int
 
 
-def steps(page: str) -> list[Step]:
-    """What a page has its reader type, in its order."""
+def parse_page_steps(page: str) -> list[Step]:
+    """Return the commands of a page, in order."""
     found: list[Step] = []
     within = False
     for number, line in enumerate(page.splitlines(), 1):
@@ -91,55 +91,60 @@ def steps(page: str) -> list[Step]:
     return found
 
 
-class Values:
-    """What the values of a page stand for. ``addresses``: those known beforehand, and what they are here."""
+class ValueBindings:
+    """The mapping from a page's values to the lab's. ``addresses`` are the pairs known beforehand."""
 
     def __init__(self, addresses: Mapping[str, str]) -> None:
-        self._here = {("address", its): ours for its, ours in addresses.items()}
+        self._here = {("address", page_value): lab_value for page_value, lab_value in addresses.items()}
 
     def here(self, text: str) -> str:
-        """A text of the page as it has to be here."""
-        return VALUE.sub(lambda value: self._here.get(_key(value), value[0]), text)
+        """Replace the page's values in a text with the lab's."""
+        return VARIABLE_VALUE.sub(lambda value: self._here.get(_make_binding_key(value), value[0]), text)
 
     def there(self, text: str) -> str:
-        """A text of these hosts as the page says it, as far as it has said its values."""
-        back = {(kind, ours): its for (kind, its), ours in self._here.items()}
-        return VALUE.sub(lambda value: back.get(_key(value), value[0]), text)
+        """Replace the lab's values in a text with the page's, where they are already bound."""
+        back = {(kind, lab_value): page_value for (kind, page_value), lab_value in self._here.items()}
+        return VARIABLE_VALUE.sub(lambda value: back.get(_make_binding_key(value), value[0]), text)
 
-    def agree(self, told: Sequence[str], seen: Sequence[str]) -> bool:
-        """Whether what is seen is what the page tells; then its values are remembered."""
-        first, *others = _between_any_lines(told)
+    def agree(self, expected: Sequence[str], seen: Sequence[str]) -> bool:
+        """Return whether the output matches the page's, and bind the values that matched."""
+        first, *others = _split_at_ellipses(expected)
         if not self._alike(first, seen[: len(first)]):
             return False
-        at = len(first)
+        position = len(first)
         for number, piece in enumerate(others, 1):
             end = len(seen) - len(piece)
-            begins = range(max(at, end) if number == len(others) else at, end + 1)
+            begins = range(max(position, end) if number == len(others) else position, end + 1)
             begin = next((b for b in begins if self._alike(piece, seen[b : b + len(piece)])), None)
             if begin is None:
                 return False
-            at = begin + len(piece)
-        return at == len(seen)
+            position = begin + len(piece)
+        return position == len(seen)
 
-    def _alike(self, told: Sequence[str], seen: Sequence[str]) -> bool:
-        if [_form(line) for line in told] != [_form(line) for line in seen]:
+    def _alike(self, expected: Sequence[str], seen: Sequence[str]) -> bool:
+        if [_normalize_line(line) for line in expected] != [_normalize_line(line) for line in seen]:
             return False
         known = dict(self._here)
-        for left, right in zip(told, seen, strict=True):
-            for its, ours in zip(VALUE.finditer(left), VALUE.finditer(right), strict=True):
-                if its.lastgroup != NOT_COMPARED and known.setdefault(_key(its), ours[0]) != ours[0]:
+        for left, right in zip(expected, seen, strict=True):
+            for page_value, lab_value in zip(
+                VARIABLE_VALUE.finditer(left), VARIABLE_VALUE.finditer(right), strict=True
+            ):
+                if (
+                    page_value.lastgroup != NOT_COMPARED
+                    and known.setdefault(_make_binding_key(page_value), lab_value[0]) != lab_value[0]
+                ):
                     return False
-                if len(its[0]) == WHOLE_ID:
-                    known.setdefault(("id", its[0][:SHORT_ID]), ours[0][:SHORT_ID])
-        if len({(kind, ours) for (kind, _), ours in known.items()}) != len(known):
+                if len(page_value[0]) == FULL_ID_LENGTH:
+                    known.setdefault(("id", page_value[0][:SHORT_ID_LENGTH]), lab_value[0][:SHORT_ID_LENGTH])
+        if len({(kind, lab_value) for (kind, _), lab_value in known.items()}) != len(known):
             return False
         self._here = known
         return True
 
 
-def _between_any_lines(told: Sequence[str]) -> list[list[str]]:
+def _split_at_ellipses(lines: Sequence[str]) -> list[list[str]]:
     found: list[list[str]] = [[]]
-    for line in told:
+    for line in lines:
         if line.strip() == ANY_LINES:
             found.append([])
         else:
@@ -147,51 +152,55 @@ def _between_any_lines(told: Sequence[str]) -> list[list[str]]:
     return found
 
 
-def _key(value: re.Match[str]) -> tuple[str, str]:
+def _make_binding_key(value: re.Match[str]) -> tuple[str, str]:
     return str(value.lastgroup), value[0]
 
 
-def _form(line: str) -> str:
-    return " ".join(VALUE.sub(lambda value: f"<{value.lastgroup}>", line).split())
+def _normalize_line(line: str) -> str:
+    return " ".join(VARIABLE_VALUE.sub(lambda value: f"<{value.lastgroup}>", line).split())
 
 
-def walk(bed: Bed, name: str) -> None:
-    """Do what a page has its reader do. It has to say what the page says."""
+def run_page(bed: Bed, name: str) -> None:
+    """Run a page's commands, and assert that their output matches the page."""
     path = SCENARIOS[name]
     lines = path.read_text().splitlines()
     net, _, _ = bed.lab.host("host1").address.rpartition(".")
-    values = Values({f"{PAGES_NET}.{last}": f"{net}.{last}" for last in OF_PAGES})
-    longer = 0
-    for step in steps(path.read_text()):
+    values = ValueBindings({f"{PAGES_NET}.{last}": f"{net}.{last}" for last in FIXED_LAST_OCTETS})
+    line_offset = 0
+    for step in parse_page_steps(path.read_text()):
         command = BUSYBOX.sub(bed.image, values.here(step.command))
         seen: list[str] = []
 
         def agrees(step: Step = step, command: str = command) -> bool:
             nonlocal seen
-            seen = _said(bed, step.host, command)
+            seen = _run_page_command(bed, step.host, command)
             return values.agree(step.output, seen)
 
         try:
-            wait_for(agrees, SECONDS if ASKS.match(command) else 0, f"what {path.name} tells")
+            wait_for(
+                agrees, RETRY_SECONDS if READ_ONLY_COMMAND.match(command) else 0, f"what {path.name} tells"
+            )
         except DeadlineExceeded as e:
             if not WRITE:
-                told = "\n".join(step.output)
-                said = "\n".join(map(values.there, seen))
-                raise AssertionError(f"{path.name}:{step.line}: {command}\n{told}\n--- was:\n{said}") from e
-            begin = step.line + longer
+                expected = "\n".join(step.output)
+                actual = "\n".join(map(values.there, seen))
+                raise AssertionError(
+                    f"{path.name}:{step.line}: {command}\n{expected}\n--- was:\n{actual}"
+                ) from e
+            begin = step.line + line_offset
             lines[begin : begin + len(step.output)] = [values.there(line).rstrip() for line in seen]
             assert values.agree(lines[begin : begin + len(seen)], seen)
-            longer += len(seen) - len(step.output)
+            line_offset += len(seen) - len(step.output)
     if WRITE:
         path.write_text("\n".join(lines) + "\n")
 
 
-def _said(bed: Bed, host: str, command: str) -> list[str]:
-    """What a command says: of a host's all that a terminal would show, of Overweave's all but the lines of
-    progress."""
+def _run_page_command(bed: Bed, host: str, command: str) -> list[str]:
+    """Run a command and return its lines: stdout and stderr for a host's, and stdout alone for
+    Overweave's."""
     if host:
-        said = bed.lab.host(host).run(("sh", "-c", f"exec 2>&1; {command}")).stdout.splitlines()
-        return [line for line in said if not line.startswith(OF_EARLIER_RULES)]
+        lines = bed.lab.host(host).run(("sh", "-c", f"exec 2>&1; {command}")).stdout.splitlines()
+        return [line for line in lines if not line.startswith(LEGACY_TABLES_WARNING)]
     program, *words = shlex.split(command)
     assert program == "overweave"
     return bed.fab(*words).ok().out.replace("`fab ", "`overweave ").splitlines()

@@ -59,29 +59,37 @@ print(json.dumps(sorted(answered)))
 """
 
 
-def inside(container):
-    """The start of a command in a container's network namespace; in the host's for no container."""
+def make_nsenter_prefix(container):
+    """Return the prefix that runs a command in a container's network namespace, or in the host's for no
+    container."""
     return f"nsenter -n -t $(docker inspect -f '{{{{.State.Pid}}}}' {container}) " if container else ""
 
 
-def python(program, *arguments):
+def make_python_command(program, *arguments):
     return shlex.join(("python3", "-c", program, *map(str, arguments)))
 
 
-def serve(bed, host, container=""):
+def start_echo_server(bed, host, container=""):
     """Start `SERVER`, in a unit whose name begins with t-."""
     unit = f"systemd-run --quiet --collect --unit t-{container or host}"
-    listens = f"{inside(container)}ss -Hltn | grep -q :82"
-    bed.do(host, f"{unit} {inside(container)}{python(SERVER)}; until {listens}; do sleep 0.02; done")
+    listens = f"{make_nsenter_prefix(container)}ss -Hltn | grep -q :82"
+    bed.do(
+        host,
+        f"{unit} {make_nsenter_prefix(container)}{make_python_command(SERVER)}; "
+        f"until {listens}; do sleep 0.02; done",
+    )
 
 
-def wrong(bed, host, container, targets):
-    """The targets that do not answer as they should: address, protocol, port, and whether it should."""
-    answered = json.loads(bed.do(host, inside(container) + python(CLIENT, json.dumps(targets))))
+def find_policy_mismatches(bed, host, container, targets):
+    """Return the targets whose reachability is unexpected. Each is an address, protocol, port and expected
+    result."""
+    answered = json.loads(
+        bed.do(host, make_nsenter_prefix(container) + make_python_command(CLIENT, json.dumps(targets)))
+    )
     return [target for number, target in enumerate(targets) if target[3] != (number in answered)]
 
 
-def deploy(bed, policy, *options):
+def deploy_policy(bed, policy, *options):
     """Write the policy into the inventory, and deploy that."""
     bed.write(bed.inventory.name, bed.wanted() | {"policy": policy})
     return bed.deploy(*options)

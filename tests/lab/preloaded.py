@@ -20,28 +20,33 @@ import sys
 import threading
 from functools import cache
 
-MESSAGE = 1 << 16
+MAX_REQUEST_BYTES = 1 << 16
 """Bytes of the longest request: arguments, folder and environment."""
 
 
 class Preloaded(subprocess.Popen):
-    """A process as `subprocess.Popen` has it: arguments, ``cwd``, ``env`` and all three streams are needed,
-    and nothing else of its options is known. It is no child of ours, and its end is told by its parent."""
+    """A `subprocess.Popen` whose process is forked by the preloading server.
+
+    It needs arguments, ``cwd``, ``env`` and all three streams, and supports no other options. The process is
+    not our child, so its parent reports the exit status.
+    """
 
     def _execute_child(self, args, executable, preexec_fn, close_fds, pass_fds, cwd, env, *more):
         _, _, _, p2cread, p2cwrite, c2pread, c2pwrite, errread, errwrite, *_ = more
-        self._ended, told = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._ended, status_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         request = json.dumps({"words": args, "cwd": str(cwd), "environment": dict(env)}).encode()
-        with told:
-            socket.send_fds(_server(), [request], [p2cread, c2pwrite, errwrite, told.fileno()])
-        self.pid = int(self._ended.recv(MESSAGE))
+        with status_socket:
+            socket.send_fds(
+                _ensure_fork_server(), [request], [p2cread, c2pwrite, errwrite, status_socket.fileno()]
+            )
+        self.pid = int(self._ended.recv(MAX_REQUEST_BYTES))
         self._child_created = True
         self._close_pipe_fds(p2cread, p2cwrite, c2pread, c2pwrite, errread, errwrite)
 
     def _try_wait(self, wait_flags):
         self._ended.setblocking(not wait_flags & os.WNOHANG)
         try:
-            status = int(self._ended.recv(MESSAGE))
+            status = int(self._ended.recv(MAX_REQUEST_BYTES))
         except BlockingIOError:
             return 0, 0
         self._ended.close()
@@ -56,56 +61,56 @@ class Preloaded(subprocess.Popen):
 
 
 @cache
-def _server():
-    """Where requests go. The server ends with this process."""
-    ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+def _ensure_fork_server():
+    """Start the server once, and return its request socket. The server ends with this process."""
+    client_end, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     variables = {key: os.environ[key] for key in ("PATH", "LANG", "TERM") if key in os.environ}
-    with its:
+    with server_end:
         server = subprocess.Popen(
-            (sys.executable, __file__, str(its.fileno())),
+            (sys.executable, __file__, str(server_end.fileno())),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
-            pass_fds=(its.fileno(),),
+            pass_fds=(server_end.fileno(),),
             env=variables,
         )
 
     def end():
-        ours.close()
+        client_end.close()
         server.wait()
 
     atexit.register(end)
-    return ours
+    return client_end
 
 
-def serve(requests):
+def serve_fork_requests(requests):
     """Fork for each request. Returns what the forked process has to run, and never in the server itself."""
     # Ctrl-C is for the commands.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     gc.freeze()
     while True:
-        request, fds, _, _ = socket.recv_fds(requests, MESSAGE, 4)
+        request, fds, _, _ = socket.recv_fds(requests, MAX_REQUEST_BYTES, 4)
         if not request:
             sys.exit()
         if not os.fork():
             requests.close()
-            *streams, told = fds
-            with socket.socket(fileno=told) as told:
-                return _watched(json.loads(request), streams, told)
+            *streams, status_socket = fds
+            with socket.socket(fileno=status_socket) as status_socket:
+                return _fork_command(json.loads(request), streams, status_socket)
         for fd in fds:
             os.close(fd)
 
 
-def _watched(request, streams, told):
-    """In a process that waits for the command and tells its end; returns in the command's own."""
+def _fork_command(request, streams, status_socket):
+    """Fork the command and return its arguments in the child. The parent reports the PID and exit status."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     pid = os.fork()
     if pid:
         for fd in streams:
             os.close(fd)
         os.closerange(0, 3)
-        told.send(str(pid).encode())
-        told.send(str(os.waitpid(pid, 0)[1]).encode())
+        status_socket.send(str(pid).encode())
+        status_socket.send(str(os.waitpid(pid, 0)[1]).encode())
         os._exit(0)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number, fd in enumerate(streams):
@@ -117,8 +122,9 @@ def _watched(request, streams, told):
     return request["words"]
 
 
-def _end(status):
-    """As the interpreter ends, but without taking all modules apart, which copies the server's memory."""
+def _exit_fast(status):
+    """Exit as the interpreter does, but without tearing down modules, which would copy the server's
+    memory."""
     threading._shutdown()
     atexit._run_exitfuncs()
     sys.stdout.flush()
@@ -136,12 +142,12 @@ if __name__ == "__main__":
         # That one changes Fabric's program, which only a fabfile may do.
         if module.name != "overweave.cli.fabfile":
             importlib.import_module(module.name)
-    sys.argv = serve(socket.socket(fileno=int(sys.argv[1])))
+    sys.argv = serve_fork_requests(socket.socket(fileno=int(sys.argv[1])))
     sys.path[0] = os.path.dirname(sys.argv[0])
     try:
         runpy.run_path(sys.argv[0], run_name="__main__")
-        _end(0)
+        _exit_fast(0)
     except SystemExit as e:
         if not isinstance(e.code, int):
             raise
-        _end(e.code)
+        _exit_fast(e.code)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import contextmanager
 
-from tests.lab.policies import inside, python
+from tests.lab.policies import make_nsenter_prefix, make_python_command
 
 from overweave.lab.waiting import wait_for
 
@@ -45,7 +45,7 @@ while True:
 
 
 class Clients:
-    """``placed`` has the host of each client's container."""
+    """The running request clients. ``placed`` maps each client's container to its host."""
 
     def __init__(self, bed, placed):
         self._bed, self._placed = bed, placed
@@ -67,11 +67,13 @@ class Clients:
 
 
 @contextmanager
-def requesting(bed, placed, *targets):
+def run_request_clients(bed, placed, *targets):
     """Run a client in each of these containers. All requests have passed once when the block begins."""
     try:
         for container, host in placed.items():
-            client = inside(container) + python(CLIENT, f"/run/requests-{container}", *targets)
+            client = make_nsenter_prefix(container) + make_python_command(
+                CLIENT, f"/run/requests-{container}", *targets
+            )
             bed.do(host, f"systemd-run --quiet --collect --unit requests-{container} {client}")
         clients = Clients(bed, placed)
         assert clients.list_failures() == []

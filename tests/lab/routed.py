@@ -6,14 +6,14 @@ import json
 import shlex
 from contextlib import contextmanager
 
-from tests.lab.bed import SLOT, bed_of, fresh
+from tests.lab.bed import SLOT, create_fresh_lab, open_bed
 
 from overweave.lab.waiting import wait_for
 
 LAN = f"10.94.{150 + SLOT}"
 ENGINES = ("20.10-consul", "26", "28")
 # Resolves names in a container's namespace as the C library would: by UDP, and by TCP if that is truncated.
-ASK = """\
+DNS_LOOKUP_SCRIPT = """\
 import json, socket, struct, sys
 def ask(name, kind):
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
@@ -51,7 +51,7 @@ while True:
     head = question[:2] + bytes([129, 128 if known else 131, 0, 1, 0, known, 0, 0, 0, 0])
     sock.sendto(head + question[12:end] + record * known, client)
 """
-KERNEL = """\
+KERNEL_STATE_SCRIPT = """\
 ip -br address | awk '{ print $1, $3 }' | sed 's/@[^ ]*//' | sort
 ip route; ip -6 route | grep -v fe80; ip xfrm policy
 nft list tables | grep overweave; (iptables -S; ip6tables -S) | grep overweave; ls -d /run/overweave-*; true
@@ -60,34 +60,36 @@ A, PTR, AAAA = 1, 12, 28
 
 
 @contextmanager
-def hosts(folder, engines=ENGINES, **more):
-    """A lab whose inventory asks for a routed network."""
-    lab = fresh(f"r{SLOT}", hosts=len(engines), subnet=f"{LAN}.0/24", engines=engines, **more)
-    with bed_of(lab, folder) as bed:
+def create_routed_bed(folder, engines=ENGINES, **more):
+    """Yield a new bed whose inventory asks for a routed network."""
+    lab = create_fresh_lab(f"r{SLOT}", hosts=len(engines), subnet=f"{LAN}.0/24", engines=engines, **more)
+    with open_bed(lab, folder) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "routed", "store": {}})
         yield bed
 
 
-def look_up(bed, host, *names, kind=A, times=1, container=""):
-    """The records of each name, as a container of a host gets them; its anchor by default."""
+def resolve_names(bed, host, *names, kind=A, times=1, container=""):
+    """Return the records of each name, as resolved in a container of a host, by default its anchor."""
     pid = f"$(docker inspect -f '{{{{.State.Pid}}}}' {container or f'overweave-anchor-overweave-{host}'})"
-    words = shlex.join(("python3", "-c", ASK, str(kind), str(times), *names))
+    words = shlex.join(("python3", "-c", DNS_LOOKUP_SCRIPT, str(kind), str(times), *names))
     return json.loads(bed.do(host, f"nsenter -n -t {pid} {words}"))
 
 
-def resolves(bed, host, name, wanted, kind=A):
+def wait_for_records(bed, host, name, wanted, kind=A):
     wait_for(
-        lambda: look_up(bed, host, name, kind=kind) == [sorted(wanted)], 30, f"{name} as {wanted} on {host}"
+        lambda: resolve_names(bed, host, name, kind=kind) == [sorted(wanted)],
+        30,
+        f"{name} as {wanted} on {host}",
     )
 
 
-def address(bed, host, container, key="IPAddress"):
+def get_container_address(bed, host, container, key="IPAddress"):
     return bed.do(
         host, f"docker inspect -f '{{{{.NetworkSettings.Networks.overweave.{key}}}}}' {container}"
     ).strip()
 
 
-def pings(bed, host, target, container=""):
+def can_ping(bed, host, target, container=""):
     inside = ("docker", "exec", container) if container else ()
     return bed.lab.host(host).run((*inside, "ping", "-c", "1", "-W", "1", target)).ok
 
@@ -98,5 +100,5 @@ def serve_outside_names(bed, server, clients):
         bed.do(name, f"echo nameserver {bed.lab.host(server).address} > /etc/resolv.conf")
 
 
-def kernels(bed, names):
-    return {name: bed.do(name, f"(set +e; {KERNEL}) 2> /dev/null") for name in names}
+def read_kernel_states(bed, names):
+    return {name: bed.do(name, f"(set +e; {KERNEL_STATE_SCRIPT}) 2> /dev/null") for name in names}

@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.lab import drill
-from tests.lab.bed import Bed, load
-from tests.lab.counter import SERVER, Counter, Figures, counting
+from tests.lab.bed import Bed, load_json_report
+from tests.lab.counter import SERVER, Counter, CounterStats, run_counter
 
 from overweave.core.errors import OverweaveError
 from overweave.lab import LabHost, faults
@@ -29,15 +29,15 @@ from overweave.lab.waiting import wait_for
 HOSTS = 5
 CUT_SECONDS = 120
 JOIN_SECONDS = 15
-LATER_SECONDS = 8
-"""When somebody starts another one."""
+SECOND_JOIN_DELAY_SECONDS = 8
+"""The time after the fault at which a second container is started."""
 TASKS = ("validate-overlay", "store-status", "doctor")
-PATIENCE = 90
-"""How long a container is tried again that does not join."""
+JOIN_RETRY_SECONDS = 90
+"""How long to retry a container that fails to join."""
 
 
 @dataclass
-class Shown:
+class DrillTimings:
     """What a drill has measured. ``since`` is when something broke, ``mended`` when it could begin to heal,
     both in monotonic seconds; ``joined`` is how long new containers took from the fault on, by host."""
 
@@ -53,202 +53,210 @@ class Shown:
         self.mended = time.monotonic()
 
 
-def leader(bed: Bed) -> str:
+def find_store_leader(bed: Bed) -> str:
     file = bed.folder / "store.json"
     bed.fab("store-status", "--json", str(file))
-    return next(str(server["name"]) for server in load(file)["servers"] if server["leader"])
+    return next(str(server["name"]) for server in load_json_report(file)["servers"] if server["leader"])
 
 
-def servers(bed: Bed) -> list[str]:
+def list_store_servers(bed: Bed) -> list[str]:
     file = bed.folder / "store.json"
     bed.fab("store-status", "--json", str(file))
-    return [str(server["name"]) for server in load(file)["servers"]]
+    return [str(server["name"]) for server in load_json_report(file)["servers"]]
 
 
-def join(bed: Bed, hosts: Iterable[str], since: float) -> dict[str, float]:
-    """Start containers until one on each host has reached the counter by its name; seconds since then."""
+def measure_join_times(bed: Bed, hosts: Iterable[str], since: float) -> dict[str, float]:
+    """Start containers until one on each host reaches the counter by name, and return the seconds after
+    ``since``."""
     image = bed.wanted()["images"]["probe"]
     run = f"docker run --rm --network overweave {image} ping -q -c 1 -W 1 {SERVER}"
 
-    def one(name: str) -> float:
+    def join_on_host(name: str) -> float:
         host = bed.lab.host(name)
-        wait_for(lambda: host.run(("sh", "-c", run), timeout=PATIENCE).ok, PATIENCE, "a container that joins")
+        wait_for(
+            lambda: host.run(("sh", "-c", run), timeout=JOIN_RETRY_SECONDS).ok,
+            JOIN_RETRY_SECONDS,
+            "a container that joins",
+        )
         return time.monotonic() - since
 
     names = list(hosts)
     with ThreadPoolExecutor(len(names)) as pool:
-        return dict(zip(names, pool.map(one, names), strict=True))
+        return dict(zip(names, pool.map(join_on_host, names), strict=True))
 
 
-def join_twice(bed: Bed, hosts: Sequence[str], shown: Shown) -> None:
-    """A container on each host in the moment of the fault, whose requests may be with the leader that is
-    gone, and another one some seconds later."""
+def measure_joins_twice(bed: Bed, hosts: Sequence[str], timings: DrillTimings) -> None:
+    """Start a container on each host at the moment of the fault, when its requests may go to the lost leader,
+    and another some seconds later."""
     with ThreadPoolExecutor(1) as pool:
-        at_once = pool.submit(join, bed, hosts, shown.since)
-        later = shown.since + LATER_SECONDS
-        wait_for(lambda: time.monotonic() >= later, LATER_SECONDS + 5, "some seconds")
-        second = join(bed, hosts, shown.since)
+        at_once = pool.submit(measure_join_times, bed, hosts, timings.since)
+        later = timings.since + SECOND_JOIN_DELAY_SECONDS
+        wait_for(lambda: time.monotonic() >= later, SECOND_JOIN_DELAY_SECONDS + 5, "some seconds")
+        second = measure_join_times(bed, hosts, timings.since)
         first = at_once.result()
-    shown.joined = {name: min(first[name], second[name]) for name in first}
-    shown.notes.append(f"started at once: after {min(first.values()):.1f}-{max(first.values()):.1f} s")
-    shown.notes.append(f"started later: after {min(second.values()):.1f}-{max(second.values()):.1f} s")
+    timings.joined = {name: min(first[name], second[name]) for name in first}
+    timings.notes.append(f"started at once: after {min(first.values()):.1f}-{max(first.values()):.1f} s")
+    timings.notes.append(f"started later: after {min(second.values()):.1f}-{max(second.values()):.1f} s")
 
 
-def others(bed: Bed, *hit: str) -> list[str]:
+def list_other_hosts(bed: Bed, *hit: str) -> list[str]:
     return [host.name for host in bed.hosts if host.name not in hit]
 
 
-def kill_leader(bed: Bed, hit: str) -> Shown:
-    """Its process dies, and its container is started again by the engine."""
-    shown = Shown()
+def kill_leader(bed: Bed, hit: str) -> DrillTimings:
+    """Kill the leader's process. The engine restarts its container."""
+    timings = DrillTimings()
     bed.do(hit, "kill -9 $(docker inspect -f '{{.State.Pid}}' consul)")
-    shown.broke()
-    shown.mends()
-    join_twice(bed, others(bed), shown)
-    return shown
+    timings.broke()
+    timings.mends()
+    measure_joins_twice(bed, list_other_hosts(bed), timings)
+    return timings
 
 
-def stop_leader(bed: Bed, hit: str) -> Shown:
-    """Its container stays down until somebody starts it."""
-    shown = Shown()
+def stop_leader(bed: Bed, hit: str) -> DrillTimings:
+    """Keep the leader's container down while new containers join, then start it."""
+    timings = DrillTimings()
     bed.do(hit, "docker kill consul")
-    shown.broke()
-    join_twice(bed, others(bed, hit), shown)
-    shown.mends()
+    timings.broke()
+    measure_joins_twice(bed, list_other_hosts(bed, hit), timings)
+    timings.mends()
     bed.do(hit, "docker start consul")
-    return shown
+    return timings
 
 
-def power_off(bed: Bed, hit: str) -> Shown:
-    shown = Shown()
+def power_off(bed: Bed, hit: str) -> DrillTimings:
+    timings = DrillTimings()
     host = bed.lab.host(hit)
     faults.power_off(host)
-    shown.broke()
-    join_twice(bed, others(bed, hit), shown)
-    shown.mends()
+    timings.broke()
+    measure_joins_twice(bed, list_other_hosts(bed, hit), timings)
+    timings.mends()
     faults.power_on(host)
-    return shown
+    return timings
 
 
-def _cut(bed: Bed, hit: str, peers: Sequence[LabHost], hosts: Sequence[str]) -> Shown:
-    shown = Shown()
+def _partition_host(bed: Bed, hit: str, peers: Sequence[LabHost], hosts: Sequence[str]) -> DrillTimings:
+    timings = DrillTimings()
     host = bed.lab.host(hit)
-    shown.broke()
-    faults.cut(host, *(peer.address for peer in peers))
-    join_twice(bed, hosts, shown)
-    end = shown.since + CUT_SECONDS
+    timings.broke()
+    faults.cut_off_peers(host, *(peer.address for peer in peers))
+    measure_joins_twice(bed, hosts, timings)
+    end = timings.since + CUT_SECONDS
     wait_for(lambda: time.monotonic() >= end, CUT_SECONDS + 5, "the time that it is cut off")
     begun = time.monotonic()
-    late = join(bed, hosts, begun)
-    shown.notes.append(f"at the end of the cut in {max(late.values()):.1f} s")
-    faults.clear(host)
-    shown.mends()
-    return shown
+    late = measure_join_times(bed, hosts, begun)
+    timings.notes.append(f"at the end of the cut in {max(late.values()):.1f} s")
+    faults.clear_faults(host)
+    timings.mends()
+    return timings
 
 
-def cut_from_servers(bed: Bed, hit: str) -> Shown:
-    """All that goes to the other servers, and comes from them, is dropped."""
-    peers = [bed.lab.host(name) for name in servers(bed) if name != hit]
-    return _cut(bed, hit, peers, others(bed, hit))
+def cut_from_servers(bed: Bed, hit: str) -> DrillTimings:
+    """Drop all traffic between a host and the other servers."""
+    peers = [bed.lab.host(name) for name in list_store_servers(bed) if name != hit]
+    return _partition_host(bed, hit, peers, list_other_hosts(bed, hit))
 
 
-def cut_from_all(bed: Bed, hit: str) -> Shown:
-    """As if its cable was pulled."""
-    return _cut(bed, hit, [h for h in bed.hosts if h.name != hit], others(bed, hit))
+def cut_from_all(bed: Bed, hit: str) -> DrillTimings:
+    """Drop all traffic between a host and all others, as if its cable were pulled."""
+    return _partition_host(bed, hit, [h for h in bed.hosts if h.name != hit], list_other_hosts(bed, hit))
 
 
-def reboot_each(bed: Bed, hit: str) -> Shown:
-    """In turn, each as soon as everything is whole behind the one before."""
-    shown = Shown()
-    shown.broke()
+def reboot_each(bed: Bed, hit: str) -> DrillTimings:
+    """Reboot the hosts in turn, each as soon as the fleet has recovered from the previous reboot."""
+    timings = DrillTimings()
+    timings.broke()
     longest = 0.0
     for host in bed.hosts:
-        drill.off([host], hard=False)
-        shown.mends()
-        drill.on([host])
-        longest = max(longest, drill.whole_within(bed, shown.mended))
-    shown.notes.append(f"whole at the latest {longest:.1f} s after a boot")
-    return shown
+        drill.power_off_hosts([host], hard=False)
+        timings.mends()
+        drill.power_on_hosts([host])
+        longest = max(longest, drill.wait_for_recovery(bed, timings.mended))
+    timings.notes.append(f"whole at the latest {longest:.1f} s after a boot")
+    return timings
 
 
-def reboot_all(bed: Bed, hit: str) -> Shown:
-    shown = Shown()
-    shown.broke()
-    drill.off(bed.hosts, hard=False)
-    shown.mends()
-    drill.on(bed.hosts)
-    return shown
+def reboot_all(bed: Bed, hit: str) -> DrillTimings:
+    timings = DrillTimings()
+    timings.broke()
+    drill.power_off_hosts(bed.hosts, hard=False)
+    timings.mends()
+    drill.power_on_hosts(bed.hosts)
+    return timings
 
 
-def _destroy(bed: Bed) -> None:
-    """The store's containers and all that they have held, on all hosts at once."""
+def _destroy_store(bed: Bed) -> None:
+    """Remove the store's containers and data, on all hosts at once."""
     gone = "docker rm -f consul && docker volume rm overweave-consul"
     with ThreadPoolExecutor(len(bed.hosts)) as pool:
         list(pool.map(lambda host: bed.do(host.name, gone), bed.hosts))
 
 
-def restore(bed: Bed, hit: str) -> Shown:
+def destroy_and_restore_store(bed: Bed, hit: str) -> DrillTimings:
     """All data of the store are destroyed, and a backup is restored."""
-    shown = Shown()
+    timings = DrillTimings()
     file = str(bed.folder / "backup.tar")
     bed.fab("store-backup", file, "--force").ok()
-    _destroy(bed)
-    shown.broke()
-    shown.mends()
+    _destroy_store(bed)
+    timings.broke()
+    timings.mends()
     bed.fab("store-restore", file, "--yes").ok()
-    shown.notes.append(f"restored and proven after {time.monotonic() - shown.since:.1f} s")
-    shown.joined = join(bed, others(bed), time.monotonic())
-    return shown
+    timings.notes.append(f"restored and proven after {time.monotonic() - timings.since:.1f} s")
+    timings.joined = measure_join_times(bed, list_other_hosts(bed), time.monotonic())
+    return timings
 
 
-def rebuild(bed: Bed, hit: str) -> Shown:
+def destroy_and_rebuild_store(bed: Bed, hit: str) -> DrillTimings:
     """All data of the store are destroyed, and there is no backup."""
-    shown = Shown()
-    _destroy(bed)
-    shown.broke()
-    shown.mends()
+    timings = DrillTimings()
+    _destroy_store(bed)
+    timings.broke()
+    timings.mends()
     bed.fab("store-rebuild", "--yes").ok()
-    shown.notes.append(f"rebuilt and proven after {time.monotonic() - shown.since:.1f} s")
-    shown.joined = join(bed, others(bed), time.monotonic())
-    return shown
+    timings.notes.append(f"rebuilt and proven after {time.monotonic() - timings.since:.1f} s")
+    timings.joined = measure_join_times(bed, list_other_hosts(bed), time.monotonic())
+    return timings
 
 
-def _changed(bed: Bed, *words: str) -> Shown:
-    """A command that is to cost nobody anything, and a container on each host behind it."""
-    shown = Shown()
-    shown.broke()
+def _time_maintenance(bed: Bed, *words: str) -> DrillTimings:
+    """Run a command that should disrupt nothing, then start a container on each host."""
+    timings = DrillTimings()
+    timings.broke()
     bed.fab(*words).ok()
-    shown.mends()
-    shown.notes.append(f"done after {shown.mended - shown.since:.1f} s")
-    shown.joined = join(bed, others(bed), shown.mended)
-    return shown
+    timings.mends()
+    timings.notes.append(f"done after {timings.mended - timings.since:.1f} s")
+    timings.joined = measure_join_times(bed, list_other_hosts(bed), timings.mended)
+    return timings
 
 
-def upgrade(bed: Bed, hit: str) -> Shown:
-    """To the same version under another name, and back in the next turn."""
+def upgrade_store(bed: Bed, hit: str) -> DrillTimings:
+    """Upgrade to the same version under another tag. The next call switches back."""
     now = bed.wanted()["store"]["image"]
     new = {"consul:1.8.7": "consul:next"}.get(now, "consul:1.8.7")
     for host in bed.hosts:
         bed.do(host.name, f"docker tag {now} {new}")
-    shown = _changed(bed, "store-upgrade", "--image", new, "--yes")
+    timings = _time_maintenance(bed, "store-upgrade", "--image", new, "--yes")
     bed.write_inventory(image=new)
-    return shown
+    return timings
 
 
-def rotate(bed: Bed, hit: str) -> Shown:
-    return _changed(bed, "rotate-certificates", "--yes")
+def rotate_certificates(bed: Bed, hit: str) -> DrillTimings:
+    return _time_maintenance(bed, "rotate-certificates", "--yes")
 
 
-def rotate_key(bed: Bed, hit: str) -> Shown:
-    return _changed(bed, "rotate-gossip-key")
+def rotate_gossip_key(bed: Bed, hit: str) -> DrillTimings:
+    return _time_maintenance(bed, "rotate-gossip-key")
 
 
-def rotate_under_https(bed: Bed, hit: str) -> Shown:
-    """Engines use HTTPS to their own agents, so that each restarts, with all containers of its host."""
+def rotate_under_https(bed: Bed, hit: str) -> DrillTimings:
+    """Rotate the certificates with TLS on.
+
+    Engines use HTTPS to their own agents, so that each restarts, with all containers of its host.
+    """
     bed.write_inventory(tls=True)
     bed.deploy().ok()
     try:
-        return _changed(bed, "rotate-certificates", "--yes", "--batch", "1")
+        return _time_maintenance(bed, "rotate-certificates", "--yes", "--batch", "1")
     finally:
         bed.write_inventory(tls=False)
         bed.deploy().ok()
@@ -256,38 +264,42 @@ def rotate_under_https(bed: Bed, hit: str) -> Shown:
 
 @dataclass(frozen=True)
 class Drill:
-    """``run`` is given the bed and the host that is hit, or some with commas. ``hits``: which these are, one
-    run each; "" where all hosts are. ``keeps``: whether connections of hosts that were not hit must stand."""
+    """A fault to inject, and the limits for recovery.
 
-    run: Callable[[Bed, str], Shown]
+    ``run`` gets the bed and the affected host, or several separated by commas. ``hits`` lists these targets,
+    one per run, with an empty name for all hosts. ``keeps`` says whether connections of unaffected hosts must
+    survive.
+    """
+
+    run: Callable[[Bed, str], DrillTimings]
     hits: Callable[[Bed], list[str]] = lambda bed: [""]
     keeps: bool = True
     joins: float = JOIN_SECONDS
-    whole: float = drill.SECONDS
+    whole: float = drill.RECOVERY_SECONDS
 
 
-def the_leader(bed: Bed) -> list[str]:
-    return [leader(bed)]
+def pick_leader(bed: Bed) -> list[str]:
+    return [find_store_leader(bed)]
 
 
-def a_follower(bed: Bed) -> list[str]:
-    first = leader(bed)
-    return [next(name for name in servers(bed) if name != first)]
+def pick_follower(bed: Bed) -> list[str]:
+    first = find_store_leader(bed)
+    return [next(name for name in list_store_servers(bed) if name != first)]
 
 
 DRILLS = {
-    "the leader is killed": Drill(kill_leader, the_leader),
-    "the leader's container is stopped": Drill(stop_leader, the_leader),
-    "power off, each server in turn": Drill(power_off, servers),
-    "the leader is cut off from the servers": Drill(cut_from_servers, the_leader),
-    "a follower is cut off from the servers": Drill(cut_from_servers, a_follower),
-    "the leader's host is cut off from all": Drill(cut_from_all, the_leader),
-    "a follower's host is cut off from all": Drill(cut_from_all, a_follower),
-    "the store's data are destroyed, a backup restored": Drill(restore),
-    "the store's data are destroyed, rebuilt without a backup": Drill(rebuild),
-    "Consul is upgraded": Drill(upgrade),
-    "certificates are rotated": Drill(rotate),
-    "the gossip's key is rotated": Drill(rotate_key),
+    "the leader is killed": Drill(kill_leader, pick_leader),
+    "the leader's container is stopped": Drill(stop_leader, pick_leader),
+    "power off, each server in turn": Drill(power_off, list_store_servers),
+    "the leader is cut off from the servers": Drill(cut_from_servers, pick_leader),
+    "a follower is cut off from the servers": Drill(cut_from_servers, pick_follower),
+    "the leader's host is cut off from all": Drill(cut_from_all, pick_leader),
+    "a follower's host is cut off from all": Drill(cut_from_all, pick_follower),
+    "the store's data are destroyed, a backup restored": Drill(destroy_and_restore_store),
+    "the store's data are destroyed, rebuilt without a backup": Drill(destroy_and_rebuild_store),
+    "Consul is upgraded": Drill(upgrade_store),
+    "certificates are rotated": Drill(rotate_certificates),
+    "the gossip's key is rotated": Drill(rotate_gossip_key),
     "certificates are rotated, engines use HTTPS": Drill(rotate_under_https, keeps=False),
     "each host reboots in turn": Drill(reboot_each, keeps=False),
     "all hosts reboot at once": Drill(reboot_all, keeps=False),
@@ -295,10 +307,10 @@ DRILLS = {
 
 
 @contextmanager
-def beside(bed: Bed, hit: str) -> Iterator[Counter]:
-    """A counter on hosts that are not hit: the server, and clients on two others."""
-    spared = others(bed, *hit.split(","))[::-1]
-    with counting(bed, spared[0], spared[1:3], wait=False) as counter:
+def run_counter_on_spared_hosts(bed: Bed, hit: str) -> Iterator[Counter]:
+    """Run a counter on unaffected hosts: the server on one, and clients on two others."""
+    spared = list_other_hosts(bed, *hit.split(","))[::-1]
+    with run_counter(bed, spared[0], spared[1:3], wait=False) as counter:
         try:
             counter.wait()
         except OverweaveError as e:
@@ -311,15 +323,18 @@ def beside(bed: Bed, hit: str) -> Iterator[Counter]:
 
 @dataclass(frozen=True)
 class Outcome:
-    """``whole`` and ``proven`` are seconds from `Shown.mended` on, 0 for never; ``wrong`` is what is not as
-    it must be, in words."""
+    """The result of one run of a drill.
+
+    ``whole`` and ``proven`` are seconds from `DrillTimings.mended` on, 0 for never; ``wrong`` is what is not
+    as it must be, in words.
+    """
 
     hit: str
-    shown: Shown
+    shown: DrillTimings
     whole: float
     proven: float
-    kept: Figures
-    anew: Figures
+    kept: CounterStats
+    anew: CounterStats
     wrong: tuple[str, ...]
 
     def __str__(self) -> str:
@@ -337,83 +352,87 @@ class Outcome:
         return "; ".join(filter(None, parts))
 
 
-def run(bed: Bed, its: Drill, hit: str, tasks: Sequence[str] = TASKS) -> Outcome:
-    """Run a drill on a host, and look at everything behind it, by tasks that must find nothing wrong."""
-    wrong: list[str] = []
-    whole = 0.0
-    with beside(bed, hit) as counter:
+def run_drill(bed: Bed, spec: Drill, hit: str, tasks: Sequence[str] = TASKS) -> Outcome:
+    """Run a drill on a host, then verify recovery with ``tasks``, which must all succeed."""
+    problems: list[str] = []
+    recovery_seconds = 0.0
+    with run_counter_on_spared_hosts(bed, hit) as counter:
         begun = time.time()
-        shown = its.run(bed, hit)
+        timings = spec.run(bed, hit)
         try:
-            whole = drill.whole_within(bed, shown.mended, its.whole)
+            recovery_seconds = drill.wait_for_recovery(bed, timings.mended, spec.whole)
         except AssertionError as e:
-            wrong.append(str(e))
+            problems.append(str(e))
         for task in tasks:
             if (ran := bed.fab(task)).status:
-                wrong.append(f"{task}: {ran.out}{ran.err}")
+                problems.append(f"{task}: {ran.out}{ran.err}")
             if task == "validate-overlay":
-                proven = time.monotonic() - shown.mended
+                proven = time.monotonic() - timings.mended
         try:
             counter.wait()
         except OverweaveError as e:
-            wrong.append(str(e))
+            problems.append(str(e))
         kept, anew = counter.figures(begun, of="kept"), counter.figures(begun, of="anew")
-    wrong += [
+    problems += [
         f"a container on {name} joined after {seconds:.1f} s"
-        for name, seconds in shown.joined.items()
-        if seconds > its.joins
+        for name, seconds in timings.joined.items()
+        if seconds > spec.joins
     ]
     if kept.lost + anew.lost:
-        wrong.append("acknowledged writes are lost")
-    if its.keeps and kept.connections + kept.unanswered:
-        wrong.append("connections that were kept have broken")
-    return Outcome(hit, shown, whole, proven, kept, anew, tuple(wrong))
+        problems.append("acknowledged writes are lost")
+    if spec.keeps and kept.connections + kept.unanswered:
+        problems.append("connections that were kept have broken")
+    return Outcome(hit, timings, recovery_seconds, proven, kept, anew, tuple(problems))
 
 
-def keep_journals(bed: Bed, folder: Path) -> None:
-    """What the hosts have logged, for whoever looks for the reason."""
+def save_journals(bed: Bed, folder: Path) -> None:
+    """Save the hosts' logs in a folder, for debugging."""
     folder.mkdir(parents=True, exist_ok=True)
     for host in bed.hosts:
-        said = host.run(
+        result = host.run(
             ("sh", "-c", "journalctl --no-pager -o short-precise -n 3000; docker logs consul 2>&1")
         )
-        (folder / f"{host.name}.log").write_text(said.stdout)
+        (folder / f"{host.name}.log").write_text(result.stdout)
 
 
 def main(
     told: str, drills: Mapping[str, Drill], *, words: Sequence[str] = (), tasks: Sequence[str] = TASKS
 ) -> None:
-    """``words``: of the deployment that the drills are run on; ``tasks`` as for `run`."""
+    """``words``: of the deployment that the drills are run on; ``tasks`` as for `run_drill`."""
     parser = argparse.ArgumentParser(description=told)
     parser.add_argument("--times", type=int, default=1)
     parser.add_argument("--only", choices=drills, action="append")
     parser.add_argument("--journals", type=Path, help="folder for the journals of what was not whole")
     wanted = parser.parse_args()
     failed = 0
-    with drill.populated(HOSTS, *words) as bed:
+    with drill.create_populated_bed(HOSTS, *words) as bed:
         for turn in range(1, wanted.times + 1):
             for name in wanted.only or drills:
                 for hit in drills[name].hits(bed):
-                    failed += not _one(bed, f"{turn}: {name}", drills[name], hit, wanted.journals, tasks)
+                    failed += not _run_and_report(
+                        bed, f"{turn}: {name}", drills[name], hit, wanted.journals, tasks
+                    )
     shutil.rmtree(bed.folder)
     sys.exit(1 if failed else 0)
 
 
-def _one(bed: Bed, title: str, its: Drill, hit: str, journals: Path | None, tasks: Sequence[str]) -> bool:
+def _run_and_report(
+    bed: Bed, title: str, spec: Drill, hit: str, journals: Path | None, tasks: Sequence[str]
+) -> bool:
     try:
-        outcome = run(bed, its, hit, tasks)
-        line, wrong = str(outcome), outcome.wrong
+        outcome = run_drill(bed, spec, hit, tasks)
+        line, problems = str(outcome), outcome.wrong
     except (AssertionError, OverweaveError) as e:
-        line, wrong = "BROKEN OFF", (str(e),)
+        line, problems = "BROKEN OFF", (str(e),)
     print(f"{title}: {line}", flush=True)
-    for told in wrong:
-        print(f"    WRONG: {told}", flush=True)
-    if wrong:
+    for problem in problems:
+        print(f"    WRONG: {problem}", flush=True)
+    if problems:
         if journals:
-            keep_journals(bed, journals / title.replace(" ", "-").replace(":", ""))
+            save_journals(bed, journals / title.replace(" ", "-").replace(":", ""))
         if bed.fab("doctor").status:
             bed.fab("repair", "--yes")
-    return not wrong
+    return not problems
 
 
 if __name__ == "__main__":

@@ -10,7 +10,15 @@ import time
 
 from tests.lab import drill
 from tests.lab.bed import Bed
-from tests.lab.store_drill import Drill, Shown, join, join_twice, main, others, power_off
+from tests.lab.store_drill import (
+    Drill,
+    DrillTimings,
+    list_other_hosts,
+    main,
+    measure_join_times,
+    measure_joins_twice,
+    power_off,
+)
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -25,65 +33,70 @@ HEALED_SECONDS = 120
 NODES = "docker node ls --format '{{.Hostname}} {{.ManagerStatus}}'"
 
 
-def leader(bed: Bed) -> str:
+def find_swarm_leader(bed: Bed) -> str:
     for host in bed.hosts:
-        said = host.run(("sh", "-c", NODES))
-        for line in said.stdout.splitlines() if said.ok else ():
+        result = host.run(("sh", "-c", NODES))
+        for line in result.stdout.splitlines() if result.ok else ():
             if line.endswith(" Leader"):
                 return line.partition(" ")[0]
     raise AssertionError("no manager tells of a leader")
 
 
-def kill_leader(bed: Bed, hit: str) -> Shown:
-    """Its engine dies, and systemd starts it again."""
-    shown = Shown()
+def kill_leader(bed: Bed, hit: str) -> DrillTimings:
+    """Kill the leader's engine. systemd restarts it."""
+    timings = DrillTimings()
     faults.kill_engine(bed.lab.host(hit))
-    shown.broke()
-    shown.mends()
-    join_twice(bed, others(bed, hit), shown)
-    return shown
+    timings.broke()
+    timings.mends()
+    measure_joins_twice(bed, list_other_hosts(bed, hit), timings)
+    return timings
 
 
-def reboot(bed: Bed, hit: str) -> Shown:
-    """All that are hit at once."""
-    shown = Shown()
+def reboot_hosts(bed: Bed, hit: str) -> DrillTimings:
+    """Reboot all affected hosts at once."""
+    timings = DrillTimings()
     hosts = [bed.lab.host(name) for name in hit.split(",")]
-    shown.broke()
-    drill.off(hosts, hard=False)
-    shown.mends()
-    drill.on(hosts)
-    shown.joined = join(bed, others(bed), shown.mended)
-    return shown
+    timings.broke()
+    drill.power_off_hosts(hosts, hard=False)
+    timings.mends()
+    drill.power_on_hosts(hosts)
+    timings.joined = measure_join_times(bed, list_other_hosts(bed), timings.mended)
+    return timings
 
 
-def cut_in_two(bed: Bed, hit: str) -> Shown:
-    """Those that are hit are without a majority of the managers; the traffic of each side goes on."""
-    shown = Shown()
-    cut, rest = hit.split(","), others(bed, *hit.split(","))
-    shown.broke()
+def partition_swarm(bed: Bed, hit: str) -> DrillTimings:
+    """Cut the affected hosts off from the majority of managers. Traffic within each side must continue."""
+    timings = DrillTimings()
+    cut, rest = hit.split(","), list_other_hosts(bed, *hit.split(","))
+    timings.broke()
     for name in cut:
-        faults.cut(bed.lab.host(name), *(bed.lab.host(peer).address for peer in rest))
-    shown.joined = join(bed, rest, shown.since)
-    end = shown.since + CUT_SECONDS
+        faults.cut_off_peers(bed.lab.host(name), *(bed.lab.host(peer).address for peer in rest))
+    timings.joined = measure_join_times(bed, rest, timings.since)
+    end = timings.since + CUT_SECONDS
     wait_for(lambda: time.monotonic() >= end, CUT_SECONDS + 5, "the time that they are cut off")
     for side in (cut, rest):
-        assert drill.dead(bed, {name: drill.address(bed, name) for name in side}) == []
+        assert (
+            drill.find_unreachable_pairs(bed, {name: drill.get_app_address(bed, name) for name in side}) == []
+        )
     for name in cut:
-        faults.clear(bed.lab.host(name))
-    shown.mends()
-    return shown
+        faults.clear_faults(bed.lab.host(name))
+    timings.mends()
+    return timings
 
 
-def the_leader(bed: Bed) -> list[str]:
-    return [leader(bed)]
+def pick_leader(bed: Bed) -> list[str]:
+    return [find_swarm_leader(bed)]
 
 
 DRILLS = {
-    "the leader's engine is killed": Drill(kill_leader, the_leader, joins=JOIN_SECONDS),
-    "the leader's host is powered off": Drill(power_off, the_leader, joins=JOIN_SECONDS),
-    "both workers reboot at once": Drill(reboot, lambda bed: [WORKERS], joins=JOIN_SECONDS),
+    "the leader's engine is killed": Drill(kill_leader, pick_leader, joins=JOIN_SECONDS),
+    "the leader's host is powered off": Drill(power_off, pick_leader, joins=JOIN_SECONDS),
+    "both workers reboot at once": Drill(reboot_hosts, lambda bed: [WORKERS], joins=JOIN_SECONDS),
     "the leader and a worker are cut from the others": Drill(
-        cut_in_two, lambda bed: [f"{leader(bed)},host5"], joins=JOIN_SECONDS, whole=HEALED_SECONDS
+        partition_swarm,
+        lambda bed: [f"{find_swarm_leader(bed)},host5"],
+        joins=JOIN_SECONDS,
+        whole=HEALED_SECONDS,
     ),
 }
 

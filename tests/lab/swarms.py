@@ -1,4 +1,4 @@
-"""Swarms as people make them by hand, and all that they would miss of one."""
+"""Helpers that build a swarm by hand, as users do, and snapshot the state that must be preserved."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.lab.bed import SLOT, Bed, Ran, bed_of, fresh
-from tests.lab.world import container
+from tests.lab.bed import SLOT, Bed, CommandOutcome, create_fresh_lab, open_bed
+from tests.lab.world import summarize_container
 
 from overweave.lab.waiting import wait_for
 
@@ -17,9 +17,9 @@ LAN = f"10.94.{20 + SLOT}"
 
 
 @contextmanager
-def hosts_with(engine: str, folder: Path, hosts: int = 3, subnet: str = f"{LAN}.0/24") -> Iterator[Bed]:
-    """New hosts that have the image of the probes, and an inventory that wants a swarm."""
-    with bed_of(fresh(f"s{SLOT}", hosts=hosts, subnet=subnet, engines=[engine]), folder) as bed:
+def create_swarm_bed(engine: str, folder: Path, hosts: int = 3, subnet: str = f"{LAN}.0/24") -> Iterator[Bed]:
+    """Yield new hosts that have the probe image, with an inventory that asks for a swarm."""
+    with open_bed(create_fresh_lab(f"s{SLOT}", hosts=hosts, subnet=subnet, engines=[engine]), folder) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "swarm", "store": {}})
         archive = Path(bed.wanted()["images"]["archives"][bed.image]).read_bytes()
         for host in bed.hosts:
@@ -30,19 +30,20 @@ def hosts_with(engine: str, folder: Path, hosts: int = 3, subnet: str = f"{LAN}.
             bed.mend()
 
 
-def begin(bed: Bed, options: str = "", at: str = f"{LAN}.11") -> None:
+def init_swarm(bed: Bed, options: str = "", at: str = f"{LAN}.11") -> None:
     bed.do("host1", f"docker swarm init --advertise-addr {at} {options}")
 
 
-def join(bed: Bed, name: str, options: str = "", role: str = "worker") -> None:
-    """With the command that the first manager prints."""
+def join_swarm(bed: Bed, name: str, options: str = "", role: str = "worker") -> None:
+    """Join a host to the swarm, with the command that the first manager prints."""
     (command,) = re.findall("docker swarm join .*", bed.do("host1", f"docker swarm join-token {role}"))
     bed.do(name, f"{command} {options}")
     wait_for(lambda: "docker_gwbridge" in bed.do(name, "docker network ls"), 30, "the node's networks")
 
 
 def remove_ingress(bed: Bed) -> None:
-    """Each engine lists its own copy for a moment longer, managers too."""
+    """Remove the ingress network and wait, because each engine, even a manager, lists its copy a moment
+    longer."""
 
     def listed(name: str) -> str:
         return bed.do(name, "docker network ls")
@@ -57,17 +58,17 @@ def await_node(bed: Bed, name: str, state: str) -> None:
     wait_for(lambda: f"{name} {state}" in bed.do("host1", listed), 90, f"{name} to be {state}")
 
 
-def run(bed: Bed, host: str, name: str, options: str = "--network overweave") -> None:
+def run_idle_container(bed: Bed, host: str, name: str, options: str = "--network overweave") -> None:
     bed.do(host, f"docker run -d --stop-signal KILL --name {name} {options} {bed.image} sleep 99999")
 
 
-def commands(ran: Ran) -> list[str]:
-    """What a run tells its user to type."""
+def extract_suggested_commands(ran: CommandOutcome) -> list[str]:
+    """Return the commands that a run's output tells the user to type."""
     return re.findall("`([^`]+)`", " ".join(f"{ran.out} {ran.said}".split()))
 
 
-def seen(bed: Bed) -> dict[str, Any]:
-    """The swarm as host1 knows it, and what each host that runs has of it."""
+def snapshot_swarm(bed: Bed) -> dict[str, Any]:
+    """Return the swarm's state as host1 sees it, and the local state of each running host."""
     with closing(bed.at("host1")) as engine:
         swarm = engine.inspect_swarm()
         kinds = {"services": engine.services, "secrets": engine.secrets, "configs": engine.configs}
@@ -88,7 +89,7 @@ def seen(bed: Bed) -> dict[str, Any]:
                     for network in engine.networks()
                 },
                 "containers": {
-                    one["Name"]: (container(one), one["State"]["StartedAt"])
+                    one["Name"]: (summarize_container(one), one["State"]["StartedAt"])
                     for one in map(engine.inspect_container, engine.containers(all=True))
                 },
                 "files": bed.do(host.name, "find /etc /var/lib -maxdepth 4 -name '*overweave*'"),

@@ -9,9 +9,9 @@ import termios
 import threading
 
 import pytest
-from tests.lab.bed import GREEN, NET, NOTHING_TO_DO, SECONDS, as_made
+from tests.lab.bed import ALL_PAIRS_GREEN, COMMAND_TIMEOUT_SECONDS, NET, NOTHING_TO_DO, get_persistent_state
 from tests.lab.marks import on_current
-from tests.unit.cli.test_fabfile import DOCUMENTED
+from tests.unit.cli.test_fabfile import DOCUMENTED_FABFILE
 
 from overweave.lab.recipe import SUDO_PASSWORD
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.lab
 OFFICE = "172.18.0.9"
 FABFILE = """\
 from fabric import task
-from overweave.cli.executor import cluster_task
+from overweave.cli.execution.executor import cluster_task
 
 @task
 def each(c):
@@ -35,13 +35,15 @@ def whole(c):
 @pytest.fixture
 def fabfile(tmp_path):
     (tmp_path / "fabfile.py").write_text(FABFILE)
-    (tmp_path / "fabric.yaml").write_text("tasks:\n  executor_class: overweave.cli.executor.FleetExecutor\n")
+    (tmp_path / "fabric.yaml").write_text(
+        "tasks:\n  executor_class: overweave.cli.execution.executor.FleetExecutor\n"
+    )
     return tmp_path
 
 
 @pytest.fixture
 def ssh_config(bed, tmp_path):
-    """Aliases alpha and beta; beta is behind a gate."""
+    """Write an ssh config with the aliases alpha and beta. beta is behind a jump host."""
     path = tmp_path / "ssh_config"
     path.write_text(
         f"Host alpha beta gate\n  User root\n  IdentityFile {bed.lab.key}\n"
@@ -54,16 +56,18 @@ def ssh_config(bed, tmp_path):
 
 @pytest.fixture
 def gate(clean):
-    """host3 reaches host2 from an address that is answered by the default route, and that an engine takes for
-    docker_gwbridge. Calling it ends that."""
-    here, there = f"{OFFICE}/32 dev eth0", f"{NET}.12 dev eth0 src {OFFICE}"
-    way = f"default via {NET}.13"
-    clean.do("host3", f"ip address add {here}; ip route add {there}")
-    clean.do("host2", f"ip route add {way}")
+    """Make host3 reach host2 from an address in the range that an engine picks for docker_gwbridge.
+
+    host2 answers by its default route. The returned function undoes this.
+    """
+    address, route = f"{OFFICE}/32 dev eth0", f"{NET}.12 dev eth0 src {OFFICE}"
+    default_route = f"default via {NET}.13"
+    clean.do("host3", f"ip address add {address}; ip route add {route}")
+    clean.do("host2", f"ip route add {default_route}")
 
     def end():
-        clean.do("host3", f"ip route delete {there} || true; ip address delete {here} 2>&1 || true")
-        clean.do("host2", f"ip route delete {way} || true")
+        clean.do("host3", f"ip route delete {route} || true; ip address delete {address} 2>&1 || true")
+        clean.do("host2", f"ip route delete {default_route} || true")
 
     clean.undo.append(end)
     return end
@@ -71,51 +75,55 @@ def gate(clean):
 
 @pytest.fixture
 def images(bed):
-    """An inventory that knows images, and hosts of other names."""
+    """Write an inventory with the image archives and only an unrelated host."""
     inventory = bed.wanted()
     del inventory["ssh"]
     inventory["hosts"] = {"elsewhere": {"address": "192.0.2.1"}}
     return bed.write("images.yml", inventory)
 
 
-def rows(ran):
-    """Names of the hosts that a status shows, in whatever state other tests have left them."""
+def parse_status_hosts(ran):
+    """Return the host names in a status report, in whatever state other tests have left the hosts."""
     assert ran.status in (0, 1), ran
     body = ran.out.partition("\n")[2].partition("\nstore: ")[0]
     return [line.split()[0] for line in body.splitlines()]
 
 
-def test_hosts_before_or_after_the_task_or_from_the_inventory(bed):
-    assert rows(bed.fab("status", "-H", "host1,host3")) == ["host1", "host3"]
-    assert rows(bed.fab("-H", "host3,host1", "status")) == ["host3", "host1"]
-    assert rows(bed.fab("status")) == ["host1", "host2", "host3"]
-    assert rows(bed.fab("status", "-H", "root@host2:22")) == ["host2"]
-    assert rows(bed.fab("status", "-H", f"ops@{NET}.13:22")) == ["host3"]
+def test_hosts_come_from_option_before_or_after_task_or_from_inventory(bed):
+    assert parse_status_hosts(bed.fab("status", "-H", "host1,host3")) == ["host1", "host3"]
+    assert parse_status_hosts(bed.fab("-H", "host3,host1", "status")) == ["host3", "host1"]
+    assert parse_status_hosts(bed.fab("status")) == ["host1", "host2", "host3"]
+    assert parse_status_hosts(bed.fab("status", "-H", "root@host2:22")) == ["host2"]
+    assert parse_status_hosts(bed.fab("status", "-H", f"ops@{NET}.13:22")) == ["host3"]
 
 
-def test_an_inventory_by_option_or_by_variable(bed, tmp_path):
+def test_inventory_is_found_by_option_environment_or_parent_folder(bed, tmp_path):
     elsewhere = {"inventory": None, "program": bed.overweave, "cwd": tmp_path}
     option = ("--inventory", str(bed.inventory))
-    assert rows(bed.fab("status", *option, **elsewhere)) == ["host1", "host2", "host3"]
-    assert rows(bed.fab("status", "-H", "host2", *option, **elsewhere)) == ["host2"]
-    assert rows(bed.fab("status", **elsewhere | {"inventory": bed.inventory})) == ["host1", "host2", "host3"]
+    assert parse_status_hosts(bed.fab("status", *option, **elsewhere)) == ["host1", "host2", "host3"]
+    assert parse_status_hosts(bed.fab("status", "-H", "host2", *option, **elsewhere)) == ["host2"]
+    assert parse_status_hosts(bed.fab("status", **elsewhere | {"inventory": bed.inventory})) == [
+        "host1",
+        "host2",
+        "host3",
+    ]
     # The inventory of a lab is found by itself, from here up.
     (tmp_path / "inventory").mkdir()
     (tmp_path / "inventory/lab.yml").write_text(bed.inventory.read_text())
     (tmp_path / "deeper").mkdir()
     elsewhere["cwd"] = tmp_path / "deeper"
-    assert rows(bed.fab("status", **elsewhere)) == ["host1", "host2", "host3"]
+    assert parse_status_hosts(bed.fab("status", **elsewhere)) == ["host1", "host2", "host3"]
 
 
-def test_no_inventory_at_all(bed, tmp_path):
+def test_status_works_without_inventory(bed, tmp_path):
     elsewhere = {"inventory": None, "program": bed.overweave, "cwd": tmp_path}
     ran = bed.fab("-i", str(bed.lab.key), "status", "-H", f"root@{NET}.11,root@{NET}.12:22", **elsewhere)
-    assert rows(ran) == [f"{NET}.11", f"{NET}.12"]
+    assert parse_status_hosts(ran) == [f"{NET}.11", f"{NET}.12"]
 
 
 @pytest.mark.long
-def test_aliases_of_an_ssh_config_and_a_host_behind_another(clean, gate, ssh_config, images):
-    """Nor is the way to it taken by a bridge that the deployment makes engines make."""
+def test_deploy_works_with_ssh_aliases_and_jump_host(clean, gate, ssh_config, images):
+    """The docker_gwbridge that the deployment causes must not shadow the route to the jump host."""
     option = ("-S", str(ssh_config))
     ran = clean.deploy("-H", "alpha,beta", *option, inventory=images)
     assert ran.status == 0, ran
@@ -127,35 +135,37 @@ def test_aliases_of_an_ssh_config_and_a_host_behind_another(clean, gate, ssh_con
     assert {clean.do(name, bridge) for name in ("host1", "host2")} == {"192.168.252.0/22\n"}
     gate()
     # By their own names the same hosts, with one more, are the same overlay.
-    assert GREEN in clean.deploy().out
+    assert ALL_PAIRS_GREEN in clean.deploy().out
     clean.fab("destroy-overlay", "--yes").ok()
-    assert as_made(clean.state()) == as_made(clean.pristine)
+    assert get_persistent_state(clean.state()) == get_persistent_state(clean.pristine)
 
 
 @pytest.mark.long
 @on_current
-def test_a_user_with_sudo_deploys_and_takes_away(clean):
+def test_sudo_user_can_deploy_and_destroy(clean):
     inventory = clean.wanted()
     inventory["ssh"]["user"] = "ops"
     path = clean.write("ops.yml", inventory)
     ran = clean.deploy(inventory=path)
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert clean.deploy(inventory=path).out == NOTHING_TO_DO
     # Root finds the same.
     assert clean.deploy().out == NOTHING_TO_DO
     clean.fab("destroy-overlay", "--yes", inventory=path).ok()
-    assert as_made(clean.state()) == as_made(clean.pristine)
+    assert get_persistent_state(clean.state()) == get_persistent_state(clean.pristine)
 
 
-def typed(bed, *words, answers, **more):
-    """Run `fab` at a terminal, and type each answer when its question appears: (status, what it showed). An
-    answer may be a function that returns it."""
+def run_in_terminal(bed, *words, answers, **more):
+    """Run `fab` on a terminal, type each answer at its prompt, and return the status and output.
+
+    An answer may be a function that returns the text.
+    """
     master, slave = pty.openpty()
     more = {"inventory": bed.inventory, "stdin": slave, "stdout": slave, "stderr": slave} | more
     process = bed.start(*words, before=("setsid", "--ctty"), **more)
     os.close(slave)
-    watchdog = threading.Timer(SECONDS, process.kill)
+    watchdog = threading.Timer(COMMAND_TIMEOUT_SECONDS, process.kill)
     watchdog.start()
     shown, answered, left = "", 0, list(answers)
     try:
@@ -177,14 +187,14 @@ def typed(bed, *words, answers, **more):
         os.close(master)
 
 
-def test_a_password_for_sudo_is_asked_once(bed):
+def test_sudo_password_is_prompted_once_and_wrong_password_fails(bed):
     prompt = "Password for sudo on the hosts: "
     ask = ("--prompt-for-sudo-password", "status", "-H", "pwops@host1,pwops@host2")
-    status, shown = typed(bed, *ask, answers=[(prompt, SUDO_PASSWORD)])
+    status, shown = run_in_terminal(bed, *ask, answers=[(prompt, SUDO_PASSWORD)])
     assert status in (0, 1), shown
     assert "host2  20.10.5+dfsg1 up" in shown
     assert SUDO_PASSWORD not in shown
-    status, shown = typed(bed, *ask, answers=[(prompt, "wrong")])
+    status, shown = run_in_terminal(bed, *ask, answers=[(prompt, "wrong")])
     assert status == 3
     for name in ("host1", "host2"):
         assert (
@@ -193,10 +203,10 @@ def test_a_password_for_sudo_is_asked_once(bed):
         ) in shown
 
 
-def test_a_question_at_a_terminal_is_answered(deployed):
+def test_declined_destroy_confirmation_changes_nothing(deployed):
     before = deployed.state()
     question = "This removes the overlay from host1, host2, host3. [y/N] "
-    status, shown = typed(deployed, "destroy-overlay", answers=[(question, "n")])
+    status, shown = run_in_terminal(deployed, "destroy-overlay", answers=[(question, "n")])
     assert status == 2
     assert shown.endswith(
         "overweave: not confirmed: nothing was changed\n"
@@ -205,7 +215,7 @@ def test_a_question_at_a_terminal_is_answered(deployed):
     assert deployed.state() == before
 
 
-def test_fabrics_own_tasks_run_once_for_each_host(bed, fabfile):
+def test_fabric_task_runs_per_host_and_cluster_task_runs_once(bed, fabfile):
     options = ("-i", str(bed.lab.key), "-H", f"root@{NET}.11,root@{NET}.12")
     ran = bed.run(*options, "each", "whole", cwd=fabfile)
     assert ran.status == 0, ran
@@ -218,15 +228,15 @@ def test_fabrics_own_tasks_run_once_for_each_host(bed, fabfile):
 
 @pytest.mark.long
 @on_current
-def test_the_documented_fabfile_deploys_after_a_task_of_its_own(clean, images, tmp_path):
-    (tmp_path / "fabfile.py").write_text(DOCUMENTED)
+def test_documented_fabfile_runs_custom_task_then_deploys(clean, images, tmp_path):
+    (tmp_path / "fabfile.py").write_text(DOCUMENTED_FABFILE)
     options = ("-i", str(clean.lab.key), "-H", f"root@{NET}.11,root@{NET}.12")
     ran = clean.run("uptime", "deploy-overlay", "release", *options, cwd=tmp_path, inventory=images).ok()
     assert ran.out.partition("2 of 2 directed pairs green")[0].count("load average") == 2
     assert NOTHING_TO_DO in ran.out
 
 
-def test_a_command_after_two_dashes_runs_on_every_host(bed):
+def test_command_after_double_dash_runs_on_every_host(bed):
     options = ("-i", str(bed.lab.key), "-H", f"root@{NET}.11,root@{NET}.12")
     ran = bed.run(*options, "--", "hostname")
     assert (ran.status, ran.out) == (0, "host1\nhost2\n")

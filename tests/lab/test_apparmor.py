@@ -7,21 +7,21 @@ import shlex
 from ipaddress import IPv4Interface
 
 import pytest
-from tests.lab.bed import SLOT, bed_of, fresh
+from tests.lab.bed import SLOT, create_fresh_lab, open_bed
 from tests.lab.virtual import virtual_machine
 
-from overweave.core.render import script
-from overweave.overlay.tunnel.phases import files_for
-from overweave.remote.facts.tunnel import FOLDER, UNIT, question
-from overweave.remote.facts.tunnel_files import Entry, Settings
+from overweave.core.render import read_bundled_script
+from overweave.overlay.tunnel.phases import render_tunnel_files
+from overweave.remote.facts.installed.tunnel import FOLDER, UNIT, question
+from overweave.remote.facts.installed.tunnel_files import InterfaceConfig, PeerEntry
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
-SECONDS = 1200
+TIMEOUT_SECONDS = 1200
 # Without a limit, because the kernel drops audit messages that come fast.
 ENFORCE = "sysctl -q kernel.printk_ratelimit=0; apparmor_parser --replace /etc/apparmor.d/wg"
 DENIALS = 'journalctl --sync; journalctl -b -o cat | grep \'apparmor="DENIED".*profile="wg"\' || :'
 # The peer is a second interface, whose socket stays in the machine's own namespace.
-LIFE = """\
+TUNNEL_LIFECYCLE_SCRIPT = """\
 cd {folder}
 there() {{ ip netns exec peer "$@"; }}
 passes() {{ ping -c 1 -w 120 10.9.0.2; }}
@@ -56,14 +56,14 @@ passes
 
 @pytest.fixture(scope="module")
 def vm(tmp_path_factory):
-    lab = fresh(f"v{SLOT}", hosts=1, subnet=f"10.94.{200 + SLOT}.0/24", engines=["28"])
-    with bed_of(lab, tmp_path_factory.mktemp("apparmor")) as bed, virtual_machine(bed) as machine:
+    lab = create_fresh_lab(f"v{SLOT}", hosts=1, subnet=f"10.94.{200 + SLOT}.0/24", engines=["28"])
+    with open_bed(lab, tmp_path_factory.mktemp("apparmor")) as bed, virtual_machine(bed) as machine:
         machine.do(ENFORCE)
         assert "wg (enforce)" in machine.do("cat /sys/kernel/security/apparmor/profiles").splitlines()
         yield machine
 
 
-def test_the_profile_denies_a_key_in_a_file(vm):
+def test_apparmor_profile_denies_wg_reading_key_file(vm):
     vm.do(f"mkdir -p {FOLDER}; wg genkey | cat > {FOLDER}/private.key; ip link add trial type wireguard")
     try:
         result = vm.run(f"wg set trial private-key {FOLDER}/private.key")
@@ -73,21 +73,23 @@ def test_the_profile_denies_a_key_in_a_file(vm):
     assert f'name="{FOLDER}/private.key"' in vm.do(DENIALS)
 
 
-def test_the_scripts_of_a_tunnel_have_no_denial(vm):
+def test_tunnel_scripts_cause_no_apparmor_denial(vm):
     """Without an engine and the product's time limits, so that it also runs on a busy machine."""
-    files = files_for(Settings(51820, IPv4Interface("10.9.0.1/24"), 1420))
-    files[f"{FOLDER}/key.sh"] = script("tunnel-key.sh")
+    files = render_tunnel_files(InterfaceConfig(51820, IPv4Interface("10.9.0.1/24"), 1420))
+    files[f"{FOLDER}/key.sh"] = read_bundled_script("remote/steps/tunnel-key.sh")
     write = "".join(f"printf %s {shlex.quote(text)} > {path}\n" for path, text in files.items())
-    peer = Entry("peer", "127.0.0.1:51821", ("10.9.0.2",), True, "$theirs").text()
-    facts = "\n".join(query.shell() for query in question.queries if "wg " in query.shell())
+    peer = PeerEntry("peer", "127.0.0.1:51821", ("10.9.0.2",), True, "$theirs").text()
+    facts = "\n".join(query.to_shell_line() for query in question.queries if "wg " in query.to_shell_line())
     denials = vm.do(DENIALS)
     try:
         printed = vm.do(
-            f"mkdir -p {FOLDER}\n{write}" + LIFE.format(folder=FOLDER, unit=UNIT, peer=peer, facts=facts)
+            f"mkdir -p {FOLDER}\n{write}"
+            + TUNNEL_LIFECYCLE_SCRIPT.format(folder=FOLDER, unit=UNIT, peer=peer, facts=facts)
         )
     finally:
         vm.do(
-            f"ip netns delete peer || :; sh -c {shlex.quote(script('tunnel-remove.sh'))} sh {UNIT} {FOLDER}"
+            "ip netns delete peer || :; "
+            f"sh -c {shlex.quote(read_bundled_script('remote/steps/tunnel-remove.sh'))} sh {UNIT} {FOLDER}"
         )
     assert printed.count(" 1 received") == 3, printed
     assert "\t10.9.0.2/32\t" in printed
@@ -95,28 +97,28 @@ def test_the_scripts_of_a_tunnel_have_no_denial(vm):
     assert vm.do(DENIALS) == denials
 
 
-def test_preflight_finds_a_module_that_exists_and_does_not_load(vm):
+def test_preflight_refuses_unloadable_wireguard_module(vm):
     vm.do("systemctl start docker")
     vm.do("modprobe -r wireguard; echo 'install wireguard /bin/false' > /etc/modprobe.d/forbid.conf")
     try:
-        ran = vm.bed.fab("preflight", "--encrypt", seconds=SECONDS)
+        ran = vm.bed.fab("preflight", "--encrypt", seconds=TIMEOUT_SECONDS)
     finally:
         vm.do("rm /etc/modprobe.d/forbid.conf")
     assert ran.status == 4, ran
     assert "its kernel has WireGuard, and refuses to use it" in ran.out
 
 
-def test_the_life_of_a_tunnel_has_no_denial(vm):
+def test_tunnel_deploy_rotate_and_destroy_cause_no_apparmor_denial(vm):
     vm.do("systemctl start docker")
     denials, key = vm.do(DENIALS), "wg show overweave0 public-key"
-    assert "2 of 2 directed pairs green" in vm.bed.deploy("--encrypt", seconds=SECONDS).ok().out
+    assert "2 of 2 directed pairs green" in vm.bed.deploy("--encrypt", seconds=TIMEOUT_SECONDS).ok().out
     assert " wireguard " in vm.do("ip -details -oneline link show overweave0")
     old = vm.do(key)
-    vm.bed.fab("rotate-tunnel-keys", seconds=SECONDS).ok()
+    vm.bed.fab("rotate-tunnel-keys", seconds=TIMEOUT_SECONDS).ok()
     new = vm.do(key)
     assert new != old
     assert vm.do(f"systemctl restart {UNIT}; {key}") == new
-    vm.bed.fab("validate-overlay", seconds=SECONDS).ok()
-    vm.bed.fab("destroy-overlay", "--yes", seconds=SECONDS).ok()
+    vm.bed.fab("validate-overlay", seconds=TIMEOUT_SECONDS).ok()
+    vm.bed.fab("destroy-overlay", "--yes", seconds=TIMEOUT_SECONDS).ok()
     assert not vm.run("ip link show overweave0").ok
     assert vm.do(DENIALS) == denials

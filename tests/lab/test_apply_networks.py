@@ -1,25 +1,25 @@
-"""Networks of an inventory on real hosts: two hosts share one by macvlan, and only what is ours goes."""
+"""`apply-networks` on lab hosts: two hosts share a macvlan network, and only managed networks are removed."""
 
 from __future__ import annotations
 
 import json
 
 import pytest
-from tests.lab.bed import NET, changes, differences, load
-from tests.lab.drill import journal
+from tests.lab.bed import NET, diff_full_state, diff_persistent_state, load_json_report
+from tests.lab.drill import read_boot_journal
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
-RUN = "docker run -d --name {0} --stop-signal KILL --restart always busybox:1.30.1 sleep 9999"
-NOTHING = "nothing to do: all listed networks are as wanted\n"
+RUN_CONTAINER = "docker run -d --name {0} --stop-signal KILL --restart always busybox:1.30.1 sleep 9999"
+NETWORKS_UNCHANGED = "nothing to do: all listed networks are as wanted\n"
 IMAGE = "busybox:1.30.1"
 MESH = {"mesh": {"driver": "overlay", "subnets": ["10.78.0.0/24"]}}
 
 
-def listed(**more):
-    """A bridge, and a macvlan network on the hosts' own wire, each with a container to connect."""
+def make_declared_networks(**bridge_settings):
+    """Return a bridge network and a macvlan network on the hosts' LAN, each with containers to connect."""
     app = {"host": "host1", "name": "app"}
     lan = {
         "driver": "macvlan",
@@ -29,44 +29,44 @@ def listed(**more):
         "containers": [app | {"address": f"{NET}.130"}, {"host": "host2", "name": "app"}],
     }
     shop = {"driver": "bridge", "subnets": ["10.77.0.0/24"], "containers": [app | {"aliases": ["web"]}]}
-    return {"lan": lan, "shop": shop | more}
+    return {"lan": lan, "shop": shop | bridge_settings}
 
 
 @pytest.fixture
 def apart(clean):
-    """A clean bed with a container of a user's on each of two hosts; and how to apply networks there."""
+    """Yield a clean bed with a user's container on each of two hosts."""
     for host in ("host1", "host2"):
-        clean.do(host, RUN.format("app"))
+        clean.do(host, RUN_CONTAINER.format("app"))
     yield clean
     for host in ("host1", "host2"):
         clean.do(host, "docker rm -f app theirs >/dev/null 2>&1 || true")
 
 
-def apply(bed, networks, *words):
+def run_apply_networks(bed, networks, *words):
     path = bed.write("networks.yml", bed.wanted() | {"networks": networks})
     return bed.fab("apply-networks", "-H", "host1,host2", *words, inventory=path)
 
 
-def started(bed):
-    """The addresses of all containers on the network, by host and name, with two more on each host."""
-    found = {}
+def start_lan_containers(bed):
+    """Start two more containers per host on lan; return the addresses of all on it, by host and name."""
+    addresses = {}
     for host in ("host1", "host2"):
         for name in ("one", "two"):
             bed.do(host, f"docker run -d --name {name} --stop-signal KILL --network lan {IMAGE} sleep 9999")
-        its = bed.do(host, "docker network inspect lan -f '{{json .Containers}}'")
-        for container in json.loads(its).values():
-            found[host, container["Name"]] = container["IPv4Address"].partition("/")[0]
-    return found
+        containers_json = bed.do(host, "docker network inspect lan -f '{{json .Containers}}'")
+        for container in json.loads(containers_json).values():
+            addresses[host, container["Name"]] = container["IPv4Address"].partition("/")[0]
+    return addresses
 
 
-def test_two_hosts_share_a_network_by_macvlan(apart):
+def test_macvlan_network_connects_hosts_survives_reboot_and_is_destroyed(apart):
     """Made, proven to the other host and to its own address, found again after a power loss, taken away."""
     pids, before = apart.pids(), apart.state()
     report = apart.folder / "networks.json"
-    ran = apply(apart, listed(), "--json", str(report)).ok()
-    told = load(report)
-    assert (told["green"], list(told["proofs"])) == (True, ["lan"])
-    tries = {(t["from"], t["to"].split()[0]) for t in told["proofs"]["lan"]["outside"] if t["wanted"]}
+    ran = run_apply_networks(apart, make_declared_networks(), "--json", str(report)).ok()
+    document = load_json_report(report)
+    assert (document["green"], list(document["proofs"])) == (True, ["lan"])
+    tries = {(t["from"], t["to"].split()[0]) for t in document["proofs"]["lan"]["outside"] if t["wanted"]}
     assert tries == {(a, b) for a in ("host1", "host2") for b in ("host1", "host2")}, "by its shim, its own"
     assert "2 of 2 directed pairs green on lan" in ran.out
     assert apart.pids() == pids
@@ -77,21 +77,23 @@ def test_two_hosts_share_a_network_by_macvlan(apart):
     assert 160 <= int(other.rpartition(".")[2]) < 192, "its own part of the range"
     assert "0% packet loss" in apart.do("host1", f"docker exec app ping -c 1 -W 2 {other}")
     assert "0% packet loss" in apart.do("host1", f"ping -c 1 -W 2 {NET}.130"), "the host's own container"
-    places = started(apart)
-    assert len(set(places.values())) == len(places) == 6, "no address is given out twice"
-    ping = f"for a in {' '.join(places.values())}; do ping -c 1 -W 2 $a > /dev/null || echo $a; done"
-    red = {place: apart.do(place[0], f"docker exec {place[1]} sh -c '{ping}'") for place in places}
-    assert red == dict.fromkeys(places, ""), "all pairs, and each itself"
+    addresses = start_lan_containers(apart)
+    assert len(set(addresses.values())) == len(addresses) == 6, "no address is given out twice"
+    ping = f"for a in {' '.join(addresses.values())}; do ping -c 1 -W 2 $a > /dev/null || echo $a; done"
+    unreachable = {place: apart.do(place[0], f"docker exec {place[1]} sh -c '{ping}'") for place in addresses}
+    assert unreachable == dict.fromkeys(addresses, ""), "all pairs, and each itself"
     for host in ("host1", "host2"):
         apart.do(host, "docker rm -f one two > /dev/null")
     state = apart.state()
-    assert apply(apart, listed()).out == NOTHING
-    assert changes(state, apart.state()) == []
+    assert run_apply_networks(apart, make_declared_networks()).out == NETWORKS_UNCHANGED
+    assert diff_full_state(state, apart.state()) == []
 
     host1 = apart.lab.host("host1")
     faults.power_off(host1)
     faults.power_on(host1)
-    assert apply(apart, listed()).out == NOTHING, "all of it is there after a boot"
+    assert run_apply_networks(apart, make_declared_networks()).out == NETWORKS_UNCHANGED, (
+        "all of it is there after a boot"
+    )
     assert "0% packet loss" in apart.do("host1", f"ping -c 1 -W 2 {NET}.130")
 
     apart.do("host1", "docker network create theirs > /dev/null")
@@ -101,30 +103,33 @@ def test_two_hosts_share_a_network_by_macvlan(apart):
     apart.do("host1", "docker rm -f theirs > /dev/null")
     apart.fab("destroy-overlay", "--yes").ok()
     apart.do("host1", "docker network rm theirs > /dev/null")
-    assert differences(before, apart.state()) == []
+    assert diff_persistent_state(before, apart.state()) == []
 
 
-def test_an_overlay_of_a_cluster_store_harms_no_engine_until_it_is_removed(deployed):
+def test_declared_store_overlay_needs_engine_repair_only_after_removal(deployed):
     """The last container that leaves an overlay costs Docker 20.10 a thread, even if it is a probe."""
     bed = deployed
-    with_it, without = (bed.write(f"{len(n)}.yml", bed.wanted() | {"networks": n}) for n in (MESH, {}))
+    with_mesh, without_mesh = (bed.write(f"{len(n)}.yml", bed.wanted() | {"networks": n}) for n in (MESH, {}))
     before = bed.state()
-    assert "6 of 6 directed pairs green on mesh" in bed.fab("apply-networks", inventory=with_it).ok().out
+    assert "6 of 6 directed pairs green on mesh" in bed.fab("apply-networks", inventory=with_mesh).ok().out
     bed.do("host2", f"docker run --rm --network mesh --ip 10.78.0.2 {IMAGE} true")
     bed.fab("doctor").ok()
-    assert bed.fab("apply-networks", inventory=with_it).ok().out == NOTHING
+    assert bed.fab("apply-networks", inventory=with_mesh).ok().out == NETWORKS_UNCHANGED
 
-    some = bed.fab("apply-networks", "--yes", "-H", "host1,host2", inventory=without)
-    assert (some.status, "not named have overweave-anchor-mesh-host3 on it" in some.said) == (4, True)
-    removed = bed.fab("apply-networks", "--yes", inventory=without).ok()
+    partial_removal = bed.fab("apply-networks", "--yes", "-H", "host1,host2", inventory=without_mesh)
+    assert (
+        partial_removal.status,
+        "not named have overweave-anchor-mesh-host3 on it" in partial_removal.said,
+    ) == (4, True)
+    removed = bed.fab("apply-networks", "--yes", inventory=without_mesh).ok()
     assert "the engines of host1, host2, host3 leave an overlay" in removed.out
     assert "next: `fab repair`" in removed.err
     bed.fab("repair", "--yes").ok()
-    assert [its.as_made for its in bed.state().values()] == [its.as_made for its in before.values()]
+    assert [state.as_made for state in bed.state().values()] == [state.as_made for state in before.values()]
 
 
 @pytest.mark.long
-def test_listed_overlays_go_through_the_life_of_a_fleet_with_a_cluster_store(clean):
+def test_declared_overlay_anchors_follow_reboot_host_changes_and_migration(clean):
     bed = clean
     path = bed.write("mesh.yml", bed.wanted() | {"networks": MESH})
     anchors = "docker ps -a --filter name=anchor-mesh --format '{{.State}}'"
@@ -134,7 +139,7 @@ def test_listed_overlays_go_through_the_life_of_a_fleet_with_a_cluster_store(cle
 
     faults.power_off(bed.lab.host("host2"))
     faults.power_on(bed.lab.host("host2"))
-    wait_for(lambda: "all there" in journal(bed, "host2"), 120, "the end of the boot")
+    wait_for(lambda: "all there" in read_boot_journal(bed, "host2"), 120, "the end of the boot")
     assert bed.do("host2", anchors) == "running\n"
     bed.fab("remove-host", "host3", "--yes", inventory=path).ok()
     assert bed.do("host3", anchors) == ""
@@ -142,7 +147,7 @@ def test_listed_overlays_go_through_the_life_of_a_fleet_with_a_cluster_store(cle
     bed.fab("apply-networks", inventory=path).ok()
     assert bed.do("host3", anchors) == "running\n"
     bed.fab("destroy-overlay", "--yes", inventory=path).ok()
-    assert differences(before, bed.state()) == []
+    assert diff_persistent_state(before, bed.state()) == []
 
     bed.deploy().ok()
     bed.fab("apply-networks", inventory=path).ok()
@@ -152,7 +157,7 @@ def test_listed_overlays_go_through_the_life_of_a_fleet_with_a_cluster_store(cle
 
 
 @pytest.mark.long
-def test_a_proof_of_an_overlay_without_containers_says_what_it_costs_old_engines(deployed):
+def test_validating_empty_overlay_warns_of_stuck_threads_on_old_engines(deployed):
     deployed.do("host1", "docker network create -d overlay theirs")
     deployed.undo.append(lambda: deployed.do("host1", "docker network rm theirs"))
     ran = deployed.fab("validate-overlay", "--network", "theirs").ok()
@@ -162,9 +167,9 @@ def test_a_proof_of_an_overlay_without_containers_says_what_it_costs_old_engines
 
 
 @pytest.mark.long
-def test_a_wire_that_drops_frames_of_other_macs_is_told(apart):
+def test_macvlan_proof_reports_underlay_that_drops_foreign_macs(apart):
     """As hypervisors do it: the bridge passes host2 what is for its own MAC, and nothing else."""
-    network = {"lan": listed()["lan"] | {"containers": []}}
+    network = {"lan": make_declared_networks()["lan"] | {"containers": []}}
     mac = apart.do("host2", "cat /sys/class/net/eth0/address").strip()
     port = f"ow-{apart.lab.name}-2"
     on = ("bridge", "link", "set", "dev", port, "learning", "on", "flood", "on")
@@ -172,25 +177,25 @@ def test_a_wire_that_drops_frames_of_other_macs_is_told(apart):
     apart.machine("bridge", "link", "set", "dev", port, "learning", "off", "flood", "off")
     apart.machine("ip", "link", "set", "dev", port, "type", "bridge_slave", "fdb_flush")
     apart.machine("bridge", "fdb", "replace", mac, "dev", port, "master", "static")
-    ran = apply(apart, network)
+    ran = run_apply_networks(apart, network)
     assert ran.status == 1
     assert "frames of other MACs than the hosts' own may be dropped" in ran.out.replace("\n", " ")
     apart.mend()
     path = apart.folder / "networks.yml"
     proof = apart.fab("validate-overlay", "--network", "lan", "-H", "host1,host2", inventory=path).ok()
     assert "all 4 probes" in proof.out
-    assert apply(apart, {}, "--yes").status == 0
+    assert run_apply_networks(apart, {}, "--yes").status == 0
 
 
 @pytest.mark.long
-def test_drift_is_shown_and_made_good_and_a_run_that_fails_leaves_nothing(apart):
-    apply(apart, {"shop": listed()["shop"]}).ok()
-    changed = {"shop": listed(mtu=1400)["shop"]}
-    shown = apply(apart, changed, "--dry-run").ok()
+def test_network_drift_needs_replace_and_failed_apply_rolls_back(apart):
+    run_apply_networks(apart, {"shop": make_declared_networks()["shop"]}).ok()
+    changed = {"shop": make_declared_networks(mtu=1400)["shop"]}
+    shown = run_apply_networks(apart, changed, "--dry-run").ok()
     assert "MTU: is 1500, wanted 1400" in shown.out
-    refused = apply(apart, changed)
+    refused = run_apply_networks(apart, changed)
     assert (refused.status, "network shop differs: MTU 1500, wanted 1400" in refused.said) == (4, True)
-    apply(apart, changed, "--replace", "--yes").ok()
+    run_apply_networks(apart, changed, "--replace", "--yes").ok()
     assert "mtu 1400" in apart.do("host1", "docker exec app ip link")
 
     state = apart.state()
@@ -198,14 +203,14 @@ def test_drift_is_shown_and_made_good_and_a_run_that_fails_leaves_nothing(apart)
     late = {"driver": "bridge", "subnets": ["10.78.0.0/24"], "containers": [taken]}
     apart.do("host2", "docker network create --subnet 10.79.0.0/24 -o com.docker.network.bridge.name=ow-x x")
     broken = late | {"options": {"com.docker.network.bridge.name": "ow-x"}, "hosts": ["host1", "host2"]}
-    failed = apply(apart, changed | {"late": broken})
+    failed = run_apply_networks(apart, changed | {"late": broken})
     assert failed.status not in (0, 4), failed
     assert "rolled back" in failed.said
     apart.do("host2", "docker network rm x > /dev/null")
-    assert differences(state, apart.state()) == [], "host1's part of it is gone, too"
+    assert diff_persistent_state(state, apart.state()) == [], "host1's part of it is gone, too"
     vlan = {"driver": "ipvlan", "parent": "eth0", "vlan": 50, "subnets": ["10.80.0.0/24"]}
-    kernel = apply(apart, {"vlan": vlan}, "--yes")
+    kernel = run_apply_networks(apart, {"vlan": vlan}, "--yes")
     assert kernel.status == 4
     assert "its kernel can't create vlan interfaces: Error: Unknown device type." in kernel.said
-    assert apply(apart, {}, "--yes").status == 0
+    assert run_apply_networks(apart, {}, "--yes").status == 0
     assert "shop" not in apart.do("host1", "docker network ls")

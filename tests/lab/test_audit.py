@@ -1,4 +1,4 @@
-"""The logs on the hosts and the one of the run, as a deployment of three hosts writes them."""
+"""The hosts' audit logs and the local run log, as a deployment on three hosts writes them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import socket
 import stat
 
 import pytest
-from tests.lab.bed import NET, load
+from tests.lab.bed import NET, load_json_report
 from tests.lab.marks import CURRENT, on_current
 
 from overweave.lab.recipe import SUDO_PASSWORD
@@ -26,23 +26,23 @@ def fresh(clean):
     return clean
 
 
-def entries(bed, name):
+def read_audit_entries(bed, name):
     return [json.loads(line) for line in bed.do(name, f"cat {LOG}").splitlines()]
 
 
 @on_current
-def test_a_deployment_stands_in_the_log_of_each_host(fresh, tmp_path):
-    """Through sudo, too, it knows from where."""
+def test_deployment_is_recorded_in_audit_log_of_each_host(fresh, tmp_path):
+    """The client's address is recorded even when commands run through sudo."""
     inventory = fresh.wanted()
     inventory["ssh"]["user"] = "ops"
     fresh.deploy(inventory=fresh.write("ops.yml", inventory)).ok()
     for name in ("host1", "host2", "host3"):
-        its = entries(fresh, name)
-        first, *steps, last = its
+        host_entries = read_audit_entries(fresh, name)
+        first, *steps, last = host_entries
         assert (first["kind"], last["kind"], last["outcome"]) == ("begin", "end", "ok")
-        assert {e["run"] for e in its} == {first["run"]}
-        assert {e["from"] for e in its} == {f"{NET}.1"}
-        assert {e["task"] for e in its} == {"deploy-overlay"}
+        assert {e["run"] for e in host_entries} == {first["run"]}
+        assert {e["from"] for e in host_entries} == {f"{NET}.1"}
+        assert {e["task"] for e in host_entries} == {"deploy-overlay"}
         assert first["who"].endswith(f"@{socket.gethostname()}")
         assert first["plan"]
         done = [e["step"] for e in steps if e["kind"] == "step"]
@@ -56,14 +56,14 @@ def test_a_deployment_stands_in_the_log_of_each_host(fresh, tmp_path):
         ]
     shown = fresh.fab("audit", "--run", first["run"], "--json", str(tmp_path / "audit.json")).ok().out
     assert "deploy-overlay begins, by " in shown
-    read = load(tmp_path / "audit.json")
-    assert {e["host"] for e in read["entries"]} == {"host1", "host2", "host3"}
-    assert [e["time"] for e in read["entries"]] == sorted(e["time"] for e in read["entries"])
+    report = load_json_report(tmp_path / "audit.json")
+    assert {e["host"] for e in report["entries"]} == {"host1", "host2", "host3"}
+    assert [e["time"] for e in report["entries"]] == sorted(e["time"] for e in report["entries"])
     assert len(fresh.fab("audit", "--last", "2").ok().out.splitlines()) == 2
 
 
 @pytest.mark.long
-def test_a_host_whose_log_can_not_be_written_or_is_full_is_deployed_with_one_warning(fresh):
+def test_unwritable_or_full_audit_log_warns_once_and_deploy_succeeds(fresh):
     for name, options in (("host2", "ro"), ("host3", "size=4k")):
         fresh.do(name, f"mkdir -p /var/log/overweave && mount -t tmpfs -o {options} none /var/log/overweave")
         end = "umount /var/log/overweave; rmdir /var/log/overweave"
@@ -80,7 +80,7 @@ def test_a_host_whose_log_can_not_be_written_or_is_full_is_deployed_with_one_war
 
 
 @on_current
-def test_a_line_that_somebody_broke_is_named(deployed):
+def test_audit_reports_corrupt_log_line(deployed):
     deployed.do("host2", f"mkdir -p {LOG.rpartition('/')[0]}; printf '{{\"x\\033[31m\\n' >> {LOG}")
     deployed.undo.append(lambda: deployed.do("host2", f"sed -i '$d' {LOG}"))
     ran = deployed.fab("audit").ok()
@@ -88,7 +88,7 @@ def test_a_line_that_somebody_broke_is_named(deployed):
 
 
 @on_current
-def test_the_story_of_a_failure_is_named_and_holds_what_was_said(deployed):
+def test_failed_run_names_private_run_log_with_commands_and_error(deployed):
     deployed.do("host2", "ln -s /bin/false /usr/local/bin/ip")
     deployed.undo.append(lambda: deployed.do("host2", "rm /usr/local/bin/ip"))
     ran = deployed.fab("status")
@@ -105,7 +105,7 @@ def test_the_story_of_a_failure_is_named_and_holds_what_was_said(deployed):
 
 
 @on_current
-def test_a_red_proof_names_its_story_and_a_wrong_word_does_not(deployed):
+def test_run_log_is_named_after_red_proof_but_not_after_usage_error(deployed):
     deployed.drop("host2", "udp", 4789, "host3")
     ran = deployed.fab("validate-overlay")
     assert ran.status == 1, ran
@@ -116,7 +116,7 @@ def test_a_red_proof_names_its_story_and_a_wrong_word_does_not(deployed):
 
 
 @on_current
-def test_no_secret_is_in_a_story(deployed):
+def test_run_log_omits_sudo_password(deployed):
     config = deployed.folder / "sudo.yaml"
     config.write_text(f"sudo:\n  password: {SUDO_PASSWORD}\n")
     ran = deployed.fab("-f", str(config), "status", "-H", "pwops@host1").ok()
@@ -128,7 +128,7 @@ def test_no_secret_is_in_a_story(deployed):
 
 
 @on_current
-def test_a_home_that_can_not_be_written_is_one_warning(deployed, tmp_path):
+def test_unwritable_run_log_directory_warns_once(deployed, tmp_path):
     (tmp_path / "file").write_text("")
     ran = deployed.fab("status", environment={"XDG_STATE_HOME": str(tmp_path / "file")}).ok()
     lines = [line for line in ran.err.splitlines() if "no log of this run can be written" in line]

@@ -1,34 +1,36 @@
-"""The plan before anything changes, and batches of engines with a health gate behind each."""
+"""The dry-run plan, and engine restarts in batches with a health gate after each batch."""
 
 from __future__ import annotations
 
 import re
 
 import pytest
-from tests.lab.bed import DROP_IN, GREEN, differences, load
-from tests.lab.test_take_back import sabotage
+from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, diff_persistent_state, load_json_report
+from tests.lab.test_take_back import install_engine_fault
 
 pytestmark = pytest.mark.lab
 
-RESTARTED = re.compile(r"(\w+) +restart the engine|health gate of ([\w, ]+):|proof: \d+ directed pairs")
+ROLLOUT_EVENT = re.compile(r"(\w+) +restart the engine|health gate of ([\w, ]+):|proof: \d+ directed pairs")
 
 
-def order_of(said):
-    """Restarts, gates and proofs in the order in which they were told; a proof that is made again is one."""
-    told = [m[1] or m[2] or "proof" for m in RESTARTED.finditer(said)]
-    return [word for last, word in zip(("", *told), told, strict=False) if (last, word) != ("proof", "proof")]
+def list_rollout_events(output):
+    """Return the restarts, gates and proofs in the order of the output; a repeated proof counts once."""
+    events = [m[1] or m[2] or "proof" for m in ROLLOUT_EVENT.finditer(output)]
+    return [
+        word for last, word in zip(("", *events), events, strict=False) if (last, word) != ("proof", "proof")
+    ]
 
 
-def test_a_dry_run_prints_the_plan_and_ends(clean):
+def test_dry_run_prints_plan_and_changes_nothing(clean):
     before = clean.state()
     file = clean.folder / "dry.json"
     ran = clean.fab("deploy-overlay", "--dry-run", "--json", str(file)).ok()
-    assert differences(before, clean.state()) == []
+    assert diff_persistent_state(before, clean.state()) == []
     assert clean.state() == before
     assert ran.out == clean.fab("plan-overlay").ok().out
     assert "      +++ as it will be\n" in clean.fab("plan-overlay", "--verbose").ok().out
     assert "\nengines that restart: host1, host2, host3\n" in ran.out
-    plan = load(file)
+    plan = load_json_report(file)
     assert (plan["kind"], plan["empty"], plan["findings"]) == ("plan", False, plan["findings"])
     assert [stage["title"] for stage in plan["stages"]][:3] == ["configuration and store", "engines", "gate"]
     writes = [s for stage in plan["stages"] for s in stage["steps"] if s.get("path") == DROP_IN]
@@ -36,7 +38,7 @@ def test_a_dry_run_prints_the_plan_and_ends(clean):
 
 
 @pytest.mark.long
-def test_an_engine_that_was_down_shows_the_rest_of_the_plan_once_it_runs(clean):
+def test_deploy_starts_stopped_engine_then_prints_remaining_plan(clean):
     clean.do("host1", "systemctl stop docker.socket docker")
     ran = clean.deploy()
     assert ran.status == 0, ran
@@ -45,21 +47,21 @@ def test_an_engine_that_was_down_shows_the_rest_of_the_plan_once_it_runs(clean):
     assert DROP_IN not in first, "it would point at a store that may never come"
     assert second.startswith("host1, host2, host3\n")
     assert f"write {DROP_IN}" in second
-    assert GREEN in second
+    assert ALL_PAIRS_GREEN in second
 
 
 @pytest.mark.long
-def test_each_batch_passes_its_gate_before_the_next(clean):
+def test_each_batch_passes_health_gate_before_next_batch(clean):
     ran = clean.deploy("--batch", "1")
     assert ran.status == 0, ran
-    assert GREEN in ran.out
-    assert order_of(ran.err) == ["host1", "host1", "host2", "host2", "host3", "host3", "proof"]
+    assert ALL_PAIRS_GREEN in ran.out
+    assert list_rollout_events(ran.err) == ["host1", "host1", "host2", "host2", "host3", "host3", "proof"]
     # With a network there, a gate proves the pairs of its batch too.
     for name in ("host1", "host2", "host3"):
         clean.do(name, f"echo '# as of another release' >> {DROP_IN}; systemctl daemon-reload")
     ran = clean.deploy("--batch", "34%")
     assert ran.status == 0, ran
-    assert order_of(ran.err) == [
+    assert list_rollout_events(ran.err) == [
         *("host1", "host1", "proof"),
         *("host2", "host2", "proof"),
         *("host3", "host3", "proof"),
@@ -67,26 +69,26 @@ def test_each_batch_passes_its_gate_before_the_next(clean):
 
 
 @pytest.mark.long
-def test_the_first_batch_that_fails_stops_the_run(clean):
-    sabotage(clean, "host2", "exit 1")
+def test_failed_batch_stops_deploy_and_keeps_earlier_batches(clean):
+    install_engine_fault(clean, "host2", "exit 1")
     before = clean.state()
     ran = clean.deploy("--batch", "1")
     assert ran.status == 5, ran
-    assert order_of(ran.err) == ["host1", "host1", "host2"]
+    assert list_rollout_events(ran.err) == ["host1", "host1", "host2"]
     assert "\n  changes rolled back on host2, host3" in ran.said
     # What has passed its gate stays: host1 carries the store, and the next run goes on from there.
     now = clean.state()
     del now["host1"]
-    assert differences(before, now) == []
+    assert diff_persistent_state(before, now) == []
     assert "--cluster-store" in clean.do("host1", "tr '\\0' ' ' < /proc/$(pidof dockerd)/cmdline")
     clean.mend()
     ran = clean.deploy("--batch", "1")
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
 
 
 @pytest.mark.parametrize("batch", ["0", "-1", "0%", "101%", "some", "1.5"])
-def test_a_batch_is_a_number_of_hosts_or_a_share(clean, batch):
+def test_batch_option_rejects_invalid_count_or_percentage(clean, batch):
     ran = clean.deploy(f"--batch={batch}")
     assert ran.status == 2, ran
     assert ran.said == (

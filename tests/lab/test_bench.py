@@ -1,11 +1,11 @@
-"""How fast the overlay is, on real hosts; and that nothing of it stays."""
+"""`bench-overlay` measures the overlay's speed on lab hosts and leaves nothing behind."""
 
 from __future__ import annotations
 
 import json
 
 import pytest
-from tests.lab.bed import changes
+from tests.lab.bed import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.lab.waiting import wait_for
@@ -16,7 +16,7 @@ MEASURES = {"one", "many", "requests", "datagrams"}
 
 
 @on_current
-def test_every_pair_is_measured_in_both_planes_and_nothing_is_left(deployed):
+def test_bench_measures_all_pairs_on_underlay_and_overlay_and_cleans_up(deployed):
     before = deployed.state()
     file = deployed.folder / "bench.json"
     ran = deployed.fab("bench-overlay", "--seconds", "0.3", "--streams", "3", "--json", str(file)).ok()
@@ -31,22 +31,22 @@ def test_every_pair_is_measured_in_both_planes_and_nothing_is_left(deployed):
     }
     for pair in result["pairs"]:
         for plane in ("underlay", "overlay"):
-            its = pair[plane]
-            assert its["missing"] == {}
-            assert its.keys() - {"missing"} == MEASURES
-            assert its["one"]["bits_per_second"] > 1e7
-            assert set(its["many"]["busy"]) == {pair["from"], pair["to"]}
-            assert its["requests"]["per_second"] > 10
+            measurements = pair[plane]
+            assert measurements["missing"] == {}
+            assert measurements.keys() - {"missing"} == MEASURES
+            assert measurements["one"]["bits_per_second"] > 1e7
+            assert set(measurements["many"]["busy"]) == {pair["from"], pair["to"]}
+            assert measurements["requests"]["per_second"] > 10
         assert all(ratio > 0 for ratio in pair["ratio"].values())
     assert {(d["mtu"], d["inner_mtu"]) for d in result["devices"].values()} == {(1500, 1450)}
     assert all(d["features"]["tx-checksumming"] in (True, False) for d in result["devices"].values())
-    assert changes(before, deployed.state()) == []
+    assert diff_full_state(before, deployed.state()) == []
     for host in deployed.hosts:
         wait_for(lambda host=host: not host.run(("pgrep", "python3")).ok, 10, "the end of its programs")
 
 
 @pytest.mark.long
-def test_a_closed_underlay_and_a_broken_overlay_are_told(deployed):
+def test_bench_reports_blocked_underlay_and_fails_on_broken_overlay(deployed):
     rule = "INPUT -i eth0 -p tcp --dport 32768:60999 -m conntrack --ctstate NEW -j REJECT"
     deployed.do("host2", f"iptables -I {rule}")
     deployed.undo.append(lambda: deployed.do("host2", f"iptables -D {rule}"))
@@ -62,20 +62,20 @@ def test_a_closed_underlay_and_a_broken_overlay_are_told(deployed):
 
 
 @on_current
-def test_what_can_not_be_measured_is_refused(deployed):
-    none = deployed.fab("bench-overlay", "--network", "nowhere", "-H", "host1,host2")
-    assert none.status == 4
+def test_bench_refuses_unknown_network_single_host_and_bad_options(deployed):
+    unknown_network = deployed.fab("bench-overlay", "--network", "nowhere", "-H", "host1,host2")
+    assert unknown_network.status == 4
     for host in ("host1", "host2"):
         assert (
             f"{host}: no container of Overweave runs on network nowhere here\n"
             "  -> `fab deploy-overlay` makes one on every host; --network NAME measures another network"
-        ) in none.said
-    alone = deployed.fab("bench-overlay", "-H", "host1")
-    assert (alone.status, alone.said) == (
+        ) in unknown_network.said
+    single_host = deployed.fab("bench-overlay", "-H", "host1")
+    assert (single_host.status, single_host.said) == (
         2,
         "overweave: a benchmark needs two hosts\n  -> as in fab bench-overlay -H host1,host2",
     )
-    for option, told in (
+    for option, message in (
         (
             ("--seconds", "0"),
             "overweave: --seconds 0.0: not between 0.1 and 60\n  -> give a number in this range",
@@ -90,4 +90,4 @@ def test_what_can_not_be_measured_is_refused(deployed):
         ),
     ):
         refused = deployed.fab("bench-overlay", "-H", "host1,host2", *option)
-        assert (refused.status, refused.said) == (2, told)
+        assert (refused.status, refused.said) == (2, message)

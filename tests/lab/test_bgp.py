@@ -9,28 +9,35 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab import birds, routed, swarms
-from tests.lab.bed import GREEN, NOTHING_TO_DO, differences
-from tests.lab.birds import ELSEWHERE, HOSTS_AS, OFFICE, OFFICE6, ROUTER_AS, learns
-from tests.lab.policies import inside, python, serve, wrong
-from tests.lab.routed import LAN, address
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.birds import ELSEWHERE, HOSTS_AS, OFFICE, OFFICE6, ROUTER_AS, wait_for_bgp_routes
+from tests.lab.policies import (
+    find_policy_mismatches,
+    make_nsenter_prefix,
+    make_python_command,
+    start_echo_server,
+)
+from tests.lab.routed import LAN, get_container_address
 
-from overweave.agent.routed_config import parse_config
+from overweave.agent.model.routed_config import parse_routed_config
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 DESK, DESK6, STRANGER = "192.0.2.2", "2001:db8:1::2", "198.51.100.2"
 UNIT, PASSWORD = "overweave-bgp", "it's $ecret; 100%"
-ONE_PORT = [{"to": {"name": "app"}, "allow": [{"from": {"range": OFFICE}, "ports": ["tcp/81"]}]}]
-CALLS_BGP = """\
+ONE_PORT_POLICY = [{"to": {"name": "app"}, "allow": [{"from": {"range": OFFICE}, "ports": ["tcp/81"]}]}]
+CONNECT_TO_BGP_PORT = """\
 import socket, sys
 socket.setdefaulttimeout(1)
 print(socket.socket().connect_ex((sys.argv[1], 179)) == 0)
 """
-PACKAGES = "dpkg-query -W -f '${Package} ${db:Status-Abbrev}\\n' 2> /dev/null || rpm -qa"
+LIST_PACKAGES = "dpkg-query -W -f '${Package} ${db:Status-Abbrev}\\n' 2> /dev/null || rpm -qa"
 
 
-class Site:
+class BgpSite:
+    """A lab whose last host is a BGP router and whose other hosts are the fleet."""
+
     def __init__(self, bed):
         self.bed = bed
         *self.fleet, self.router = (host.name for host in bed.hosts)
@@ -38,58 +45,69 @@ class Site:
         self.bgp = {"as": HOSTS_AS, "routers": [{"address": self.at, "as": ROUTER_AS}], "admit": [OFFICE]}
 
     def want(self, **keys):
-        """None removes a key from the inventory."""
+        """Set keys in the inventory; None removes a key."""
         wanted = self.bed.wanted() | keys
-        self.bed.write(self.bed.inventory.name, {key: its for key, its in wanted.items() if its is not None})
+        self.bed.write(
+            self.bed.inventory.name, {key: value for key, value in wanted.items() if value is not None}
+        )
 
     def deploy(self, *options, **keys):
         self.want(**keys)
         return self.bed.deploy(*options)
 
     def routes(self, *names, ipv6=False):
+        """Return the routes that the router should learn: each host's slices and their next hops."""
         found = {}
         for name in names or self.fleet:
-            config = parse_config(self.bed.do(name, "cat /var/lib/overweave/routed/config.json"))
-            hops = (self.bed.lab.host(name).address, birds.address6(self.bed, name))[: 1 + ipv6]
+            config = parse_routed_config(self.bed.do(name, "cat /var/lib/overweave/routed/config.json"))
+            hops = (self.bed.lab.host(name).address, birds.get_ipv6_address(self.bed, name))[: 1 + ipv6]
             found |= dict(zip(map(str, config.slices(config.number)), hops, strict=False))
         return found
 
     def start(self, host, name="app"):
-        swarms.run(self.bed, host, name, "--network overweave")
-        serve(self.bed, host, name)
-        return address(self.bed, host, name)
+        """Start a container with test servers, and return its address."""
+        swarms.run_idle_container(self.bed, host, name, "--network overweave")
+        start_echo_server(self.bed, host, name)
+        return get_container_address(self.bed, host, name)
 
     def reaches(self, client, target, *, wanted, port=81):
-        assert wrong(self.bed, self.router, client, [(target, "tcp", port, wanted)]) == []
+        """Assert that a client behind the router reaches the target by TCP exactly if ``wanted`` is true."""
+        assert find_policy_mismatches(self.bed, self.router, client, [(target, "tcp", port, wanted)]) == []
 
     def seen_as(self, host, target, container="app"):
-        """The address from which the router gets a container's connection."""
-        connect = python(
+        """Return the source address that the router sees on a container's connection."""
+        connect = make_python_command(
             "import socket, sys; socket.create_connection((sys.argv[1], 82), 10).recv(1)", target
         )
         self.bed.do(self.router, "nft flush set inet seen clients; nft flush set inet seen clients6")
-        self.bed.do(host, inside(container) + connect)
+        self.bed.do(host, make_nsenter_prefix(container) + connect)
         (client,) = re.findall(
             r"elements = \{ (\S+) \}", self.bed.do(self.router, "nft list table inet seen")
         )
         return client
 
     def findings(self, task="doctor"):
+        """Run a task, and return its BGP findings as (check, severity, host)."""
         found = json.loads(self.bed.fab(task, "--json", "-").out)["findings"]
-        return {(one["check"], one["severity"], one["host"]) for one in found if one["check"][:3] == "bgp"}
+        return {
+            (finding["check"], finding["severity"], finding["host"])
+            for finding in found
+            if finding["check"][:3] == "bgp"
+        }
 
     def state(self):
-        packages = {name: self.bed.do(name, PACKAGES) for name in self.fleet}
+        """Return the hosts' state, their kernels' network state and their installed packages."""
+        packages = {name: self.bed.do(name, LIST_PACKAGES) for name in self.fleet}
         # The tunnel's lock files stay until the next boot.
-        kernels = routed.kernels(self.bed, self.fleet).items()
+        kernels = routed.read_kernel_states(self.bed, self.fleet).items()
         return (
             self.bed.state(),
-            {n: re.sub("/run/overweave-routes.*\n", "", its) for n, its in kernels},
+            {n: re.sub("/run/overweave-routes.*\n", "", kernel_state) for n, kernel_state in kernels},
             packages,
         )
 
 
-SEEN = """\
+CLIENT_RECORDING_RULES = """\
 table inet seen {
   set clients { type ipv4_addr; flags dynamic; }
   set clients6 { type ipv6_addr; flags dynamic; }
@@ -102,12 +120,14 @@ table inet seen {
 
 
 @contextmanager
-def site_of(folder, engines, **more):
-    with routed.hosts(folder, (*engines, "28"), **more) as bed:
-        site = Site(bed)
+def create_bgp_site(folder, engines, **lab_options):
+    with routed.create_routed_bed(folder, (*engines, "28"), **lab_options) as bed:
+        site = BgpSite(bed)
         birds.make_router(bed, site.router)
-        bed.do(site.router, f"nft -f - << END\n{SEEN}END")
-        site.want(hosts={name: its for name, its in bed.wanted()["hosts"].items() if name != site.router})
+        bed.do(site.router, f"nft -f - << END\n{CLIENT_RECORDING_RULES}END")
+        site.want(
+            hosts={name: settings for name, settings in bed.wanted()["hosts"].items() if name != site.router}
+        )
         for name in site.fleet:
             bed.do(
                 name, "grep -q nameserver /etc/resolv.conf || echo nameserver 127.0.0.1 > /etc/resolv.conf"
@@ -116,32 +136,32 @@ def site_of(folder, engines, **more):
 
 
 @contextmanager
-def destroyed_at_the_end(site):
+def destroy_and_verify_on_exit(site):
     states, *rest = site.state()
     yield
     for name in site.fleet:
         site.bed.do(name, "systemctl stop 't-*'; docker ps -aq -f name=^app | xargs -r docker rm -f")
     site.bed.fab("destroy-overlay", "--yes").ok()
-    learns(site.bed, site.router, {})
+    wait_for_bgp_routes(site.bed, site.router, {})
     now, *others = site.state()
-    assert (differences(states, now), others) == ([], rest)
+    assert (diff_persistent_state(states, now), others) == ([], rest)
 
 
-def test_an_admitted_network_reaches_the_port_that_the_policy_allows_without_nat(tmp_path):
-    with site_of(tmp_path, ["28"]) as site:
-        site.deploy(bgp=site.bgp, policy=ONE_PORT, backend=None).ok()
-        learns(site.bed, site.router, site.routes())
+def test_admitted_network_reaches_only_allowed_port_without_nat(tmp_path):
+    with create_bgp_site(tmp_path, ["28"]) as site:
+        site.deploy(bgp=site.bgp, policy=ONE_PORT_POLICY, backend=None).ok()
+        wait_for_bgp_routes(site.bed, site.router, site.routes())
         app = site.start("host1")
         targets = [(app, "tcp", 81, True), (app, "tcp", 82, False), (app, "udp", 81, False)]
-        assert wrong(site.bed, site.router, "office", targets) == []
+        assert find_policy_mismatches(site.bed, site.router, "office", targets) == []
         assert site.seen_as("host1", DESK) == app
         assert site.seen_as("host1", STRANGER) == site.bed.lab.host("host1").address
         assert "203.0.113" not in site.bed.do("host1", "ip route")
 
 
 @pytest.mark.long
-def test_the_life_of_bgp_on_three_engines(tmp_path):
-    with site_of(tmp_path, routed.ENGINES) as site, destroyed_at_the_end(site):
+def test_bgp_routes_follow_deploy_host_changes_repair_and_disabling(tmp_path):
+    with create_bgp_site(tmp_path, routed.ENGINES) as site, destroy_and_verify_on_exit(site):
         bed, router = site.bed, site.router
         two = ("-H", "host1,host2")
         refused = site.deploy("--backend", "swarm", "-H", "host2,host3", bgp=site.bgp)
@@ -151,7 +171,7 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
         site.deploy("--ipv6", *two, bgp=None).ok()
         apps = {name: site.start(name) for name in site.fleet[:2]}
         (bed.folder / "secret").write_text(f"{PASSWORD}\n")
-        routers = [*site.bgp["routers"], {"address": birds.address6(bed, router), "as": ROUTER_AS}]
+        routers = [*site.bgp["routers"], {"address": birds.get_ipv6_address(bed, router), "as": ROUTER_AS}]
         # The hosts' own network and Docker's ranges are admitted, too.
         admit = [OFFICE, OFFICE6, f"{LAN}.0/24", "10.0.0.0/8", "172.16.0.0/12"]
         bgp = site.bgp | {"routers": routers, "admit": admit, "password_file": "secret"}
@@ -163,39 +183,44 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
         assert failed.status
         assert f"no BGP session with {site.at} (" in failed.said
         states, *rest = site.state()
-        assert (differences(before[0], states), rest) == ([], list(before[1:]))
+        assert (diff_persistent_state(before[0], states), rest) == ([], list(before[1:]))
 
-        birds.configure(bed, router, PASSWORD)
+        birds.configure_router(bed, router, PASSWORD)
         ran = site.deploy(*two).ok()
-        learns(bed, router, site.routes(*apps, ipv6=True))
-        assert "ecret;" not in ran.out + ran.err + "".join(map(read, bed.home.rglob("*")))
+        wait_for_bgp_routes(bed, router, site.routes(*apps, ipv6=True))
+        assert "ecret;" not in ran.out + ran.err + "".join(map(read_text_if_file, bed.home.rglob("*")))
         assert site.deploy(*two).ok().out == NOTHING_TO_DO
 
         # Without the key, a new host gets what the others have, also their password.
         site.want(bgp=None)
-        assert GREEN in bed.fab("add-host", "host3", "--yes").ok().out
-        learns(bed, router, site.routes(ipv6=True))
+        assert ALL_PAIRS_GREEN in bed.fab("add-host", "host3", "--yes").ok().out
+        wait_for_bgp_routes(bed, router, site.routes(ipv6=True))
         assert site.deploy().ok().out == NOTHING_TO_DO
         apps["host3"] = site.start("host3")
         for name, app in apps.items():
             app6, gateway = (
-                address(bed, name, "app", "GlobalIPv6Address"),
-                address(bed, name, "app", "Gateway"),
+                get_container_address(bed, name, "app", "GlobalIPv6Address"),
+                get_container_address(bed, name, "app", "Gateway"),
             )
             targets = [(to, protocol, 81, True) for to in (app, app6) for protocol in ("tcp", "udp", "icmp")]
-            assert wrong(bed, router, "office", [*targets, (gateway, "icmp", 0, False)]) == []
+            assert (
+                find_policy_mismatches(bed, router, "office", [*targets, (gateway, "icmp", 0, False)]) == []
+            )
             site.reaches("elsewhere", app, wanted=False)
             assert (site.seen_as(name, DESK), site.seen_as(name, DESK6)) == (app, app6)
             of_package = bed.do(name, "systemctl show --value -p ActiveState,UnitFileState bird")
             assert of_package.split() == ["inactive", "disabled"]
             assert bed.do(name, f"find /var/lib/overweave/bgp /run/{UNIT} -name '*.conf*' -perm /077") == ""
-            swarms.run(bed, name, "app-on-docker0", "")
-            assert not routed.pings(bed, name, app, "app-on-docker0")
+            swarms.run_idle_container(bed, name, "app-on-docker0", "")
+            assert not routed.can_ping(bed, name, app, "app-on-docker0")
             bed.do(name, "docker rm -f app-on-docker0")
-            assert routed.pings(bed, name, site.at, "app")
-            assert bed.do(name, inside("app") + python(CALLS_BGP, site.at)) == "False\n"
+            assert routed.can_ping(bed, name, site.at, "app")
+            assert (
+                bed.do(name, make_nsenter_prefix("app") + make_python_command(CONNECT_TO_BGP_PORT, site.at))
+                == "False\n"
+            )
         # Containers still reach other hosts, which are in an admitted network.
-        assert routed.pings(bed, "host1", bed.lab.host("host2").address, "app")
+        assert routed.can_ping(bed, "host1", bed.lab.host("host2").address, "app")
         # Lab hosts have no default route.
         usual = {("bgp.route", "warning", name) for name in site.fleet}
         assert site.findings("check") == usual
@@ -214,53 +239,53 @@ def test_the_life_of_bgp_on_three_engines(tmp_path):
         }
         bed.do(router, "birdc enable host1_4")
         bed.fab("repair", "--yes")
-        learns(bed, router, site.routes(ipv6=True))
+        wait_for_bgp_routes(bed, router, site.routes(ipv6=True))
         assert site.findings() == usual
 
         # A change leaves the other sessions as they are.
         since = "birdc show protocols | grep '^host._4'"
         sessions = bed.do(router, since)
         site.deploy(bgp=bgp | {"routers": routers[:1], "admit": [ELSEWHERE]}).ok()
-        learns(bed, router, site.routes())
+        wait_for_bgp_routes(bed, router, site.routes())
         assert re.sub(r"\.\d+ ", "", bed.do(router, since)) == re.sub(r"\.\d+ ", "", sessions)
         site.reaches("elsewhere", apps["host1"], wanted=True)
         site.reaches("office", apps["host1"], wanted=False)
 
         bed.do("host3", "systemctl stop 't-*'; docker rm -f app")
         bed.fab("remove-host", "host3", "--yes").ok()
-        learns(bed, router, site.routes("host1", "host2"))
+        wait_for_bgp_routes(bed, router, site.routes("host1", "host2"))
         assert site.deploy(*two).ok().out == NOTHING_TO_DO
 
         site.deploy(*two, bgp=False).ok()
-        learns(bed, router, {})
+        wait_for_bgp_routes(bed, router, {})
         assert site.state()[1:] == before[1:]
         assert site.seen_as("host1", STRANGER) == bed.lab.host("host1").address
         site.deploy(bgp=bgp).ok()
 
 
-def read(path):
+def read_text_if_file(path):
     return path.read_text(errors="replace") if path.is_file() else ""
 
 
 @pytest.mark.long
-def test_a_host_with_a_bird_of_its_own_gets_lines_that_work_also_beside_a_tunnel(tmp_path):
-    with site_of(tmp_path, ["28", "26"]) as site:
+def test_existing_bird_is_untouched_and_printed_config_works_with_tunnel(tmp_path):
+    with create_bgp_site(tmp_path, ["28", "26"]) as site:
         bed = site.bed
-        birds.install(bed, "host2")
-        birds.configure(bed, site.router, asn=HOSTS_AS)
+        birds.install_package(bed, "host2")
+        birds.configure_router(bed, site.router, asn=HOSTS_AS)
         bgp = site.bgp | {"routers": [{"address": site.at, "as": HOSTS_AS}]}
-        with destroyed_at_the_end(site):
-            its = "cat /etc/bird/bird.conf; systemctl show -p MainPID,UnitFileState bird"
-            before = bed.do("host2", its)
+        with destroy_and_verify_on_exit(site):
+            show_bird = "cat /etc/bird/bird.conf; systemctl show -p MainPID,UnitFileState bird"
+            before = bed.do("host2", show_bird)
             ran = site.deploy("--encrypt", bgp=bgp).ok()
             assert f"packets between containers and {OFFICE} are not encrypted" in ran.err
-            assert bed.do("host2", f"{its}; systemctl cat {UNIT} 2> /dev/null || :") == before
-            learns(bed, site.router, site.routes("host1"))
+            assert bed.do("host2", f"{show_bird}; systemctl cat {UNIT} 2> /dev/null || :") == before
+            wait_for_bgp_routes(bed, site.router, site.routes("host1"))
             assert site.findings() == {("bgp.session", "warning", "host2")}
 
             (lines,) = re.findall(r"host2.*add `(protocol .*)` to its bird.conf", ran.err)
             bed.do("host2", f"echo '{lines}' >> /etc/bird/bird.conf; birdc configure")
-            learns(bed, site.router, site.routes())
+            wait_for_bgp_routes(bed, site.router, site.routes())
             assert site.findings() == set()
             for name in site.fleet:
                 site.reaches("office", app := site.start(name), wanted=True)
@@ -269,47 +294,47 @@ def test_a_host_with_a_bird_of_its_own_gets_lines_that_work_also_beside_a_tunnel
 
 
 @pytest.mark.long
-def test_a_far_router_learns_the_slices_from_frr_and_after_a_loss_of_power(tmp_path):
-    with site_of(tmp_path, ["28", "26"]) as site:
+def test_multihop_router_learns_slices_from_frr_and_after_power_loss(tmp_path):
+    with create_bgp_site(tmp_path, ["28", "26"]) as site:
         bed = site.bed
-        birds.offer(bed, "host2", "frr")
-        birds.install(bed, "host2", "frr")
+        birds.add_apt_source(bed, "host2", "frr")
+        birds.install_package(bed, "host2", "frr")
         bed.do("host2", "sed -i s/^bgpd=no/bgpd=yes/ /etc/frr/daemons; systemctl restart frr")
         ran = site.deploy(bgp=site.bgp | {"routers": [{"address": "198.51.100.1", "as": ROUTER_AS}]}).ok()
         (command,) = re.findall(r"host2.*`(vtysh .*)`", ran.err)
         bed.do("host2", command)
-        learns(bed, site.router, routes := site.routes())
+        wait_for_bgp_routes(bed, site.router, routes := site.routes())
         assert "203.0.113" not in bed.do("host2", "vtysh -c 'show ip bgp'")
 
         bed.do("host1", "sync")
         faults.power_off(bed.lab.host("host1"))
         bed.do(site.router, "birdc restart host1_4")
-        learns(bed, site.router, site.routes("host2"))
+        wait_for_bgp_routes(bed, site.router, site.routes("host2"))
         faults.power_on(bed.lab.host("host1"))
         for network in (OFFICE, ELSEWHERE):
             bed.do("host1", f"ip route replace {network} via {site.at}")
-        learns(bed, site.router, routes)
+        wait_for_bgp_routes(bed, site.router, routes)
         for name in site.fleet:
             site.reaches("office", site.start(name), wanted=True)
 
 
 @pytest.mark.long
-def test_ufw_and_firewalld_forward_for_an_admitted_network_and_keep_the_host_closed(tmp_path):
-    with site_of(tmp_path, ["28", "28"], like=["ubuntu", "rhel", "debian"]) as site:
+def test_ufw_and_firewalld_forward_admitted_network_but_keep_host_closed(tmp_path):
+    with create_bgp_site(tmp_path, ["28", "28"], like=["ubuntu", "rhel", "debian"]) as site:
         bed = site.bed
         site.want(open_firewall=True)
         assert "BIRD in EPEL" in site.deploy(bgp=site.bgp).said
         assert [bed.do(name, "find /var/lib -path '*/overweave/bgp*'") for name in site.fleet] == ["", ""]
         for package in ("bird2", "libssh-4"):
-            (archive,) = birds.repository("forky").glob(f"{package}_*.deb")
+            (archive,) = birds.ensure_apt_repository("forky").glob(f"{package}_*.deb")
             subprocess.run(("dpkg-deb", "-x", archive, tmp_path / "bird"), check=True)
-        birds.upload(bed, "host2", tmp_path / "bird/usr", "/usr")
+        birds.upload_folder(bed, "host2", tmp_path / "bird/usr", "/usr")
         sources = "firewall-cmd --get-active-zones | grep sources || :"
-        with destroyed_at_the_end(site):
+        with destroy_and_verify_on_exit(site):
             site.deploy().ok()
-            learns(bed, site.router, site.routes())
+            wait_for_bgp_routes(bed, site.router, site.routes())
             for name in site.fleet:
-                serve(bed, name)
+                start_echo_server(bed, name)
                 site.reaches("office", app := site.start(name), wanted=True)
                 site.reaches("elsewhere", app, wanted=False)
                 site.reaches("office", bed.lab.host(name).address, wanted=False)

@@ -1,4 +1,4 @@
-"""After reboots and losses of power everything comes back by itself: nobody runs a command."""
+"""The overlay and its containers recover from reboots and power losses without an operator's command."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import GREEN
+from tests.lab.bed import ALL_PAIRS_GREEN
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -21,9 +21,9 @@ UNIT = "overweave-boot"
 def _populated(bed):
     """Users' containers on a proven overlay, on every host."""
     bed.make_deployed()
-    drill.populate(bed)
+    drill.start_app_containers(bed)
     yield bed
-    drill.clear(bed)
+    drill.remove_app_containers(bed)
     # What the engines remember of these tests would mislead those that come behind.
     bed.make_clean()
 
@@ -35,75 +35,84 @@ def populated(_populated):
 
 
 @pytest.mark.long
-def test_a_host_with_nothing_but_its_anchor_loses_power_while_its_store_lives(deployed):
+def test_host_with_only_anchor_recovers_from_power_loss(deployed):
     """Its engine restores the anchor's place in the overlay without a namespace, and is stuck with that."""
     host = deployed.hosts[-1]
     faults.power_off(host)
     faults.power_on(host)
-    deployed.prove(GREEN, 45)
-    assert "restarting it without its store" in drill.journal(deployed, host.name)
+    deployed.prove(ALL_PAIRS_GREEN, 45)
+    assert "restarting it without its store" in drill.read_boot_journal(deployed, host.name)
 
 
-def test_a_host_with_several_containers_loses_power_while_its_store_lives(populated):
+def test_host_with_several_containers_recovers_from_power_loss(populated):
     """A restart with the store makes its engine forget only one of their endpoints."""
     host = populated.hosts[-1]
     populated.do(host.name, "sync")
-    drill.off([host])
-    drill.on([host])
-    drill.whole_within(populated, time.monotonic())
-    assert "restarting the engine with its store" in drill.journal(populated, host.name)
+    drill.power_off_hosts([host])
+    drill.power_on_hosts([host])
+    drill.wait_for_recovery(populated, time.monotonic())
+    assert "restarting the engine with its store" in drill.read_boot_journal(populated, host.name)
     assert "no-store" not in populated.do(host.name, "systemctl cat docker.service")
 
 
-def test_the_stores_host_alone_and_then_all_at_once(populated):
-    drill.one_by_one(populated, populated.hosts[:1])
-    drill.all_at_once(populated)
+def test_overlay_recovers_after_reboot_of_store_host_and_of_all_hosts(populated):
+    drill.reboot_one_by_one(populated, populated.hosts[:1])
+    drill.reboot_all_at_once(populated)
     ran = populated.fab("runbook.full-power-loss").ok()
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert "\nhealthy: " in ran.out
 
 
 @pytest.mark.long
-def test_a_loss_of_power_with_the_store_last(populated):
-    drill.power_loss(populated, ahead=5)
-    assert GREEN in drill.proven(populated).out
+def test_overlay_recovers_from_power_loss_when_store_boots_last(populated):
+    drill.simulate_power_loss(populated, ahead=5)
+    assert ALL_PAIRS_GREEN in drill.assert_overlay_proven(populated).out
     for host in populated.hosts:
         wait_for(
-            lambda name=host.name: "all there" in drill.journal(populated, name), 30, "the end of the unit"
+            lambda name=host.name: "all there" in drill.read_boot_journal(populated, name),
+            30,
+            "the end of the unit",
         )
 
 
 @pytest.mark.long
-def test_behind_an_engine_that_was_killed_all_containers_come_back(populated):
-    """Docker alone leaves those that are to run unless stopped: it takes its own stop for somebody's."""
-    drill.whole_within(populated, time.monotonic())
+def test_all_containers_restart_after_engine_is_killed(populated):
+    """Docker does not restart unless-stopped containers here: it mistakes its own stop for a user's."""
+    drill.wait_for_recovery(populated, time.monotonic())
     since = time.monotonic()
     populated.do("host2", "kill -9 $(systemctl show -p MainPID --value docker)")
     # It stops all that was alive before it answers.
-    drill.whole_within(populated, since, 120)
+    drill.wait_for_recovery(populated, since, 120)
     said = "started app-host2-unless-stopped: Docker did not, and nobody had stopped it"
-    assert said in drill.journal(populated, "host2")
+    assert said in drill.read_boot_journal(populated, "host2")
 
 
-def test_a_row_that_the_engine_has_made_only_half_of_is_whole_behind_the_unit(populated):
-    """As where it has heard of a container from one that was late in the gossip."""
-    drill.whole_within(populated, time.monotonic())
+def test_boot_unit_writes_missing_fdb_entry(populated):
+    """The entry is missing when the engine learns of a container from a peer that joined the gossip late."""
+    drill.wait_for_recovery(populated, time.monotonic())
     network, mac = populated.do(
         "host1",
         "docker inspect --format '{{range .NetworkSettings.Networks}}{{.NetworkID}} {{.MacAddress}}{{end}}' "
         "app-host1-always",
     ).split()
-    rows = f"nsenter --net=$(ls -t /var/run/docker/netns/*-{network[:10]} | head -n 1) bridge fdb"
+    fdb_command = f"nsenter --net=$(ls -t /var/run/docker/netns/*-{network[:10]} | head -n 1) bridge fdb"
     vtep = populated.lab.host("host1").address
-    populated.do("host2", f"{rows} del {mac} dev vxlan0 dst {vtep} self; systemctl restart {UNIT}")
-    row = f"{mac} dev vxlan0 dst {vtep} "
-    wait_for(lambda: "wrote the missing FDB entry" in drill.journal(populated, "host2"), 30, "the row")
-    (there,) = [line for line in populated.do("host2", f"{rows} show").splitlines() if line.startswith(row)]
-    assert "permanent" in there
+    populated.do("host2", f"{fdb_command} del {mac} dev vxlan0 dst {vtep} self; systemctl restart {UNIT}")
+    entry_prefix = f"{mac} dev vxlan0 dst {vtep} "
+    wait_for(
+        lambda: "wrote the missing FDB entry" in drill.read_boot_journal(populated, "host2"), 30, "the row"
+    )
+    (fdb_entry,) = [
+        line
+        for line in populated.do("host2", f"{fdb_command} show").splitlines()
+        if line.startswith(entry_prefix)
+    ]
+    assert "permanent" in fdb_entry
 
 
-def given_up(bed, name):
-    """Let Docker's one try to start a container of host2 again fail, as at a boot, and the unit find it."""
+def provoke_failed_restart(bed, name):
+    """Make Docker's only attempt to restart a container on host2 fail, as at boot; then start the boot
+    unit."""
     die = f"systemctl stop {UNIT}; kill -9 $(docker inspect --format '{{{{.State.Pid}}}}' {name})"
     # An engine whose store was away a moment ago may hold a container for a minute (seen once in five runs).
     done = bed.lab.host("host2").run(("sh", "-ec", die), timeout=150)
@@ -114,49 +123,49 @@ def given_up(bed, name):
 
 
 @pytest.mark.long
-def test_a_container_that_docker_has_given_up_is_started_and_one_that_somebody_stopped_is_not(populated):
-    """One that dies while the store is away: its start fails once, as at a boot, and Docker lets it be."""
-    drill.whole_within(populated, time.monotonic())
+def test_boot_unit_starts_failed_container_but_not_manually_stopped(populated):
+    """The container dies while the store is down: its start fails once, as at boot, and Docker gives up."""
+    drill.wait_for_recovery(populated, time.monotonic())
     name = "app-host2-always"
     populated.do("host1", "docker stop -t 0 consul")
     populated.undo.append(lambda: populated.do("host1", "docker start consul"))
-    given_up(populated, name)
+    provoke_failed_restart(populated, name)
     since = time.monotonic()
     populated.mend()
-    drill.whole_within(populated, since)
-    said = drill.journal(populated, "host2")
+    drill.wait_for_recovery(populated, since)
+    said = drill.read_boot_journal(populated, "host2")
     assert f"started {name}: Docker had given it up: " in said, said
     assert "halted" not in said
 
 
 @pytest.mark.long
-def test_a_name_that_an_earlier_start_has_left_in_the_store_is_freed(populated):
-    drill.whole_within(populated, time.monotonic())
+def test_boot_unit_frees_stale_endpoint_name_and_starts_container(populated):
+    drill.wait_for_recovery(populated, time.monotonic())
     name = "app-host2-always"
     populated.leave_endpoint(name)
-    given_up(populated, name)
-    drill.whole_within(populated, time.monotonic())
-    said = drill.journal(populated, "host2")
+    provoke_failed_restart(populated, name)
+    drill.wait_for_recovery(populated, time.monotonic())
+    said = drill.read_boot_journal(populated, "host2")
     assert f"freed the name {name} on overweave: " in said, said
     assert f"started {name}: Docker had given it up: endpoint with name {name} already exists" in said, said
 
 
-BACK = "ip link set late name eth0; ip link set eth0 up"
-LATE = f"""\
+RESTORE_ETH0 = "ip link set late name eth0; ip link set eth0 up"
+LATE_INTERFACE_UNIT = f"""\
 [Unit]
 Description=Let eth0 come late, like the interface of a VPN
 DefaultDependencies=no
 Before=basic.target
 [Service]
 Type=forking
-ExecStart=/bin/sh -c 'ip link set eth0 down; ip link set eth0 name late; (sleep 5; {BACK}) &'
+ExecStart=/bin/sh -c 'ip link set eth0 down; ip link set eth0 name late; (sleep 5; {RESTORE_ETH0}) &'
 [Install]
 WantedBy=basic.target
 """
 
 
 @pytest.mark.long
-def test_an_engine_waits_for_the_interface_that_it_advertises(populated):
+def test_engine_start_waits_for_advertised_interface(populated):
     """Without the unit, an engine fails three times, and systemd gives it up."""
     host = populated.lab.host("host3")
     wanted = populated.wanted()
@@ -164,7 +173,7 @@ def test_an_engine_waits_for_the_interface_that_it_advertises(populated):
     ran = populated.deploy(inventory=populated.write("advertise.yml", wanted)).ok()
     assert "install overweave-address.service" in ran.out
     unit = "/etc/systemd/system/late.service"
-    populated.do("host3", f"cat > {unit} <<'END'\n{LATE}END\nsystemctl --quiet enable late")
+    populated.do("host3", f"cat > {unit} <<'END'\n{LATE_INTERFACE_UNIT}END\nsystemctl --quiet enable late")
     populated.undo.append(lambda: populated.do("host3", f"systemctl --quiet disable late; rm {unit}"))
     faults.power_off(host, hard=False)
     since = time.monotonic()
@@ -172,4 +181,4 @@ def test_an_engine_waits_for_the_interface_that_it_advertises(populated):
     said = populated.do("host3", "journalctl -b -u overweave-address -o cat --no-pager")
     assert "Docker waits until eth0 is there, for 120 s at most\neth0 is there after " in said
     assert populated.do("host3", "systemctl show -p NRestarts --value docker") == "0\n"
-    drill.whole_within(populated, since)
+    drill.wait_for_recovery(populated, since)

@@ -8,14 +8,14 @@ import os
 import pytest
 from tests.lab import routed
 from tests.lab.campaign.faults import FAULTS, HARMLESS
-from tests.lab.campaign.run import campaign, row, table
-from tests.lab.campaign.site import ON_ONE_NETWORK, ROLES, site_of
+from tests.lab.campaign.run import format_outcome_row, format_outcome_table, run_campaign
+from tests.lab.campaign.site import ON_ONE_NETWORK, ROLES, start_campaign_site
 from tests.lab.marks import CURRENT, on_both, on_current
 
 pytestmark = pytest.mark.lab
 
 SEED = int(os.environ.get("OVERWEAVE_SEED", "1"))
-SHORT = {
+SHORT_CAMPAIGN_FAULTS = {
     "small MTU of the gateway's veth",
     "blackhole route to one peer",
     "masquerading deleted",
@@ -30,23 +30,25 @@ SHORT = {
 }
 
 
-def judged(bed, faults, roles=ROLES):
-    """The outcomes of the faults that broke something."""
+def run_and_verify_campaign(bed, faults, roles=ROLES):
+    """Inject the faults and assert the verdicts; return the outcomes of the faults that broke something."""
     outcomes = []
-    with site_of(bed, roles) as site:
-        for outcome in campaign(site, faults, SEED):
+    with start_campaign_site(bed, roles) as site:
+        for outcome in run_campaign(site, faults, SEED):
             outcomes.append(outcome)
-            print(*row(outcome), sep=" | ", flush=True)
-    print(f"\nseed {SEED}; the reports are in {bed.folder}\n{table(outcomes)}")
-    assert not [one.fault.name for one in outcomes if one.broken and one.fault in HARMLESS]
-    assert not [one.fault.name for one in outcomes if not one.right and not one.fault.limit]
-    assert not [one.fault.name for one in outcomes if one.unfixed]
-    return [one for one in outcomes if one.broken]
+            print(*format_outcome_row(outcome), sep=" | ", flush=True)
+    print(f"\nseed {SEED}; the reports are in {bed.folder}\n{format_outcome_table(outcomes)}")
+    assert not [result.fault.name for result in outcomes if result.broken and result.fault in HARMLESS]
+    assert not [result.fault.name for result in outcomes if not result.right and not result.fault.limit]
+    assert not [result.fault.name for result in outcomes if result.unfixed]
+    return [result for result in outcomes if result.broken]
 
 
 @on_current
-def test_a_short_campaign(deployed):
-    broke = judged(deployed, [fault for fault in (*FAULTS, *HARMLESS) if fault.name in SHORT])
+def test_check_detects_and_names_faults_of_short_campaign(deployed):
+    broke = run_and_verify_campaign(
+        deployed, [fault for fault in (*FAULTS, *HARMLESS) if fault.name in SHORT_CAMPAIGN_FAULTS]
+    )
     assert len(broke) == 9
     assert not [one.fault.name for one in broke if not one.named]
 
@@ -54,17 +56,17 @@ def test_a_short_campaign(deployed):
 @on_both
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-def test_the_whole_campaign(deployed):
-    broke = judged(deployed, (*FAULTS, *HARMLESS))
+def test_check_detects_faults_of_full_campaign_and_names_90_percent(deployed):
+    broke = run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS))
     assert len(broke) >= 40
     assert sum(bool(one.named) for one in broke) >= 0.9 * len(broke)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-def test_the_campaign_on_a_routed_network(tmp_path):
-    """With the port that the faults name."""
-    with routed.hosts(tmp_path, [CURRENT] * 3) as bed:
+def test_check_detects_campaign_faults_on_routed_network(tmp_path):
+    """The network uses port 4789, which the faults refer to."""
+    with routed.create_routed_bed(tmp_path, [CURRENT] * 3) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"routed": {"port": 4789}})
         bed.deploy().ok()
-        assert len(judged(bed, (*FAULTS, *HARMLESS), ON_ONE_NETWORK)) >= 25
+        assert len(run_and_verify_campaign(bed, (*FAULTS, *HARMLESS), ON_ONE_NETWORK)) >= 25

@@ -1,4 +1,4 @@
-"""`fab check` on real hosts: what users intend is no alarm, and a red verdict says where and why."""
+"""`fab check` on lab hosts: intended setups raise no alarm, and a red verdict gives location and cause."""
 
 from __future__ import annotations
 
@@ -16,28 +16,31 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 LABEL = "checked"
-REMOVE = f"docker ps -aq --filter label={LABEL} | xargs -r docker rm -f"
+REMOVE_CONTAINERS = f"docker ps -aq --filter label={LABEL} | xargs -r docker rm -f"
 HTTPD = "httpd -f -vv"
-NUMBERS = itertools.count()
+ADDRESS_COUNTER = itertools.count()
 
 
-def run(bed, host, options, command="sleep 99999"):
+def run_container(bed, host, options, command="sleep 99999"):
     return bed.do(
         host, f"docker run -d -l {LABEL} --stop-signal KILL {options} {bed.image} {command}"
     ).strip()
 
 
-def on_new_address():
-    """An engine may expect an address on its former host (moby#52661). That is a real outage, and red."""
-    high, low = divmod(next(NUMBERS), 250)
+def make_unused_address_options():
+    """Return `docker run` options with an overlay address that has not been used yet.
+
+    An engine may expect an address on its former host (moby#52661). That is a real outage, and red.
+    """
+    high, low = divmod(next(ADDRESS_COUNTER), 250)
     return f"--network overweave --ip 10.211.{100 + high}.{1 + low}"
 
 
-def inside(container, command):
+def wrap_in_container_netns(container, command):
     return f"nsenter -t $(docker inspect -f {{{{.State.Pid}}}} {container}) -n {command}"
 
 
-def network(bed, name, options=""):
+def create_overlay_network(bed, name, options=""):
     def removed():
         return bed.lab.host("host1").run(("docker", "network", "rm", name)).ok
 
@@ -47,7 +50,7 @@ def network(bed, name, options=""):
     bed.undo.insert(0, lambda: wait_for(removed, 60, f"the removal of {name}"))
 
 
-def check(bed, status=0, **settings):
+def run_check(bed, status=0, **settings):
     inventory = bed.write("check.yml", bed.wanted() | {"check": settings})
     ran = bed.fab("check", "--json", str(bed.folder / "check.json"), inventory=inventory)
     assert ran.status == status, ran
@@ -57,46 +60,48 @@ def check(bed, status=0, **settings):
     return report
 
 
-def notes(report, name):
-    return [(one["host"], one["seen"]) for one in report["findings"] if one["check"] == name]
+def list_findings(report, name):
+    return [(finding["host"], finding["seen"]) for finding in report["findings"] if finding["check"] == name]
 
 
 @pytest.fixture
 def fleet(deployed):
     """A web server with a published port on each host."""
-    deployed.undo += [lambda name=host.name: deployed.do(name, REMOVE) for host in deployed.hosts]
+    deployed.undo += [lambda name=host.name: deployed.do(name, REMOVE_CONTAINERS) for host in deployed.hosts]
     with ThreadPoolExecutor() as pool:
-        options = {n: f"--name web{n} {on_new_address()} -p 8080:80" for n in (1, 2, 3)}
-        list(pool.map(lambda n: run(deployed, f"host{n}", options[n], HTTPD), options))
+        options = {n: f"--name web{n} {make_unused_address_options()} -p 8080:80" for n in (1, 2, 3)}
+        list(pool.map(lambda n: run_container(deployed, f"host{n}", options[n], HTTPD), options))
     return deployed
 
 
 @on_both
-def test_what_users_intend_is_no_alarm_and_their_applications_notice_nothing(fleet):
-    network(fleet, "inner", "--internal --subnet 10.214.0.0/24")
+def test_check_accepts_intended_setups_without_disturbing_applications(fleet):
+    create_overlay_network(fleet, "inner", "--internal --subnet 10.214.0.0/24")
     for host in ("host1", "host3"):
-        run(fleet, host, f"--name inner-{host} --network inner")
-    once = run(fleet, "host1", "--name once --network overweave -p 127.0.0.1:8081:81", "nc -l -p 81")
-    run(fleet, "host1", "--network container:web1")
-    run(fleet, "host2", "--network overweave -p 8082:82")
-    run(fleet, "host2", "--name paused --network overweave -p 8083:80", HTTPD)
+        run_container(fleet, host, f"--name inner-{host} --network inner")
+    once = run_container(
+        fleet, "host1", "--name once --network overweave -p 127.0.0.1:8081:81", "nc -l -p 81"
+    )
+    run_container(fleet, "host1", "--network container:web1")
+    run_container(fleet, "host2", "--network overweave -p 8082:82")
+    run_container(fleet, "host2", "--name paused --network overweave -p 8083:80", HTTPD)
     fleet.do("host2", "docker pause paused")
-    run(fleet, "host3", "--name bridged -p 8084:80", HTTPD)
+    run_container(fleet, "host3", "--name bridged -p 8084:80", HTTPD)
     fleet.do("host3", "docker network connect overweave bridged")
     allowed = ("-i lo", "-p tcp --dport 80", "-m conntrack --ctstate ESTABLISHED")
     for rule in (*(f"-A INPUT {match} -j ACCEPT" for match in allowed), "-P INPUT DROP"):
-        fleet.do("host3", inside("web3", f"iptables {rule}"))
+        fleet.do("host3", wrap_in_container_netns("web3", f"iptables {rule}"))
     closed = "DOCKER-USER -i eth0 -p tcp --dport 80 -j DROP"
     fleet.do("host1", f"iptables -I {closed}")
     fleet.undo.append(lambda: fleet.do("host1", f"iptables -D {closed}"))
 
-    report = check(fleet)
+    report = run_check(fleet)
 
     assert report["containers"] == 11
     assert report["probes"]["egress"] == {"passed": 9, "failed": 0, "accepted": 0}
     assert [kind for kind, counts in report["probes"].items() if counts["passed"] < 9] == ["policy"]
-    assert notes(report, "probes.skipped") == [("host2", "paused was not probed: it is paused")]
-    ((host, seen),) = notes(report, "ports.remote")
+    assert list_findings(report, "probes.skipped") == [("host2", "paused was not probed: it is paused")]
+    ((host, seen),) = list_findings(report, "ports.remote")
     assert (host, seen.partition(":")[0]) == ("host1", "port 8080 of web1 is closed to host3")
     assert "DOCKER-USER" in seen
     # nc ends with its first connection.
@@ -105,12 +110,12 @@ def test_what_users_intend_is_no_alarm_and_their_applications_notice_nothing(fle
 
 
 @on_current
-def test_a_cause_that_nobody_knows_is_located_and_can_be_accepted(fleet):
+def test_failure_of_unknown_cause_is_located_and_can_be_accepted(fleet):
     rule = "INPUT -i eth0 -p tcp -j DROP"
-    fleet.do("host2", inside("web2", f"iptables -I {rule}"))
-    fleet.do("host3", inside("web3", "ip route del default"))
+    fleet.do("host2", wrap_in_container_netns("web2", f"iptables -I {rule}"))
+    fleet.do("host3", wrap_in_container_netns("web3", "ip route del default"))
 
-    failures = {one["check"]: one for one in check(fleet, 1)["failures"]}
+    failures = {one["check"]: one for one in run_check(fleet, 1)["failures"]}
 
     assert {name: one["where"] for name, one in failures.items()} == {
         "peers.reach": "from and to web2 (host2)",
@@ -127,25 +132,25 @@ def test_a_cause_that_nobody_knows_is_located_and_can_be_accepted(fleet):
         {"finding": "ports", "hosts": "host3"},
         {"finding": "names"},
     ]
-    accepted = check(fleet, accept=accept)["accepted"]
+    accepted = run_check(fleet, accept=accept)["accepted"]
     assert [bool(one["probes"]) for one in accepted] == [True, True, True, False]
 
 
 @pytest.mark.long
 @on_current
-def test_containers_that_start_and_stop_meanwhile_are_no_alarm(fleet):
+def test_check_stays_green_during_container_churn(fleet):
     stop = threading.Event()
 
     def churn(host):
         while not stop.is_set():
-            name = run(fleet, host, f"{on_new_address()} -p 80", HTTPD)
+            name = run_container(fleet, host, f"{make_unused_address_options()} -p 80", HTTPD)
             fleet.do(host, f"docker restart {name}; docker rm -f {name}")
 
     with ThreadPoolExecutor() as pool:
         churning = [pool.submit(churn, host.name) for host in fleet.hosts]
         try:
             for _ in range(8):
-                check(fleet)
+                run_check(fleet)
         finally:
             stop.set()
         for future in churning:
@@ -154,17 +159,17 @@ def test_containers_that_start_and_stop_meanwhile_are_no_alarm(fleet):
 
 @pytest.mark.long
 @on_current
-def test_the_targets_of_the_inventory_are_resolved_and_reached(fleet):
+def test_check_resolves_and_probes_inventory_egress_targets(fleet):
     outside = fleet.lab.host("host1").address
-    assert check(fleet, egress=[f"{outside}:22", outside, "web1:80"])["probes"]["egress"]["passed"] == 24
-    (failure, *others) = check(fleet, 1, egress=f"{outside}:7")["failures"]
+    assert run_check(fleet, egress=[f"{outside}:22", outside, "web1:80"])["probes"]["egress"]["passed"] == 24
+    (failure, *others) = run_check(fleet, 1, egress=f"{outside}:7")["failures"]
     assert {one["check"] for one in (failure, *others)} == {"egress.target"}
     assert failure["probes"][0]["problem"] == f"a reset from {outside}:7, which its host can't reach either"
 
 
 @pytest.mark.long
 @on_current
-def test_a_task_that_is_not_healthy_yet_and_a_drained_node_are_no_alarm(deployed):
+def test_check_stays_green_with_starting_task_and_drained_node(deployed):
     def tasks():
         listed = "docker ps -q --filter label=com.docker.swarm.task"
         return [len(deployed.do(host.name, listed).split()) for host in deployed.hosts]
@@ -179,19 +184,19 @@ def test_a_task_that_is_not_healthy_yet_and_a_drained_node_are_no_alarm(deployed
     for name, options in (("good", ""), ("waiting", waiting)):
         deployed.do("host1", f"{create} --mode global --name {name} {options} {deployed.image} {HTTPD}")
     wait_for(lambda: tasks() == [2, 2, 0], 90, "two tasks on each active node")
-    report = check(deployed)
+    report = run_check(deployed)
     assert report["containers"] >= 6
-    assert notes(report, "swarm.availability") == [("host3", "its node is set to drain")]
+    assert list_findings(report, "swarm.availability") == [("host3", "its node is set to drain")]
 
 
 @pytest.mark.long
 @on_current
-def test_a_host_that_can_not_be_measured_is_never_green(deployed):
+def test_check_fails_when_stopped_engine_prevents_probing(deployed):
     host = deployed.lab.host("host3")
     deployed.undo.append(lambda: faults.start_engine(host))
     deployed.do("host3", "systemctl stop docker.socket docker")
-    report = check(deployed, 1)
-    assert notes(report, "probes.unmeasured") == [
+    report = run_check(deployed, 1)
+    assert list_findings(report, "probes.unmeasured") == [
         ("host3", "its containers were not probed: its engine is down")
     ]
     assert report["probes"]["peers"]["passed"] == 2

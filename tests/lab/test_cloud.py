@@ -7,7 +7,16 @@ import json
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.bed import FILES, GREEN, NOTHING_TO_DO, SLOT, bed_of, differences, fresh, load
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    LIST_FILES_SCRIPT,
+    NOTHING_TO_DO,
+    SLOT,
+    create_fresh_lab,
+    diff_persistent_state,
+    load_json_report,
+    open_bed,
+)
 
 from overweave.lab import faults
 
@@ -15,50 +24,50 @@ pytestmark = pytest.mark.lab
 
 ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (1, 2)]
 BOTH_GREEN = "2 of 2 directed pairs green"
-PROBING = "cat /proc/sys/net/ipv4/tcp_mtu_probing"
-NO_ERRORS = "OUTPUT -p icmp --icmp-type fragmentation-needed -j DROP"
-NO_ECHOES = "FORWARD -p icmp --icmp-type echo-request -j DROP"
-APART = "FORWARD -s 10.128.0.0/14 -d 10.128.0.0/14 -j DROP"
+READ_MTU_PROBING = "cat /proc/sys/net/ipv4/tcp_mtu_probing"
+DROP_FRAGMENTATION_NEEDED = "OUTPUT -p icmp --icmp-type fragmentation-needed -j DROP"
+DROP_ECHO_REQUESTS = "FORWARD -p icmp --icmp-type echo-request -j DROP"
+DROP_PRIVATE_TRAFFIC = "FORWARD -s 10.128.0.0/14 -d 10.128.0.0/14 -j DROP"
 
 
 @contextmanager
-def cloud(folder, hosts=2, like=("cloud",), engine="28", rules=()):
-    """``rules`` are those of the routers' packet filters."""
-    lab = fresh(f"cl{SLOT}", hosts, f"10.95.{150 + SLOT}.0/24", [engine], like=like)
-    with bed_of(lab, folder) as bed:
+def create_cloud_bed(folder, hosts=2, like=("cloud",), engine="28", rules=()):
+    """Yield a bed of cloud hosts whose routers have the iptables ``rules``."""
+    lab = create_fresh_lab(f"cl{SLOT}", hosts, f"10.95.{150 + SLOT}.0/24", [engine], like=like)
+    with open_bed(lab, folder) as bed:
         for rule in rules:
-            in_routers(bed, f"iptables -w -A {rule}")
+            run_in_routers(bed, f"iptables -w -A {rule}")
         yield bed
 
 
-def in_routers(bed, command):
+def run_in_routers(bed, command):
     spec = bed.lab.spec
-    for number in filter(spec.in_cloud, spec.numbers):
-        bed.machine("nsenter", f"--net=/run/netns/{spec.router(number)}", *command.split())
+    for number in filter(spec.is_cloud_host, spec.host_numbers):
+        bed.machine("nsenter", f"--net=/run/netns/{spec.get_router_namespace(number)}", *command.split())
 
 
-def mtu_option(bed, network):
+def read_mtu_option(bed, network):
     (found,) = json.loads(bed.do("host1", f"docker network inspect {network}"))
     return found["Options"].get("com.docker.network.driver.mtu", "1500")
 
 
-def reaches(bed, name, address):
+def can_reach_ssh(bed, name, address):
     return bed.lab.host(name).run(("timeout", "2", "bash", "-c", f"head -c 4 < /dev/tcp/{address}/22")).ok
 
 
-def test_addresses_and_mtu_need_no_inventory(tmp_path):
-    with cloud(tmp_path) as bed:
+def test_deploy_detects_private_addresses_and_path_mtu(tmp_path):
+    with create_cloud_bed(tmp_path) as bed:
         report = tmp_path / "report.json"
         ran = bed.deploy("--json", str(report)).ok()
         assert BOTH_GREEN in ran.out
         assert "chose host1 10.128.1.2 (eth0), host2 10.128.2.2 (eth0): " in ran.err
         assert "chose the MTU 1500, although interfaces have 9001" in ran.err
-        chosen = load(report)["chosen"]
+        chosen = load_json_report(report)["chosen"]
         assert [(one["address"], one["why"]) for one in chosen["addresses"]] == [
             (f"10.128.{number}.2", "the source of its default route") for number in (1, 2)
         ]
         assert chosen["mtu"] == 1500
-        assert bed.do("host1", PROBING) == "0\n"
+        assert bed.do("host1", READ_MTU_PROBING) == "0\n"
         again = bed.deploy()
         assert again.out == NOTHING_TO_DO
         assert "chose" not in again.err
@@ -66,68 +75,70 @@ def test_addresses_and_mtu_need_no_inventory(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["28", "20.10-consul"])
-def test_the_life_of_a_fleet_with_a_black_hole_for_large_packets(tmp_path, engine):
-    with cloud(tmp_path, 3, engine=engine, rules=[NO_ERRORS]) as bed:
-        before = [bed.do(host.name, FILES) for host in bed.hosts]
+def test_fleet_lifecycle_succeeds_despite_pmtu_black_hole(tmp_path, engine):
+    with create_cloud_bed(tmp_path, 3, engine=engine, rules=[DROP_FRAGMENTATION_NEEDED]) as bed:
+        before = [bed.do(host.name, LIST_FILES_SCRIPT) for host in bed.hosts]
         ran = bed.deploy("-H", "host1,host2").ok()
         assert BOTH_GREEN in ran.out
         assert "tcp_mtu_probing=2" in ran.out
-        assert GREEN in bed.fab("add-host", "host3", "--yes").ok().out
+        assert ALL_PAIRS_GREEN in bed.fab("add-host", "host3", "--yes").ok().out
         assert bed.deploy().out == NOTHING_TO_DO
         for task in (["doctor"], ["check"], ["trace", *ANCHORS]):
             bed.fab(*task).ok()
 
         declared = bed.write("declared.yml", bed.wanted() | {"networks": {"shop": {"driver": "overlay"}}})
         bed.fab("apply-networks", "--yes", inventory=declared).ok()
-        assert mtu_option(bed, "shop") == "1500"
+        assert read_mtu_option(bed, "shop") == "1500"
         bed.deploy("--replace-network", "--subnet", "10.212.0.0/16").ok()
-        assert mtu_option(bed, "overweave") == "1500"
+        assert read_mtu_option(bed, "overweave") == "1500"
 
         host3 = bed.lab.host("host3")
         faults.power_off(host3, hard=False)
         faults.power_on(host3)
-        assert bed.do("host3", PROBING) == "2\n"
-        bed.prove(GREEN, 120)
+        assert bed.do("host3", READ_MTU_PROBING) == "2\n"
+        bed.prove(ALL_PAIRS_GREEN, 120)
         bed.fab("destroy-overlay", "--yes", inventory=declared).ok()
-        assert [bed.do(host.name, FILES) for host in bed.hosts] == before
-        assert [bed.do(host.name, PROBING) for host in bed.hosts] == ["0\n"] * 3
+        assert [bed.do(host.name, LIST_FILES_SCRIPT) for host in bed.hosts] == before
+        assert [bed.do(host.name, READ_MTU_PROBING) for host in bed.hosts] == ["0\n"] * 3
 
 
 @pytest.mark.long
-def test_a_narrow_path_is_found_without_echoes_and_the_ingress_network_fits_it(tmp_path):
-    with cloud(tmp_path, rules=[NO_ECHOES]) as bed:
-        in_routers(bed, "ip route replace 10.128.0.0/14 dev wan mtu lock 1444")
+def test_path_mtu_is_detected_without_ping_and_applied_to_ingress(tmp_path):
+    with create_cloud_bed(tmp_path, rules=[DROP_ECHO_REQUESTS]) as bed:
+        run_in_routers(bed, "ip route replace 10.128.0.0/14 dev wan mtu lock 1444")
         assert BOTH_GREEN in bed.deploy().ok().out
-        assert [mtu_option(bed, name) for name in ("overweave", "ingress")] == ["1444", "1444"]
+        assert [read_mtu_option(bed, name) for name in ("overweave", "ingress")] == ["1444", "1444"]
         assert bed.deploy().out == NOTHING_TO_DO
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("words", [(), ("--encrypt",)], ids=["plain", "encrypted"])
-def test_cloud_hosts_and_others_form_one_overlay(tmp_path, words):
-    with cloud(tmp_path, 3, like=("cloud", "cloud", "debian"), rules=[NO_ERRORS]) as bed:
-        assert GREEN in bed.deploy(*words).ok().out
+def test_cloud_and_on_premises_hosts_share_overlay(tmp_path, words):
+    with create_cloud_bed(
+        tmp_path, 3, like=("cloud", "cloud", "debian"), rules=[DROP_FRAGMENTATION_NEEDED]
+    ) as bed:
+        assert ALL_PAIRS_GREEN in bed.deploy(*words).ok().out
         assert bed.deploy().out == NOTHING_TO_DO
         bed.fab("doctor").ok()
 
 
 @pytest.mark.long
-def test_a_running_fleet_keeps_addresses_and_mtu_in_the_tunnel_and_a_host_leaves_without_a_trace(tmp_path):
-    with cloud(tmp_path, 3) as bed:
+def test_encrypting_keeps_addresses_and_mtu_and_removed_host_is_clean(tmp_path):
+    with create_cloud_bed(tmp_path, 3) as bed:
         before = bed.state()
         bed.deploy().ok()
-        assert GREEN in bed.deploy("--encrypt").ok().out
-        assert mtu_option(bed, "overweave") == "1500"
+        assert ALL_PAIRS_GREEN in bed.deploy("--encrypt").ok().out
+        assert read_mtu_option(bed, "overweave") == "1500"
         assert bed.do("host2", "docker info -f '{{.Swarm.NodeAddr}}'") == "10.128.2.2\n"
         assert bed.deploy().out == NOTHING_TO_DO
         assert BOTH_GREEN in bed.fab("remove-host", "host3", "--yes").ok().out
-        assert differences(before, {"host3": bed.state()["host3"]}) == []
+        assert diff_persistent_state(before, {"host3": bed.state()["host3"]}) == []
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("python", [True, False], ids=["measured", "unmeasured"])
-def test_hosts_in_different_clouds_need_the_tunnel(tmp_path, python):
-    with cloud(tmp_path, rules=[APART, NO_ERRORS]) as bed:
+def test_hosts_in_different_clouds_deploy_only_with_tunnel(tmp_path, python):
+    with create_cloud_bed(tmp_path, rules=[DROP_PRIVATE_TRAFFIC, DROP_FRAGMENTATION_NEEDED]) as bed:
         refused = bed.deploy()
         said = " ".join(refused.said.split())
         assert refused.status == 4
@@ -143,21 +154,21 @@ def test_hosts_in_different_clouds_need_the_tunnel(tmp_path, python):
 
 
 @pytest.mark.long
-def test_the_profile_survives_faults_and_leaves_nothing(tmp_path):
-    with cloud(tmp_path) as bed:
+def test_cloud_lab_survives_faults_and_teardown_leaves_nothing(tmp_path):
+    with create_cloud_bed(tmp_path) as bed:
         spec, host2 = bed.lab.spec, bed.lab.host("host2")
-        both = (spec.own_address(1), spec.address(1))
+        both = (spec.get_eth0_address(1), spec.address(1))
         assert "10.128.1.2/24" in bed.do("host1", "ip -4 -br address show eth0")
         assert "10.128.2.2/32" in bed.do("host2", "ip -4 -br address show eth0")
         bed.fab("lab.fault", "--name", spec.name, "host2", "--cut", "host1", "--mtu", "1400").ok()
-        assert not any(reaches(bed, "host2", address) for address in both)
-        faults.clear(host2)
-        faults.netem(host2, delay_ms=10)
-        assert all(reaches(bed, "host2", address) for address in both)
+        assert not any(can_reach_ssh(bed, "host2", address) for address in both)
+        faults.clear_faults(host2)
+        faults.apply_netem(host2, delay_ms=10)
+        assert all(can_reach_ssh(bed, "host2", address) for address in both)
         assert bed.do("host2", "cat /sys/class/net/eth0/mtu") == "9001\n"
         faults.power_off(host2)
         faults.power_on(host2)
-        assert all(reaches(bed, "host2", address) for address in both)
+        assert all(can_reach_ssh(bed, "host2", address) for address in both)
     assert f"overweave-{spec.name}-" not in bed.machine("ip", "netns", "list")
     routes = bed.machine("ip", "route", "show", "table", "all")
     assert "10.128." not in routes

@@ -1,4 +1,4 @@
-"""The commands around a deployment: plan, status, the way to Consul's page, and the lab's own."""
+"""The commands around a deployment: plan, status, access to the Consul UI, and the lab commands."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import urllib.error
 import urllib.request
 
 import pytest
-from tests.lab.bed import DROP_IN, GREEN, LAB, NET, load
+from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, LAB, NET, load_json_report
 
-from overweave.inventory.schema import schema
+from overweave.inventory.schema import build_json_schema
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -70,7 +70,7 @@ TASKS = (
 
 
 @pytest.mark.parametrize("program", ["fab", "overweave"])
-def test_the_list_of_tasks_reads_like_a_table_of_contents(bed, tmp_path, program):
+def test_task_list_is_complete_and_starts_with_main_tasks(bed, tmp_path, program):
     elsewhere = {"program": bed.overweave, "cwd": tmp_path} if program == "overweave" else {}
     ran = bed.run("--list", **elsewhere)
     assert ran.status == 0
@@ -82,7 +82,7 @@ def test_the_list_of_tasks_reads_like_a_table_of_contents(bed, tmp_path, program
     assert sorted(names) == sorted([*TASKS, *labs, *books])
 
 
-def test_every_task_tells_its_options(bed):
+def test_task_help_shows_inventory_option_and_example(bed):
     for task in (
         name for name in TASKS if name not in ("alert-rules", "inventory-example", "inventory-schema")
     ):
@@ -91,11 +91,11 @@ def test_every_task_tells_its_options(bed):
         assert re.search(r"Example: fab " + task, ran.out)
 
 
-def test_editors_get_what_an_inventory_may_say(bed):
-    assert json.loads(bed.run("inventory-schema").ok().out) == schema()
+def test_inventory_schema_task_prints_json_schema(bed):
+    assert json.loads(bed.run("inventory-schema").ok().out) == build_json_schema()
 
 
-def test_an_inventory_is_shown_as_it_is_understood(bed):
+def test_show_inventory_prints_resolved_host_addresses(bed):
     shown = json.loads(bed.fab("show-inventory", "--json", "-", "-H", "host[1-2]").ok().out)
     assert {name: host["address"] for name, host in shown["hosts"].items()} == {
         "host1": f"{NET}.11",
@@ -104,7 +104,7 @@ def test_an_inventory_is_shown_as_it_is_understood(bed):
     assert f"host1  {NET}.11" in bed.fab("show-inventory").ok().out
 
 
-def test_a_plan_on_clean_hosts_writes_nothing_and_an_inventory_that_is_made_of_them_plans_the_same(bare):
+def test_plan_changes_nothing_and_generated_inventory_gives_same_plan(bare):
     before = bare.state()
     ran = bare.fab("plan-overlay").ok()
     assert ran.said == ""
@@ -128,14 +128,14 @@ def test_a_plan_on_clean_hosts_writes_nothing_and_an_inventory_that_is_made_of_t
         "running containers that restart or stop: none\n"
     )
     path = bare.folder / "made.yml"
-    told = bare.fab("init", "--to", str(path)).ok().out
-    assert told == f"{path}: 3 hosts; check them with `fab preflight --inventory {path}`\n"
+    init_output = bare.fab("init", "--to", str(path)).ok().out
+    assert init_output == f"{path}: 3 hosts; check them with `fab preflight --inventory {path}`\n"
     text = path.read_text()
     assert "auto takes consul here: all engines have a\n" in text
     faces = "what faces the other hosts: eth0, MTU 1500; what ssh reaches"
     assert f"    # advertise: {NET}.11 # {faces}\n" in re.sub(" +#", " #", text).replace("\n #", "\n    #")
-    there = bare.fab("init", "--to", str(path))
-    assert (there.status, there.said) == (
+    second_init = bare.fab("init", "--to", str(path))
+    assert (second_init.status, second_init.said) == (
         2,
         f"overweave: {path} is there already\n"
         "  -> name another file, add --replace, or take - to see what would be written",
@@ -145,7 +145,7 @@ def test_a_plan_on_clean_hosts_writes_nothing_and_an_inventory_that_is_made_of_t
     assert bare.state() == before
 
 
-def test_a_plan_names_the_containers_of_users_that_restart(clean):
+def test_plan_lists_user_containers_that_will_restart(clean):
     clean.undo.append(lambda: clean.do("host2", "docker rm -f web db rests"))
     run = "docker run -d --stop-signal KILL busybox:1.30.1 sleep 1000"
     clean.do("host2", f"{run.replace('-d', '-d --name web')}; {run.replace('-d', '-d --name db')}")
@@ -157,14 +157,14 @@ def test_a_plan_names_the_containers_of_users_that_restart(clean):
     assert "\nrunning containers that restart or stop: db on host2, web on host2\n" in ran.out
     file = clean.folder / "plan.json"
     clean.fab("plan-overlay", "--json", str(file)).ok()
-    plan = load(file)
+    plan = load_json_report(file)
     assert (plan["version"], plan["kind"], plan["empty"]) == (1, "plan", False)
     restarts = {s["host"]: s["restarts"] for stage in plan["stages"] for s in stage["steps"] if s["restarts"]}
     assert restarts == {"host1": ["engine"], "host2": ["engine", "db", "web"], "host3": ["engine"]}
     assert clean.state() == before
 
 
-def test_json_on_stdout_is_nothing_but_json(clean):
+def test_json_option_prints_pure_json_and_rejects_unwritable_path(clean):
     ran = clean.fab("plan-overlay", "--json", "-").ok()
     assert json.loads(ran.out)["kind"] == "plan"
     ran = clean.fab("plan-overlay", "--json", "/nowhere/plan.json")
@@ -175,7 +175,7 @@ def test_json_on_stdout_is_nothing_but_json(clean):
     )
 
 
-def test_the_status_of_clean_hosts(clean):
+def test_status_reports_clean_hosts_as_not_deployed(clean):
     before = clean.state()
     file = clean.folder / "status.json"
     ran = clean.fab("status", "--json", str(file)).ok()
@@ -189,12 +189,12 @@ def test_the_status_of_clean_hosts(clean):
         "network: no overlay network",
         "not deployed: `fab deploy-overlay` makes an overlay",
     ]
-    found = load(file)
+    found = load_json_report(file)
     assert (found["kind"], found["healthy"], found["islands"], found["networks"]) == ("status", False, [], [])
     assert clean.state() == before
 
 
-def test_the_status_of_an_overlay(deployed):
+def test_status_and_backends_describe_healthy_consul_overlay(deployed):
     before = deployed.state()
     file = deployed.folder / "status.json"
     ran = deployed.fab("status", "--json", str(file)).ok()
@@ -210,7 +210,7 @@ def test_the_status_of_an_overlay(deployed):
     assert verdict == "healthy: nothing is down on 3 hosts"
     assert addresses.startswith("addresses: ")
     assert re.fullmatch(r"network: overweave 10\.211\.0\.0/16 \(global, id [0-9a-f]{12}\)", network)
-    found = load(file)
+    found = load_json_report(file)
     assert (found["version"], found["kind"], found["healthy"]) == (1, "status", True)
     assert found["islands"] == [["host1", "host2", "host3"]]
     assert found["hosts"][1] == {
@@ -234,14 +234,14 @@ def test_the_status_of_an_overlay(deployed):
     assert deployed.state() == before
 
 
-def test_fabrics_dry_changes_nothing(deployed):
+def test_fabric_dry_flag_changes_nothing(deployed):
     before = deployed.state()
     shown = deployed.fab("--dry", "destroy-overlay", "--yes").ok().out
     assert "remove network overweave" in shown
     assert deployed.state() == before
 
 
-def test_the_way_to_consuls_page(deployed):
+def test_consul_ui_is_forwarded_until_interrupt_and_accepts_store_token(deployed):
     process = deployed.start("consul-ui", inventory=deployed.inventory)
     try:
         url = process.stdout.readline().strip()
@@ -280,7 +280,7 @@ def test_the_way_to_consuls_page(deployed):
 
 
 @pytest.mark.long
-def test_hosts_without_a_token_have_none_to_write(clean):
+def test_store_token_refuses_hosts_without_token(clean):
     ran = clean.fab("store-token", str(clean.folder / "none.token"))
     assert (ran.status, ran.said) == (
         4,
@@ -290,7 +290,7 @@ def test_hosts_without_a_token_have_none_to_write(clean):
 
 
 @pytest.mark.long
-def test_no_way_to_a_consul_that_is_not_there(clean):
+def test_consul_ui_refuses_host_without_consul(clean):
     ran = clean.fab("consul-ui", "-H", "host2")
     assert (ran.status, ran.said, ran.out) == (
         4,
@@ -299,7 +299,7 @@ def test_no_way_to_a_consul_that_is_not_there(clean):
     )
 
 
-def test_the_lab_lists_its_hosts_and_runs_commands_on_them(bed):
+def test_lab_lists_hosts_and_runs_commands(bed):
     assert re.search(
         rf"^{LAB} +host2 +20\.10-consul +{re.escape(NET)}\.12 +on *$",
         bed.run("lab.list").ok().out,
@@ -328,7 +328,7 @@ def test_the_lab_lists_its_hosts_and_runs_commands_on_them(bed):
     )
 
 
-def test_the_lab_breaks_hosts_and_mends_them(bed):
+def test_lab_fault_injects_and_clears_faults(bed):
     def fault(*words):
         return bed.run("lab.fault", "host3", "--name", LAB, *words)
 
@@ -373,7 +373,7 @@ def test_the_lab_breaks_hosts_and_mends_them(bed):
 
 
 @pytest.mark.long
-def test_images_of_plain_archives_go_up_only_where_they_are_missing(bare, tmp_path):
+def test_rootfs_archive_is_uploaded_only_to_hosts_without_image(bare, tmp_path):
     """A root file system as a tar has no metadata: the inventory gives what runs in it."""
     archives = bare.wanted()["images"]["archives"]
     with open(archives["busybox:1.30.1"], "rb") as file:
@@ -395,7 +395,7 @@ def test_images_of_plain_archives_go_up_only_where_they_are_missing(bare, tmp_pa
     before = bare.state()["host2"].as_made["images"]
     ran = bare.deploy(inventory=path)
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     uploads = sorted(
         line.split("s  ", 1)[1] for line in ran.err.splitlines() if "upload" in line and "%" not in line
     )

@@ -11,8 +11,18 @@ from functools import partial
 
 import pytest
 from tests.lab import drill, variety
-from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, OVERWEAVE, SLOT, bed_of, changes, differences, fresh
-from tests.lab.marks import CURRENT, long
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    CHECKOUT,
+    NOTHING_TO_DO,
+    OVERWEAVE,
+    SLOT,
+    create_fresh_lab,
+    diff_full_state,
+    diff_persistent_state,
+    open_bed,
+)
+from tests.lab.marks import CURRENT, mark_long
 
 from overweave.core import registry
 from overweave.core.model import AUTO, ETCD
@@ -20,12 +30,12 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 OLD_ENGINES = {"consul": "20.10-consul", "etcd": "20.10-etcd"}
-BACKENDS = sorted(registry.built_in().keys() - {AUTO, ETCD})
-OF_TWO = "2 of 2 directed pairs green"
-METRICS = "http://127.0.0.1:9789/metrics"
+BACKENDS = sorted(registry.list_built_in_backends().keys() - {AUTO, ETCD})
+TWO_HOSTS_GREEN = "2 of 2 directed pairs green"
+METRICS_URL = "http://127.0.0.1:9789/metrics"
 # Not wget, which crashes in the busybox of Debian 11.
 FETCH = r"printf 'GET /hostname HTTP/1.0\r\n\r\n' | nc -w 2 {} 80 | grep -q ' 200 '"
-FLUSH = """\
+FLUSH_FORWARDING_ENTRIES = """\
 ! systemctl stop overweave-routed 2> /dev/null || exec ip route flush proto 87
 for ns in /var/run/docker/netns/1-*; do
   nsenter --net=$ns bridge fdb show | awk '/ dst / { print $1, $3 }' |
@@ -34,8 +44,8 @@ done
 """
 
 
-def install_minimal(folder):
-    """Returns the environment in which a package with the minimal backend is installed."""
+def install_minimal_backend(folder):
+    """Install a package with the minimal backend, and return the environment that finds it."""
     package = folder / "site/minimal-1.dist-info"
     package.mkdir(parents=True)
     (package / "METADATA").write_text("Name: minimal\nVersion: 1\n")
@@ -46,10 +56,12 @@ def install_minimal(folder):
 
 
 @contextmanager
-def varied_hosts(backend, folder):
-    """Three unlike hosts with an engine that the backend can use."""
-    lab = fresh(f"c{SLOT}", hosts=3, subnet=f"10.94.{SLOT}.0/24", engines=[OLD_ENGINES.get(backend, CURRENT)])
-    with bed_of(lab, folder) as bed:
+def create_varied_bed(backend, folder):
+    """Yield three differently configured hosts with an engine that the backend can use."""
+    lab = create_fresh_lab(
+        f"c{SLOT}", hosts=3, subnet=f"10.94.{SLOT}.0/24", engines=[OLD_ENGINES.get(backend, CURRENT)]
+    )
+    with open_bed(lab, folder) as bed:
         variety.vary_hosts(bed)
         yield bed
 
@@ -59,45 +71,48 @@ def assert_nothing_is_left(bed, names):
     assert [bed.do(name, left) for name in names] == [""] * len(names)
 
 
-@pytest.mark.parametrize("backend", [*BACKENDS, "minimal", *long(ETCD)])
-def test_the_life_of_an_overlay_on_hosts_named_by_address(backend, tmp_path):
-    with varied_hosts(backend, tmp_path) as bed:
+@pytest.mark.parametrize("backend", [*BACKENDS, "minimal", *mark_long(ETCD)])
+def test_overlay_lifecycle_succeeds_on_hosts_named_by_address(backend, tmp_path):
+    with create_varied_bed(backend, tmp_path) as bed:
         fleet = variety.name_by_address(bed)
         if backend == "minimal":
             # The preloaded `fab` has its import path already.
-            fleet.start_options.update(program=OVERWEAVE, environment=install_minimal(tmp_path))
+            fleet.start_options.update(program=OVERWEAVE, environment=install_minimal_backend(tmp_path))
             # Its hosts look like those of a swarm, so an inventory has to name the backend.
             hosts = {address: {} for address in fleet.names}
             bed.write(bed.inventory.name, bed.wanted() | {"backend": backend, "hosts": hosts})
             fleet.start_options.update(inventory=bed.inventory)
         third = fleet.targets[2]
-        assert OF_TWO in fleet.fab("deploy-overlay", "--yes", "--backend", backend, hosts=2).ok().out
+        assert TWO_HOSTS_GREEN in fleet.fab("deploy-overlay", "--yes", "--backend", backend, hosts=2).ok().out
         assert fleet.fab("deploy-overlay", "--yes", hosts=2).out == NOTHING_TO_DO
 
-        assert GREEN in fleet.fab("add-host", third, "--yes").ok().out
-        assert OF_TWO in fleet.fab("remove-host", third, "--yes").ok().out
-        assert differences({"host3": bed.pristine["host3"]}, {"host3": bed.state()["host3"]}) == []
-        assert GREEN in fleet.fab("add-host", third, "--yes", hosts=2).ok().out
+        assert ALL_PAIRS_GREEN in fleet.fab("add-host", third, "--yes").ok().out
+        assert TWO_HOSTS_GREEN in fleet.fab("remove-host", third, "--yes").ok().out
+        assert diff_persistent_state({"host3": bed.pristine["host3"]}, {"host3": bed.state()["host3"]}) == []
+        assert ALL_PAIRS_GREEN in fleet.fab("add-host", third, "--yes", hosts=2).ok().out
 
         fleet.fab("status").ok()
         fleet.fab("doctor").ok()
-        bed.do("host2", FLUSH)
+        bed.do("host2", FLUSH_FORWARDING_ENTRIES)
         assert fleet.fab("doctor").status == 1
         fleet.fab("repair", "--yes").ok()
-        wait_for(lambda: GREEN in fleet.fab("validate-overlay").out, 60, "a green proof")
+        wait_for(lambda: ALL_PAIRS_GREEN in fleet.fab("validate-overlay").out, 60, "a green proof")
 
-        drill.off([bed.lab.host("host3")])
-        assert OF_TWO in fleet.fab("remove-host", third, "--dead", "--yes").ok().out
+        drill.power_off_hosts([bed.lab.host("host3")])
+        assert TWO_HOSTS_GREEN in fleet.fab("remove-host", third, "--dead", "--yes").ok().out
 
         fleet.fab("destroy-overlay", "--yes", hosts=2).ok()
         assert_nothing_is_left(bed, ("host1", "host2"))
 
 
-@pytest.mark.parametrize("backend", [*BACKENDS, *long(ETCD)])
-def test_containers_work_and_are_measured_on_hosts_named_by_fqdn(backend, tmp_path):
-    with varied_hosts(backend, tmp_path) as bed:
+@pytest.mark.parametrize("backend", [*BACKENDS, *mark_long(ETCD)])
+def test_containers_connect_and_pass_check_on_hosts_named_by_fqdn(backend, tmp_path):
+    with create_varied_bed(backend, tmp_path) as bed:
         fleet = variety.name_by_fqdn(bed)
-        assert GREEN in fleet.fab("deploy-overlay", "--yes", "--backend", backend, "--monitor").ok().out
+        assert (
+            ALL_PAIRS_GREEN
+            in fleet.fab("deploy-overlay", "--yes", "--backend", backend, "--monitor").ok().out
+        )
         assert fleet.fab("deploy-overlay", "--yes").out == NOTHING_TO_DO
 
         # Two of them share a host on which new bridges keep their containers apart by default.
@@ -107,7 +122,11 @@ def test_containers_work_and_are_measured_on_hosts_named_by_fqdn(backend, tmp_pa
             bed.do(host, f"docker run -d --name {name} --network overweave {bed.image} httpd -f -h /etc")
         for name, host in containers.items():
             fetch = " && ".join(FETCH.format(other) for other in containers)
-            wait_for(partial(succeeds, bed, host, name, fetch), 30, f"requests from {name} to all others")
+            wait_for(
+                partial(succeeds_in_container, bed, host, name, fetch),
+                30,
+                f"requests from {name} to all others",
+            )
             outside = bed.do(host, f"docker exec {name} nslookup -type=a {variety.OUTSIDE_NAME}.")
             assert variety.OUTSIDE_ADDRESS in outside
 
@@ -124,14 +143,14 @@ def test_containers_work_and_are_measured_on_hosts_named_by_fqdn(backend, tmp_pa
             fleet.fab("store-remove-server", fleet.names[2], "--yes").ok()
         # etcd can't do with two servers.
         if backend != ETCD:
-            assert OF_TWO in fleet.fab("remove-host", fleet.targets[2], "--yes").ok().out
-            assert GREEN in fleet.fab("add-host", fleet.targets[2], "--yes", hosts=2).ok().out
+            assert TWO_HOSTS_GREEN in fleet.fab("remove-host", fleet.targets[2], "--yes").ok().out
+            assert ALL_PAIRS_GREEN in fleet.fab("add-host", fleet.targets[2], "--yes", hosts=2).ok().out
         fleet.fab("destroy-overlay", "--yes").ok()
         assert_nothing_is_left(bed, ("host1", "host2", "host3"))
 
 
-def test_listed_networks_are_as_wanted_on_engines_with_default_options(tmp_path):
-    with varied_hosts("swarm", tmp_path) as bed:
+def test_apply_networks_is_idempotent_with_engine_default_network_options(tmp_path):
+    with create_varied_bed("swarm", tmp_path) as bed:
         networks = {
             "shop": {"driver": "overlay", "subnets": ["10.212.0.0/24"]},
             "local": {"driver": "bridge", "subnets": ["10.213.0.0/24"]},
@@ -141,12 +160,12 @@ def test_listed_networks_are_as_wanted_on_engines_with_default_options(tmp_path)
         bed.fab("apply-networks", "--yes").ok()
         state = bed.state()
         bed.fab("apply-networks", "--yes", "--replace").ok()
-        assert changes(state, bed.state()) == []
+        assert diff_full_state(state, bed.state()) == []
 
 
-def succeeds(bed, host, container, script):
+def succeeds_in_container(bed, host, container, script):
     return bed.lab.host(host).run(("docker", "exec", container, "sh", "-c", script)).ok
 
 
 def is_monitor_healthy(host):
-    return bool(re.search(r"^overweave_healthy\S* 1$", host.run(("curl", "-s", METRICS)).stdout, re.M))
+    return bool(re.search(r"^overweave_healthy\S* 1$", host.run(("curl", "-s", METRICS_URL)).stdout, re.M))

@@ -1,11 +1,11 @@
-"""What is read out of the notes of a counter's client."""
+"""The statistics that are computed from the log of a counter client."""
 
 from __future__ import annotations
 
 import pytest
-from tests.lab.counter import Figures, figures
+from tests.lab.counter import CounterStats, compute_counter_stats
 
-NOTES = (
+CLIENT_LOG = (
     "9.0 +",
     "9.5 1",
     "10.5 2",
@@ -17,18 +17,22 @@ NOTES = (
 )
 
 
-def test_what_is_acknowledged_is_counted_from_the_begin_on_and_the_longest_gap_found():
-    assert figures(NOTES, stored=6, since=10.0, until=15.0) == Figures(4, 0, 1, 13.6 - 11.0, 1)
-    assert figures(NOTES, stored=6, since=0.0, until=15.0).connections == 2
+def test_statistics_count_acks_since_start_and_find_longest_gap():
+    assert compute_counter_stats(CLIENT_LOG, stored=6, since=10.0, until=15.0) == CounterStats(
+        4, 0, 1, 13.6 - 11.0, 1
+    )
+    assert compute_counter_stats(CLIENT_LOG, stored=6, since=0.0, until=15.0).connections == 2
 
 
-def test_a_client_that_never_counts_again_has_a_gap_to_the_end():
-    assert figures(NOTES, stored=6, since=10.0, until=60.0).longest == 46.0
-    assert figures(NOTES, stored=6, since=20.0, until=60.0) == Figures(0, 0, 0, 40.0, 0)
+def test_gap_of_stalled_client_extends_to_end_of_window():
+    assert compute_counter_stats(CLIENT_LOG, stored=6, since=10.0, until=60.0).longest == 46.0
+    assert compute_counter_stats(CLIENT_LOG, stored=6, since=20.0, until=60.0) == CounterStats(
+        0, 0, 0, 40.0, 0
+    )
 
 
-def test_a_value_that_is_unanswered_and_made_is_no_loss():
-    assert figures(NOTES, stored=7, since=0.0, until=15.0).lost == 0
+def test_stored_but_unacknowledged_increment_is_not_lost():
+    assert compute_counter_stats(CLIENT_LOG, stored=7, since=0.0, until=15.0).lost == 0
 
 
 @pytest.mark.parametrize(
@@ -41,9 +45,9 @@ def test_a_value_that_is_unanswered_and_made_is_no_loss():
     ],
     ids=["at the end", "one in between", "all", "some, and some at the end"],
 )
-def test_an_acknowledged_value_that_does_not_last_is_lost(notes, stored, lost):
-    assert figures(notes, stored, since=2.5, until=4).lost == lost
+def test_acknowledged_but_unstored_increment_counts_as_lost(notes, stored, lost):
+    assert compute_counter_stats(notes, stored, since=2.5, until=4).lost == lost
 
 
-def test_figures_of_several_clients_are_one():
-    assert Figures(2, 0, 1, 0.5, 1) + Figures(3, 1, 0, 0.2, 0) == Figures(5, 1, 1, 0.5, 1)
+def test_adding_client_statistics_sums_counts_and_keeps_longest_gap():
+    assert CounterStats(2, 0, 1, 0.5, 1) + CounterStats(3, 1, 0, 0.2, 0) == CounterStats(5, 1, 1, 0.5, 1)

@@ -1,4 +1,4 @@
-"""The main job: deploy on clean hosts, prove, do nothing the second time, take away, deploy again."""
+"""The main workflow: deploy on clean hosts, prove, repeat without changes, destroy, and deploy again."""
 
 from __future__ import annotations
 
@@ -7,15 +7,24 @@ import re
 from contextlib import closing
 
 import pytest
-from tests.lab.bed import CURL, DROP_IN, GREEN, NET, NOTHING_TO_DO, as_made, directed, load
-from tests.lab.pages import walk
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    CONSUL_CURL,
+    DROP_IN,
+    NET,
+    NOTHING_TO_DO,
+    get_persistent_state,
+    load_json_report,
+    make_directed_pairs,
+)
+from tests.lab.pages import run_page
 
 from overweave.backends.cluster_store.backup import file as backup_file
 
 pytestmark = pytest.mark.lab
 
 ADDRESSES = {"host1": f"{NET}.11", "host2": f"{NET}.12", "host3": f"{NET}.13"}
-UNIT = f"""\
+EXPECTED_DROP_IN = f"""\
 [Service]
 EnvironmentFile=-/etc/overweave/engine.env
 ExecStart=
@@ -29,11 +38,11 @@ ExecStart=/usr/sbin/dockerd -H fd:// --containerd=/run/containerd/containerd.soc
 
 @pytest.fixture
 def first(bed):
-    """A deployment on clean hosts by the command of the README, and what it said."""
+    """Deploy on clean hosts with the README's command, and return the result and the JSON proof."""
     bed.make_bare()
     file = bed.folder / "proof.json"
     ran = bed.fab("deploy-overlay", "-H", "host1,host2,host3", "--json", str(file))
-    return ran, load(file) if file.exists() else {}
+    return ran, load_json_report(file) if file.exists() else {}
 
 
 def check_green_matrix(first):
@@ -62,17 +71,17 @@ def check_green_matrix(first):
 
 
 def check_each_step_is_reported_once(first):
-    told = [line.split("s  ", 1)[1] for line in first[0].err.splitlines()]
+    reported = [line.split("s  ", 1)[1] for line in first[0].err.splitlines()]
     for number in (1, 2, 3):
-        for what in (
+        for step in (
             f"write {DROP_IN}",
             "restart the engine: the running engine does not have the flags",
             "upload image busybox:1.30.1",
             f"run container overweave-anchor-overweave-host{number} from busybox:1.30.1",
         ):
-            assert told.count(f"host{number}     {what}") == 1, what
-    assert told.count("host1     create overlay network overweave (10.211.0.0/16)") == 1
-    assert not [line for line in told if "consul" in line and not line.startswith("host1")]
+            assert reported.count(f"host{number}     {step}") == 1, step
+    assert reported.count("host1     create overlay network overweave (10.211.0.0/16)") == 1
+    assert not [line for line in reported if "consul" in line and not line.startswith("host1")]
 
 
 def check_json_has_vxlan_evidence(first):
@@ -80,7 +89,7 @@ def check_json_has_vxlan_evidence(first):
     assert (proof["version"], proof["kind"], proof["network"]) == (1, "proof", "overweave")
     assert (proof["green"], proof["changed"], proof["causes"]) == (True, True, [])
     assert proof["hosts"] == ["host1", "host2", "host3"]
-    assert {(p["from"], p["to"]) for p in proof["pairs"]} == directed("host1", "host2", "host3")
+    assert {(p["from"], p["to"]) for p in proof["pairs"]} == make_directed_pairs("host1", "host2", "host3")
     for pair in proof["pairs"]:
         checks = pair["checks"]
         assert set(checks) == {"dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan"}
@@ -91,7 +100,7 @@ def check_json_has_vxlan_evidence(first):
         assert checks["tcp"]["detail"] == str(1 << 20)
         assert checks["mtu"]["detail"] == "1450"
         assert re.fullmatch(rf"VNI \d+ to {ADDRESSES[pair['to']]}", checks["vxlan"]["detail"])
-    assert {name: its["vtep"] for name, its in proof["evidence"].items()} == ADDRESSES
+    assert {name: evidence["vtep"] for name, evidence in proof["evidence"].items()} == ADDRESSES
     for its in proof["evidence"].values():
         assert its["vni"] == 256
         # 2 MiB of TCP each way, in segments of at most 64 KiB: the kernel counts before it cuts them up.
@@ -102,11 +111,14 @@ def check_json_has_vxlan_evidence(first):
 def check_unit_keeps_its_line_and_gets_flags(bed):
     for name, state in bed.state().items():
         text = bed.do(name, f"cat {DROP_IN}; stat -c %a {DROP_IN}")
-        assert UNIT.format(address=ADDRESSES[name]) in text
+        assert EXPECTED_DROP_IN.format(address=ADDRESSES[name]) in text
         assert text.endswith("\n644\n")
         assert bed.pristine[name].as_made["unit"] in state.as_made["unit"]
         flags = state.as_made["arguments"].removeprefix(bed.pristine[name].as_made["arguments"])
-        assert flags.split() == UNIT.format(address=ADDRESSES[name]).split("$DOCKER_OPTS ")[1].split()
+        assert (
+            flags.split()
+            == EXPECTED_DROP_IN.format(address=ADDRESSES[name]).split("$DOCKER_OPTS ")[1].split()
+        )
 
 
 def check_reload_is_refused(bed):
@@ -145,7 +157,7 @@ def check_engine_api_is_not_on_tcp(bed):
 
 def check_engines_are_registered(bed):
     url = "http://127.0.0.1:8500/v1/kv/docker/nodes/?keys"
-    keys = json.loads(bed.do("host1", f"{CURL} '{url}'"))
+    keys = json.loads(bed.do("host1", f"{CONSUL_CURL} '{url}'"))
     assert sorted(keys) == [f"docker/nodes/{address}:2376" for address in ADDRESSES.values()]
 
 
@@ -154,7 +166,7 @@ def check_proof_leaves_nothing(bed):
     url = "http://127.0.0.1:8500/v1/kv/docker/network/v1.0/endpoint/?recurse"
     endpoints = bed.do(
         "host1",
-        f"{CURL} '{url}' | grep -o '\"Value\":\"[^\"]*' | cut -d'\"' -f4 | "
+        f"{CONSUL_CURL} '{url}' | grep -o '\"Value\":\"[^\"]*' | cut -d'\"' -f4 | "
         'while read -r v; do echo "$v" | base64 -d; echo; done',
     )
     names = sorted(json.loads(line)["name"] for line in endpoints.splitlines() if line)
@@ -163,9 +175,9 @@ def check_proof_leaves_nothing(bed):
 
 def check_each_host_has_an_anchor(bed):
     for name, state in bed.state().items():
-        mine = [c for c in state.as_made["containers"] if c != "/consul"]
-        assert mine == [f"/overweave-anchor-overweave-{name}"]
-        image, running, policy = state.as_made["containers"][mine[0]]
+        anchors = [c for c in state.as_made["containers"] if c != "/consul"]
+        assert anchors == [f"/overweave-anchor-overweave-{name}"]
+        image, running, policy = state.as_made["containers"][anchors[0]]
         assert (image, running, policy["Name"]) == ("busybox:1.30.1", True, "always")
 
 
@@ -186,7 +198,7 @@ def check_second_deployment_does_nothing(bed):
     file = bed.folder / "again.json"
     ran = bed.fab("deploy-overlay", "-H", "host1,host2,host3", "--json", str(file))
     assert (ran.status, ran.out, ran.said) == (0, NOTHING_TO_DO, "")
-    report = load(file)
+    report = load_json_report(file)
     assert report.pop("chosen")["mtu_why"] == "the network has it"
     assert report == {"version": 1, "kind": "deployment", "changed": False}
     assert bed.state() == before
@@ -199,19 +211,19 @@ def check_validation_changes_nothing(deployed):
     file = deployed.folder / "proof.json"
     ran = deployed.fab("validate-overlay", "--json", str(file))
     assert ran.status == 0
-    assert GREEN in ran.out
-    assert load(file)["green"]
+    assert ALL_PAIRS_GREEN in ran.out
+    assert load_json_report(file)["green"]
     assert deployed.state() == before
     assert deployed.deploy().out == NOTHING_TO_DO
 
 
 def reach_containers_by_name(deployed):
-    """As the page tells it that people learn it by."""
+    """Follow the tutorial page in which containers reach each other by name."""
     deployed.undo += [
         lambda: deployed.do("host1", "docker rm -f web"),
         lambda: deployed.do("host2", "docker rm -f client"),
     ]
-    walk(deployed, "overlay-by-consul")
+    run_page(deployed, "overlay-by-consul")
     deployed.mend()
 
 
@@ -224,17 +236,19 @@ def destroy_and_deploy_again(deployed):
         "nothing to do: nothing of Overweave is here\n"
     )
     # They had no images.
-    as_it_was = {name: its | {"images": {}} for name, its in as_made(deployed.pristine).items()}
-    assert as_made(deployed.state()) == as_it_was
+    original_state = {
+        name: state | {"images": {}} for name, state in get_persistent_state(deployed.pristine).items()
+    }
+    assert get_persistent_state(deployed.state()) == original_state
     assert [network.name for network in backup_file.read_backup(saved).about.networks] == ["overweave"]
     ran = deployed.fab("deploy-overlay")
     assert ran.status == 0
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert re.search(r"VNI \d+,", ran.out)
 
 
-def test_what_a_user_had_before_stays(clean):
-    """A network, containers, volumes and images of his own, also one that Overweave needs too."""
+def test_deploy_and_destroy_preserve_existing_user_resources(clean):
+    """The user has a network, containers, volumes and images, including an image that Overweave needs too."""
     folder = "/etc/systemd/system/docker.service.d"
     clean.undo += [
         lambda: clean.do("host1", f"rm -rf {folder}/10-mine.conf; rmdir {folder} 2>/dev/null || true"),
@@ -257,15 +271,15 @@ def test_what_a_user_had_before_stays(clean):
         "  -> add --yes to go on without asking"
     )
     assert clean.state() == before
-    assert GREEN in clean.deploy().ok().out
+    assert ALL_PAIRS_GREEN in clean.deploy().ok().out
     during = clean.state()["host1"].as_made
     assert during["containers"]["/keep"] == before["host1"].as_made["containers"]["/keep"]
     assert "mine" in during["networks"]
     clean.fab("destroy-overlay", "--yes").ok()
-    assert as_made(clean.state()) == as_made(before)
+    assert get_persistent_state(clean.state()) == get_persistent_state(before)
 
 
-def test_life_cycle_with_consul_and_a_templated_unit(first, bed):
+def test_consul_overlay_deploys_idempotently_and_redeploys_after_destroy(first, bed):
     check_green_matrix(first)
     check_each_step_is_reported_once(first)
     check_json_has_vxlan_evidence(first)

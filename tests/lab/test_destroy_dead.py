@@ -6,11 +6,11 @@ import shlex
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import SLOT, bed_of, fresh
-from tests.lab.marks import long
+from tests.lab.bed import SLOT, create_fresh_lab, open_bed
+from tests.lab.marks import mark_long
 
 pytestmark = pytest.mark.lab
-LEFT = """
+LIST_LEFTOVERS = """
 docker info -f {{.Swarm.LocalNodeState}}; docker ps -aq; docker images -q; docker volume ls -q
 docker network ls -q -f type=custom; find /etc /var/lib -maxdepth 4 -name '*overweave*'
 pgrep -af 'dockerd.*[-]-cluster' || :
@@ -22,7 +22,7 @@ pgrep -af 'dockerd.*[-]-cluster' || :
     [
         ("28", 3, "host1"),
         ("20.10-consul", 3, "host1"),
-        *long(
+        *mark_long(
             ("28", 1, "host2"),
             ("28", 1, "host1"),
             ("28", 3, "host1,host2"),
@@ -33,8 +33,8 @@ pgrep -af 'dockerd.*[-]-cluster' || :
         ),
     ],
 )
-def test_the_command_that_is_named_leaves_nothing(engine, carriers, dead, tmp_path):
-    with bed_of(fresh(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
+def test_suggested_destroy_command_cleans_surviving_hosts(engine, carriers, dead, tmp_path):
+    with open_bed(create_fresh_lab(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
         if engine == "28":
             bed.write(bed.inventory.name, bed.wanted() | {"swarm": {"managers": carriers}})
         else:
@@ -42,12 +42,12 @@ def test_the_command_that_is_named_leaves_nothing(engine, carriers, dead, tmp_pa
         bed.deploy().ok()
         assert "is not dead" in bed.fab("destroy-overlay", "--yes", "--dead", dead).said
         for name in dead.split(","):
-            swarms.run(bed, name, f"app-{name}")
-        drill.off([bed.lab.host(name) for name in dead.split(",")])
+            swarms.run_idle_container(bed, name, f"app-{name}")
+        drill.power_off_hosts([bed.lab.host(name) for name in dead.split(",")])
 
         refused = bed.run("destroy-overlay", "--yes", "--inventory", str(bed.inventory))
-        (command,) = (one for one in swarms.commands(refused) if one.startswith("fab "))
+        (command,) = (one for one in swarms.extract_suggested_commands(refused) if one.startswith("fab "))
         words = (*shlex.split(command)[1:], "--yes")
         bed.run(*words).ok()
-        assert {bed.do(host.name, LEFT) for host in bed.hosts if host.running} == {"inactive\n"}
+        assert {bed.do(host.name, LIST_LEFTOVERS) for host in bed.hosts if host.running} == {"inactive\n"}
         assert bed.run(*words).ok().out.startswith("nothing to do")

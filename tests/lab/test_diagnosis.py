@@ -1,29 +1,33 @@
-"""Each rule of diagnosis, by a fault on real hosts: the right cause is named, and nothing else is blamed."""
+"""Each diagnosis rule is triggered by a fault on lab hosts, and only the right cause is reported."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
 import pytest
-from tests.lab.bed import GREEN, NET, load
+from tests.lab.bed import ALL_PAIRS_GREEN, NET, load_json_report
 from tests.lab.marks import CURRENT, CURRENT_ID
 
 from overweave.overlay.proof.rules import RULES
 
 pytestmark = pytest.mark.lab
 
-OVERLAY = "nsenter --net=$(ls /var/run/docker/netns/1-*)"
+IN_OVERLAY = "nsenter --net=$(ls /var/run/docker/netns/1-*)"
 ANCHOR = "$(docker ps -qf label=io.overweave.anchor)"
-CONTAINER = f"nsenter --net=/proc/$(docker inspect -f '{{{{.State.Pid}}}}' {ANCHOR})/ns/net"
+IN_ANCHOR = f"nsenter --net=/proc/$(docker inspect -f '{{{{.State.Pid}}}}' {ANCHOR})/ns/net"
 INNER_TCP = "-p udp --dport 4789 -m u32 --u32 '56&0xFF=6'"
-INNER_UDP = INNER_TCP.replace("=6", "=17")
 """The protocol of the packet inside: behind 20 bytes of IP, 8 of UDP, 8 of VXLAN, 14 of Ethernet, 9 of IP."""
+INNER_UDP = INNER_TCP.replace("=6", "=17")
 
 
 @dataclass(frozen=True)
-class Fault:
-    """``broke`` and ``mended`` by host. ``where`` of the cause; ``green``: the proof is still green.
-    ``checks``: those of the lower layers that are named, one cause each."""
+class DiagnosedFault:
+    """A fault to inject, and the diagnosis that it should get.
+
+    ``broke`` and ``mended`` are the scripts, by host, that inject and undo the fault. ``where`` is the
+    location of the cause, and ``green`` says that the proof still passes. ``checks`` are the lower-layer
+    checks that are reported, one cause each.
+    """
 
     rule: str
     where: str
@@ -34,92 +38,98 @@ class Fault:
     checks: tuple[str | None, ...] = (None,)
 
 
-def rules_of(host, *rules, inside=""):
-    """iptables rules, put first on a host, and taken away again."""
+def make_iptables_scripts(host, *rules, inside=""):
+    """Return the scripts that insert iptables rules on a host and delete them again."""
     return {
         "broke": {host: "\n".join(f"{inside} iptables -I {rule}" for rule in rules)},
         "mended": {host: "\n".join(f"{inside} iptables -D {rule}" for rule in rules)},
     }
 
 
-def row(host, of, vtep):
-    """Lead a host's packets for the anchor of another to a VTEP."""
-    address = f"{{address of {of}}}"
+def format_fdb_redirect(host, peer, vtep):
+    """Return a script that sends a host's packets for another host's anchor to the given VTEP."""
+    address = f"{{address of {peer}}}"
     find = (
-        f"mac=$({OVERLAY} ip neigh show {address} | sed -n 's/.*lladdr \\([^ ]*\\).*/\\1/p' | head -n 1)\n"
-        f'dev=$({OVERLAY} bridge fdb show | sed -n "s/^$mac dev \\([^ ]*\\) dst.*/\\1/p" | head -n 1)\n'
+        f"mac=$({IN_OVERLAY} ip neigh show {address} | sed -n 's/.*lladdr \\([^ ]*\\).*/\\1/p' | head -n 1)\n"
+        f'dev=$({IN_OVERLAY} bridge fdb show | sed -n "s/^$mac dev \\([^ ]*\\) dst.*/\\1/p" | head -n 1)\n'
     )
-    return find + f"{OVERLAY} bridge fdb replace $mac dev $dev dst {vtep} self permanent"
+    return find + f"{IN_OVERLAY} bridge fdb replace $mac dev $dev dst {vtep} self permanent"
 
 
-def forget(of):
-    """Delete a host's forwarding row for the anchor of another: the MAC is made of the address."""
-    return f"{OVERLAY} bridge fdb del {mac(of)} dev vxlan0"
+def format_fdb_delete(peer):
+    """Return a command that deletes the FDB entry for another host's anchor. The MAC derives from the
+    address."""
+    return f"{IN_OVERLAY} bridge fdb del {format_anchor_mac(peer)} dev vxlan0"
 
 
-def mac(of):
-    return f"$(printf 02:42:%02x:%02x:%02x:%02x $(echo {{address of {of}}} | tr . ' '))"
+def format_anchor_mac(peer):
+    return f"$(printf 02:42:%02x:%02x:%02x:%02x $(echo {{address of {peer}}} | tr . ' '))"
 
 
-def remember(of, vtep):
-    return f"{OVERLAY} bridge fdb replace {mac(of)} dev vxlan0 dst {vtep} self permanent"
+def format_fdb_restore(peer, vtep):
+    return f"{IN_OVERLAY} bridge fdb replace {format_anchor_mac(peer)} dev vxlan0 dst {vtep} self permanent"
 
 
-VETH = f"$({OVERLAY} ip -o link show type veth | sed 's/^[0-9]*: \\([^@]*\\)@.*/\\1/')"
+VETH = f"$({IN_OVERLAY} ip -o link show type veth | sed 's/^[0-9]*: \\([^@]*\\)@.*/\\1/')"
 
 
 FAULTS = [
-    Fault(
+    DiagnosedFault(
         "silent-host",
         "host2",
         {"host2": "mv /usr/bin/nsenter /usr/bin/nsenter.away"},
         {"host2": "mv /usr/bin/nsenter.away /usr/bin/nsenter"},
         "some checks could not be made there: its checks ended early",
     ),
-    Fault(
+    DiagnosedFault(
         "underlay-dead",
         "host2 <-> host3",
-        **rules_of("host2", f"INPUT -s {NET}.13 -j DROP", f"OUTPUT -d {NET}.13 -j DROP"),
+        **make_iptables_scripts("host2", f"INPUT -s {NET}.13 -j DROP", f"OUTPUT -d {NET}.13 -j DROP"),
         checks=("firewall.input", "firewall.output"),
     ),
-    Fault(
+    DiagnosedFault(
         "vxlan-port",
         "host2 -> host1",
-        **rules_of("host1", f"INPUT -s {NET}.12 -p udp --dport 4789 -j DROP"),
+        **make_iptables_scripts("host1", f"INPUT -s {NET}.12 -p udp --dport 4789 -j DROP"),
         checks=("firewall.input",),
     ),
-    Fault(
+    DiagnosedFault(
         "vxlan-port",
         "to host3",
-        **rules_of("host3", "INPUT -p udp --dport 4789 -j DROP"),
+        **make_iptables_scripts("host3", "INPUT -p udp --dport 4789 -j DROP"),
         checks=("firewall.input",),
     ),
-    Fault(
+    DiagnosedFault(
         "row-wrong",
         "host1 -> host2",
-        {"host1": row("host1", "host2", f"{NET}.13")},
-        {"host1": row("host1", "host2", f"{NET}.12")},
+        {"host1": format_fdb_redirect("host1", "host2", f"{NET}.13")},
+        {"host1": format_fdb_redirect("host1", "host2", f"{NET}.12")},
     ),
-    Fault(
+    DiagnosedFault(
         "device-down",
         "host2",
-        {"host2": f"{OVERLAY} ip link set vxlan0 down"},
-        {"host2": f"{OVERLAY} ip link set vxlan0 up"},
+        {"host2": f"{IN_OVERLAY} ip link set vxlan0 down"},
+        {"host2": f"{IN_OVERLAY} ip link set vxlan0 up"},
     ),
-    Fault(
+    DiagnosedFault(
         "row-missing",
         "host1 <-> host2",
-        {"host1": forget("host2"), "host2": forget("host1")},
-        {"host1": remember("host2", f"{NET}.12"), "host2": remember("host1", f"{NET}.11")},
+        {"host1": format_fdb_delete("host2"), "host2": format_fdb_delete("host1")},
+        {
+            "host1": format_fdb_restore("host2", f"{NET}.12"),
+            "host2": format_fdb_restore("host1", f"{NET}.11"),
+        },
     ),
-    Fault(
+    DiagnosedFault(
         "vxlan-swallowed",
         "host2",
-        {"host2": f"{OVERLAY} ip link set {VETH} nomaster"},
-        {"host2": f"{OVERLAY} ip link set {VETH} master br0"},
+        {"host2": f"{IN_OVERLAY} ip link set {VETH} nomaster"},
+        {"host2": f"{IN_OVERLAY} ip link set {VETH} master br0"},
     ),
-    Fault("icmp-filtered", "host3", **rules_of("host3", "INPUT -p icmp -j DROP", inside=CONTAINER)),
-    Fault(
+    DiagnosedFault(
+        "icmp-filtered", "host3", **make_iptables_scripts("host3", "INPUT -p icmp -j DROP", inside=IN_ANCHOR)
+    ),
+    DiagnosedFault(
         "mtu",
         "host2",
         {"host2": "ip link set eth0 mtu 1400"},
@@ -127,31 +137,41 @@ FAULTS = [
         "small packets pass, full-size ones don't: the underlay carries 1400 bytes at most",
     ),
     # Bad checksums take UDP, too.
-    Fault(
+    DiagnosedFault(
         "checksum",
         "from host3",
-        **rules_of("host3", f"OUTPUT {INNER_TCP} -j DROP", f"OUTPUT {INNER_UDP} -j DROP"),
+        **make_iptables_scripts("host3", f"OUTPUT {INNER_TCP} -j DROP", f"OUTPUT {INNER_UDP} -j DROP"),
     ),
-    Fault(
+    DiagnosedFault(
         "stream",
         "from host3",
-        **rules_of("host3", f"OUTPUT {INNER_TCP} -m length --length 400:65535 -j DROP"),
+        **make_iptables_scripts("host3", f"OUTPUT {INNER_TCP} -m length --length 400:65535 -j DROP"),
     ),
-    Fault("names", "from host2", **rules_of("host2", "OUTPUT -d 127.0.0.11 -j DROP", inside=CONTAINER)),
-    Fault(
+    DiagnosedFault(
+        "names",
+        "from host2",
+        **make_iptables_scripts("host2", "OUTPUT -d 127.0.0.11 -j DROP", inside=IN_ANCHOR),
+    ),
+    DiagnosedFault(
         "other-address",
         "host1 -> host2",
-        {"host2": f"ip address add {NET}.99/24 dev eth0", "host1": row("host1", "host2", f"{NET}.99")},
-        {"host1": row("host1", "host2", f"{NET}.12"), "host2": f"ip address del {NET}.99/24 dev eth0"},
+        {
+            "host2": f"ip address add {NET}.99/24 dev eth0",
+            "host1": format_fdb_redirect("host1", "host2", f"{NET}.99"),
+        },
+        {
+            "host1": format_fdb_redirect("host1", "host2", f"{NET}.12"),
+            "host2": f"ip address del {NET}.99/24 dev eth0",
+        },
     ),
-    Fault(
+    DiagnosedFault(
         "loss",
         "to host3",
-        **rules_of(
+        **make_iptables_scripts(
             "host3",
             "INPUT -p icmp --icmp-type echo-request -m length --length 84 "
             "-m statistic --mode nth --every 3 --packet 0 -j DROP",
-            inside=CONTAINER,
+            inside=IN_ANCHOR,
         ),
         green=True,
     ),
@@ -160,25 +180,26 @@ FAULTS = [
 
 @pytest.fixture(scope="module")
 def no_rows_left(bed):
-    """Rows that engines make meanwhile stay, and lead new containers astray later (moby#52661)."""
+    """Clean the bed afterwards: stale FDB and neighbour entries would misdirect new containers
+    (moby#52661)."""
     yield
     bed.make_clean()
 
 
-ON_CURRENT = [fault for fault in FAULTS if fault.rule == "mtu"]
+CURRENT_ENGINE_FAULTS = [fault for fault in FAULTS if fault.rule == "mtu"]
 """test_root_cause.py has the firewall, and test_trace.py the entries."""
 
 
 @pytest.mark.parametrize(
     ("bed", "fault"),
     [
-        *(pytest.param(CURRENT, f, id=f"{CURRENT_ID}-{f.rule}") for f in ON_CURRENT),
+        *(pytest.param(CURRENT, f, id=f"{CURRENT_ID}-{f.rule}") for f in CURRENT_ENGINE_FAULTS),
         *(pytest.param(None, f, id=f"{f.rule} {f.where}", marks=pytest.mark.long) for f in FAULTS),
     ],
     indirect=["bed"],
     scope="module",
 )
-def test_a_fault_is_named_and_nothing_else_is_blamed(no_rows_left, deployed, fault):
+def test_diagnosis_reports_only_injected_fault(no_rows_left, deployed, fault):
     addresses = {
         f"{{address of {name}}}": deployed.do(
             name,
@@ -197,26 +218,26 @@ def test_a_fault_is_named_and_nothing_else_is_blamed(no_rows_left, deployed, fau
     do(fault.broke)
     file = deployed.folder / "proof.json"
     ran = deployed.fab("validate-overlay", "--timeout", "1", "--json", str(file))
-    found = load(file)
+    report = load_json_report(file)
     assert ran.status == (0 if fault.green else 1), ran
-    named = [(its["rule"], its["where"], its.get("check")) for its in found["diagnosis"]]
+    named = [(cause["rule"], cause["where"], cause.get("check")) for cause in report["diagnosis"]]
     assert named == [(fault.rule, fault.where, check) for check in fault.checks], ran.out
-    assert fault.seen in found["diagnosis"][0]["seen"]
+    assert fault.seen in report["diagnosis"][0]["seen"]
     deployed.mend()
     ran = deployed.fab("validate-overlay", "--json", str(file))
-    assert (ran.status, load(file)["diagnosis"]) == (0, []), ran
-    assert GREEN in ran.out
+    assert (ran.status, load_json_report(file)["diagnosis"]) == (0, []), ran
+    assert ALL_PAIRS_GREEN in ran.out
 
 
 @pytest.mark.long
-def test_what_is_often_suspected_makes_nothing_red(no_rows_left, deployed):
+def test_proof_ignores_forward_drop_and_overlapping_route_but_needs_store(no_rows_left, deployed):
     """FORWARD closed, a route over the subnet: docs/diagnosis.md says so. Without the store, engines show no
     network that could be proven."""
     deployed.undo.append(
         lambda: deployed.do("host2", "iptables -D FORWARD -j DROP; ip route del 10.211.0.0/16")
     )
     deployed.do("host2", f"iptables -I FORWARD -j DROP; ip route add 10.211.0.0/16 via {NET}.13")
-    assert GREEN in deployed.fab("validate-overlay").ok().out
+    assert ALL_PAIRS_GREEN in deployed.fab("validate-overlay").ok().out
     deployed.undo.append(lambda: deployed.do("host1", "docker start consul"))
     deployed.do("host1", "docker stop -t 2 consul")
     ran = deployed.fab("validate-overlay")
@@ -228,8 +249,8 @@ def test_what_is_often_suspected_makes_nothing_red(no_rows_left, deployed):
     )
 
 
-def test_every_rule_has_its_fault():
-    """But those of the gossip, which take a restart (test_faults.py), of the tunnel (test_root_cause.py) and
-    of fleets without Python."""
+def test_every_diagnosis_rule_has_test_fault():
+    """Exempt are the rules for gossip, which need a restart (test_faults.py), for the tunnel
+    (test_root_cause.py) and for fleets without Python."""
     elsewhere = {"tunnel-path", "gossip-port", "gossip-split", "vxlan-lost", "unexplained"}
     assert {rule.name for rule in RULES} == {fault.rule for fault in FAULTS} | elsewhere

@@ -6,7 +6,7 @@ All scenarios run once on a bridge, which supplies the expected values, and once
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import GREEN, SLOT, bed_of, fresh
+from tests.lab.bed import ALL_PAIRS_GREEN, SLOT, create_fresh_lab, open_bed
 from tests.lab.differential import runs, table
 from tests.lab.marks import CURRENT
 
@@ -15,8 +15,8 @@ pytestmark = pytest.mark.lab
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory):
-    lab = fresh(f"df{SLOT}", hosts=3, subnet=f"10.93.{170 + SLOT}.0/24", engines=[CURRENT])
-    with bed_of(lab, tmp_path_factory.mktemp("differential")) as bed:
+    lab = create_fresh_lab(f"df{SLOT}", hosts=3, subnet=f"10.93.{170 + SLOT}.0/24", engines=[CURRENT])
+    with open_bed(lab, tmp_path_factory.mktemp("differential")) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"store": {}})
         runs.prepare_hosts(bed)
         yield bed
@@ -36,12 +36,12 @@ def backend(request):
 
 @pytest.fixture(scope="module")
 def across_hosts(hosts, on_bridge, backend):
-    assert GREEN in hosts.deploy("--backend", backend).ok().out
+    assert ALL_PAIRS_GREEN in hosts.deploy("--backend", backend).ok().out
     yield runs.run_across_hosts(hosts, on_bridge.values | table.read_column(backend))
     hosts.fab("destroy-overlay", "--yes").ok()
 
 
-def test_the_table_says_what_a_bridge_does(on_bridge):
+def test_documented_bridge_behaviour_matches_observed(on_bridge):
     documented = table.read_column(table.BRIDGE)
     assert documented == {
         what: on_bridge.values.get(what, "no scenario observes this") for what in documented
@@ -49,9 +49,7 @@ def test_the_table_says_what_a_bridge_does(on_bridge):
 
 
 @pytest.mark.parametrize("scenario", [scenario.__name__ for scenario in runs.ALL_SCENARIOS])
-def test_a_scenario_differs_from_the_bridge_exactly_as_the_table_says(
-    on_bridge, across_hosts, backend, scenario
-):
+def test_backend_differs_from_bridge_exactly_as_documented(on_bridge, across_hosts, backend, scenario):
     assert scenario not in across_hosts.errors, across_hosts.errors[scenario]
     expected, seen = on_bridge.seen[scenario], across_hosts.seen[scenario]
     assert seen.keys() == expected.keys()
@@ -60,5 +58,5 @@ def test_a_scenario_differs_from_the_bridge_exactly_as_the_table_says(
 
 
 @pytest.mark.parametrize("batch", runs.BATCHES)
-def test_check_is_green_beside_the_containers_of_the_scenarios(across_hosts, batch):
-    assert GREEN in across_hosts.checks[batch].ok().out
+def test_check_is_green_while_scenario_containers_run(across_hosts, batch):
+    assert ALL_PAIRS_GREEN in across_hosts.checks[batch].ok().out

@@ -1,6 +1,7 @@
-"""What is wrong with an overlay in use is found, by exactly the right finding, and mended without harm.
+"""`doctor` reports exactly the right finding for each fault of an overlay in use, and `repair` fixes it
+safely.
 
-The users' own containers here are one `app` a host; that they reach each other is what mended means.
+Each host runs one app container. A fault counts as repaired when the apps reach each other.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
-from tests.lab.bed import CURL, NET, directed, load
+from tests.lab.bed import CONSUL_CURL, NET, load_json_report, make_directed_pairs
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -21,12 +22,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 HOSTS = ("host1", "host2", "host3")
 NOTHING_TO_DO = "nothing to do\nhealthy: "
-INSIDE = 'in=$(ls -d /run/docker/netns/*-*); inside() { nsenter --net=$in "$@"; };'
+DEFINE_INSIDE = 'in=$(ls -d /run/docker/netns/*-*); inside() { nsenter --net=$in "$@"; };'
 
 
 @pytest.fixture(scope="module")
 def fresh_engines(bed):
-    """Engines whose books hold nothing: what the tests before these have left there would mislead."""
+    """Restart all engines, because the peer state that earlier tests left in them would mislead."""
     bed.make_deployed()
     # The store's host last: without it an engine takes its time to stop, and leaves its anchor's endpoint.
     for name in reversed(HOSTS):
@@ -40,34 +41,38 @@ def fresh_engines(bed):
 @pytest.fixture
 def healthy(fresh_engines, deployed):
     """A proven overlay without a fault."""
-    found(deployed, "repair", "--yes")
-    assert found(deployed, "doctor") == (0, {})
+    run_for_errors(deployed, "repair", "--yes")
+    assert run_for_errors(deployed, "doctor") == (0, {})
     yield deployed
     deployed.mend()
-    remove_all(deployed)
+    remove_all_apps(deployed)
     deployed.deployed = deployed.state()
 
 
-def found(bed, *words):
-    """Run doctor or repair: (its status, checks by host of what it says in the end)."""
-    status, checks, _ = told(bed, *words)
+def run_for_errors(bed, *words):
+    """Run doctor or repair; return its exit status and the checks that fail in the end, by host."""
+    status, checks, _ = run_with_report(bed, *words)
     return status, checks
 
 
-def told(bed, *words):
+def run_with_report(bed, *words):
+    """Run doctor or repair; return its exit status, the failed checks by host, and the JSON report."""
     file = bed.folder / "doctor.json"
     file.unlink(missing_ok=True)
     ran = bed.fab(*words, "--json", str(file))
     if not file.exists():
         raise AssertionError(ran)
-    data = load(file)
+    data = load_json_report(file)
     last = data["findings"] if data["kind"] == "doctor" else data["after"]
-    return ran.status, by_host(last), data
+    return ran.status, group_errors_by_host(last), data
 
 
-def by_host(findings):
-    """Notes are left out, what a journal has said stays said; and warnings: engines leave rows of containers
-    that are gone by themselves (moby#52661)."""
+def group_errors_by_host(findings):
+    """Return the names of the checks with errors, by host.
+
+    Info findings are left out because journal messages persist. Warnings are left out because engines
+    themselves leave entries of removed containers (moby#52661).
+    """
     checks = {}
     for finding in findings:
         if finding["severity"] == "error":
@@ -75,48 +80,51 @@ def by_host(findings):
     return {host: sorted(names) for host, names in checks.items()}
 
 
-def start(bed, name, *options):
+def start_app(bed, name, *options):
     image = bed.wanted()["images"]["probe"]
     run = f"docker run -d --name app-{name} {' '.join(options)} --network overweave {image} sleep 9999"
     bed.do(name, run)
 
 
-def start_all(bed, subnet):
-    """Each test takes addresses that no other has had: engines remember too much of them (moby#52661)."""
+def start_all_apps(bed, subnet):
+    """Start an app on each host. Each test uses new addresses, because engines remember old ones
+    (moby#52661)."""
     with ThreadPoolExecutor(len(HOSTS)) as pool:
         options = [f"--ip {subnet}.{name[-1]}" for name in HOSTS]
-        list(pool.map(start, [bed] * len(HOSTS), HOSTS, options))
+        list(pool.map(start_app, [bed] * len(HOSTS), HOSTS, options))
 
 
-def remove_all(bed):
+def remove_all_apps(bed):
     for name in HOSTS:
         bed.do(name, "docker ps -aq --filter name=^app- | xargs -r docker rm -f")
 
 
-def app(bed, name):
-    """The app's (address, MAC)."""
+def read_app_addresses(bed, name):
+    """Return the IP address and the MAC of a host's app."""
     with closing(bed.at(name)) as engine:
-        its = engine.inspect_container(f"app-{name}")["NetworkSettings"]["Networks"]["overweave"]
-    return its["IPAddress"], its["MacAddress"]
+        endpoint = engine.inspect_container(f"app-{name}")["NetworkSettings"]["Networks"]["overweave"]
+    return endpoint["IPAddress"], endpoint["MacAddress"]
 
 
-def alive(bed, hosts=HOSTS):
-    """Directed pairs of apps of which the first reaches the second."""
-    addresses = {name: app(bed, name)[0] for name in hosts}
+def find_reachable_pairs(bed, hosts=HOSTS):
+    """Return the directed pairs of hosts where the first host's app reaches the second's."""
+    addresses = {name: read_app_addresses(bed, name)[0] for name in hosts}
 
     def pings(pair):
         source, target = pair
         ping = f"docker exec app-{source} ping -q -c 3 -W 1 {addresses[target]}"
         return bed.lab.host(source).run(("sh", "-c", f"{ping} | grep -q ' [123] packets received'")).ok
 
-    pairs = sorted(directed(*hosts))
+    pairs = sorted(make_directed_pairs(*hosts))
     with ThreadPoolExecutor(len(pairs)) as pool:
-        return {pair for pair, well in zip(pairs, pool.map(pings, pairs), strict=True) if well}
+        return {
+            pair for pair, is_reachable in zip(pairs, pool.map(pings, pairs), strict=True) if is_reachable
+        }
 
 
 @contextmanager
-def nothing_restarts(bed, hosts=HOSTS):
-    """Engines keep their processes, and containers that run go on running."""
+def assert_no_restarts(bed, hosts=HOSTS):
+    """Assert that no engine and no running container restarts during the block."""
 
     def running(name):
         pid = bed.do(name, "systemctl show -p MainPID --value docker.service")
@@ -132,34 +140,34 @@ def nothing_restarts(bed, hosts=HOSTS):
         assert started.items() <= now[1].items()
 
 
-def repaired(bed, *words):
-    """A repair that leaves nothing, and a second one that does nothing."""
-    status, after, data = told(bed, "repair", *words)
+def repair_and_verify(bed, *words):
+    """Run a repair that must fix all errors and a second that must do nothing; return the first report."""
+    status, after, data = run_with_report(bed, "repair", *words)
     assert (status, after) == (0, {}), data
     assert data["changed"] is True
-    nothing_is_left(bed, *(word for word in words if word != "--yes"))
+    assert_nothing_to_repair(bed, *(word for word in words if word != "--yes"))
     return data
 
 
-def nothing_is_left(bed, *words):
+def assert_nothing_to_repair(bed, *words):
     again = bed.fab("repair", *words)
     assert again.status == 0, again
     assert again.out.startswith(NOTHING_TO_DO), again
 
 
-def test_an_address_that_two_containers_have_is_given_to_one_of_them(healthy):
+def test_repair_gives_new_address_to_container_with_duplicate_ip(healthy):
     """As after the store was put back from an older copy: it holds addresses free that are in use."""
     mask = "http://127.0.0.1:8500/v1/kv/docker/network/v1.0/ipam/default/data/GlobalDefault/10.211.0.0/16/"
-    start(healthy, "host1")
-    healthy.do("host1", f"{CURL} '{mask}?raw' > /tmp/mask")
-    start(healthy, "host2")
-    healthy.do("host1", f"{CURL} -X PUT --data-binary @/tmp/mask '{mask}' && rm /tmp/mask")
-    status, checks, data = told(healthy, "doctor")
+    start_app(healthy, "host1")
+    healthy.do("host1", f"{CONSUL_CURL} '{mask}?raw' > /tmp/mask")
+    start_app(healthy, "host2")
+    healthy.do("host1", f"{CONSUL_CURL} -X PUT --data-binary @/tmp/mask '{mask}' && rm /tmp/mask")
+    status, checks, data = run_with_report(healthy, "doctor")
     assert (status, checks) == (1, {"": ["addresses.free"]}), data
-    start(healthy, "host3")
-    shared = app(healthy, "host2")[0]
-    assert app(healthy, "host3")[0] == shared
-    status, checks, data = told(healthy, "doctor")
+    start_app(healthy, "host3")
+    shared = read_app_addresses(healthy, "host2")[0]
+    assert read_app_addresses(healthy, "host3")[0] == shared
+    status, checks, data = run_with_report(healthy, "doctor")
     assert (status, checks) == (1, {"": ["endpoints.duplicate"]}), data
     assert data["findings"][0]["seen"] == (
         f"{shared} on overweave is the address of app-host2 on host2 and app-host3 on host3"
@@ -170,15 +178,18 @@ def test_an_address_that_two_containers_have_is_given_to_one_of_them(healthy):
         "overweave: These stop for a moment: the connections of app-host3 on host3. Nobody is there to ask.\n"
         "  -> add --yes to go on without asking",
     )
-    with nothing_restarts(healthy):
-        repaired(healthy, "--yes")
-        assert app(healthy, "host2")[0] == shared
-        assert app(healthy, "host3")[0] != shared
-        assert alive(healthy) == directed(*HOSTS)
+    with assert_no_restarts(healthy):
+        repair_and_verify(healthy, "--yes")
+        assert read_app_addresses(healthy, "host2")[0] == shared
+        assert read_app_addresses(healthy, "host3")[0] != shared
+        assert find_reachable_pairs(healthy) == make_directed_pairs(*HOSTS)
 
 
-def gossip_of_host3(bed, flag, *protocols):
-    """-I closes it, -D opens it again. Where packets come in: one that can't send learns nothing of that."""
+def filter_host3_gossip(bed, flag, *protocols):
+    """Block (-I) or unblock (-D) the gossip of host3.
+
+    The rules drop incoming packets, because an engine draws no conclusion from a failure to send.
+    """
     address = bed.lab.host("host3").address
     for protocol in protocols:
         rule = f"-p {protocol} --dport 7946 -j DROP"
@@ -187,64 +198,67 @@ def gossip_of_host3(bed, flag, *protocols):
             bed.do(name, f"iptables {flag} INPUT -s {address} {rule}")
 
 
-def split(bed):
-    """Cut host3 off the gossip, until each side has buried the other.
+def split_gossip(bed):
+    """Cut host3 off the gossip, and wait until each side considers the other dead.
 
-    Returns the (monotonic) time in s from which each has given the other up: for 30 s it tells the dead that
-    they are dead, and they would answer (memberlist, GossipToTheDeadTime).
+    Return the monotonic time from which neither side contacts the other. For 30 s an engine still gossips to
+    dead members, and they would answer (memberlist, GossipToTheDeadTime).
     """
-    gossip_of_host3(bed, "-I", "tcp", "udp")
-    bed.undo.append(lambda: gossip_of_host3(bed, "-D", "tcp"))
-    bed.undo.append(lambda: gossip_of_host3(bed, "-D", "udp"))
+    filter_host3_gossip(bed, "-I", "tcp", "udp")
+    bed.undo.append(lambda: filter_host3_gossip(bed, "-D", "tcp"))
+    bed.undo.append(lambda: filter_host3_gossip(bed, "-D", "udp"))
 
-    def buried():
+    def is_split():
         bed.fab("status", "--json", str(bed.folder / "status.json"))
-        return [host["sees"] for host in load(bed.folder / "status.json")["hosts"]] == [1, 1, 0]
+        return [host["sees"] for host in load_json_report(bed.folder / "status.json")["hosts"]] == [1, 1, 0]
 
-    wait_for(buried, 120, "two islands")
+    wait_for(is_split, 120, "two islands")
     return time.monotonic() + 31
 
 
-def only_rules(checks):
-    """Whether all that is found are rules that drop the gossip: there are some."""
+def has_only_firewall_errors(checks):
+    """Return whether there are errors, and all of them are about firewall input rules."""
     return {check for found in checks.values() for check in found} == {"firewall.input"}
 
 
-def test_islands_are_healed_without_a_restart_and_the_dead_pairs_live(healthy):
+def test_repair_heals_gossip_split_without_restarts(healthy):
     """TCP stays closed until they are healed: every 30 s, an engine itself calls one that it holds for dead
     (serf, ReconnectInterval), and where that comes first there is nothing to heal."""
-    given_up = split(healthy)
-    start_all(healthy, "10.211.10")
-    assert alive(healthy) == directed("host1", "host2")
-    status, checks, data = told(healthy, "doctor")
+    given_up = split_gossip(healthy)
+    start_all_apps(healthy, "10.211.10")
+    assert find_reachable_pairs(healthy) == make_directed_pairs("host1", "host2")
+    status, checks, data = run_with_report(healthy, "doctor")
     assert (status, checks.pop("")) == (1, ["gossip.islands"]), data
     # And the rules that have split it.
-    assert only_rules(checks), data
+    assert has_only_firewall_errors(checks), data
     assert "the gossip is split: host1, host2 | host3" in [found["seen"] for found in data["findings"]]
     wait_for(lambda: time.monotonic() > given_up, 60, "the end of all hope")
     healthy.undo.pop()()
-    with nothing_restarts(healthy):
-        status, checks, data = told(healthy, "repair")
-        assert (status, only_rules(checks)) == (1, True), data
-        assert alive(healthy) == directed(*HOSTS)
+    with assert_no_restarts(healthy):
+        status, checks, data = run_with_report(healthy, "repair")
+        assert (status, has_only_firewall_errors(checks)) == (1, True), data
+        assert find_reachable_pairs(healthy) == make_directed_pairs(*HOSTS)
     healthy.mend()
     assert data["islands"] == [["host1", "host2"], ["host3"]]
     assert list(dict.fromkeys(stage["title"] for stage in data["stages"])) == ["gossip", "rows"]
-    nothing_is_left(healthy)
+    assert_nothing_to_repair(healthy)
 
 
-def test_rows_that_mislead_are_found_each_by_its_own_finding_and_set_right(healthy):
-    start_all(healthy, "10.211.20")
-    (a1, m1), (a2, m2), (_, m3) = (app(healthy, name) for name in HOSTS)
-    healthy.do("host1", f"{INSIDE} inside bridge fdb replace {m2} dev vxlan0 dst {NET}.13 self permanent")
-    healthy.do("host2", f"{INSIDE} inside bridge fdb del {m3} dev vxlan0 dst {NET}.13 self")
-    healthy.do("host3", f"{INSIDE} inside ip neigh replace {a1} lladdr {m2} dev vxlan0 nud permanent")
+def test_wrong_fdb_and_neighbour_entries_are_reported_and_repaired(healthy):
+    start_all_apps(healthy, "10.211.20")
+    (a1, m1), (a2, m2), (_, m3) = (read_app_addresses(healthy, name) for name in HOSTS)
+    healthy.do(
+        "host1", f"{DEFINE_INSIDE} inside bridge fdb replace {m2} dev vxlan0 dst {NET}.13 self permanent"
+    )
+    healthy.do("host2", f"{DEFINE_INSIDE} inside bridge fdb del {m3} dev vxlan0 dst {NET}.13 self")
+    healthy.do("host3", f"{DEFINE_INSIDE} inside ip neigh replace {a1} lladdr {m2} dev vxlan0 nud permanent")
     healthy.do(
         "host3",
-        f"{INSIDE} inside ip neigh replace 10.211.9.9 lladdr 02:42:0a:d3:09:09 dev vxlan0 nud permanent\n"
+        f"{DEFINE_INSIDE} "
+        "inside ip neigh replace 10.211.9.9 lladdr 02:42:0a:d3:09:09 dev vxlan0 nud permanent\n"
         f"inside bridge fdb replace 02:42:0a:d3:09:09 dev vxlan0 dst {NET}.11 self permanent",
     )
-    status, checks, data = told(healthy, "doctor")
+    status, checks, data = run_with_report(healthy, "doctor")
     assert (status, checks) == (
         1,
         {"host1": ["rows.vtep"], "host2": ["rows.forwarding"], "host3": ["rows.mac"]},
@@ -255,30 +269,30 @@ def test_rows_that_mislead_are_found_each_by_its_own_finding_and_set_right(healt
     )
     assert [finding["seen"] for finding in data["findings"] if finding["severity"] == "error"] == [
         f"the FDB entry for app-host2 on host2 ({a2} on overweave) leads to {NET}.13, not to {NET}.12",
-        f"no FDB entry for app-host3 on host3 ({app(healthy, 'host3')[0]} on overweave)",
+        f"no FDB entry for app-host3 on host3 ({read_app_addresses(healthy, 'host3')[0]} on overweave)",
         f"the neighbour entry for app-host1 on host1 ({a1} on overweave) has the MAC {m2}, not {m1}",
     ]
     assert "in this order: FDB and neighbour entries\n" in healthy.fab("repair", "--dry-run").ok().out
     # Only these: what a container has learned from a wrong neighbour row it keeps for up to a minute.
-    assert alive(healthy, ("host1", "host2")) == set()
-    with nothing_restarts(healthy):
-        repaired(healthy)
-        assert alive(healthy) == directed(*HOSTS)
+    assert find_reachable_pairs(healthy, ("host1", "host2")) == set()
+    with assert_no_restarts(healthy):
+        repair_and_verify(healthy)
+        assert find_reachable_pairs(healthy) == make_directed_pairs(*HOSTS)
 
 
-def test_endpoints_of_a_host_that_is_off_for_good_are_disconnected_and_their_names_are_free(healthy):
-    start_all(healthy, "10.211.30")
+def test_repair_gone_disconnects_dead_host_endpoints_and_frees_names(healthy):
+    start_all_apps(healthy, "10.211.30")
     host3 = healthy.lab.host("host3")
-    address = app(healthy, "host3")[0]
+    address = read_app_addresses(healthy, "host3")[0]
     healthy.undo.append(lambda: faults.power_on(host3))
     faults.power_off(host3)
     rest = ("-H", "host1,host2")
-    status, checks, data = told(healthy, "doctor", *rest)
+    status, checks, data = run_with_report(healthy, "doctor", *rest)
     assert (status, checks) == (0, {}), data
     assert "2 endpoints of " in str(data["findings"])
 
     def stale():
-        status, checks, _ = told(healthy, "doctor", *rest)
+        status, checks, _ = run_with_report(healthy, "doctor", *rest)
         return (status, checks) == (1, {"": ["endpoints.stale", "endpoints.stale"]})
 
     wait_for(stale, 60, "the end of what host3 has registered")
@@ -287,12 +301,12 @@ def test_endpoints_of_a_host_that_is_off_for_good_are_disconnected_and_their_nam
         ("docker", "run", "--rm", "--name", "app-host3", "--network", "overweave", image, "true")
     )
     assert "endpoint with name app-host3 already exists in network overweave" in taken.output
-    with nothing_restarts(healthy, ("host1", "host2")):
+    with assert_no_restarts(healthy, ("host1", "host2")):
         unsaid = healthy.fab("repair", "--yes", *rest)
         assert unsaid.status == 1, unsaid
         assert stale()
         gone = f"{NET}.13"
-        repaired(healthy, *rest, "--gone", gone)
+        repair_and_verify(healthy, *rest, "--gone", gone)
         run = f"docker run -d --name app-host3 --network overweave --ip %s {image} sleep 9999"
         healthy.do("host2", f"{run % address} && docker rm -f app-host3")
         # Engines remember where the old one was (moby#52661): one with another address is there at once.
@@ -306,13 +320,13 @@ def test_endpoints_of_a_host_that_is_off_for_good_are_disconnected_and_their_nam
         "systemctl stop docker.socket docker; rm /var/lib/docker/network/files/local-kv.db\n"
         "systemctl start docker",
     )
-    wait_for(lambda: found(healthy, "repair", "--yes") == (0, {}), 60, "host3 back in the network")
+    wait_for(lambda: run_for_errors(healthy, "repair", "--yes") == (0, {}), 60, "host3 back in the network")
 
 
-def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_again(healthy):
+def test_repair_removes_stale_vxlan_device_so_containers_can_join(healthy):
     """An engine leaves it in the host's own namespace when it dies between making and moving it. One that
     meets it fails with it, and then goes on failing: it has to restart."""
-    start(healthy, "host1", "--ip 10.211.40.1")
+    start_app(healthy, "host1", "--ip 10.211.40.1")
     vni = healthy.vni()
     left = f"ip link add vx-{vni:06x}-left type vxlan id {vni} dstport 4789"
     anchor = "overweave-anchor-overweave-host2"
@@ -320,15 +334,15 @@ def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_ag
     # systemd takes so many starts in so short a time for an engine that can't run.
     begin = f"{left}; systemctl reset-failed docker docker.socket; systemctl start docker"
     healthy.do("host2", f"{no_anchor}; {begin}")
-    status, checks, data = told(healthy, "doctor")
+    status, checks, data = run_with_report(healthy, "doctor")
     assert (status, checks) == (1, {"host2": ["vxlan.left"]}), data
-    with nothing_restarts(healthy):
-        repaired(healthy)
-        start(healthy, "host2", "--ip 10.211.40.2")
-        assert alive(healthy, ("host1", "host2")) == directed("host1", "host2")
+    with assert_no_restarts(healthy):
+        repair_and_verify(healthy)
+        start_app(healthy, "host2", "--ip 10.211.40.2")
+        assert find_reachable_pairs(healthy, ("host1", "host2")) == make_directed_pairs("host1", "host2")
     healthy.do("host2", f"docker update --restart always {anchor}; systemctl stop docker.socket docker")
     healthy.do("host2", begin)
-    status, checks, data = told(healthy, "doctor")
+    status, checks, data = run_with_report(healthy, "doctor")
     assert (status, checks) == (1, {"host2": ["vxlan.left", "vxlan.namespace"]}), data
     assert "another vxlan device had the VNI and port of a network" in str(data["findings"])
     unasked = healthy.fab("repair")
@@ -338,35 +352,35 @@ def test_a_vxlan_device_of_a_killed_engine_is_removed_and_containers_can_join_ag
         "  -> add --yes to go on without asking",
     )
     # What needs no question is done.
-    assert found(healthy, "doctor") == (1, {"host2": ["vxlan.namespace"]})
+    assert run_for_errors(healthy, "doctor") == (1, {"host2": ["vxlan.namespace"]})
     # One that no policy starts, and that stops with the engine, runs again afterwards.
     healthy.do("host2", f"docker run -d --name app-plain {healthy.wanted()['images']['probe']} sleep 10000")
-    with nothing_restarts(healthy, ("host1", "host3")):
-        repaired(healthy, "--yes")
+    with assert_no_restarts(healthy, ("host1", "host3")):
+        repair_and_verify(healthy, "--yes")
     assert "app-plain" in healthy.do("host2", "docker ps --format '{{.Names}}'")
     healthy.do("host2", "docker start app-host2")
-    assert alive(healthy, ("host1", "host2")) == directed("host1", "host2")
+    assert find_reachable_pairs(healthy, ("host1", "host2")) == make_directed_pairs("host1", "host2")
 
 
-def test_a_healthy_fleet_with_containers_that_come_and_go_is_never_blamed(healthy):
+def test_doctor_reports_no_errors_during_container_churn(healthy):
     """Doctor looks while containers start and stop on every host."""
-    over = threading.Event()
+    stop = threading.Event()
     image = healthy.wanted()["images"]["probe"]
 
     def churn(name):
         for number in itertools.count(1):
-            if over.is_set():
+            if stop.is_set():
                 return
             address = f"10.211.5{name[-1]}.{number}"
             run = f"docker run -d --rm --name app-{name}-{number} --network overweave --ip {address} {image}"
             healthy.do(name, f"{run} sleep 9999 && docker kill app-{name}-{number}")
 
     with ThreadPoolExecutor(len(HOSTS)) as pool:
-        going = [pool.submit(churn, name) for name in HOSTS]
+        futures = [pool.submit(churn, name) for name in HOSTS]
         try:
-            looks = [found(healthy, "doctor") for _ in range(3)]
+            results = [run_for_errors(healthy, "doctor") for _ in range(3)]
         finally:
-            over.set()
-        for each in going:
-            each.result()
-    assert looks == [(0, {})] * 3
+            stop.set()
+        for future in futures:
+            future.result()
+    assert results == [(0, {})] * 3

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import DROP_IN, GREEN, NOTHING_TO_DO, as_made
+from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, NOTHING_TO_DO, get_persistent_state
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 FOLDER = DROP_IN.rpartition("/")[0]
-FORMER = f"{FOLDER}/90-overweave.conf"
+FORMER_DROP_IN = f"{FOLDER}/90-overweave.conf"
 OVERRIDE = f"{FOLDER}/override.conf"
-LINE = "/usr/sbin/dockerd -H fd:// --containerd=/run/containerd/containerd.sock"
+DOCKERD_COMMAND = "/usr/sbin/dockerd -H fd:// --containerd=/run/containerd/containerd.sock"
 
 
-def override(bed, host, line):
-    """What `systemctl edit docker` does."""
+def write_unit_override(bed, host, line):
+    """Override the engine's ExecStart, as `systemctl edit docker` does."""
     bed.do(
         host,
         f"mkdir -p {FOLDER}; printf '[Service]\\nExecStart=\\nExecStart=%s\\n' '{line}' > {OVERRIDE}\n"
@@ -22,44 +22,44 @@ def override(bed, host, line):
     )
 
 
-def arguments(bed, host):
+def read_engine_arguments(bed, host):
     return bed.do(host, r"tr '\0' ' ' < /proc/$(systemctl show -p MainPID --value docker.service)/cmdline")
 
 
-def test_an_override_of_the_user_counts_before_and_after(clean):
+def test_deploy_honours_user_unit_override_and_later_edits(clean):
     clean.undo += [lambda: clean.do("host1", f"rm -rf {FOLDER}; systemctl daemon-reload"), clean.make_clean]
-    override(clean, "host1", f"{LINE} --log-level=warn")
+    write_unit_override(clean, "host1", f"{DOCKERD_COMMAND} --log-level=warn")
     clean.do("host1", "systemctl restart docker")
     before = clean.state()
-    assert GREEN in clean.deploy().ok().out
-    assert " --log-level=warn --cluster-store=" in arguments(clean, "host1")
-    override(clean, "host1", f"{LINE} --log-level=error")
-    assert GREEN in clean.deploy().ok().out
-    assert " --log-level=error --cluster-store=" in arguments(clean, "host1")
-    override(clean, "host1", f"{LINE} --log-level=warn")
+    assert ALL_PAIRS_GREEN in clean.deploy().ok().out
+    assert " --log-level=warn --cluster-store=" in read_engine_arguments(clean, "host1")
+    write_unit_override(clean, "host1", f"{DOCKERD_COMMAND} --log-level=error")
+    assert ALL_PAIRS_GREEN in clean.deploy().ok().out
+    assert " --log-level=error --cluster-store=" in read_engine_arguments(clean, "host1")
+    write_unit_override(clean, "host1", f"{DOCKERD_COMMAND} --log-level=warn")
     clean.fab("destroy-overlay", "--yes").ok()
-    assert as_made(clean.state()) == as_made(before)
+    assert get_persistent_state(clean.state()) == get_persistent_state(before)
 
 
-def test_a_fleet_with_drop_ins_of_an_earlier_version_goes_on(deployed):
+def test_legacy_drop_in_is_renamed_only_on_hosts_with_override(deployed):
     deployed.undo.append(deployed.make_clean)
     pids = deployed.pids()
     for host in deployed.hosts:
-        deployed.do(host.name, f"mv {DROP_IN} {FORMER}; systemctl daemon-reload")
+        deployed.do(host.name, f"mv {DROP_IN} {FORMER_DROP_IN}; systemctl daemon-reload")
     assert deployed.deploy().ok().out == NOTHING_TO_DO
     own_line = deployed.do("host2", "sed -n 's/^ExecStart=//p' /lib/systemd/system/docker.service").strip()
-    override(deployed, "host2", own_line)
-    override(deployed, "host3", f"{LINE} --log-level=warn")
+    write_unit_override(deployed, "host2", own_line)
+    write_unit_override(deployed, "host3", f"{DOCKERD_COMMAND} --log-level=warn")
     ran = deployed.deploy().ok()
     assert f"write {DROP_IN} in place of 90-overweave.conf" in ran.out
     now = deployed.pids()
     assert now[:2] == pids[:2], "their engines had the flags, and went on"
-    assert " --log-level=warn --cluster-store=" in arguments(deployed, "host3")
+    assert " --log-level=warn --cluster-store=" in read_engine_arguments(deployed, "host3")
     files = [deployed.do(host.name, f"ls {FOLDER}").split() for host in deployed.hosts]
     moved = ["override.conf", "zz-overweave.conf"]
     assert files == [["90-overweave.conf"], moved, moved]
     deployed.do("host2", "systemctl restart docker")
-    assert " --cluster-store=" in arguments(deployed, "host2")
+    assert " --cluster-store=" in read_engine_arguments(deployed, "host2")
     dry = deployed.deploy("--dry-run").ok()
     assert "overweave.conf" not in dry.out
     deployed.fab("destroy-overlay", "--yes").ok()

@@ -7,45 +7,49 @@ from xml.etree import ElementTree
 
 import pytest
 from jsonschema import Draft202012Validator
-from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, changes, load
+from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NOTHING_TO_DO, diff_full_state, load_json_report
 from tests.lab.marks import on_both, on_current
 
 pytestmark = pytest.mark.lab
 
-RULE = "FORWARD -i docker_gwbridge -j DROP"
+DROP_EGRESS_RULE = "FORWARD -i docker_gwbridge -j DROP"
 
 
-def reported(bed, task, **more):
-    """Run a task with all reports. Returns how it ended, and their files."""
+def run_with_all_reports(bed, task, **more):
+    """Run a task with every report format; return its result and the report files."""
     files = {kind: bed.folder / f"egress.{kind}" for kind in ("json", "junit", "prometheus", "html")}
     return bed.fab(task, *(f"--{kind}={path}" for kind, path in files.items()), **more), files
 
 
-def failed_tests(files):
+def list_junit_failures(files):
     cases = ElementTree.parse(files["junit"]).iter("testcase")
     return [(case.get("classname"), case.get("name")) for case in cases if case.find("failure") is not None]
 
 
-def states(files):
-    proof = load(files["json"])
-    Draft202012Validator(load(CHECKOUT / "docs/reference/proof.schema.json")).validate(proof)
-    return [(one["from"], one["to"], one["state"]) for one in proof["egress"] if one["state"] != "passed"]
+def list_unpassed_egress(files):
+    proof = load_json_report(files["json"])
+    Draft202012Validator(load_json_report(CHECKOUT / "docs/reference/proof.schema.json")).validate(proof)
+    return [
+        (probe["from"], probe["to"], probe["state"])
+        for probe in proof["egress"]
+        if probe["state"] != "passed"
+    ]
 
 
 @on_both
-def test_a_deployment_is_red_until_egress_works_or_is_accepted(deployed):
+def test_deploy_fails_on_broken_egress_unless_accepted(deployed):
     before = deployed.state()
     deployed.undo.append(lambda: deployed.deploy().ok())
-    deployed.do("host2", f"iptables -I {RULE}")
-    deployed.undo.append(lambda: deployed.do("host2", f"iptables -D {RULE}"))
+    deployed.do("host2", f"iptables -I {DROP_EGRESS_RULE}")
+    deployed.undo.append(lambda: deployed.do("host2", f"iptables -D {DROP_EGRESS_RULE}"))
 
-    ran, files = reported(deployed, "deploy-overlay")
+    ran, files = run_with_all_reports(deployed, "deploy-overlay")
     assert ran.status == 1, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert "cause: host2: its anchor container can't reach another host: no answer from " in ran.out
     assert ran.err.count("proof: 6 directed pairs") == 1
-    assert states(files) == [("host2", "another host", "failed")]
-    assert failed_tests(files) == [("overweave.egress", "host2 -> another host")]
+    assert list_unpassed_egress(files) == [("host2", "another host", "failed")]
+    assert list_junit_failures(files) == [("overweave.egress", "host2 -> another host")]
     assert 'overweave_proof_green{network="overweave"} 0\n' in files["prometheus"].read_text()
 
     # As on a terminal, both streams are one.
@@ -58,28 +62,28 @@ def test_a_deployment_is_red_until_egress_works_or_is_accepted(deployed):
         shown, _ = process.communicate()
     assert (process.returncode, shown.splitlines()[-1]) == (1, "NOT healthy: 1 probe failed"), shown
     assert "\nlog: " in shown
-    assert failed_tests(files) == [
+    assert list_junit_failures(files) == [
         ("overweave.check.egress", "host2"),
         ("overweave.check.verdict", "healthy"),
     ]
     assert 'overweave_healthy{network="overweave"} 0\n' in files["prometheus"].read_text()
-    assert RULE in files["html"].read_text()
+    assert DROP_EGRESS_RULE in files["html"].read_text()
 
     accept = {"check": {"accept": [{"finding": "egress"}]}}
     inventory = deployed.write("accept.yml", deployed.wanted() | accept)
     ran = deployed.deploy(inventory=inventory).ok()
     assert "egress from the anchors: 2 passed, 1 accepted\n" in ran.out, "the check has recorded no proof"
     assert deployed.deploy(inventory=inventory).out == NOTHING_TO_DO
-    assert changes(before, deployed.state()) == []
+    assert diff_full_state(before, deployed.state()) == []
 
 
 @pytest.mark.long
 @on_current
-def test_the_targets_of_the_inventory_are_part_of_it(deployed):
+def test_deploy_probes_inventory_egress_targets(deployed):
     deployed.undo.append(lambda: deployed.deploy().ok())
     ssh, closed = (f"{deployed.lab.host('host1').address}:{port}" for port in (22, 7))
     inventory = deployed.write("targets.yml", deployed.wanted() | {"check": {"egress": [ssh, closed]}})
-    ran, files = reported(deployed, "deploy-overlay", inventory=inventory)
+    ran, files = run_with_all_reports(deployed, "deploy-overlay", inventory=inventory)
     assert ran.status == 1, ran
-    assert states(files) == [(host.name, closed, "failed") for host in deployed.hosts]
+    assert list_unpassed_egress(files) == [(host.name, closed, "failed") for host in deployed.hosts]
     assert f"cause: host1, host2, host3: its anchor container can't reach {closed}: a reset " in ran.out

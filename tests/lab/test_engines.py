@@ -8,48 +8,59 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import CHECKOUT, NOTHING_TO_DO, SLOT, bed_of, changes, differences, fresh
-from tests.lab.pages import steps
+from tests.lab.bed import (
+    CHECKOUT,
+    NOTHING_TO_DO,
+    SLOT,
+    create_fresh_lab,
+    diff_full_state,
+    diff_persistent_state,
+    open_bed,
+)
+from tests.lab.pages import parse_page_steps
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 ENGINES = ("20.10-consul", "20.10-etcd", "26", "28")
-NAME = f"e{SLOT}"
+LAB_NAME = f"e{SLOT}"
 PAGE = (CHECKOUT / "docs/containers.md").read_text()
 IMAGE = "busybox:1.36"
-"""That of the page."""
+"""The image that docs/containers.md uses."""
 
 
 @pytest.fixture
 def mixed(tmp_path_factory):
-    lab = fresh(NAME, hosts=len(ENGINES), subnet=f"10.98.{70 + SLOT}.0/24", engines=ENGINES)
-    with bed_of(lab, tmp_path_factory.mktemp("engines")) as bed:
+    lab = create_fresh_lab(LAB_NAME, hosts=len(ENGINES), subnet=f"10.98.{70 + SLOT}.0/24", engines=ENGINES)
+    with open_bed(lab, tmp_path_factory.mktemp("engines")) as bed:
         bed.make_clean()
         bed.write(bed.inventory.name, bed.wanted() | {"network": {"name": "kamal"}})
         yield bed
 
 
-def commands(section):
-    """Those of a section of the page, each with its host."""
+def list_documented_commands(section):
+    """Return the commands in a section of docs/containers.md, each with its host."""
     text = PAGE.partition(f"\n## {section}\n")[2].partition("\n## ")[0]
-    return [(step.host, step.command.replace("overweave", "kamal")) for step in steps(text)]
+    return [(step.host, step.command.replace("overweave", "kamal")) for step in parse_page_steps(text)]
 
 
-def answer(bed, host, command):
-    """What a command says as soon as it succeeds. Whoever types is slower than a container starts."""
-    said = []
+def retry_until_success(bed, host, command):
+    """Repeat a command until it succeeds, and return its output.
+
+    A person who types the commands is slower than a container starts, and needs no retry.
+    """
+    results = []
 
     def done():
-        said[:] = [bed.lab.host(host).run(("sh", "-c", f"cd /root; {command}"))]
-        return said[0].ok
+        results[:] = [bed.lab.host(host).run(("sh", "-c", f"cd /root; {command}"))]
+        return results[0].ok
 
     try:
         wait_for(done, 15, command)
     except DeadlineExceeded:
-        raise AssertionError(f"{host}: {command}: {said[0].output}") from None
-    return said[0].stdout
+        raise AssertionError(f"{host}: {command}: {results[0].output}") from None
+    return results[0].stdout
 
 
 def check_swarm_is_chosen(mixed):
@@ -58,14 +69,16 @@ def check_swarm_is_chosen(mixed):
     assert newest.startswith("28."), "of a Debian that still changes"
     assert versions == {"host1": "20.10.5+dfsg1", "host2": "20.10.24+dfsg1", "host3": "26.1.5+dfsg1"}
     listed = [line.split() for line in mixed.fab("lab.list").ok().out.splitlines()]
-    assert [line[1:3] for line in listed if line[0] == NAME] == [
+    assert [line[1:3] for line in listed if line[0] == LAB_NAME] == [
         ["host1", "20.10-consul"],
         ["host2", "20.10-etcd"],
         ["host3", "26"],
         ["host4", "28"],
     ]
-    told = mixed.fab("backends").ok().out
-    assert "auto: swarm, for host2 has Docker 20.10.24+dfsg1, built without Consul, and 2 more" in told, told
+    output = mixed.fab("backends").ok().out
+    assert "auto: swarm, for host2 has Docker 20.10.24+dfsg1, built without Consul, and 2 more" in output, (
+        output
+    )
     before = mixed.state()
     refused = mixed.deploy("--backend", "consul")
     assert refused.status == 4
@@ -77,11 +90,12 @@ def check_swarm_is_chosen(mixed):
         f"host4: Docker {newest} has no cluster store: it was removed after 20.10\n"
         "  -> use the engines' own swarm instead: `--backend swarm`"
     )
-    assert changes(before, mixed.state()) == []
+    assert diff_full_state(before, mixed.state()) == []
 
 
 def check_table_of_engines_in_the_manual(mixed):
-    """What is proven there, other tests prove: those of Consul, of etcd, and the next step."""
+    """Compare the manual's engine table with `fab backends`. The Consul and etcd tests and the next step
+    supply the proofs."""
     hosts = json.loads(mixed.fab("backends", "--json", "-").ok().out)["hosts"]
     lines = (CHECKOUT / "docs/backends.md").read_text().partition("backend_matrix.py")[2].splitlines()
     rows = {line.split("|")[1].strip(" `"): line.split("|")[2:-1] for line in lines if line.startswith("| ")}
@@ -95,15 +109,15 @@ def check_table_of_engines_in_the_manual(mixed):
 
 
 def deploy_in_place_of_kamals_bridge(mixed):
-    """In the place of a network that each host has for itself, because Kamal has run there."""
+    """Replace the local network that Kamal has created on each host with the overlay."""
     (image,) = (name for name in mixed.wanted()["images"]["archives"] if name.startswith("busybox:"))
     archive = Path(mixed.wanted()["images"]["archives"][image]).read_bytes()
     for host in mixed.hosts:
         assert host.run(("docker", "load"), stdin=archive).ok
         mixed.do(host.name, f"docker tag {image} {IMAGE}; docker rmi {image}; docker network create kamal")
-        mixed.do(host.name, PROXY)
+        mixed.do(host.name, RUN_PROXY)
     before = mixed.pids()
-    (_, leave), (_, come_back) = commands("With Kamal")
+    (_, leave), (_, come_back) = list_documented_commands("With Kamal")
     for host in mixed.hosts:
         mixed.do(host.name, f"cd /root; {leave}")
     ran = mixed.deploy("--backend", "auto", "--replace-network").ok()
@@ -115,44 +129,47 @@ def deploy_in_place_of_kamals_bridge(mixed):
     assert mixed.pids() == before, "no engine restarts"
     state = mixed.state()
     assert mixed.deploy().ok().out == NOTHING_TO_DO
-    assert changes(state, mixed.state()) == []
+    assert diff_full_state(state, mixed.state()) == []
 
 
 RUN = "docker run --detach --restart unless-stopped --network kamal"
-PROXY = f"{RUN} --name kamal-proxy {IMAGE} sleep 1d"
-APP = f"{RUN} --name shop-web-1a2b {IMAGE} httpd -f -h /etc"
-ACCESSORY = f"{RUN} --name shop-db {IMAGE} sleep 1d"
+RUN_PROXY = f"{RUN} --name kamal-proxy {IMAGE} sleep 1d"
+RUN_APP = f"{RUN} --name shop-web-1a2b {IMAGE} httpd -f -h /etc"
+RUN_ACCESSORY = f"{RUN} --name shop-db {IMAGE} sleep 1d"
 
 
 def run_kamals_commands(mixed):
-    """By the commands that Kamal 2 sends to servers: all of them have the proxy, and two the app."""
+    """Run the commands that Kamal 2 sends to servers: all hosts have the proxy, and two have the app."""
     for host in mixed.hosts:
         found = host.run(("docker", "network", "create", "kamal"))
         assert (found.ok, "already exists" in found.stderr) == (False, True), "the words that Kamal looks for"
-    mixed.do("host1", ACCESSORY)
+    mixed.do("host1", RUN_ACCESSORY)
     for name in ("host2", "host4"):
-        mixed.do(name, APP)
+        mixed.do(name, RUN_APP)
         app = mixed.do(name, "docker ps --quiet --filter name=shop-web").strip()
         assert (
-            answer(mixed, name, f"docker exec kamal-proxy wget -q -O - http://{app}/hostname") == f"{app}\n"
+            retry_until_success(mixed, name, f"docker exec kamal-proxy wget -q -O - http://{app}/hostname")
+            == f"{app}\n"
         )
-        answer(mixed, name, "docker exec shop-web-1a2b ping -c 1 shop-db")
+        retry_until_success(mixed, name, "docker exec shop-web-1a2b ping -c 1 shop-db")
 
 
 def run_compose_project_on_two_hosts(mixed):
     file = re.findall(r"^```yaml\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    here = {"host1": "host4", "host2": "host3"}
-    for name in here.values():
+    lab_hosts = {"host1": "host4", "host2": "host3"}
+    for name in lab_hosts.values():
         mixed.do(name, f"cat > /root/compose.yml <<'END'\n{file[0].replace('overweave', 'kamal')}\nEND")
-    *start, (asks, question) = commands("With Docker Compose")
+    *start, (client_host, request) = list_documented_commands("With Docker Compose")
     for name, command in start:
-        mixed.do(here[name], f"cd /root; {command}")
-    api = mixed.do(here["host1"], "docker ps --quiet --filter name=shop-api").strip()
-    assert answer(mixed, here[asks], question) == f"{api}\n"
+        mixed.do(lab_hosts[name], f"cd /root; {command}")
+    api = mixed.do(lab_hosts["host1"], "docker ps --quiet --filter name=shop-api").strip()
+    assert retry_until_success(mixed, lab_hosts[client_host], request) == f"{api}\n"
     # In a swarm the same service may run on both.
-    mixed.do(here["host2"], "cd /root; docker compose up -d shop-api")
-    both = "docker compose exec shop-client nslookup shop-api | grep -c ^Address.*10.211"
-    wait_for(lambda: answer(mixed, here["host2"], both) == "2\n", 15, "two addresses")
+    mixed.do(lab_hosts["host2"], "cd /root; docker compose up -d shop-api")
+    count_addresses = "docker compose exec shop-client nslookup shop-api | grep -c ^Address.*10.211"
+    wait_for(
+        lambda: retry_until_success(mixed, lab_hosts["host2"], count_addresses) == "2\n", 15, "two addresses"
+    )
 
 
 def destroy_without_a_trace(mixed):
@@ -160,10 +177,10 @@ def destroy_without_a_trace(mixed):
         users = "docker ps -aq --filter name=shop --filter name=kamal-proxy"
         mixed.do(host.name, f"docker rm -f $({users}); docker rmi {IMAGE}")
     mixed.fab("destroy-overlay", "--yes").ok()
-    assert differences(mixed.pristine, mixed.state()) == []
+    assert diff_persistent_state(mixed.pristine, mixed.state()) == []
 
 
-def test_life_cycle_on_four_engines_with_kamal_and_compose(mixed):
+def test_overlay_across_four_engine_versions_supports_kamal_and_compose(mixed):
     check_swarm_is_chosen(mixed)
     check_table_of_engines_in_the_manual(mixed)
     deploy_in_place_of_kamals_bridge(mixed)

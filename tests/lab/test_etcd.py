@@ -1,4 +1,4 @@
-"""A store in etcd, on engines that have no other: the same overlay, the same proof, nothing left behind."""
+"""The overlay with an etcd store, on engines that support no other store: deploy, prove and destroy."""
 
 from __future__ import annotations
 
@@ -7,16 +7,24 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.contract import etcds
-from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, changes, differences, fresh, load
-from tests.lab.pages import walk
+from tests.lab.bed import (
+    NOTHING_TO_DO,
+    SLOT,
+    create_fresh_lab,
+    diff_full_state,
+    diff_persistent_state,
+    load_json_report,
+    open_bed,
+)
+from tests.lab.pages import run_page
 from tests.lab.variety import vary_hosts
 
 from overweave.core.command import Secret
 from overweave.lab import faults
-from overweave.remote.clients.etcd import SECONDS, EtcdHttp
+from overweave.remote.clients.etcd import TIMEOUT_SECONDS, EtcdHttp
 from overweave.remote.clients.tls import TlsStream
 from overweave.remote.stores.common import TLS
-from overweave.remote.stores.etcd import TRUSTED
+from overweave.remote.stores.etcd import TRUSTED_CA_FILE
 
 pytestmark = pytest.mark.lab
 
@@ -27,23 +35,25 @@ SERVERS = ("host1", "host2", "host3")
 @pytest.fixture
 def etcd(tmp_path_factory):
     """Four hosts of Debian 12, three of which will carry a server."""
-    lab = fresh(f"k{SLOT}", hosts=4, subnet=f"10.98.{220 + SLOT}.0/24", engines=["20.10-etcd"])
-    with bed_of(lab, tmp_path_factory.mktemp("etcd")) as bed:
+    lab = create_fresh_lab(f"k{SLOT}", hosts=4, subnet=f"10.98.{220 + SLOT}.0/24", engines=["20.10-etcd"])
+    with open_bed(lab, tmp_path_factory.mktemp("etcd")) as bed:
         vary_hosts(bed)
         yield bed
 
 
-def status(bed):
+def run_store_status(bed):
     report = bed.folder / "status.json"
     ran = bed.fab("store-status", "--json", str(report))
-    return ran, load(report)
+    return ran, load_json_report(report)
 
 
-def store_of(bed):
-    """Its API, as somebody with the certificate of host1."""
-    shown = Secret(bed.do("host1", f"cat {TLS}"))
-    at = (bed.lab.host("host1").address, 2379)
-    return EtcdHttp(lambda: TlsStream(socket.create_connection(at), shown, seconds=SECONDS), "etcd")
+def connect_to_etcd(bed):
+    """Return an etcd client that authenticates with the certificate of host1."""
+    certificate = Secret(bed.do("host1", f"cat {TLS}"))
+    endpoint = (bed.lab.host("host1").address, 2379)
+    return EtcdHttp(
+        lambda: TlsStream(socket.create_connection(endpoint), certificate, seconds=TIMEOUT_SECONDS), "etcd"
+    )
 
 
 def deploy_and_check_access(etcd):
@@ -52,21 +62,21 @@ def deploy_and_check_access(etcd):
     assert GREEN in ran.out
     state = etcd.state()
     assert etcd.deploy().ok().out == NOTHING_TO_DO
-    assert changes(state, etcd.state()) == []
+    assert diff_full_state(state, etcd.state()) == []
     for where in ("127.0.0.1", etcd.lab.host("host1").address):
-        ask = ("curl", "-fsS", "--cacert", TRUSTED, f"https://{where}:2379/v2/keys/docker")
+        ask = ("curl", "-fsS", "--cacert", TRUSTED_CA_FILE, f"https://{where}:2379/v2/keys/docker")
         assert not etcd.lab.host("host1").run(ask).ok
         assert etcd.lab.host("host1").run((*ask, "--cert", TLS)).ok, "who has one of the fleet's gets in"
-    etcds.holds(store_of(etcd))
+    etcds.assert_etcd_contract(connect_to_etcd(etcd))
     assert "store: etcd on host1, host2, host3, leader " in etcd.fab("status").ok().out
     assert "nothing found" in etcd.fab("doctor").ok().out
-    ran, told = status(etcd)
-    assert (ran.status, told["healthy"], told["store"]) == (0, True, "etcd"), told
-    assert [(its["name"], its["state"], its["version"]) for its in told["servers"]] == [
+    ran, report = run_store_status(etcd)
+    assert (ran.status, report["healthy"], report["store"]) == (0, True, "etcd"), report
+    assert [(entry["name"], entry["state"], entry["version"]) for entry in report["servers"]] == [
         (name, "alive", "3.4.23") for name in SERVERS
     ]
-    assert [its["leader"] for its in told["servers"]].count(True) == 1
-    assert [(its["host"], its["registered"]) for its in told["engines"]] == [
+    assert [entry["leader"] for entry in report["servers"]].count(True) == 1
+    assert [(entry["host"], entry["registered"]) for entry in report["engines"]] == [
         (host.name, True) for host in etcd.hosts
     ]
     refused = etcd.fab("rotate-gossip-key")
@@ -78,12 +88,12 @@ def deploy_and_check_access(etcd):
 
 
 def reach_containers_by_name(etcd):
-    """As the page tells it that people learn it by."""
+    """Follow the tutorial page in which containers reach each other by name."""
     etcd.undo += [
         lambda: etcd.do("host1", "docker rm -f web"),
         lambda: etcd.do("host2", "docker rm -f client"),
     ]
-    walk(etcd, "overlay-by-etcd")
+    run_page(etcd, "overlay-by-etcd")
     etcd.mend()
 
 
@@ -112,7 +122,7 @@ def restore_lost_data(etcd):
 
 
 @pytest.mark.long
-def test_a_server_is_lost_and_comes_back(etcd):
+def test_etcd_server_rejoins_after_power_loss_stop_and_data_loss(etcd):
     etcd.deploy().ok()
     host2 = etcd.lab.host("host2")
     faults.power_off(host2)
@@ -121,11 +131,14 @@ def test_a_server_is_lost_and_comes_back(etcd):
     # While its own server has no leader yet, an engine waits for it, question by question.
     etcd.prove(GREEN, 120)
     etcd.do("host3", "docker stop etcd")
-    told = etcd.fab("doctor")
-    assert (told.status, "host3: its server of etcd does not run" in told.out) == (1, True), told
-    ran, told = status(etcd)
-    assert (ran.status, [its["state"] for its in told["servers"]]) == (1, ["alive", "alive", "failed"])
-    assert [line for line in told["problems"] if not line.startswith("server host3 has failed: ")] == []
+    report = etcd.fab("doctor")
+    assert (report.status, "host3: its server of etcd does not run" in report.out) == (1, True), report
+    ran, report = run_store_status(etcd)
+    assert (ran.status, [server["state"] for server in report["servers"]]) == (
+        1,
+        ["alive", "alive", "failed"],
+    )
+    assert [line for line in report["problems"] if not line.startswith("server host3 has failed: ")] == []
     assert GREEN in etcd.deploy().ok().out
 
     pids = etcd.pids()
@@ -139,8 +152,8 @@ def test_a_server_is_lost_and_comes_back(etcd):
     assert "remove the server host2 at " in joined.err
     assert joined.err.endswith("done: the store's servers are on host1, host2, host3\n")
     assert etcd.pids() == pids, "the list is the same, and no engine is told anything"
-    ran, told = status(etcd)
-    assert (ran.status, [its["state"] for its in told["servers"]]) == (0, ["alive"] * 3), told
+    ran, report = run_store_status(etcd)
+    assert (ran.status, [server["state"] for server in report["servers"]]) == (0, ["alive"] * 3), report
     assert etcd.deploy().out == NOTHING_TO_DO
     # Engines keep rows of what has moved meanwhile (moby#52661): notes.
     assert etcd.fab("doctor").ok().out.startswith("healthy: ")
@@ -148,15 +161,15 @@ def test_a_server_is_lost_and_comes_back(etcd):
 
 def remove_host_without_a_server(etcd):
     assert "6 of 6 directed pairs green on overweave" in etcd.fab("remove-host", "host4", "--yes").ok().out
-    assert differences({"host4": etcd.pristine["host4"]}, {"host4": etcd.state()["host4"]}) == []
+    assert diff_persistent_state({"host4": etcd.pristine["host4"]}, {"host4": etcd.state()["host4"]}) == []
 
 
 def destroy_without_a_trace(etcd):
     etcd.fab("destroy-overlay", "--yes").ok()
-    assert differences(etcd.pristine, etcd.state()) == []
+    assert diff_persistent_state(etcd.pristine, etcd.state()) == []
 
 
-def test_life_cycle_with_etcd(etcd):
+def test_etcd_overlay_deploys_restores_backup_and_is_destroyed_cleanly(etcd):
     deploy_and_check_access(etcd)
     reach_containers_by_name(etcd)
     restore_lost_data(etcd)

@@ -1,67 +1,79 @@
-"""What breaks is seen, named, and repaired by the next deployment."""
+"""Faults are detected and diagnosed, and the next deployment repairs them."""
 
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import CURL, DROP_IN, GREEN, NET, NOTHING_TO_DO, directed, load, red
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    CONSUL_CURL,
+    DROP_IN,
+    NET,
+    NOTHING_TO_DO,
+    find_red_pairs,
+    load_json_report,
+    make_directed_pairs,
+)
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.store.record_keys import count, count_key
+from overweave.remote.facts.store.record_keys import encode_endpoint_count, format_endpoint_count_key
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-def proof(bed, status):
-    """A proof by validate-overlay that must end with ``status``: (what it printed, JSON)."""
+def run_validation(bed, status):
+    """Run validate-overlay, assert its exit ``status``, and return its result and JSON report."""
     file = bed.folder / "proof.json"
     file.unlink(missing_ok=True)
     ran = bed.fab("validate-overlay", "--json", str(file))
     assert ran.status == status, ran
-    assert (GREEN in ran.out) == (status == 0)
-    return ran, load(file)
+    assert (ALL_PAIRS_GREEN in ran.out) == (status == 0)
+    return ran, load_json_report(file)
 
 
-def repaired(bed, *planned):
-    """The plan has these lines; a deployment does them and ends green; then nothing is left to do."""
+def assert_deploy_repairs(bed, *planned):
+    """Assert that the plan has the given lines, that a deployment ends green, and that a second does
+    nothing."""
     plan = bed.fab("plan-overlay").ok()
     assert [line for line in planned if line not in plan.out] == [], plan.out
     ran = bed.deploy()
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert bed.probes() == []
     assert bed.deploy().out == NOTHING_TO_DO
     bed.deployed = bed.state()
 
 
-def test_vxlan_that_is_dropped_between_two_hosts_is_red_for_exactly_these(deployed):
+def test_vxlan_drop_between_two_hosts_fails_only_their_pairs(deployed):
     deployed.drop("host1", "udp", 4789, "host3")
-    ran, found = proof(deployed, 1)
-    assert set(red(found)) == directed("host1", "host3")
-    for failed in red(found).values():
+    ran, report = run_validation(deployed, 1)
+    assert set(find_red_pairs(report)) == make_directed_pairs("host1", "host3")
+    for failed in find_red_pairs(report).values():
         assert failed == {"icmp", "udp", "connect", "tcp", "mtu"}
     assert "4 of 6 directed pairs green on overweave" in ran.out
-    assert [(its["rule"], its["where"], its["host"], its["check"]) for its in found["diagnosis"]] == [
+    assert [
+        (cause["rule"], cause["where"], cause["host"], cause["check"]) for cause in report["diagnosis"]
+    ] == [
         ("vxlan-port", "host1 <-> host3", "host1", check) for check in ("firewall.input", "firewall.output")
     ]
-    for its in found["diagnosis"]:
-        assert "drops udp 4789" in its["seen"]
-        assert f"cause: host1: {its['seen']}\n  fix: {its['fix']}\n" in ran.out
+    for cause in report["diagnosis"]:
+        assert "drops udp 4789" in cause["seen"]
+        assert f"cause: host1: {cause['seen']}\n  fix: {cause['fix']}\n" in ran.out
     assert ran.said == ""
     assert "  NOT proven\n" in ran.err
     assert deployed.probes() == []
     deployed.mend()
-    proof(deployed, 0)
+    run_validation(deployed, 0)
     assert deployed.deploy().out == NOTHING_TO_DO
 
 
-def test_vxlan_that_is_dropped_one_way_is_red(deployed):
+def test_unidirectional_vxlan_drop_fails_proof_and_blocks_deploy(deployed):
     """Half a firewall rule: what host2 sends does not reach host1."""
     rule = f"INPUT -s {NET}.12 -p udp --dport 4789 -j DROP"
     deployed.do("host1", f"iptables -I {rule}")
     deployed.undo.append(lambda: deployed.do("host1", f"iptables -D {rule}"))
-    _, found = proof(deployed, 1)
-    assert set(red(found)) == directed("host1", "host2")
+    _, found = run_validation(deployed, 1)
+    assert set(find_red_pairs(found)) == make_directed_pairs("host1", "host2")
     assert len(found["causes"]) == 1
     assert f"iptables -I INPUT -p udp -s {NET}.12 --dport 4789 -j ACCEPT" in found["causes"][0]
     refused = deployed.deploy()
@@ -74,36 +86,37 @@ def test_vxlan_that_is_dropped_one_way_is_red(deployed):
     # A red proof is not forgotten: a deployment that finds nothing to change proves again.
     file = deployed.folder / "proof.json"
     ran = deployed.deploy("--json", str(file)).ok()
-    assert GREEN in ran.out
-    assert load(file)["changed"] is False
+    assert ALL_PAIRS_GREEN in ran.out
+    assert load_json_report(file)["changed"] is False
 
 
-def test_an_mtu_that_shrank_is_red_for_the_full_packets_of_that_host(deployed):
+def test_reduced_host_mtu_fails_only_large_packet_checks(deployed):
     host2 = deployed.lab.host("host2")
-    deployed.undo.append(lambda: faults.clear(host2))
-    faults.mtu(host2, 1400)
-    ran, found = proof(deployed, 1)
-    assert set(red(found)) == directed("host1", "host2") | directed("host3", "host2")
-    for failed in red(found).values():
+    deployed.undo.append(lambda: faults.clear_faults(host2))
+    faults.set_mtu(host2, 1400)
+    ran, found = run_validation(deployed, 1)
+    assert set(find_red_pairs(found)) == make_directed_pairs("host1", "host2") | make_directed_pairs(
+        "host3", "host2"
+    )
+    for failed in find_red_pairs(found).values():
         assert "mtu" in failed
         assert failed <= {"mtu", "tcp"}
     assert "no reply to a packet of 1450 bytes" in ran.out
     assert "small packets pass, full-size ones don't: the underlay carries 1400 bytes at most" in ran.out
     deployed.mend()
-    proof(deployed, 0)
+    run_validation(deployed, 0)
 
 
-def cut_off(bed, name, *peers):
-    """No gossip between a host and its peers."""
+def block_gossip(bed, name, *peers):
     for peer in peers:
         for protocol in ("tcp", "udp"):
             bed.drop(name, protocol, 7946, peer)
 
 
-def test_a_gossip_of_islands_is_healed_without_a_restart(deployed):
+def test_deploy_heals_gossip_split_without_engine_restart(deployed):
     """Engines that were parted may find each other again at any moment once nothing is in their way (serf
     tries failed members every 30 s), so what is asserted of the deployment holds either way."""
-    cut_off(deployed, "host3", "host1", "host2")
+    block_gossip(deployed, "host3", "host1", "host2")
     for name in ("host3", "host2", "host1"):
         deployed.do(name, "systemctl reset-failed docker docker.socket; systemctl restart docker")
     wait_for(lambda: "gossip: host1, host2 | host3\n" in deployed.fab("status").out, 60, "two islands")
@@ -111,27 +124,29 @@ def test_a_gossip_of_islands_is_healed_without_a_restart(deployed):
     before = deployed.pids()
     ran = deployed.deploy()
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert deployed.pids() == before
     assert deployed.deploy().out == NOTHING_TO_DO
     assert "gossip: whole\n" in deployed.fab("status").out
 
 
-def test_gossip_that_is_blocked_is_red_and_says_what_to_open(deployed):
+def test_blocked_gossip_fails_proof_and_names_port_to_open(deployed):
     # Probes that came and went meanwhile leave rows that nobody takes back: start over.
     deployed.undo.append(deployed.make_clean)
-    cut_off(deployed, "host2", "host1", "host3")
+    block_gossip(deployed, "host2", "host1", "host3")
     deployed.do("host2", "systemctl reset-failed docker docker.socket; systemctl restart docker")
     refused = deployed.deploy()
     assert refused.status == 4, refused
     assert "table filter (iptables), drops tcp 7946 from host1: " in refused.said
-    _, found = proof(deployed, 1)
-    assert set(red(found)) == directed("host1", "host2") | directed("host2", "host3")
+    _, found = run_validation(deployed, 1)
+    assert set(find_red_pairs(found)) == make_directed_pairs("host1", "host2") | make_directed_pairs(
+        "host2", "host3"
+    )
     assert {(cause["rule"], cause["host"]) for cause in found["diagnosis"]} == {("gossip-port", "host2")}
     assert all("--dport 7946 -j ACCEPT" in cause["fix"] for cause in found["diagnosis"])
 
 
-def test_what_was_stopped_and_what_was_edited_is_set_right(deployed):
+def test_deploy_repairs_stopped_store_stopped_engine_and_edited_drop_ins(deployed):
     """By hand: the store stopped, one drop-in removed, the other edited and its engine stopped."""
     deployed.do("host1", "docker stop -t 2 consul")
     deployed.do("host2", f"rm {DROP_IN}; systemctl daemon-reload")
@@ -144,7 +159,7 @@ def test_what_was_stopped_and_what_was_edited_is_set_right(deployed):
     assert "consul:1.8.7 STOPPED" in status
     assert "store: none runs\n" in status
     assert "host3  20.10.5+dfsg1 DOWN" in status
-    repaired(
+    assert_deploy_repairs(
         deployed,
         "host1\n  start container consul\n      because it is stopped\n",
         f"host2\n  write {DROP_IN}\n      because the engine needs the cluster flags\n",
@@ -155,7 +170,7 @@ def test_what_was_stopped_and_what_was_edited_is_set_right(deployed):
     )
 
 
-def test_a_host_that_lost_power_and_an_engine_that_was_killed_are_proven_again(deployed):
+def test_deploy_is_green_after_power_loss_and_killed_engine(deployed):
     host1, host2 = (deployed.lab.host(name) for name in ("host1", "host2"))
     before = deployed.pids()
     faults.power_off(host1)
@@ -167,11 +182,11 @@ def test_a_host_that_lost_power_and_an_engine_that_was_killed_are_proven_again(d
     faults.start_engine(host2)
     assert deployed.pids()[1] != before[1]
     assert deployed.pids()[2] == before[2]
-    repaired(deployed)
+    assert_deploy_repairs(deployed)
 
 
-def test_a_network_that_was_removed_is_made_again(deployed):
-    """The anchors keep a user from it, and without them engines lose threads (moby#39036)."""
+def test_deploy_recreates_removed_network(deployed):
+    """The anchors prevent the network's removal, and without them engines lose threads (moby#39036)."""
     refused = deployed.lab.host("host2").run(("docker", "network", "rm", "overweave"))
     assert "has active endpoints" in refused.stderr
     for number in (1, 2, 3):
@@ -184,31 +199,31 @@ def test_a_network_that_was_removed_is_made_again(deployed):
         "overweave: there is no overlay network overweave on host1, host2, host3\n"
         "  -> `fab deploy-overlay` makes it; --network NAME proves another",
     )
-    repaired(deployed, "  create overlay network overweave (10.211.0.0/16)\n")
+    assert_deploy_repairs(deployed, "  create overlay network overweave (10.211.0.0/16)\n")
 
 
-def test_an_endpoint_that_outlived_its_anchor_is_no_hindrance(deployed):
-    """As a killed engine leaves one: it keeps the name, and the network."""
+def test_deploy_recreates_anchor_despite_stale_endpoint(deployed):
+    """A killed engine leaves such an endpoint, which blocks the name and the network's removal."""
     deployed.leave_endpoint("overweave-anchor-overweave-host3")
     deployed.do("host3", "docker rm -f overweave-anchor-overweave-host3")
     run = "docker run -d --network overweave --name overweave-anchor-overweave-host3 busybox:1.30.1 true"
     taken = deployed.lab.host("host3").run(("sh", "-c", run))
     assert "already exists in network overweave" in taken.stderr
     deployed.do("host3", "docker rm -f overweave-anchor-overweave-host3")
-    repaired(deployed, "  run container overweave-anchor-overweave-host3 from busybox:1.30.1\n")
+    assert_deploy_repairs(deployed, "  run container overweave-anchor-overweave-host3 from busybox:1.30.1\n")
 
 
-def test_a_count_of_endpoints_that_are_gone_does_not_keep_the_network(deployed):
+def test_destroy_removes_network_despite_stale_endpoint_count(deployed):
     network = deployed.do("host1", "docker network inspect --format '{{.Id}}' overweave").strip()
-    url = f"http://127.0.0.1:8500/v1/kv/{count_key(network)}"
-    deployed.do("host1", f"{CURL} -X PUT -d '{count(4).decode()}' {url}")
+    url = f"http://127.0.0.1:8500/v1/kv/{format_endpoint_count_key(network)}"
+    deployed.do("host1", f"{CONSUL_CURL} -X PUT -d '{encode_endpoint_count(4).decode()}' {url}")
     assert "remove network overweave" in deployed.fab("destroy-overlay", "--yes").ok().err
 
 
-def test_an_anchor_that_was_removed_or_stopped_is_made_again(deployed):
+def test_deploy_recreates_removed_or_stopped_anchor(deployed):
     deployed.do("host1", "docker rm -f overweave-anchor-overweave-host1")
     deployed.do("host3", "docker stop -t 1 overweave-anchor-overweave-host3")
-    repaired(
+    assert_deploy_repairs(
         deployed,
         "  run container overweave-anchor-overweave-host1 from busybox:1.30.1\n"
         "      because it keeps the host in the overlay",
@@ -217,10 +232,10 @@ def test_an_anchor_that_was_removed_or_stopped_is_made_again(deployed):
     )
 
 
-def test_a_store_that_lost_its_data_is_filled_again(deployed):
+def test_deploy_recreates_store_after_data_loss(deployed):
     """The engines' networks are gone with it; VNIs start over (measured)."""
     deployed.do("host1", "docker rm -f consul && docker volume rm overweave-consul")
-    repaired(
+    assert_deploy_repairs(
         deployed,
         "  run container consul from consul:1.8.7\n",
         "  restart the engine\n"

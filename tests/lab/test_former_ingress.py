@@ -1,26 +1,26 @@
-"""The ingress network is removed while a task on it still ends: that node's engine keeps it."""
+"""An engine keeps the ingress network if the network is removed while one of its tasks is still stopping."""
 
 from __future__ import annotations
 
 import pytest
-from tests.lab.swarms import hosts_with
+from tests.lab.swarms import create_swarm_bed
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
-KEPT = "host1: its engine still has the ingress network ingress"
-CREATE = "docker network create --driver overlay --ingress ingress"
+STALE_INGRESS_FINDING = "host1: its engine still has the ingress network ingress"
+CREATE_INGRESS = "docker network create --driver overlay --ingress ingress"
 
 
 @pytest.fixture
 def swarm(tmp_path):
-    with hosts_with("28", tmp_path, hosts=2) as bed:
+    with create_swarm_bed("28", tmp_path, hosts=2) as bed:
         bed.deploy().ok()
         yield bed
 
 
-def publish(bed):
-    """A service on host1, the manager, whose task ignores SIGTERM. Returns once it runs."""
+def start_published_service(bed):
+    """Start a service on the manager host1 whose task ignores SIGTERM, and wait until the task runs."""
     options = "--constraint node.hostname==host1 -p 8080:80 --stop-grace-period 10m"
     bed.do(
         "host1", f"docker service create -d --no-resolve-image --name web {options} {bed.image} sleep 9999"
@@ -28,8 +28,8 @@ def publish(bed):
     wait_for(lambda: bed.do("host1", "docker ps -qf name=web"), 60, "the task")
 
 
-def test_a_node_that_keeps_a_removed_ingress_is_named_and_repaired(swarm):
-    publish(swarm)
+def test_stale_ingress_network_is_reported_and_repaired(swarm):
+    start_published_service(swarm)
     swarm.do("host1", "docker service rm web")
     remove = "yes | docker network rm ingress >&2 && echo gone || :"
     wait_for(lambda: swarm.do("host1", remove), 60, "the removal")
@@ -39,13 +39,13 @@ def test_a_node_that_keeps_a_removed_ingress_is_named_and_repaired(swarm):
 
     found = swarm.fab("doctor")
     assert found.status == 1, found
-    assert KEPT in found.out
-    assert f"fix: `fab repair`, then `{CREATE}` on a manager" in found.out
+    assert STALE_INGRESS_FINDING in found.out
+    assert f"fix: `fab repair`, then `{CREATE_INGRESS}` on a manager" in found.out
     refused = swarm.fab("prove-services")
-    assert (refused.status, KEPT in refused.said) == (4, True), refused
+    assert (refused.status, STALE_INGRESS_FINDING in refused.said) == (4, True), refused
 
     swarm.fab("repair", "--yes")
-    swarm.do("host1", CREATE)
-    publish(swarm)
+    swarm.do("host1", CREATE_INGRESS)
+    start_published_service(swarm)
     swarm.do("host1", "docker service rm web; docker rm -f $(docker ps -qf name=web)")
     swarm.fab("doctor").ok()

@@ -18,11 +18,11 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 SERVERS = "sh -c 'nc -ll -p 81 -e sha256sum & nc -ll -p 82 -e cat & exec httpd -f -p 80 -h /etc'"
-AGENTS = "pgrep -f '[ ]forward [0-9]+ [0-9]+ ' || :"
-SSHD = "/etc/ssh/sshd_config.d/00-forward.conf"
+LIST_FORWARD_AGENTS = "pgrep -f '[ ]forward [0-9]+ [0-9]+ ' || :"
+SSHD_DROP_IN = "/etc/ssh/sshd_config.d/00-forward.conf"
 
 
-def start(bed, host, name, options="--network overweave"):
+def start_server_container(bed, host, name, options="--network overweave"):
     bed.undo.append(lambda: bed.do(host, f"docker rm -f {name}"))
     bed.do(host, f"docker run -d --name {name} --hostname {name}.{host} {options} {bed.image} {SERVERS}")
     await_servers(bed, host, name)
@@ -34,8 +34,8 @@ def await_servers(bed, host, name):
 
 
 @contextmanager
-def forwarding(bed, *words):
-    """The process, and its first line of JSON."""
+def start_forward(bed, *words):
+    """Run `fab forward`, and yield the process and its first line of JSON."""
     with bed.start("forward", *words, "--json", "-", inventory=bed.inventory) as process:
         try:
             line = process.stdout.readline()
@@ -49,15 +49,15 @@ def connect(forward):
     return socket.create_connection((forward["address"], forward["port"]), timeout=120)
 
 
-def answer(sock, request):
+def send_and_read_reply(sock, request):
     with sock, sock.makefile("rb") as stream:
         sock.sendall(request)
         sock.shutdown(socket.SHUT_WR)
         return stream.read()
 
 
-def hostname(sock):
-    return answer(sock, b"GET /hostname HTTP/1.0\r\n\r\n").decode().split()[-1]
+def fetch_hostname(sock):
+    return send_and_read_reply(sock, b"GET /hostname HTTP/1.0\r\n\r\n").decode().split()[-1]
 
 
 def await_line(process, text):
@@ -65,33 +65,35 @@ def await_line(process, text):
 
 
 @on_current
-def test_a_name_leads_to_its_container_wherever_that_runs(deployed):
-    start(deployed, "host2", "shop-1", "--network overweave --network-alias shop")
+def test_forward_follows_alias_to_container_on_another_host(deployed):
+    start_server_container(deployed, "host2", "shop-1", "--network overweave --network-alias shop")
     listening = deployed.do("host2", "ss -Hltnx | wc -l")
-    with forwarding(deployed, "shop:80") as (process, forward):
+    with start_forward(deployed, "shop:80") as (process, forward):
         assert (forward["address"], forward["host"], forward["container"]) == ("127.0.0.1", "host2", "shop-1")
-        assert hostname(connect(forward)) == "shop-1.host2"
+        assert fetch_hostname(connect(forward)) == "shop-1.host2"
         assert deployed.do("host2", "ss -Hltnx | wc -l") <= listening
         deployed.do("host2", "docker kill shop-1")
         await_line(process, "shop-1 has stopped")
-        start(deployed, "host3", "shop-2", "--network overweave --network-alias shop")
-        assert hostname(connect(forward)) == "shop-2.host3"
+        start_server_container(deployed, "host3", "shop-2", "--network overweave --network-alias shop")
+        assert fetch_hostname(connect(forward)) == "shop-2.host3"
         assert json.loads(process.stdout.readline())["host"] == "host3"
-        assert deployed.do("host3", AGENTS)
+        assert deployed.do("host3", LIST_FORWARD_AGENTS)
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 0
     for host in ("host2", "host3"):
-        wait_for(lambda host=host: not deployed.do(host, AGENTS), 30, "the end of the agent")
+        wait_for(lambda host=host: not deployed.do(host, LIST_FORWARD_AGENTS), 30, "the end of the agent")
 
 
 @on_current
-def test_many_connections_and_a_large_transfer_through_a_hardened_sshd(deployed):
-    start(deployed, "host2", "echo")
-    deployed.undo.append(lambda: deployed.do("host2", f"rm -f {SSHD}; systemctl reload ssh"))
-    deployed.do("host2", f"printf 'DisableForwarding yes\\nMaxSessions 3\\n' > {SSHD}; systemctl reload ssh")
+def test_forward_relays_many_connections_and_bulk_data_via_hardened_sshd(deployed):
+    start_server_container(deployed, "host2", "echo")
+    deployed.undo.append(lambda: deployed.do("host2", f"rm -f {SSHD_DROP_IN}; systemctl reload ssh"))
+    deployed.do(
+        "host2", f"printf 'DisableForwarding yes\\nMaxSessions 3\\n' > {SSHD_DROP_IN}; systemctl reload ssh"
+    )
     wait_for(lambda: deployed.do("host2", "ss -Hltn sport = :22"), 30, "sshd")
     data = os.urandom(8 << 20)
-    with forwarding(deployed, "echo:82") as (process, forward), ExitStack() as stack:
+    with start_forward(deployed, "echo:82") as (process, forward), ExitStack() as stack:
         many = []
         for number in range(40):
             many.append(stack.enter_context(connect(forward)))
@@ -100,21 +102,21 @@ def test_many_connections_and_a_large_transfer_through_a_hardened_sshd(deployed)
         with ThreadPoolExecutor(1) as pool, many[0].makefile("rb") as stream:
             pool.submit(many[0].sendall, data)
             assert hashlib.sha256(stream.read(len(data))).digest() == hashlib.sha256(data).digest()
-        assert [answer(sock, b"bye") for sock in many[1:]] == [b"bye"] * 39
+        assert [send_and_read_reply(sock, b"bye") for sock in many[1:]] == [b"bye"] * 39
         process.kill()
         with pytest.raises(ConnectionResetError):
             many[0].recv(1)
-    wait_for(lambda: not deployed.do("host2", AGENTS), 30, "the end of the agent")
+    wait_for(lambda: not deployed.do("host2", LIST_FORWARD_AGENTS), 30, "the end of the agent")
 
 
 @on_current
 @pytest.mark.long
-def test_what_can_not_be_forwarded_is_refused_with_the_next_step(deployed):
-    start(deployed, "host1", "web")
-    start(deployed, "host2", "alone", "")
+def test_forward_refuses_bad_target_or_busy_port_with_hint(deployed):
+    start_server_container(deployed, "host1", "web")
+    start_server_container(deployed, "host2", "alone", "")
     for host in ("host1", "host2"):
         project = f"-l com.docker.compose.project=of-{host} -l com.docker.compose.service=db"
-        start(deployed, host, f"db-{host}", f"--network overweave {project}")
+        start_server_container(deployed, host, f"db-{host}", f"--network overweave {project}")
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         for words, status, said in (
@@ -127,23 +129,26 @@ def test_what_can_not_be_forwarded_is_refused_with_the_next_step(deployed):
         ):
             ran = deployed.fab("forward", *words.split())
             assert (ran.status, said in ran.said) == (status, True), ran
-    with forwarding(deployed, "alone:80", "--network", "bridge") as (_, forward):
-        assert hostname(connect(forward)) == "alone.host2"
-    with forwarding(deployed, "host2:db:80") as (_, forward):
-        assert hostname(connect(forward)) == "db-host2.host2"
+    with start_forward(deployed, "alone:80", "--network", "bridge") as (_, forward):
+        assert fetch_hostname(connect(forward)) == "alone.host2"
+    with start_forward(deployed, "host2:db:80") as (_, forward):
+        assert fetch_hostname(connect(forward)) == "db-host2.host2"
 
 
 @on_current
 @pytest.mark.long
-def test_it_outlasts_a_deployment_and_a_restart_but_not_its_ssh_connection(deployed):
-    start(deployed, "host2", "web")
+def test_forward_survives_deploy_and_container_restart_but_not_ssh_loss(deployed):
+    start_server_container(deployed, "host2", "web")
     data = os.urandom(64 << 20)
-    with forwarding(deployed, "web:81") as (process, forward):
-        assert answer(connect(forward), data).split()[0].decode() == hashlib.sha256(data).hexdigest()
+    with start_forward(deployed, "web:81") as (process, forward):
+        assert (
+            send_and_read_reply(connect(forward), data).split()[0].decode()
+            == hashlib.sha256(data).hexdigest()
+        )
         deployed.deploy("--wait-lock", "1").ok()
         deployed.do("host2", "docker restart -t 0 web")
         await_servers(deployed, "host2", "web")
-        assert answer(connect(forward), b"").split()[0].decode() == hashlib.sha256().hexdigest()
+        assert send_and_read_reply(connect(forward), b"").split()[0].decode() == hashlib.sha256().hexdigest()
 
         deployed.do("host2", "docker exec web killall nc")
         # The reset may be there before `connect` returns.
@@ -158,7 +163,7 @@ def test_it_outlasts_a_deployment_and_a_restart_but_not_its_ssh_connection(deplo
 
 @on_current
 @pytest.mark.long
-def test_a_service_of_the_swarm_is_found_by_its_name_and_its_alias(deployed):
+def test_forward_finds_swarm_service_by_name_and_alias(deployed):
     deployed.undo.append(lambda: wait_for(lambda: not tasks(), 120, "the end of the tasks"))
     deployed.undo.append(lambda: deployed.do("host1", "docker service rm shop_web"))
 
@@ -171,10 +176,10 @@ def test_a_service_of_the_swarm_is_found_by_its_name_and_its_alias(deployed):
     options = "--endpoint-mode dnsrr --replicas 2 --network name=overweave,alias=front --stop-grace-period 0s"
     deployed.do("host1", f"docker service create -q --name shop_web {options} {deployed.image} {SERVERS}")
     for name in ("shop_web", "front"):
-        with forwarding(deployed, f"{name}:82") as (process, forward):
-            assert (forward["replicas"], answer(connect(forward), b"1")) == (2, b"1")
+        with start_forward(deployed, f"{name}:82") as (process, forward):
+            assert (forward["replicas"], send_and_read_reply(connect(forward), b"1")) == (2, b"1")
             if name == "front":
                 deployed.do(forward["host"], f"docker kill {forward['container']}")
                 await_line(process, "has stopped")
-                assert answer(connect(forward), b"2") == b"2"
+                assert send_and_read_reply(connect(forward), b"2") == b"2"
                 assert json.loads(process.stdout.readline())["container"] != forward["container"]

@@ -1,4 +1,4 @@
-"""Hosts that lie, shout, or never stop: the product ends with an answer or an error, and prints no escape."""
+"""With malformed, noisy or endless output from hosts, a task still ends and prints no escape sequence."""
 
 from __future__ import annotations
 
@@ -6,30 +6,30 @@ import json
 import shlex
 
 import pytest
-from tests.lab.bed import as_made
+from tests.lab.bed import get_persistent_state
 from tests.lab.marks import on_current
 
-from overweave.remote.ssh.relays import SOCKET
+from overweave.remote.ssh.relays import ENGINE_SOCKET
 
 pytestmark = pytest.mark.lab
 
 ESCAPE = "\x1b"
-LISTEN = (
+START_STUB_SERVER = (
     "systemd-run --quiet --unit nonsense --socket-property Accept=yes -p StandardInput=socket"
     " -p StandardOutput=socket"
 )
-"""A program for each connection, which it has as its standard input and output."""
-STOP_NONSENSE = "systemctl stop nonsense.socket 'nonsense@*'; systemctl reset-failed 'nonsense*'"
+"""Runs a program for each connection, with the connection as its standard input and output."""
+STOP_STUB_SERVER = "systemctl stop nonsense.socket 'nonsense@*'; systemctl reset-failed 'nonsense*'"
 
 
-def is_safe(ran):
-    """Nothing of a host moved a cursor: no control character but line breaks was printed."""
+def is_output_printable(ran):
+    """Return whether the output has no control characters other than line breaks and tabs."""
     return all(c.isprintable() or c in "\n\t" for c in ran.out + ran.err)
 
 
 @pytest.fixture
 def bin(deployed):
-    """Puts a script before the programs of host2, until the end of the test."""
+    """Return a function that shadows a program of host2 with a script until the end of the test."""
 
     def put(name, script):
         path = f"/usr/local/bin/{name}"
@@ -39,7 +39,7 @@ def bin(deployed):
     return put
 
 
-def stub_files(bed, name, path, text):
+def replace_file_temporarily(bed, name, path, text):
     """Write a file of a host, and put back what was there at the end of the test."""
     bed.do(
         name,
@@ -51,16 +51,16 @@ def stub_files(bed, name, path, text):
 
 
 @on_current
-def test_a_host_name_with_escapes_is_shown_without_them(deployed, bin):
+def test_escape_sequences_in_hostname_are_not_printed(deployed, bin):
     bin("uname", "printf 'a\\033[31mb\\033]0;x\\007\\n'")
     for words in (["status"], ["plan-overlay"], ["preflight"]):
         ran = deployed.fab(*words)
-        assert is_safe(ran), ran
+        assert is_output_printable(ran), ran
         assert "Traceback" not in ran.err
 
 
 @on_current
-def test_labels_options_and_aliases_with_escapes(deployed):
+def test_escape_sequences_in_labels_options_and_aliases_are_not_printed(deployed):
     with_escape = "a\x1b[31mb\n[red]c"
     engine = deployed.at("host2")
     image = deployed.wanted()["images"].get("probe", "busybox:1.36")
@@ -73,7 +73,7 @@ def test_labels_options_and_aliases_with_escapes(deployed):
     for words in (["status"], ["deploy-overlay", "--yes"], ["preflight"]):
         ran = deployed.fab(*words)
         assert ran.status == 0, ran
-        assert is_safe(ran), ran
+        assert is_output_printable(ran), ran
 
 
 @on_current
@@ -86,19 +86,22 @@ def test_labels_options_and_aliases_with_escapes(deployed):
     ],
     ids=["garbage", "endless body", "endless line"],
 )
-def test_an_engine_that_talks_nonsense(deployed, stub):
-    deployed.do("host2", f"mv {SOCKET} {SOCKET}.before")
-    deployed.undo.append(lambda: deployed.do("host2", f"mv {SOCKET}.before {SOCKET}"))
-    deployed.undo.append(lambda: deployed.do("host2", STOP_NONSENSE))
-    deployed.do("host2", f"{LISTEN} --socket-property ListenStream={SOCKET} sh -c {shlex.quote(stub)}")
+def test_engine_with_garbage_or_endless_response_is_reported_down(deployed, stub):
+    deployed.do("host2", f"mv {ENGINE_SOCKET} {ENGINE_SOCKET}.before")
+    deployed.undo.append(lambda: deployed.do("host2", f"mv {ENGINE_SOCKET}.before {ENGINE_SOCKET}"))
+    deployed.undo.append(lambda: deployed.do("host2", STOP_STUB_SERVER))
+    deployed.do(
+        "host2",
+        f"{START_STUB_SERVER} --socket-property ListenStream={ENGINE_SOCKET} sh -c {shlex.quote(stub)}",
+    )
     ran = deployed.fab("status")
-    assert is_safe(ran), ran
+    assert is_output_printable(ran), ran
     assert "\nhost2   DOWN " in ran.out
     assert ran.story is None or ran.story.is_file()
 
 
 @on_current
-def test_a_program_that_never_stops_talking(deployed, bin):
+def test_endless_command_output_fails_task_with_error(deployed, bin):
     bin("ip", "exec yes")
     ran = deployed.fab("status")
     assert ran.status == 5, ran
@@ -107,13 +110,13 @@ def test_a_program_that_never_stops_talking(deployed, bin):
 
 
 @pytest.mark.long
-def test_noise_of_a_login_shell_is_no_answer_and_its_umask_and_folder_are_none_of_ours(clean):
+def test_deploy_ignores_login_shell_noise_umask_and_working_directory(clean):
     noise = "echo 'Welcome, root!'; printf '\\033[31mno newline'; echo err >&2; umask 0; cd /"
     for name in ("host1", "host2"):
-        stub_files(clean, name, "/root/.bashrc", noise)
+        replace_file_temporarily(clean, name, "/root/.bashrc", noise)
     ran = clean.deploy()
     assert ran.status == 0, ran
-    assert is_safe(ran), ran
+    assert is_output_printable(ran), ran
     assert "Welcome" not in ran.out + ran.err
     listed = clean.do(
         "host1",
@@ -132,12 +135,12 @@ def test_noise_of_a_login_shell_is_no_answer_and_its_umask_and_folder_are_none_o
     assert clean.fab("audit", "--last", "1").status == 0
     clean.fab("destroy-overlay", "--yes").ok()
     clean.mend()
-    assert as_made(clean.state()) == as_made(clean.pristine)
+    assert get_persistent_state(clean.state()) == get_persistent_state(clean.pristine)
 
 
 @on_current
 @pytest.mark.parametrize("shell", ["/bin/dash", "/bin/bash"])
-def test_posix_shells_of_a_user_with_sudo(deployed, shell):
+def test_sudo_user_may_have_dash_or_bash_as_login_shell(deployed, shell):
     deployed.do("host2", f"usermod -s {shell} ops")
     deployed.undo.append(lambda: deployed.do("host2", "usermod -s /bin/bash ops"))
     ran = deployed.fab("status", "-H", "ops@host2")
@@ -153,9 +156,9 @@ def test_posix_shells_of_a_user_with_sudo(deployed, shell):
         ("/usr/bin/python3", "it says: "),
     ],
 )
-def test_a_shell_that_runs_nothing_is_named(deployed, shell, said):
+def test_non_posix_login_shell_is_reported_with_fix(deployed, shell, said):
     if shell.endswith("python3"):
-        stub_files(
+        replace_file_temporarily(
             deployed, "host2", "/usr/local/bin/oddsh", "#!/bin/sh\necho 'Unmatched quote.' >&2; exit 1"
         )
         deployed.do("host2", "chmod 755 /usr/local/bin/oddsh")
@@ -169,7 +172,7 @@ def test_a_shell_that_runs_nothing_is_named(deployed, shell, said):
 
 
 @on_current
-def test_json_of_a_hostile_host_is_json(deployed, bin):
+def test_json_report_stays_valid_with_hostile_hostname(deployed, bin):
     bin("uname", "printf 'a\\033[31m\"\\\\\\377\\n'")
     ran = deployed.fab("status", "--json", "-")
     assert json.loads(ran.out)["kind"] == "status"
@@ -177,7 +180,7 @@ def test_json_of_a_hostile_host_is_json(deployed, bin):
 
 
 @on_current
-def test_a_hashed_known_hosts_file_is_known(deployed):
+def test_hashed_known_hosts_entries_are_accepted(deployed):
     path = deployed.home / ".ssh" / "known_hosts"
     before = path.read_bytes()
     deployed.undo.append(lambda: path.write_bytes(before))

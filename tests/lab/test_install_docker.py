@@ -1,4 +1,4 @@
-"""`--install-docker` with the real apt and dnf, and the engines that never get a second one."""
+"""`--install-docker` with the real apt and dnf. A host that has another engine never gets a second one."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import shutil
 import signal
 
 import pytest
-from tests.lab.bed import GREEN, NOTHING_TO_DO, SLOT, bed_of, fresh
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
 from tests.lab.marks import on_current
 
 from overweave.lab import Lab
@@ -16,13 +16,13 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 NAME, SUBNET = f"i{SLOT}", f"10.99.{20 + SLOT}.0/24"
-OPTION = "--install-docker"
-BOTH = ("-H", "host1,host2")
+INSTALL_DOCKER = "--install-docker"
+TWO_HOSTS = ("-H", "host1,host2")
 TWO_GREEN = "2 of 2 directed pairs green on overweave"
-DOCKER = "systemctl is-enabled docker; systemctl is-active docker"
-RUNS = "enabled\nactive\n"
-DEBS = "dpkg-query -W -f '${Package} ${db:Status-Abbrev}\\n'"
-UNTOUCHED = f"{DEBS}; ls /var/lib/apt/lists /var/cache/apt/archives"
+SHOW_DOCKER_STATE = "systemctl is-enabled docker; systemctl is-active docker"
+ENABLED_AND_ACTIVE = "enabled\nactive\n"
+LIST_DEBS = "dpkg-query -W -f '${Package} ${db:Status-Abbrev}\\n'"
+SHOW_APT_STATE = f"{LIST_DEBS}; ls /var/lib/apt/lists /var/cache/apt/archives"
 
 # As on RHEL 8, dnf and firewalld have a Python of their own. podman-docker answers to the name "docker".
 LIKE_RHEL_8 = """\
@@ -45,25 +45,25 @@ rm -r /srv/base/repodata
 createrepo_c --quiet /srv/base
 rm /usr/bin/python3*
 """
-RPMS = "rpm -qa --queryformat '%{NAME}\\n' | sort"
+LIST_RPMS = "rpm -qa --queryformat '%{NAME}\\n' | sort"
 
 
-def new_hosts(folder, count, like):
-    return bed_of(fresh(NAME, hosts=count, subnet=SUBNET, engines=["28"], like=like), folder)
+def create_bed(folder, count, like):
+    return open_bed(create_fresh_lab(NAME, hosts=count, subnet=SUBNET, engines=["28"], like=like), folder)
 
 
-def findings(bed, *words):
-    ran = bed.fab("preflight", OPTION, "--json", "-", *words)
+def list_engine_findings(bed, *words):
+    ran = bed.fab("preflight", INSTALL_DOCKER, "--json", "-", *words)
     return [found for found in json.loads(ran.out)["findings"] if found["check"].startswith("engine.")]
 
 
 @on_current
-def test_a_dockerd_outside_the_path_gets_a_link_and_no_second_engine(clean):
+def test_install_refuses_dockerd_outside_path_and_suggests_symlink(clean):
     clean.do("host2", "mkdir /opt/engine; mv /usr/sbin/dockerd /opt/engine")
     clean.undo.append(
         lambda: clean.do("host2", "rm -f /usr/bin/dockerd; mv /opt/engine/* /usr/sbin; rmdir /opt/engine")
     )
-    ran = clean.deploy(OPTION, "-H", "host2")
+    ran = clean.deploy(INSTALL_DOCKER, "-H", "host2")
     assert (ran.status, ran.out) == (4, "")
     assert "Docker is installed as /opt/engine/dockerd, and root's PATH has no dockerd" in ran.said
     clean.do("host2", ran.said.split("`")[1])
@@ -71,76 +71,76 @@ def test_a_dockerd_outside_the_path_gets_a_link_and_no_second_engine(clean):
 
 
 @pytest.mark.long
-def test_a_fleet_gets_docker_where_it_lacks_it_and_keeps_it(tmp_path):
+def test_docker_is_installed_only_where_missing_and_kept_after_destroy(tmp_path):
     like = ["debian", "fresh", "fresh"]
-    with new_hosts(tmp_path, 3, like) as bed:
-        bare, engine = bed.do("host2", UNTOUCHED), bed.do("host1", "systemctl show -p MainPID docker")
-        refused = bed.deploy(*BOTH)
-        assert (refused.status, f"add {OPTION}" in refused.said) == (4, True)
-        planned = bed.deploy(*BOTH, OPTION, "--encrypt", "--dry-run").ok().out
+    with create_bed(tmp_path, 3, like) as bed:
+        bare, engine = bed.do("host2", SHOW_APT_STATE), bed.do("host1", "systemctl show -p MainPID docker")
+        refused = bed.deploy(*TWO_HOSTS)
+        assert (refused.status, f"add {INSTALL_DOCKER}" in refused.said) == (4, True)
+        planned = bed.deploy(*TWO_HOSTS, INSTALL_DOCKER, "--encrypt", "--dry-run").ok().out
         assert "host2\n  install Docker (docker.io, docker-cli) with apt-get" in planned
         assert "then: preflight of the new engines" in planned
         assert "host1" not in planned
-        refused = bed.deploy("-H", "host2", OPTION, "--backend", "consul")
+        refused = bed.deploy("-H", "host2", INSTALL_DOCKER, "--backend", "consul")
         assert (refused.status, "apt-get would install Docker 28." in refused.said) == (4, True)
-        assert bed.do("host2", UNTOUCHED) == bare
+        assert bed.do("host2", SHOW_APT_STATE) == bare
 
-        result = json.loads(bed.deploy(*BOTH, OPTION, "--encrypt", "--json", "-").ok().out)
+        result = json.loads(bed.deploy(*TWO_HOSTS, INSTALL_DOCKER, "--encrypt", "--json", "-").ok().out)
         assert [stage["title"] for stage in result["plan"][:2]] == ["docker", "packages"]
         assert bed.do("host1", "systemctl show -p MainPID docker") == engine
-        assert bed.deploy(*BOTH, OPTION, "--encrypt").ok().out == NOTHING_TO_DO
+        assert bed.deploy(*TWO_HOSTS, INSTALL_DOCKER, "--encrypt").ok().out == NOTHING_TO_DO
 
-        assert GREEN in bed.fab("add-host", "host3", OPTION, "--yes").ok().out
+        assert ALL_PAIRS_GREEN in bed.fab("add-host", "host3", INSTALL_DOCKER, "--yes").ok().out
         bed.lab.host("host3").erase()
         Lab.up(NAME, hosts=3, subnet=SUBNET, engines=["28"], like=like)
         shutil.copy(bed.lab.known_hosts, bed.home / ".ssh/known_hosts")
-        assert GREEN in bed.fab("replace-host", "host3", OPTION, "--yes").ok().out
+        assert ALL_PAIRS_GREEN in bed.fab("replace-host", "host3", INSTALL_DOCKER, "--yes").ok().out
 
         assert "Docker stays installed" in bed.fab("destroy-overlay", "--yes").ok().out
         offered = bed.do("host2", "sed -n 's/^Package: //p' /srv/engine/Packages").split()
-        new = {line.split()[0] for line in {*bed.do("host2", DEBS).splitlines()} - {*bare.splitlines()}}
+        new = {line.split()[0] for line in {*bed.do("host2", LIST_DEBS).splitlines()} - {*bare.splitlines()}}
         assert {"docker.io", "docker-cli", "containerd"} <= new <= {*offered}
-        assert bed.do("host2", DOCKER) == RUNS
+        assert bed.do("host2", SHOW_DOCKER_STATE) == ENABLED_AND_ACTIVE
 
 
 @pytest.mark.long
 def test_dnf_installs_docker_and_python_but_never_podman_docker(tmp_path):
-    with new_hosts(tmp_path, 2, ["rhel+fresh"]) as bed:
-        reloads, installs = findings(bed, "-H", "host1")
+    with create_bed(tmp_path, 2, ["rhel+fresh"]) as bed:
+        reloads, installs = list_engine_findings(bed, "-H", "host1")
         assert (reloads["check"], "docker-ce (28." in installs["seen"]) == ("engine.firewalld", True)
         bed.do("host1", "systemctl disable --now firewalld 2> /dev/null")
         bed.do("host2", f"{LIKE_RHEL_8}mv /etc/yum.repos.d/docker-ce.repo /tmp")
-        refused = bed.deploy(OPTION)
+        refused = bed.deploy(INSTALL_DOCKER)
         assert (refused.status, refused.out) == (4, "")
         assert "host2: Docker can't be installed: none of its package repositories has it" in refused.said
         assert "-o /etc/yum.repos.d/docker-ce.repo https://download.docker.com/linux/" in refused.said
-        assert (bed.do("host1", RPMS), bed.do("host2", RPMS)) == ("", "")
+        assert (bed.do("host1", LIST_RPMS), bed.do("host2", LIST_RPMS)) == ("", "")
         bed.do("host2", "mv /tmp/docker-ce.repo /etc/yum.repos.d")
 
         # An installation outlives its run, and the next run waits for it.
-        with bed.start("deploy-overlay", OPTION, "-H", "host1", inventory=bed.inventory) as run:
+        with bed.start("deploy-overlay", INSTALL_DOCKER, "-H", "host1", inventory=bed.inventory) as run:
             installing = "ps -eo args | grep -c '[d]nf -y --exclude' || :"
             wait_for(lambda: int(bed.do("host1", installing)), 120, "dnf installs Docker")
             run.send_signal(signal.SIGKILL)
 
         # Only the preflight of the new engine sees this.
         bed.do("host2", """mkdir /etc/docker; echo '{"live-restore": true}' > /etc/docker/daemon.json""")
-        refused = bed.deploy(OPTION, "--wait-lock", "200")
+        refused = bed.deploy(INSTALL_DOCKER, "--wait-lock", "200")
         assert refused.status == 4
         assert "live-restore is on" in refused.said
         assert "Docker stays installed on host2" in refused.said
         bed.do("host2", "rm /etc/docker/daemon.json; systemctl restart docker")
 
-        assert TWO_GREEN in bed.deploy(OPTION, "--encrypt").ok().out
-        assert {"python39", "wireguard-tools"} <= {*bed.do("host2", RPMS).split()}
+        assert TWO_GREEN in bed.deploy(INSTALL_DOCKER, "--encrypt").ok().out
+        assert {"python39", "wireguard-tools"} <= {*bed.do("host2", LIST_RPMS).split()}
         bed.fab("destroy-overlay", "--yes").ok()
         for name in ("host1", "host2"):
-            assert bed.do(name, RPMS).split() == ["containerd.io", "docker-ce", "docker-ce-cli"]
-            assert bed.do(name, DOCKER) == RUNS
+            assert bed.do(name, LIST_RPMS).split() == ["containerd.io", "docker-ce", "docker-ce-cli"]
+            assert bed.do(name, SHOW_DOCKER_STATE) == ENABLED_AND_ACTIVE
 
 
 LISTEN = "import socket; s = socket.socket(socket.AF_UNIX); s.bind('/run/docker.sock'); s.listen()"
-OTHERS = {
+OTHER_ENGINES = {
     "Docker is installed as a snap": (
         "touch /etc/systemd/system/snap.docker.dockerd.service",
         "rm /etc/systemd/system/snap.docker.dockerd.service",
@@ -168,11 +168,11 @@ OTHERS = {
 
 
 @pytest.mark.long
-def test_other_engines_are_named_and_a_dead_mirror_is_found_before_any_change(tmp_path):
-    with new_hosts(tmp_path, 1, ["fresh"]) as bed:
-        for seen, (make, remove) in OTHERS.items():
+def test_preflight_reports_other_engines_and_dead_package_mirror(tmp_path):
+    with create_bed(tmp_path, 1, ["fresh"]) as bed:
+        for seen, (make, remove) in OTHER_ENGINES.items():
             bed.do("host1", make)
-            (found,) = findings(bed)
+            (found,) = list_engine_findings(bed)
             assert (found["check"], found["severity"], seen in found["seen"]) == (
                 "engine.other",
                 "error",
@@ -182,15 +182,15 @@ def test_other_engines_are_named_and_a_dead_mirror_is_found_before_any_change(tm
 
         sources = "/etc/apt/sources.list.d/engine.list"
         bed.do("host1", f"sed -i 's,file:/srv/engine,file:/srv/gone,' {sources}")
-        (found,) = findings(bed)
+        (found,) = list_engine_findings(bed)
         assert (found["severity"], "/srv/gone" in found["seen"]) == ("error", True), found["seen"]
         bed.do("host1", f"sed -i 's,/srv/gone,/srv/engine,' {sources}")
 
         # Rootless Docker from Docker's packages has their dockerd, and their units disabled.
-        bed.deploy(OPTION).ok()
+        bed.deploy(INSTALL_DOCKER).ok()
         bed.fab("destroy-overlay", "--yes").ok()
         bed.do("host1", "systemctl -q disable --now docker.service docker.socket")
-        bed.do("host1", OTHERS["the user nobody has rootless Docker"][0])
-        refused = bed.deploy(OPTION)
+        bed.do("host1", OTHER_ENGINES["the user nobody has rootless Docker"][0])
+        refused = bed.deploy(INSTALL_DOCKER)
         assert (refused.status, "rootless Docker" in refused.said) == (4, True)
         assert bed.do("host1", "systemctl is-active docker || :") == "inactive\n"

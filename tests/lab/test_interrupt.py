@@ -1,75 +1,75 @@
-"""Ctrl-C, SIGTERM and SIGKILL at any moment: nothing of a proof stays, and the next run makes it whole."""
+"""After Ctrl-C, SIGTERM or SIGKILL at any moment, no probe remains and the next run completes the work."""
 
 from __future__ import annotations
 
 import signal
 
 import pytest
-from tests.lab.bed import GREEN, NOTHING_TO_DO, changes, differences
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_full_state, diff_persistent_state
 from tests.lab.marks import CURRENT, CURRENT_ID, on_current
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-NETWORK = "host1     create overlay network overweave"
-MOMENTS = (
-    pytest.param(CURRENT, NETWORK, True, id=CURRENT_ID),
+NETWORK_STEP = "host1     create overlay network overweave"
+INTERRUPT_POINTS = (
+    pytest.param(CURRENT, NETWORK_STEP, True, id=CURRENT_ID),
     pytest.param(
         None, "host1     restart the engine", True, id="engine of the store", marks=pytest.mark.long
     ),
     pytest.param(None, "host1     upload image consul", True, id="image", marks=pytest.mark.long),
     pytest.param(None, "health gate of host1, host2, host3", True, id="gate", marks=pytest.mark.long),
-    pytest.param(None, NETWORK, True, id="network", marks=pytest.mark.long),
+    pytest.param(None, NETWORK_STEP, True, id="network", marks=pytest.mark.long),
     pytest.param(None, "proof: 6 directed pairs", False, id="proof", marks=pytest.mark.long),
 )
-"""Each with its engine, and whether a first deployment is still under way then, so that it is rolled back."""
+"""The engine, the output line at which to interrupt, and whether the first deployment is then rolled back."""
 WITH_PROBES = ("validate-overlay", "--new-containers")
-TAKEN_BACK = "\n  changes rolled back on host1, host2, host3"
+ROLLED_BACK = "\n  changes rolled back on host1, host2, host3"
 
 
-def whole_after_the_next_run(bed):
+def assert_next_deploy_completes(bed):
     ran = bed.deploy()
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert bed.probes() == []
     assert bed.deploy().out == NOTHING_TO_DO
 
 
-@pytest.mark.parametrize(("bed", "line", "unsettled"), MOMENTS, indirect=["bed"], scope="module")
-def test_ctrl_c_is_repaired_by_the_next_run(clean, line, unsettled):
+@pytest.mark.parametrize(("bed", "line", "unsettled"), INTERRUPT_POINTS, indirect=["bed"], scope="module")
+def test_deploy_succeeds_after_earlier_deploy_was_interrupted(clean, line, unsettled):
     if "upload" in line:
         clean.make_bare()
     before = clean.state()
     ran = clean.broken_off(line, signal.SIGINT, "deploy-overlay", "--yes")
-    assert (ran.status, ran.said) == (130, f"overweave: interrupted{TAKEN_BACK * unsettled}")
+    assert (ran.status, ran.said) == (130, f"overweave: interrupted{ROLLED_BACK if unsettled else ''}")
     assert clean.probes() == []
     if unsettled:
-        assert differences(before, clean.state()) == []
-    whole_after_the_next_run(clean)
+        assert diff_persistent_state(before, clean.state()) == []
+    assert_next_deploy_completes(clean)
 
 
 @on_current
-def test_ctrl_c_of_a_proof_leaves_no_probe(deployed):
+def test_ctrl_c_during_proof_removes_probes(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGINT, *WITH_PROBES)
     assert (ran.status, ran.out, ran.said) == (130, "", "overweave: interrupted")
     # What an engine was just doing when it was called off, it ends by itself.
-    wait_for(lambda: changes(before, deployed.state()) == [], 20, "the hosts as they were")
+    wait_for(lambda: diff_full_state(before, deployed.state()) == [], 20, "the hosts as they were")
 
 
 @pytest.mark.long
-def test_sigterm_tidies_up_as_ctrl_c_does(deployed):
+def test_sigterm_during_proof_removes_probes(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGTERM, *WITH_PROBES)
     assert (ran.status, ran.out, ran.said) == (130, "", "overweave: interrupted")
     # What an engine was just doing when it was called off, it ends by itself.
-    wait_for(lambda: changes(before, deployed.state()) == [], 20, "the hosts as they were")
+    wait_for(lambda: diff_full_state(before, deployed.state()) == [], 20, "the hosts as they were")
 
 
 @pytest.mark.long
 @on_current
-def test_probes_of_a_run_that_was_killed_go_with_the_next(deployed):
+def test_next_run_removes_probes_of_killed_run(deployed):
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGKILL, *WITH_PROBES)
     assert ran.status == -signal.SIGKILL
     left = deployed.probes()
@@ -85,7 +85,7 @@ def test_probes_of_a_run_that_was_killed_go_with_the_next(deployed):
 
 
 @pytest.mark.long
-def test_a_teardown_that_was_broken_off_is_finished_by_the_next(deployed):
+def test_interrupted_destroy_is_completed_by_next_destroy(deployed):
     ran = deployed.broken_off("host1     remove volume", signal.SIGINT, "destroy-overlay", "--yes")
     assert (ran.status, ran.said) == (130, "overweave: interrupted")
     assert "\nthe overlay is gone" not in ran.out

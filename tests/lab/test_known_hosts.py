@@ -11,14 +11,14 @@ import pytest
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 PORT, KINDS = 2222, ("ed25519", "ecdsa", "rsa")
-SSHD = f"""\
+START_SSHD = f"""\
 systemd-run --quiet --collect --unit certified /usr/sbin/sshd -D -f /tmp/certified/config
 until ss -Hltn sport = :{PORT} | grep -q .; do sleep 0.1; done
 """
-STOP = "systemctl stop certified 2> /dev/null || :; rm -rf /tmp/certified"
+STOP_SSHD = "systemctl stop certified 2> /dev/null || :; rm -rf /tmp/certified"
 
 
-class Site:
+class CertificateSshd:
     """A second sshd on host1, which lets in only users with a certificate."""
 
     def __init__(self, bed, folder):
@@ -40,10 +40,10 @@ class Site:
             "PasswordAuthentication no\nKbdInteractiveAuthentication no\nUsePAM yes\n"
         )
         writes = "".join(f"printf %s '{text}' > /tmp/certified/{name}\n" for name, text in files.items())
-        self.bed.do("host1", f"{STOP}; umask 077; mkdir /tmp/certified\n{writes}{SSHD}")
+        self.bed.do("host1", f"{STOP_SSHD}; umask 077; mkdir /tmp/certified\n{writes}{START_SSHD}")
 
     def said(self, known, settings="", key="user"):
-        """What Overweave says if it does not connect, else "". ssh has to agree."""
+        """Return Overweave's connection error, or an empty string if it connects; assert that ssh agrees."""
         folder = self.folder
         keys = {path.stem: path.read_text().strip() for path in folder.glob("*.pub")}
         (folder / "known").write_text(known.format(**keys, host=self.address) + "\n")
@@ -60,17 +60,17 @@ class Site:
 
 @pytest.fixture
 def site(bed, tmp_path):
-    yield Site(bed, tmp_path)
-    bed.do("host1", STOP)
+    yield CertificateSshd(bed, tmp_path)
+    bed.do("host1", STOP_SSHD)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_host_certificate_of_a_known_ca_is_enough(site, kind):
+def test_host_certificate_from_trusted_ca_is_accepted(site, kind):
     site.serve(kind)
     assert site.said("@cert-authority 10.*,[10.*]:* {ca}") == ""
 
 
-def test_what_is_revoked_or_not_certified_is_refused(site):
+def test_revoked_expired_or_untrusted_host_certificate_is_refused(site):
     site.serve("ed25519")
     trusted = "@cert-authority * {ca}\n"
     assert "which is no @cert-authority for it" in site.said("@cert-authority * {other}")
@@ -92,7 +92,7 @@ def test_what_is_revoked_or_not_certified_is_refused(site):
     assert site.said(trusted + "[{host}]:* {ed25519}") == "", "the plain key is known"
 
 
-def test_a_key_that_is_not_let_in_is_no_unreachable_host(site):
+def test_rejected_or_fido_key_is_reported_as_authentication_failure(site):
     site.serve("ed25519")
     assert "no key or password was accepted" in site.said("* {ed25519}", key="rsa")
     public, private = paramiko.Message(), paramiko.Message()

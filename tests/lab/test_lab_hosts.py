@@ -1,4 +1,4 @@
-"""What a lab's hosts are: real ones, as far as ssh, systemd and Docker can tell."""
+"""Lab hosts behave like real hosts, as far as ssh, systemd and Docker can tell."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import fresh, in_turn
+from tests.lab.bed import create_fresh_lab, hold_machine_lock
 
 from overweave.core.errors import DeadlineExceeded, LabUnavailable
 from overweave.inventory import load
@@ -22,8 +22,8 @@ pytestmark = pytest.mark.lab
 
 @pytest.fixture(scope="module")
 def lab():
-    with in_turn("thosts"):
-        made = fresh("thosts", hosts=2, subnet="10.97.13.0/24")
+    with hold_machine_lock("thosts"):
+        made = create_fresh_lab("thosts", hosts=2, subnet="10.97.13.0/24")
         yield made
         made.down()
 
@@ -58,7 +58,7 @@ def images(lab):
     return fleet.images.probe, fleet.store.image
 
 
-def test_root_gets_in_with_verified_keys(lab, ssh):
+def test_root_logs_in_by_ssh_with_verified_host_keys(lab, ssh):
     for host in lab.hosts:
         done = ssh("root", host.address, "hostname; systemctl is-system-running; cat /etc/machine-id")
         assert done.stderr == ""
@@ -68,7 +68,7 @@ def test_root_gets_in_with_verified_keys(lab, ssh):
     assert len(keys) == 2
 
 
-def test_users_differ_in_what_sudo_lets_them(lab, ssh):
+def test_lab_users_have_passwordless_password_or_no_sudo(lab, ssh):
     host = lab.hosts[0]
     assert ssh("ops", host.address, "sudo -n id -u").stdout == "0\n"
     assert "docker" not in ssh("ops", host.address, "id -Gn").stdout
@@ -85,7 +85,7 @@ def test_hosts_reach_each_other_by_name(lab):
     assert (link["mtu"], link["addr_info"][0]["local"]) == (1500, host1.address)
 
 
-def test_a_machine_that_forwards_nothing_does_not_part_them(lab):
+def test_hosts_reach_each_other_despite_forward_drop_on_machine(lab):
     host1, bridge = lab.hosts[0], lab.spec.bridge
     rule = ("FORWARD", "-i", bridge, "-j", "DROP")
     must("iptables", "-w", "-A", *rule)
@@ -95,12 +95,12 @@ def test_a_machine_that_forwards_nothing_does_not_part_them(lab):
         must("iptables", "-w", "-D", *rule)
 
 
-def test_what_is_outside_can_not_be_reached(lab):
+def test_hosts_have_no_route_outside_lab(lab):
     result = lab.hosts[0].run(("ping", "-c1", "-W1", "198.51.100.1"))
     assert "Network is unreachable" in result.stderr
 
 
-def test_the_engine_is_that_of_debian_11(lab):
+def test_default_host_has_debian_11_docker_and_network_tools(lab):
     host = lab.hosts[0]
     info = json.loads(host.run(("docker", "info", "--format", "{{json .}}")).stdout)
     assert (info["ServerVersion"], info["Driver"], info["Name"]) == ("20.10.5+dfsg1", "overlay2", "host1")
@@ -124,7 +124,7 @@ def test_containers_run_and_resolve_names(lab, images):
     assert host.run(("docker", "network", "rm", "pair")).ok
 
 
-def test_consul_runs_as_the_tutorials_run_it(lab, images):
+def test_consul_image_elects_leader_with_tutorial_command(lab, images):
     host, (_, consul) = lab.hosts[0], images
     run_it = ("docker", "run", "-d", "--name=consul", "--network=host", "-e", "CONSUL_BIND_INTERFACE=eth0")
     local = ("-e", 'CONSUL_LOCAL_CONFIG={"performance": {"raft_multiplier": 1}}')
@@ -137,7 +137,7 @@ def test_consul_runs_as_the_tutorials_run_it(lab, images):
     assert host.run(("docker", "rm", "-f", "-v", "consul")).ok
 
 
-def test_wireguard_is_installed_when_somebody_wants_it(lab):
+def test_wireguard_is_installable_and_connects_hosts(lab):
     keys = {}
     for host in lab.hosts:
         assert not host.run(("sh", "-c", "command -v wg")).ok
@@ -162,7 +162,7 @@ def test_wireguard_is_installed_when_somebody_wants_it(lab):
         assert host.run(("apt-get", "purge", "-y", "wireguard-tools", "wireguard-go")).ok
 
 
-def test_the_inventory_is_written_as_a_whole(lab, tmp_path):
+def test_written_inventory_has_addresses_key_and_image_archives(lab, tmp_path):
     path = tmp_path / "inventory" / "lab.yml"
     lab.write_inventory(path)
     fleet = load.load_fleet(path)
@@ -171,7 +171,7 @@ def test_the_inventory_is_written_as_a_whole(lab, tmp_path):
     assert all(Path(archive.path).is_file() for archive in fleet.images.archives.values())
 
 
-def test_run_gives_everything_that_a_command_gave(lab):
+def test_host_run_returns_status_and_output_and_enforces_timeout(lab):
     host = lab.hosts[1]
     result = host.run(("sh", "-c", 'cat; echo "$1" >&2; exit 3', "sh", "a b"), stdin=b"in")
     assert (result.status, result.stdout, result.stderr) == (3, "in", "a b\n")
@@ -180,7 +180,7 @@ def test_run_gives_everything_that_a_command_gave(lab):
         host.run(("sleep", "5"), timeout=0.2)
 
 
-def test_labs_are_for_root(lab):
+def test_loading_lab_requires_root(lab):
     os.seteuid(65534)
     try:
         with pytest.raises(LabUnavailable) as caught:
@@ -192,7 +192,7 @@ def test_labs_are_for_root(lab):
     )
 
 
-def test_others_on_this_machine_see_neither_keys_nor_disks(lab):
+def test_unprivileged_users_cannot_access_lab_keys_or_disks(lab):
     for path in (lab.key, lab.spec.image(1) / "rootfs/usr/bin/sudo", lab.hosts[0].folder / "upper/etc"):
         assert not run("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "ls", str(path)).ok
 
@@ -208,5 +208,5 @@ print(errno.errorcode[ctypes.get_errno()])
 """
 
 
-def test_a_host_cannot_set_this_machines_clock(lab, ssh):
+def test_lab_host_cannot_set_machine_clock(lab, ssh):
     assert ssh("root", lab.hosts[0].address, "python3", stdin=SET_CLOCK).stdout == "EPERM\nEPERM\n"

@@ -1,4 +1,4 @@
-"""A lab comes, grows and goes; whatever happens on the way, nothing of it stays."""
+"""Creating, growing and removing a lab leaves nothing behind, even after failures and interruptions."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import fresh, in_turn
-from tests.lab.marks import long
+from tests.lab.bed import create_fresh_lab, hold_machine_lock
+from tests.lab.marks import mark_long
 
 from overweave.core.errors import LabUnavailable, UsageError
 from overweave.lab import Lab, cgroups, faults
-from overweave.lab.machine import WANTED
+from overweave.lab.machine import MIN_KERNEL_LIMITS
 from overweave.lab.shell import must, run
-from overweave.lab.spec import state_root
+from overweave.lab.spec import get_state_root
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -28,13 +28,13 @@ SUBNET = "10.97.11.0/24"
 OTHER_SUBNET = "10.97.12.0/24"
 
 
-def footprint(*labs):
-    """Everything on this machine that a lab makes, except what belongs to labs of other names.
+def list_lab_resources(*labs):
+    """Return every resource on this machine that a lab may create, except those of labs with other names.
 
-    Those are told by their names alone: other tests' labs come, go and grow while one looks.
+    Other labs are recognized by name alone, because parallel tests create, grow and remove them meanwhile.
     """
     others = re.compile(rf"\b(?:overweave|owbr|ow|os)-(?!(?:lab|{'|'.join(labs)})\b)\w|\bowpair")
-    folders = (state_root(), Path("/run/overweave-lab"), Path("/run/netns"))
+    folders = (get_state_root(), Path("/run/overweave-lab"), Path("/run/netns"))
     entered = json.loads(Path("/run/overweave-lab/record.json").read_text())["labs"]
     lines = {
         *(f"record {path}" for path in entered if Path(path).name in labs),
@@ -43,24 +43,28 @@ def footprint(*labs):
         *(f"mount {line.split()[1]}" for line in Path("/proc/self/mounts").read_text().splitlines()),
         *(f"rule {line}" for line in must("iptables-save").splitlines() if line.startswith("-A")),
         *(f"route {line}" for line in must("ip", "-4", "route", "show", "table", "all").splitlines()),
-        *(f"cgroup {path}-" for path in _lab_cgroups()),
+        *(f"cgroup {path}-" for path in _list_lab_cgroups()),
         *(f"nspawn {path}" for path in Path("/run/systemd/nspawn").rglob("overweave-*")),
-        *(f"process {line}" for line in _command_lines() if any(f"overweave-{lab}-" in line for lab in labs)),
-        *(f"state {path}" for lab in labs for path in state_root().glob(f"{lab}*")),
-        *(f"sysctl {name} {(Path('/proc/sys') / name).read_text().strip()}" for name in WANTED),
+        *(
+            f"process {line}"
+            for line in _read_command_lines()
+            if any(f"overweave-{lab}-" in line for lab in labs)
+        ),
+        *(f"state {path}" for lab in labs for path in get_state_root().glob(f"{lab}*")),
+        *(f"sysctl {name} {(Path('/proc/sys') / name).read_text().strip()}" for name in MIN_KERNEL_LIMITS),
         *(f"folder {path}" for path in folders if path.exists()),
     }
     return {line for line in lines if not others.search(line)}
 
 
-def _lab_cgroups():
+def _list_lab_cgroups():
     # Other labs' containers come and go meanwhile; os.walk takes that as it is.
     for path, folders, _ in os.walk("/sys/fs/cgroup"):
         yield from (Path(path, name) for name in folders if name.startswith("overweave-"))
         folders[:] = [name for name in folders if not name.startswith("overweave-")]
 
 
-def _command_lines():
+def _read_command_lines():
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             yield path.read_bytes().replace(b"\0", b" ").decode(errors="replace")
@@ -70,10 +74,10 @@ def _command_lines():
 
 @pytest.fixture(scope="module", autouse=True)
 def alone():
-    with in_turn("lab-life"):
-        take_down()
+    with hold_machine_lock("lab-life"):
+        remove_test_labs()
         # The first and the last lab change what all share, and those of other workers come and go.
-        first = fresh("t0", hosts=1, subnet="10.97.10.0/24")
+        first = create_fresh_lab("t0", hosts=1, subnet="10.97.10.0/24")
         faults.power_off(first.hosts[0])
         yield
         first.down()
@@ -81,25 +85,26 @@ def alone():
 
 @pytest.fixture
 def gone():
+    """Remove the test's labs afterwards."""
     yield
-    take_down()
+    remove_test_labs()
 
 
-def take_down():
-    """What a failed test left, or a killed run."""
+def remove_test_labs():
+    """Remove the labs that a failed test or a killed run left."""
     for lab in Lab.all():
         if lab.name in ("t1", "t2"):
             lab.down()
 
 
-def in_a_process(code):
+def start_lab_subprocess(code):
     return subprocess.Popen(
         (sys.executable, "-c", f"from overweave.lab import Lab\n{code}"), stderr=subprocess.PIPE, text=True
     )
 
 
-def test_a_lab_comes_grows_and_goes(gone):
-    before = footprint("t1")
+def test_lab_up_is_idempotent_only_grows_and_down_leaves_nothing(gone):
+    before = list_lab_resources("t1")
     lines = []
     lab = Lab.up("t1", hosts=1, subnet=SUBNET, progress=lines.append)
     host1 = lab.host("host1")
@@ -129,11 +134,11 @@ def test_a_lab_comes_grows_and_goes(gone):
     pids |= {pid for host in grown.hosts for pid in host.processes}
     grown.down(lines.append)
     assert lines[-1] == "lab 't1' is gone"
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
     assert not any(Path(f"/proc/{pid}/root/etc/ssh/lab_authorized_keys").exists() for pid in pids)
 
 
-def test_the_last_lab_removes_what_all_labs_share(gone):
+def test_removing_last_lab_deletes_shared_directories(gone):
     life = f"from overweave.lab import Lab; Lab.up('t1', hosts=1, subnet='{SUBNET}').down()"
     # With a /run of its own, it knows of no other lab.
     script = 'mount -t tmpfs tmpfs /run && "$@" && ls /run'
@@ -141,8 +146,8 @@ def test_the_last_lab_removes_what_all_labs_share(gone):
     assert not {"netns", "overweave-lab"} & set(left)
 
 
-def test_a_host_with_a_paused_container_is_taken_down(gone):
-    before = footprint("t1")
+def test_lab_down_removes_host_with_paused_container(gone):
+    before = list_lab_resources("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
     host = lab.host("host1")
     # As the engine does it, which needs an image for that.
@@ -154,18 +159,18 @@ def test_a_host_with_a_paused_container_is_taken_down(gone):
         assert result.ok, result.stderr
     wait_for(lambda: host.run(("cat", f"{group}/freezer.state")).stdout == "FROZEN\n", 30, "the pause")
     lab.down()
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
 @pytest.mark.long
-def test_labs_stand_side_by_side(gone):
-    before = footprint("t1", "t2")
+def test_two_labs_coexist_and_are_removed_independently(gone):
+    before = list_lab_resources("t1", "t2")
     umask = os.umask(0o077)
     try:
         one = Lab.up("t1", hosts=1, subnet=SUBNET)
     finally:
         os.umask(umask)
-    with_one = footprint("t1", "t2")
+    with_one = list_lab_resources("t1", "t2")
     two = Lab.up("t2", hosts=1)
     assert not two.spec.network.overlaps(one.spec.network)
     with pytest.raises(LabUnavailable, match=f"^{SUBNET} is in use: this machine or a lab has {SUBNET}\n"):
@@ -180,42 +185,45 @@ def test_labs_stand_side_by_side(gone):
     ]
     two.down()
     assert one.hosts[0].running
-    assert footprint("t1", "t2") == with_one
+    assert list_lab_resources("t1", "t2") == with_one
     one.down()
-    assert footprint("t1", "t2") == before
+    assert list_lab_resources("t1", "t2") == before
 
 
 @pytest.mark.parametrize(
     "moment",
-    [*long("t1/lab.json", "t1/id_ed25519.pub", "t1/hosts/host1/upper/etc/hosts"), "t1/hosts/host2/process"],
+    [
+        *mark_long("t1/lab.json", "t1/id_ed25519.pub", "t1/hosts/host1/upper/etc/hosts"),
+        "t1/hosts/host2/process",
+    ],
     ids=lambda moment: moment.rpartition("/")[2],
 )
-def test_a_killed_up_is_taken_down(gone, moment):
-    before = footprint("t1")
-    up = in_a_process(f"Lab.up('t1', hosts=2, subnet='{SUBNET}', behind_nat=1)")
-    wait_for((state_root() / moment).exists, 20, moment)
+def test_lab_down_cleans_up_after_killed_lab_up(gone, moment):
+    before = list_lab_resources("t1")
+    up = start_lab_subprocess(f"Lab.up('t1', hosts=2, subnet='{SUBNET}', behind_nat=1)")
+    wait_for((get_state_root() / moment).exists, 20, moment)
     up.kill()
     up.communicate()
     Lab.load("t1").down()
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
 @pytest.mark.long
-def test_a_killed_up_is_finished_by_the_next(gone):
-    before = footprint("t1")
-    up = in_a_process(f"Lab.up('t1', hosts=2, subnet='{SUBNET}')")
-    wait_for((state_root() / "t1/hosts/host1/process").exists, 20, "the first host")
+def test_killed_lab_up_is_completed_by_next_lab_up(gone):
+    before = list_lab_resources("t1")
+    up = start_lab_subprocess(f"Lab.up('t1', hosts=2, subnet='{SUBNET}')")
+    wait_for((get_state_root() / "t1/hosts/host1/process").exists, 20, "the first host")
     up.kill()
     up.communicate()
     lab = Lab.up("t1")
     assert [host.running for host in lab.hosts] == [True, True]
     lab.down()
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
 @pytest.mark.long
-def test_up_boots_a_host_that_has_processes_but_no_init(gone):
-    before = footprint("t1")
+def test_lab_up_boots_host_with_processes_but_no_init(gone):
+    before = list_lab_resources("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
     faults.power_off(lab.hosts[0])
     group = Path(lab.spec.cgroups[0], "host1")
@@ -225,12 +233,12 @@ def test_up_boots_a_host_that_has_processes_but_no_init(gone):
         assert Lab.up("t1").hosts[0].running
         assert half_started.poll() == -signal.SIGKILL
     lab.down()
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
 @pytest.mark.long
-def test_up_boots_what_is_off(gone):
-    before = footprint("t1")
+def test_lab_up_boots_only_powered_off_hosts(gone):
+    before = list_lab_resources("t1")
     lab = Lab.up("t1", hosts=2, subnet=SUBNET)
     boots = [host.pid for host in lab.hosts]
     faults.power_off(lab.hosts[0])
@@ -240,39 +248,39 @@ def test_up_boots_what_is_off(gone):
         host.run(("systemctl", "poweroff", "--no-block"))
         wait_for(lambda host=host: not host.running, 20, "its end")
     Lab.up("t1").down()
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
-def test_ctrl_c_takes_back_what_was_made(gone):
-    before = footprint("t1")
-    up = in_a_process(f"Lab.up('t1', hosts=2, subnet='{SUBNET}')")
-    wait_for((state_root() / "t1/hosts/host1/process").exists, 20, "the first host")
+def test_ctrl_c_rolls_back_lab_up(gone):
+    before = list_lab_resources("t1")
+    up = start_lab_subprocess(f"Lab.up('t1', hosts=2, subnet='{SUBNET}')")
+    wait_for((get_state_root() / "t1/hosts/host1/process").exists, 20, "the first host")
     up.send_signal(signal.SIGINT)
     assert up.communicate(timeout=20)[1].endswith("KeyboardInterrupt\n")
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
-def test_hosts_that_can_not_boot_are_named_and_removed(gone, tmp_path, monkeypatch):
+def test_hosts_that_fail_to_boot_are_reported_and_removed(gone, tmp_path, monkeypatch):
     for name in ("lower", "upper", "work", "state"):
         (tmp_path / name).mkdir()
     layers = f"lowerdir={tmp_path}/lower,upperdir={tmp_path}/upper,workdir={tmp_path}/work"
     must("mount", "-t", "overlay", "-o", layers, "overlay", str(tmp_path / "state"))
     try:
         monkeypatch.setenv("OVERWEAVE_LAB_STATE", str(tmp_path / "state/lab"))
-        before = footprint("t1")
+        before = list_lab_resources("t1")
         with pytest.raises(
             LabUnavailable,
             match=r"^host[12]: the host ended while it was booting; the end of its log:\nmount: ",
         ):
             Lab.up("t1", hosts=2, subnet=SUBNET)
-        assert footprint("t1") == before
+        assert list_lab_resources("t1") == before
     finally:
         must("umount", str(tmp_path / "state"))
 
 
 @pytest.mark.long
-def test_a_lab_whose_image_is_gone_can_only_be_taken_down(gone):
-    before = footprint("t1")
+def test_lab_with_missing_image_can_only_be_removed(gone):
+    before = list_lab_resources("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
     replace(lab.spec, images=("/nowhere",)).save()
     for use in (Lab.load("t1").inventory, lambda: Lab.up("t1", hosts=2)):
@@ -283,25 +291,25 @@ def test_a_lab_whose_image_is_gone_can_only_be_taken_down(gone):
             "  -> make the lab again: `fab lab.down`, then `fab lab.up`"
         )
     Lab.load("t1").down()
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
 
 
 @pytest.mark.long
-def test_a_failed_growth_leaves_the_lab_as_it_was(gone):
+def test_interrupted_growth_leaves_lab_unchanged(gone):
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
-    before = footprint("t1")
-    up = in_a_process("Lab.up('t1', hosts=2, behind_nat=1)")
-    wait_for((state_root() / "t1/hosts/host2/process").exists, 20, "the second host")
+    before = list_lab_resources("t1")
+    up = start_lab_subprocess("Lab.up('t1', hosts=2, behind_nat=1)")
+    wait_for((get_state_root() / "t1/hosts/host2/process").exists, 20, "the second host")
     up.send_signal(signal.SIGINT)
     up.communicate(timeout=20)
     assert Lab.load("t1") == lab
     assert lab.hosts[0].running
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before
     lab.down()
 
 
-def test_nothing_of_somebody_else_is_taken(gone):
-    before = footprint("t1")
+def test_lab_up_refuses_existing_foreign_interface(gone):
+    before = list_lab_resources("t1")
     must("ip", "link", "add", "owbr-t1", "type", "bridge")
     try:
         with pytest.raises(LabUnavailable) as caught:
@@ -313,4 +321,4 @@ def test_nothing_of_somebody_else_is_taken(gone):
         assert Path("/sys/class/net/owbr-t1").exists()
     finally:
         run("ip", "link", "delete", "owbr-t1")
-    assert footprint("t1") == before
+    assert list_lab_resources("t1") == before

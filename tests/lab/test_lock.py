@@ -1,4 +1,4 @@
-"""Several runs at once: readers share hosts, a change has them alone, a dead run keeps nobody out."""
+"""Concurrent runs: readers share the hosts, a change locks them exclusively, and a dead run holds no lock."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ import signal
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from tests.lab.bed import GREEN, NET, NOTHING_TO_DO
+from tests.lab.bed import ALL_PAIRS_GREEN, NET, NOTHING_TO_DO
 from tests.lab.marks import on_current
 
 from overweave.remote.audit import FILE, FOLDER
 
 pytestmark = pytest.mark.lab
 
-HELD = (
+LOCK_HELD_PATTERN = (
     rf"overweave: host1 in use: {{}} by \S+@\S+ from {re.escape(NET)}\.1 "
     r"since \d{{4}}-\d\d-\d\d \d\d:\d\d:\d\d UTC\n"
     r"  -> --wait-lock SECONDS waits for that run; the lock ends with it, even if its machine dies"
@@ -22,7 +22,7 @@ HELD = (
 
 
 def read_until(process, line):
-    """The lines of stderr up to one with ``line``."""
+    """Return the lines of stderr up to the first that contains ``line``."""
     seen = []
     for text in process.stderr:
         seen.append(text)
@@ -32,8 +32,8 @@ def read_until(process, line):
 
 
 @contextmanager
-def under_way(bed, line, *words):
-    """A run that has said ``line``, and goes on."""
+def start_and_await_line(bed, line, *words):
+    """Start a task, and yield its running process once it has printed ``line``."""
     with bed.start(*words, inventory=bed.inventory) as process:
         try:
             read_until(process, line)
@@ -43,17 +43,17 @@ def under_way(bed, line, *words):
 
 
 @pytest.mark.long
-def test_a_second_run_is_told_who_has_the_hosts_and_waits_if_it_shall(clean):
-    with under_way(clean, "host1     restart the engine", "deploy-overlay", "--yes") as first:
+def test_second_run_reports_lock_holder_or_waits_with_wait_lock(clean):
+    with start_and_await_line(clean, "host1     restart the engine", "deploy-overlay", "--yes") as first:
         for words in (("deploy-overlay", "--yes"), ("destroy-overlay", "--yes"), ("validate-overlay",)):
             ran = clean.fab(*words)
             assert ran.status == 4, ran
-            assert re.fullmatch(HELD.format("deploy-overlay"), ran.said), ran.said
+            assert re.fullmatch(LOCK_HELD_PATTERN.format("deploy-overlay"), ran.said), ran.said
         second = clean.start("deploy-overlay", "--yes", "--wait-lock", "100", inventory=clean.inventory)
         with second:
             out, err = first.communicate()
             assert first.returncode == 0, err
-            assert GREEN in out
+            assert ALL_PAIRS_GREEN in out
             out, err = second.communicate(timeout=140)
     assert second.returncode == 0, err
     assert re.search(r"waiting for the lock: host1 in use: deploy-overlay by ", err)
@@ -61,22 +61,22 @@ def test_a_second_run_is_told_who_has_the_hosts_and_waits_if_it_shall(clean):
 
 
 @on_current
-def test_a_change_waits_for_a_reader_and_keeps_new_ones_out(deployed):
-    with under_way(deployed, "gathering facts", "doctor") as reader:
+def test_writer_waits_for_reader_and_blocks_new_readers(deployed):
+    with start_and_await_line(deployed, "gathering facts", "doctor") as reader:
         reader.send_signal(signal.SIGSTOP)
         waiting = "waiting for a read-only run to end: doctor by "
-        with under_way(deployed, waiting, "deploy-overlay", "--yes") as change:
+        with start_and_await_line(deployed, waiting, "deploy-overlay", "--yes") as change:
             late = deployed.fab("check", "--wait-lock", "1")
             reader.send_signal(signal.SIGCONT)
             (_, read), (out, changed) = reader.communicate(), change.communicate()
     assert late.status == 4, late
-    assert re.fullmatch(HELD.format("deploy-overlay"), late.said), late.said
+    assert re.fullmatch(LOCK_HELD_PATTERN.format("deploy-overlay"), late.said), late.said
     assert reader.returncode == 0, read
     assert change.returncode == 0, changed
-    assert GREEN in out or out == NOTHING_TO_DO
+    assert ALL_PAIRS_GREEN in out or out == NOTHING_TO_DO
 
 
-READERS = (
+READ_ONLY_COMMANDS = (
     "check",
     "doctor",
     "preflight",
@@ -88,34 +88,37 @@ READERS = (
 
 
 @on_current
-def test_readers_that_start_together_all_get_right_results(deployed):
+def test_concurrent_read_only_tasks_succeed_and_change_nothing(deployed):
     before, audited = deployed.state(), deployed.do("host2", f"cat {FOLDER}/{FILE}")
     with ExitStack() as stack:
         runs = [
-            stack.enter_context(deployed.start(*w.split(), inventory=deployed.inventory)) for w in READERS
+            stack.enter_context(deployed.start(*w.split(), inventory=deployed.inventory))
+            for w in READ_ONLY_COMMANDS
         ]
         ended = [(*run.communicate(), run.returncode) for run in runs]
-    for words, (out, err, status) in zip(READERS, ended, strict=True):
+    for words, (out, err, status) in zip(READ_ONLY_COMMANDS, ended, strict=True):
         assert status == 0, (words, out, err)
         assert "remove container" not in out + err, "a live run's probe is no leftover"
-    assert ended[READERS.index("plan-overlay")][0] == "nothing to do\n"
+    assert ended[READ_ONLY_COMMANDS.index("plan-overlay")][0] == "nothing to do\n"
     assert deployed.state() == before
     assert deployed.do("host2", f"cat {FOLDER}/{FILE}") == audited
 
 
 @on_current
-def test_a_reader_waits_for_the_probes_of_another_and_removes_them_if_that_one_is_killed(deployed):
-    with under_way(deployed, "proof: 6 directed pairs", "validate-overlay", "--new-containers") as first:
+def test_proof_waits_for_other_proof_and_removes_its_probes_after_kill(deployed):
+    with start_and_await_line(
+        deployed, "proof: 6 directed pairs", "validate-overlay", "--new-containers"
+    ) as first:
         first.send_signal(signal.SIGSTOP)
         probes = deployed.probes()
         waiting = "waiting for another run's measurement: validate-overlay by "
-        with under_way(deployed, waiting, "validate-overlay") as second:
+        with start_and_await_line(deployed, waiting, "validate-overlay") as second:
             assert len(probes) == 3
             assert deployed.probes() == probes
             first.kill()
             out, err = second.communicate()
     assert second.returncode == 0, err
-    assert GREEN in out
+    assert ALL_PAIRS_GREEN in out
     assert deployed.probes() == []
 
 
@@ -127,10 +130,10 @@ def test_a_reader_waits_for_the_probes_of_another_and_removes_them_if_that_one_i
         pytest.param("host1     run container consul", ("deploy-overlay", "--yes"), id="a deployment"),
     ],
 )
-def test_a_run_that_was_killed_keeps_nobody_out(clean, line, words):
+def test_killed_run_releases_lock(clean, line, words):
     if words[0] == "validate-overlay":
         clean.deploy().ok()
-    with under_way(clean, line, *words) as first:
+    with start_and_await_line(clean, line, *words) as first:
         # It must not come to its end before the other looks.
         first.send_signal(signal.SIGSTOP)
         second = clean.start("deploy-overlay", "--yes", "--wait-lock", "60", inventory=clean.inventory)
@@ -140,4 +143,4 @@ def test_a_run_that_was_killed_keeps_nobody_out(clean, line, words):
             read_until(second, "gathering facts")
             out, err = second.communicate(timeout=140)
     assert second.returncode == 0, err
-    assert GREEN in out or out == NOTHING_TO_DO
+    assert ALL_PAIRS_GREEN in out or out == NOTHING_TO_DO

@@ -1,4 +1,4 @@
-"""Logins that ask, against real sshds and their PAM: second factors, passwords, locked keys and sudo."""
+"""Interactive logins against real sshds with PAM: second factors, passwords, encrypted keys and sudo."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import re
 import subprocess
 
 import pytest
-from tests.lab.bed import SLOT, bed_of, fresh
+from tests.lab.bed import SLOT, create_fresh_lab, open_bed
 from tests.lab.marks import CURRENT, on_current
-from tests.lab.test_access import typed
+from tests.lab.test_access import run_in_terminal
 
 from overweave.lab.recipe import SUDO_PASSWORD
 from overweave.lab.waiting import wait_for
@@ -16,10 +16,10 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 PORT = 2223
-ASKS = "Password: "
+PASSWORD_PROMPT = "Password: "
 """pam_exec has no other prompt."""
 CODE, LASTING = "code-1", "lasting-secret"
-SSHD = f"""\
+START_SSHD = f"""\
 mkdir /etc/asking; cd /etc/asking
 printf '%s\\n' $(seq -f code-%g 20) {LASTING} > codes
 cat > check <<'END'
@@ -51,19 +51,19 @@ END
 systemd-run --quiet --collect --unit asking /usr/sbin/sshd -D -f /etc/asking/config
 until ss -Hltn sport = :{PORT} | grep -q .; do sleep 0.1; done
 """
-STOP = "systemctl stop asking 2> /dev/null || :; rm -rf /etc/asking /etc/pam.d/asking"
+STOP_SSHD = "systemctl stop asking 2> /dev/null || :; rm -rf /etc/asking /etc/pam.d/asking"
 
 
-class Site:
-    """web1 and web2: a second sshd on two hosts. After the key, it takes each code once."""
+class TwoFactorSite:
+    """A second sshd on two hosts, web1 and web2, which requires a key and then a one-time code."""
 
     def __init__(self, bed, folder):
         self.bed, self.config = bed, folder / "config"
 
     def serve(self, sshd="", ssh="", hosts=2):
         for host in self.bed.hosts[:hosts]:
-            self.bed.undo.append(lambda name=host.name: self.bed.do(name, STOP))
-            self.bed.do(host.name, f"{STOP}; settings='{sshd}'\n{SSHD}")
+            self.bed.undo.append(lambda name=host.name: self.bed.do(name, STOP_SSHD))
+            self.bed.do(host.name, f"{STOP_SSHD}; settings='{sshd}'\n{START_SSHD}")
         aliases = "".join(f"Host web{n}\nHostName {h.address}\n" for n, h in enumerate(self.bed.hosts, 1))
         self.config.write_text(
             f"{ssh}\n{aliases}Host *\nPort {PORT}\nUser root\nIdentityFile {self.bed.lab.key}\n"
@@ -72,13 +72,14 @@ class Site:
         self.words = ("-S", str(self.config), "-H", ",".join(f"web{n + 1}" for n in range(hosts)))
 
     def typed(self, *words, answers, inventory=None):
-        """The exit code, who asked, and all that the terminal showed."""
-        pairs = [(ASKS, answer) for answer in answers]
-        status, shown = typed(self.bed, *self.words, *words, answers=pairs, inventory=inventory)
+        """Run a task in a terminal and type the answers; return the exit code, the hosts that prompted, and
+        the output."""
+        pairs = [(PASSWORD_PROMPT, answer) for answer in answers]
+        status, shown = run_in_terminal(self.bed, *self.words, *words, answers=pairs, inventory=inventory)
         assert "code-" not in shown
         assert LASTING not in shown
         assert "Traceback" not in shown
-        return status, re.findall(rf"^\(root@(\w+)\) {ASKS}$", shown, re.MULTILINE), shown
+        return status, re.findall(rf"^\(root@(\w+)\) {PASSWORD_PROMPT}$", shown, re.MULTILINE), shown
 
     def run(self, *words, **more):
         return self.bed.run(*self.words, *words, start_new_session=True, **more)
@@ -86,12 +87,12 @@ class Site:
 
 @pytest.fixture
 def site(bed, tmp_path):
-    yield Site(bed, tmp_path)
+    yield TwoFactorSite(bed, tmp_path)
     bed.mend()
 
 
 @on_current
-def test_each_host_asks_once_for_two_tasks_also_one_that_is_a_jump_host(site):
+def test_each_host_and_jump_host_authenticates_once_for_two_tasks(site):
     site.serve(ssh="Host web2\nProxyJump web1")
     status, asked, shown = site.typed("audit", "audit", answers=["wrong", CODE, CODE])
     assert (status, asked) == (0, ["web1", "web1", "web2"]), shown
@@ -99,7 +100,7 @@ def test_each_host_asks_once_for_two_tasks_also_one_that_is_a_jump_host(site):
 
 
 @on_current
-def test_without_a_terminal_the_error_names_a_remedy_that_works(site, tmp_path):
+def test_login_prompt_without_terminal_suggests_and_uses_ssh_askpass(site, tmp_path):
     site.serve(hosts=1)
     ran = site.run("audit")
     assert ran.status == 3
@@ -108,14 +109,14 @@ def test_without_a_terminal_the_error_names_a_remedy_that_works(site, tmp_path):
         "  -> run the command in a terminal, or set SSH_ASKPASS to a program that prints the answer"
     )
     program = tmp_path / "askpass"
-    program.write_text(f'#!/bin/sh\n[ "$1" = "(root@web1) {ASKS}" ] && echo {CODE}\n')
+    program.write_text(f'#!/bin/sh\n[ "$1" = "(root@web1) {PASSWORD_PROMPT}" ] && echo {CODE}\n')
     program.chmod(0o700)
     ran = site.run("audit", environment={"SSH_ASKPASS": str(program)}).ok()
     assert not [log for log in site.bed.home.rglob("*.log") if CODE in log.read_text()]
 
 
 @on_current
-def test_a_password_for_sudo_without_a_terminal(bed):
+def test_sudo_password_is_read_from_environment_and_never_logged(bed):
     words = ("audit", "-H", "pwops@host1")
     assert "without a terminal, set FABRIC_SUDO_PASSWORD" in bed.fab(*words).said
     ran = bed.fab(*words, "--verbose", environment={"FABRIC_SUDO_PASSWORD": SUDO_PASSWORD}).ok()
@@ -125,7 +126,7 @@ def test_a_password_for_sudo_without_a_terminal(bed):
 
 @pytest.fixture
 def locked(bed, tmp_path):
-    """The lab's key with a passphrase, and the words that log in with it."""
+    """Return a copy of the lab's key with a passphrase, and the arguments that log in with it."""
     key = tmp_path / "key"
     key.touch(0o600)
     key.write_bytes(bed.lab.key.read_bytes())
@@ -134,7 +135,7 @@ def locked(bed, tmp_path):
 
 
 @on_current
-def test_a_locked_key_is_named_even_if_other_keys_are_refused_after_it(bed, locked, tmp_path):
+def test_encrypted_key_is_reported_even_if_later_keys_are_rejected(bed, locked, tmp_path):
     key, words = locked
     bed.machine("ssh-keygen", "-N", "", "-t", "ed25519", "-f", str(tmp_path / "other"))
     ran = bed.run(*words, "-i", str(tmp_path / "other"))
@@ -147,11 +148,13 @@ def test_a_locked_key_is_named_even_if_other_keys_are_refused_after_it(bed, lock
 
 @pytest.mark.long
 @on_current
-def test_a_locked_key_works_with_its_passphrase_or_an_agent_that_signs(bed, locked, tmp_path):
+def test_encrypted_key_logs_in_with_passphrase_or_ssh_agent(bed, locked, tmp_path):
     _, words = locked
     for phrase, expected in (("open sesame", 0), ("wrong", 3)):
         answers = [("SSH keys: ", phrase)]
-        status, shown = typed(bed, *words, "--prompt-for-passphrase", answers=answers, inventory=None)
+        status, shown = run_in_terminal(
+            bed, *words, "--prompt-for-passphrase", answers=answers, inventory=None
+        )
         assert (status, "passphrase, and" in " ".join(shown.split())) == (expected, bool(expected)), shown
     agent = {"SSH_AUTH_SOCK": str(tmp_path / "agent")}
     command = ("/usr/bin/ssh-agent", "-D", "-a", agent["SSH_AUTH_SOCK"])
@@ -168,7 +171,7 @@ def test_a_locked_key_works_with_its_passphrase_or_an_agent_that_signs(bed, lock
 
 @pytest.mark.long
 @on_current
-def test_a_runbook_asks_each_host_once_and_frees_its_locks_between_steps(clean, site):
+def test_runbook_prompts_once_per_host_and_releases_locks_between_steps(clean, site):
     site.serve(ssh=f"Host web2\nProxyJump gate\nHost gate\nHostName {clean.hosts[2].address}\nPort 22")
     wanted = {"images": clean.wanted()["images"], "hosts": {"web1": None, "web2": None}}
     inventory = clean.write("web.yml", wanted)
@@ -182,7 +185,7 @@ def test_a_runbook_asks_each_host_once_and_frees_its_locks_between_steps(clean, 
 
 @pytest.mark.long
 @on_current
-def test_further_connections_repeat_a_password_and_ask_for_a_new_code(site):
+def test_extra_connections_reuse_password_but_prompt_for_new_otp(site):
     site.serve("MaxSessions 1", hosts=1)
     status, asked, shown = site.typed("backends", "backends", answers=[LASTING])
     assert (status, asked) == (0, ["web1"]), shown
@@ -194,7 +197,7 @@ def test_further_connections_repeat_a_password_and_ask_for_a_new_code(site):
 
 @pytest.mark.long
 @on_current
-def test_a_host_that_waits_for_a_slow_typist_connects_again(site):
+def test_host_reconnects_after_waiting_for_slow_prompt_answer(site):
     site.serve()
 
     def slowly():
@@ -222,7 +225,7 @@ def test_a_host_that_waits_for_a_slow_typist_connects_again(site):
     ],
     ids=["Ctrl-C", "Ctrl-D", "wrong"],
 )
-def test_a_prompt_that_gets_no_right_answer(site, answers, status, said):
+def test_cancelled_or_wrongly_answered_prompt_fails_with_reason(site, answers, status, said):
     site.serve(hosts=1)
     ended, asked, shown = site.typed("audit", answers=answers)
     assert (ended, len(asked)) == (status, len(answers)), shown
@@ -234,18 +237,18 @@ def test_a_prompt_that_gets_no_right_answer(site, answers, status, said):
 @pytest.mark.parametrize(
     "methods", ["publickey,password", "keyboard-interactive", "password", "keyboard-interactive,publickey"]
 )
-def test_other_methods_ask_too_or_take_the_password_of_the_option(site, methods):
+def test_other_auth_methods_prompt_or_use_login_password_option(site, methods):
     site.serve(f"AuthenticationMethods {methods}", hosts=1)
     status, asked, shown = site.typed("audit", answers=[CODE])
     assert (status, asked) == (0, ["web1"]), shown
     words = (*site.words, "audit", "--prompt-for-login-password")
-    status, shown = typed(site.bed, *words, answers=[("SSH auth: ", LASTING)], inventory=None)
-    assert (status, ASKS in shown) == (0, False), shown
+    status, shown = run_in_terminal(site.bed, *words, answers=[("SSH auth: ", LASTING)], inventory=None)
+    assert (status, PASSWORD_PROMPT in shown) == (0, False), shown
 
 
 @pytest.mark.long
 @on_current
-def test_nothing_is_asked_in_batch_mode_or_in_place_of_a_refused_key(site):
+def test_login_does_not_prompt_in_batch_mode_or_after_rejected_key(site):
     site.serve(ssh="BatchMode yes", hosts=1)
     status, asked, shown = site.typed("audit", answers=[])
     assert (status, asked, "BatchMode" in shown) == (3, [], True), shown
@@ -256,9 +259,11 @@ def test_nothing_is_asked_in_batch_mode_or_in_place_of_a_refused_key(site):
 
 
 @pytest.mark.long
-def test_sudo_rs_is_understood(tmp_path):
-    lab = fresh(f"r{SLOT}", hosts=1, subnet=f"10.99.{200 + SLOT}.0/24", engines=[CURRENT], like=["ubuntu"])
-    with bed_of(lab, tmp_path) as bed:
+def test_sudo_rs_runs_tasks_and_reports_missing_or_wrong_password(tmp_path):
+    lab = create_fresh_lab(
+        f"r{SLOT}", hosts=1, subnet=f"10.99.{200 + SLOT}.0/24", engines=[CURRENT], like=["ubuntu"]
+    )
+    with open_bed(lab, tmp_path) as bed:
         assert "sudo-rs" in bed.do("host1", "sudo --version 2>&1")
         words = ("networks", "-H", "pwops@host1")
         assert "without a terminal, set FABRIC_SUDO_PASSWORD" in bed.fab(*words).said

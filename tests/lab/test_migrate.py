@@ -1,4 +1,4 @@
-"""A fleet goes from its store to a swarm in place, with users' containers on it: what that costs them."""
+"""In-place migration from a cluster store to a swarm, and its effect on users' running containers."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from functools import partial
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import GREEN, differences
-from tests.lab.counter import counting
+from tests.lab.bed import ALL_PAIRS_GREEN, diff_persistent_state
+from tests.lab.counter import run_counter
 
 pytestmark = pytest.mark.lab
-UNDER_WAY = (
+MIGRATION_IN_PROGRESS = (
     "overweave: a move to a swarm is under way: host1, host2, host3\n"
     "  -> `fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back"
 )
-SHOP = "--subnet 10.77.0.0/24 --gateway 10.77.0.254 --label team=a --internal"
-USERS = {
+SHOP_NETWORK_OPTIONS = "--subnet 10.77.0.0/24 --gateway 10.77.0.254 --label team=a --internal"
+USER_CONTAINERS = {
     # Its address is the next one that the swarm would give out.
     "host1": "--name web --network shop --ip 10.77.0.4 --network-alias db",
     "host2": "--name front --restart always --network shop",
@@ -27,55 +27,55 @@ USERS = {
 }
 
 
-def move(bed, to):
+def run_migrate(bed, to):
     return bed.fab("migrate", "--to", to, "--yes")
 
 
-def wiring(bed):
-    """Of each container: its id, aliases, and the address where that is its own."""
+def inspect_user_containers(bed):
+    """Return each user container's id, whether it runs, and its aliases on the network shop."""
     found = {}
-    for host, words in USERS.items():
+    for host, words in USER_CONTAINERS.items():
         name = words.split()[1]
-        its = json.loads(bed.do(host, f"docker inspect {name}"))[0]
-        seat = its["NetworkSettings"]["Networks"]["shop"]
-        aliases = sorted(a for a in seat["Aliases"] if not its["Id"].startswith(a))
-        found[name] = (its["Id"], its["State"]["Running"], aliases)
+        container = json.loads(bed.do(host, f"docker inspect {name}"))[0]
+        endpoint = container["NetworkSettings"]["Networks"]["shop"]
+        aliases = sorted(a for a in endpoint["Aliases"] if not container["Id"].startswith(a))
+        found[name] = (container["Id"], container["State"]["Running"], aliases)
     return found
 
 
-def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deployed):
+def test_killed_swarm_migration_rolls_back_and_retry_loses_no_data(deployed):
     bed = deployed
-    bed.do("host1", f"docker network create -d overlay {SHOP} shop")
+    bed.do("host1", f"docker network create -d overlay {SHOP_NETWORK_OPTIONS} shop")
     bed.undo.append(lambda: bed.do("host1", "docker network rm shop 2> /dev/null || :"))
-    for host, words in USERS.items():
+    for host, words in USER_CONTAINERS.items():
         name = words.split()[1]
         sleep = "sh -c 'trap exit TERM; while :; do sleep 1; done'"
         bed.do(host, f"docker run -d {words} busybox:1.30.1 {sleep}")
         bed.undo.append(lambda host=host, name=name: bed.do(host, f"docker rm -f {name}"))
-    before = wiring(bed)
-    with counting(bed, "host1", ["host2"]) as counter:
+    before = inspect_user_containers(bed)
+    with run_counter(bed, "host1", ["host2"]) as counter:
         begun = time.time()
         bed.broken_off("restart the engine", signal.SIGKILL, "migrate", "--to", "swarm", "--yes")
-        assert bed.fab("destroy-overlay", "--yes", "--wait-lock", "30").said == UNDER_WAY
-        back = move(bed, "consul").ok()
-        assert GREEN in back.out
+        assert bed.fab("destroy-overlay", "--yes", "--wait-lock", "30").said == MIGRATION_IN_PROGRESS
+        rollback = run_migrate(bed, "consul").ok()
+        assert ALL_PAIRS_GREEN in rollback.out
         counter.wait()
-        told = counter.figures(begun)
-        print(f"broken off and back: longest gap {told.longest:.1f} s, lost {told.lost}")
-        assert (told.lost, wiring(bed)) == (0, before)
+        stats = counter.figures(begun)
+        print(f"broken off and back: longest gap {stats.longest:.1f} s, lost {stats.lost}")
+        assert (stats.lost, inspect_user_containers(bed)) == (0, before)
 
         begun = time.time()
-        forth = move(bed, "swarm").ok()
-        assert GREEN in forth.out
+        migration = run_migrate(bed, "swarm").ok()
+        assert ALL_PAIRS_GREEN in migration.out
         counter.wait()
-        told = counter.figures(begun)
-        print(f"to the swarm: longest gap {told.longest:.1f} s, lost {told.lost}")
-        assert (told.lost, wiring(bed)) == (0, before)
-        assert bed.fab("deploy-overlay", "--yes").said == UNDER_WAY
-        assert "nothing to do" in move(bed, "swarm").ok().out
+        stats = counter.figures(begun)
+        print(f"to the swarm: longest gap {stats.longest:.1f} s, lost {stats.lost}")
+        assert (stats.lost, inspect_user_containers(bed)) == (0, before)
+        assert bed.fab("deploy-overlay", "--yes").said == MIGRATION_IN_PROGRESS
+        assert "nothing to do" in run_migrate(bed, "swarm").ok().out
 
         bed.do("host1", "printf x | docker secret create password -")
-        refused = move(bed, "consul")
+        refused = run_migrate(bed, "consul")
         bed.do("host1", "docker secret rm password")
         assert (refused.status, refused.said.splitlines()[0]) == (
             4,
@@ -84,7 +84,7 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
 
         # What is moved already stays as it is: only the store is left to go.
         ended = bed.fab("runbook.leave-cluster-store", "--yes").ok()
-        assert GREEN in ended.out
+        assert ALL_PAIRS_GREEN in ended.out
         assert "nothing to do" in bed.fab("migrate", "--finish", "--yes").ok().out
         counter.wait()
         assert counter.figures(begun).lost == 0
@@ -96,9 +96,9 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
         bed.do("host2", f"docker exec front ping -c 1 -w 5 {name}")
     assert bed.deploy().out.startswith("nothing to do")
     fixes = re.findall(
-        r"`(docker run -d --name keep-shop-(host\d) .*?)`", " ".join((forth.out + forth.err).split())
+        r"`(docker run -d --name keep-shop-(host\d) .*?)`", " ".join((migration.out + migration.err).split())
     )
-    assert {host for _, host in fixes} == USERS.keys()
+    assert {host for _, host in fixes} == USER_CONTAINERS.keys()
     for command, host in dict(fixes).items():
         bed.do(host, command)
         bed.undo.append(partial(bed.do, host, f"docker rm -f keep-shop-{host}"))
@@ -106,4 +106,4 @@ def test_a_fleet_in_use_moves_to_a_swarm_broken_off_back_and_forth_again(deploye
     drill.restart_and_reboot(bed, "host2")
     bed.mend()
     bed.fab("destroy-overlay", "--yes").ok()
-    assert differences(bed.pristine, bed.state()) == []
+    assert diff_persistent_state(bed.pristine, bed.state()) == []

@@ -1,4 +1,4 @@
-"""What only hosts tell of a swarm that somebody else has begun, on the second network of the hosts."""
+"""Adoption of an existing swarm that runs on the hosts' second network."""
 
 from __future__ import annotations
 
@@ -7,39 +7,45 @@ from functools import partial
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import GREEN
+from tests.lab.bed import ALL_PAIRS_GREEN
 from tests.lab.marks import on_both
 from tests.lab.swarms import remove_ingress
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, on_both]
-AT = "10.97.77"
-OFF = '{"live-restore": false}'
-FILE = "/etc/docker/daemon.json"
+SECOND_NET = "10.97.77"
+LIVE_RESTORE_OFF = '{"live-restore": false}'
+DAEMON_JSON = "/etc/docker/daemon.json"
 
 
 @pytest.fixture
 def begun(clean):
     """A swarm of host1 and host2 at addresses that ssh does not know, in which host1 is drained."""
     for number, host in enumerate(clean.hosts, 1):
-        clean.do(host.name, f"ip address add {AT}.1{number}/24 dev eth0")
+        clean.do(host.name, f"ip address add {SECOND_NET}.1{number}/24 dev eth0")
         clean.undo.append(
-            lambda host=host, number=number: clean.do(host.name, f"ip address flush to {AT}.1{number}/32")
+            lambda host=host, number=number: clean.do(
+                host.name, f"ip address flush to {SECOND_NET}.1{number}/32"
+            )
         )
         leave = "docker swarm leave --force || :; docker network rm docker_gwbridge || :"
         clean.undo.append(lambda host=host, leave=leave: clean.do(host.name, leave))
     token = clean.do(
-        "host1", f"docker swarm init --advertise-addr {AT}.11 > /dev/null; docker swarm join-token -q worker"
+        "host1",
+        f"docker swarm init --advertise-addr {SECOND_NET}.11 > /dev/null; docker swarm join-token -q worker",
     )
-    clean.do("host2", f"docker swarm join --advertise-addr {AT}.12 --token {token.strip()} {AT}.11:2377")
+    clean.do(
+        "host2",
+        f"docker swarm join --advertise-addr {SECOND_NET}.12 --token {token.strip()} {SECOND_NET}.11:2377",
+    )
     clean.do("host1", "docker node update --availability drain host1")
     return clean
 
 
-def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_mends_it(begun):
-    """A drained node leaves two hosts without a pair; the one host that is to join does so where the others
-    are."""
+def test_existing_swarm_is_adopted_and_its_misconfigurations_are_reported(begun):
+    """With one of two nodes drained, no pair is left to prove. The third host joins on the others'
+    network."""
     refused = begun.deploy("--backend", "swarm", "-H", "host1,host2")
     assert refused.status == 4, refused
     remedy = "docker node update --availability active host1"
@@ -47,13 +53,13 @@ def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_m
     assert f"-> `{remedy}` on host1" in refused.said
     begun.do("host1", remedy)
     ran = begun.deploy("--backend", "swarm").ok()
-    assert GREEN in ran.out, "rows lead to the addresses of the nodes"
-    assert f"join the swarm at {AT}.13 as a" in ran.out
-    assert f"{AT}.12" in begun.fab("status").ok().out
+    assert ALL_PAIRS_GREEN in ran.out, "rows lead to the addresses of the nodes"
+    assert f"join the swarm at {SECOND_NET}.13 as a" in ran.out
+    assert f"{SECOND_NET}.12" in begun.fab("status").ok().out
 
     begun.do("host1", "docker node update --availability pause host3")
-    begun.do("host2", f"mkdir -p /etc/docker; echo '{{\"live-restore\": true}}' > {FILE}")
-    begun.undo.append(lambda: begun.do("host2", f"rm -f {FILE}"))
+    begun.do("host2", f"mkdir -p /etc/docker; echo '{{\"live-restore\": true}}' > {DAEMON_JSON}")
+    begun.undo.append(lambda: begun.do("host2", f"rm -f {DAEMON_JSON}"))
     remove_ingress(begun)
     found = begun.fab("doctor")
     assert found.status == 1, found
@@ -64,7 +70,7 @@ def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_m
     ):
         assert said in found.out, found
     begun.do("host1", "docker node update --availability active host3")
-    begun.do("host2", f"echo '{OFF}' > {FILE}; systemctl reload docker")
+    begun.do("host2", f"echo '{LIVE_RESTORE_OFF}' > {DAEMON_JSON}; systemctl reload docker")
     begun.do("host1", "docker network create --driver overlay --ingress ingress")
     wait_for(lambda: "ingress" in begun.do("host1", "docker network ls"), 20, "the network")
     assert "nothing found" in begun.fab("doctor").ok().out
@@ -73,24 +79,26 @@ def test_a_swarm_is_taken_as_it_is_and_what_is_wrong_with_it_is_told_with_what_m
 
 
 def move_to_another_address(bed):
-    """host2, with a container and a label, by a run that is interrupted and one that goes on. Then it leaves,
-    and is brought back."""
+    """Move host2, which has a container and a label, to a new address by an interrupted and a resumed run.
+
+    Then host2 leaves the swarm, and a repair brings it back.
+    """
     image, wanted = bed.wanted()["images"]["probe"], bed.wanted()
     bed.do("host1", "docker node update --label-add disk=ssd host2")
-    on_it = "--restart always --network overweave --network-alias web --ip 10.211.7.7"
-    bed.do("host2", f"docker run -d --name app-host2 {on_it} {image} sleep 9999")
+    run_options = "--restart always --network overweave --network-alias web --ip 10.211.7.7"
+    bed.do("host2", f"docker run -d --name app-host2 {run_options} {image} sleep 9999")
     before = bed.living("host2")
-    drill.add_address(bed, "host2", f"{AT}.22")
+    drill.add_address(bed, "host2", f"{SECOND_NET}.22")
     bed.undo.append(partial(bed.write, bed.inventory.name, bed.wanted()))
-    wanted["hosts"]["host2"]["advertise"] = f"{AT}.22"
+    wanted["hosts"]["host2"]["advertise"] = f"{SECOND_NET}.22"
     bed.write(bed.inventory.name, wanted)
     assert (
         bed.broken_off("change overweave-boot", signal.SIGINT, "replace-address", "host2", "--yes").status
         == 130
     )
     assert "`fab replace-address host2` resumes it" in bed.deploy().said
-    assert GREEN in bed.fab("replace-address", "host2", "--yes").ok().out
-    assert bed.do("host2", "docker info -f {{.Swarm.NodeAddr}}") == f"{AT}.22\n"
+    assert ALL_PAIRS_GREEN in bed.fab("replace-address", "host2", "--yes").ok().out
+    assert bed.do("host2", "docker info -f {{.Swarm.NodeAddr}}") == f"{SECOND_NET}.22\n"
     assert bed.do("host1", "docker node inspect -f {{.Spec.Labels}} host2") == "map[disk:ssd]\n"
     assert "from 10.211.7.7" in bed.do("host1", "docker exec overweave-anchor-overweave-host1 ping -c 1 web")
     bed.do("host2", "docker swarm leave")

@@ -7,12 +7,21 @@ import shlex
 from ipaddress import ip_address
 
 import pytest
-from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, fresh
+from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
 from tests.lab.marks import on_current
 
 from overweave.lab import faults
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.openings import ESP, FIREWALLD, FOLDER, IN, SCRIPT, UFW, Openings, Place
+from overweave.remote.facts.installed.openings import (
+    ESP,
+    FIREWALLD,
+    FOLDER,
+    IN,
+    SCRIPT,
+    UFW,
+    Openings,
+    RuleLocation,
+)
 from overweave.remote.firewall.rules import Tool
 from overweave.remote.steps.firewall import ChangeFirewall
 
@@ -53,7 +62,7 @@ RELOADS = {
     "host3": "nft delete table inet filter; nft -f /etc/nftables.conf",
     "host4": "systemctl restart netfilter-persistent",
 }
-RULES = """\
+DUMP_FIREWALL_RULES = """\
 iptables -S INPUT; iptables -S | grep -i -e ufw-user -e overweave
 nft list table inet filter
 for its in "" --permanent; do firewall-cmd $its --list-all-zones | grep -e rule -e overweave; done
@@ -63,54 +72,57 @@ true
 """
 
 
-def write(path, text):
+def format_write_command(path, text):
     return f"printf %s {shlex.quote(text)} > {path}\n"
 
 
-def rules(bed, *names):
+def read_firewall_rules(bed, *names):
     names = names or [host.name for host in bed.hosts]
-    return {name: bed.lab.host(name).run(("sh", "-c", RULES)).stdout for name in names}
+    return {name: bed.lab.host(name).run(("sh", "-c", DUMP_FIREWALL_RULES)).stdout for name in names}
 
 
-def reaches(bed, source, target, port=7946, address=None):
+def can_connect(bed, source, target, port=7946, address=None):
     address = address or bed.lab.host(target).address
     return bed.lab.host(source).run(("timeout", "2", "bash", "-c", f": < /dev/tcp/{address}/{port}")).ok
 
 
-def findings(ran, check):
+def filter_findings(ran, check):
     return [finding for finding in json.loads(ran.out)["findings"] if finding["check"].startswith(check)]
 
 
 @on_current
-def test_rules_come_with_the_overlay_for_its_hosts_alone_and_go_with_it(clean):
+def test_firewall_opens_only_for_fleet_hosts_and_destroy_restores_rules(clean):
     clean.undo.append(lambda: clean.do("host1", f"nft delete table inet filter; rm -rf {FOLDER}"))
     clean.do("host1", f"echo '{NFTABLES}' | nft -f -")
-    before, two = rules(clean), ("-H", "host1,host2")
+    before, two = read_firewall_rules(clean), ("-H", "host1,host2")
 
     said = clean.deploy("--open-firewall", *two).ok().out
     assert f"let nftables pass tcp 2377,7946, udp 4789,7946 from {clean.hosts[1].address}\n" in said
     assert "2 of 2 directed pairs green" in said
-    assert reaches(clean, "host2", "host1")
-    assert not reaches(clean, "host3", "host1")
+    assert can_connect(clean, "host2", "host1")
+    assert not can_connect(clean, "host3", "host1")
     assert FOLDER not in clean.do("host2", "find /etc/overweave || :")
 
     clean.fab("destroy-overlay", "--yes", *two).ok()
-    assert rules(clean) == before
+    assert read_firewall_rules(clean) == before
 
 
 @pytest.fixture(scope="module")
 def four(tmp_path_factory):
-    """ufw, firewalld, nftables and iptables, each restored at boot. The first has a rule of the user."""
+    """Yield four hosts, with ufw, firewalld, nftables and iptables restored at boot. The first has a user's
+    rule."""
     like = ("ubuntu", "rhel", "debian", "debian")
-    lab = fresh(f"f{SLOT}", hosts=4, subnet=f"10.98.{190 + SLOT}.0/24", engines=["28"], like=like)
-    with bed_of(lab, tmp_path_factory.mktemp("firewalls")) as bed:
+    lab = create_fresh_lab(f"f{SLOT}", hosts=4, subnet=f"10.98.{190 + SLOT}.0/24", engines=["28"], like=like)
+    with open_bed(lab, tmp_path_factory.mktemp("firewalls")) as bed:
         bed.do("host1", f"ufw allow proto udp from {lab.host('host4').address} to any port 4789,7946")
-        bed.do("host3", write("/etc/nftables.conf", NFTABLES) + "systemctl enable --now nftables")
+        bed.do(
+            "host3", format_write_command("/etc/nftables.conf", NFTABLES) + "systemctl enable --now nftables"
+        )
         bed.do(
             "host4",
             "mkdir -p /etc/iptables\n"
-            + write("/etc/iptables/rules.v4", IPTABLES)
-            + write("/etc/systemd/system/netfilter-persistent.service", UNIT)
+            + format_write_command("/etc/iptables/rules.v4", IPTABLES)
+            + format_write_command("/etc/systemd/system/netfilter-persistent.service", UNIT)
             + "systemctl enable --now netfilter-persistent",
         )
         yield bed
@@ -118,25 +130,25 @@ def four(tmp_path_factory):
 
 @pytest.fixture
 def closed(four):
-    """Whatever a test opens, `destroy-overlay` leaves each firewall as it was."""
-    before = rules(four)
+    """Yield the four hosts; afterwards, assert that `destroy-overlay` restores each firewall."""
+    before = read_firewall_rules(four)
     yield four
     four.mend()
     four.fab("destroy-overlay", "--yes").ok()
-    assert rules(four) == before
+    assert read_firewall_rules(four) == before
 
 
 @pytest.mark.long
-def test_nothing_changes_without_the_option_or_if_the_path_stays_closed(closed):
-    before = rules(closed)
+def test_firewall_is_unchanged_without_option_or_if_path_stays_blocked(closed):
+    before = read_firewall_rules(closed)
     refused = closed.fab("preflight", "--json", "-")
     assert refused.status == 4
-    assert {f["host"] for f in findings(refused, "firewall.input") if "--open-firewall" in f["fix"]} == {
-        *RELOADS
-    }
+    assert {
+        f["host"] for f in filter_findings(refused, "firewall.input") if "--open-firewall" in f["fix"]
+    } == {*RELOADS}
     passed = closed.fab("preflight", "--open-firewall", "--json", "-").ok()
-    assert {finding["host"] for finding in findings(passed, "firewall.open")} == {*RELOADS}
-    assert rules(closed) == before
+    assert {finding["host"] for finding in filter_findings(passed, "firewall.open")} == {*RELOADS}
+    assert read_firewall_rules(closed) == before
 
     # No rule of a firewall shows this, as none shows a cloud's security group.
     policy = "src 0.0.0.0/0 dst 0.0.0.0/0 proto tcp dport 7946 dir in"
@@ -146,17 +158,17 @@ def test_nothing_changes_without_the_option_or_if_the_path_stays_closed(closed):
     assert ran.status == 4
     assert "security group" in ran.err
     assert "changes rolled back on host1, host2, host3, host4" in ran.err
-    assert rules(closed) == before
+    assert read_firewall_rules(closed) == before
 
 
 @pytest.mark.long
-def test_rules_follow_the_hosts_and_survive_a_reload_and_a_reboot(closed):
+def test_firewall_rules_follow_host_changes_and_survive_reload_and_reboot(closed):
     bed, three = closed, ("-H", "host1,host2,host3")
-    alone = rules(bed, "host4")
+    alone = read_firewall_rules(bed, "host4")
     bed.deploy("--open-firewall", *three).ok()
     assert "# overweave" in bed.do("host1", "ufw status")
-    assert not any(reaches(bed, "host4", name) for name in ("host1", "host2", "host3"))
-    of_three = rules(bed, "host1", "host2", "host3")
+    assert not any(can_connect(bed, "host4", name) for name in ("host1", "host2", "host3"))
+    of_three = read_firewall_rules(bed, "host1", "host2", "host3")
 
     assert "12 of 12 directed pairs green" in bed.fab("add-host", "host4", "--yes").ok().out
     assert "2377" not in bed.do("host4", "iptables -S")
@@ -164,33 +176,33 @@ def test_rules_follow_the_hosts_and_survive_a_reload_and_a_reboot(closed):
 
     for name, reload in RELOADS.items():
         bed.do(name, reload)
-    assert all(reaches(bed, "host1" if name == "host4" else "host4", name) for name in RELOADS)
-    assert findings(bed.fab("doctor", "--json", "-"), "firewall.open") == []
+    assert all(can_connect(bed, "host1" if name == "host4" else "host4", name) for name in RELOADS)
+    assert filter_findings(bed.fab("doctor", "--json", "-"), "firewall.open") == []
 
     bed.fab("remove-host", "host4", "--yes").ok()
-    assert not any(reaches(bed, "host4", name) for name in ("host1", "host2", "host3"))
-    assert rules(bed, "host4") == alone
-    assert {name: sorted(its.splitlines()) for name, its in rules(bed, *of_three).items()} == {
-        name: sorted(its.splitlines()) for name, its in of_three.items()
-    }
+    assert not any(can_connect(bed, "host4", name) for name in ("host1", "host2", "host3"))
+    assert read_firewall_rules(bed, "host4") == alone
+    assert {
+        name: sorted(ruleset.splitlines()) for name, ruleset in read_firewall_rules(bed, *of_three).items()
+    } == {name: sorted(ruleset.splitlines()) for name, ruleset in of_three.items()}
 
     bed.fab("add-host", "host4", "--yes").ok()
     for act in (lambda host: faults.power_off(host, hard=False), faults.power_on):
         for host in bed.hosts:
             act(host)
     bed.prove("12 of 12 directed pairs green", seconds=180)
-    assert findings(bed.fab("doctor", "--json", "-"), "firewall") == []
+    assert filter_findings(bed.fab("doctor", "--json", "-"), "firewall") == []
 
 
 @pytest.mark.long
-def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(closed):
+def test_missing_rules_are_repaired_and_rules_follow_tunnel_and_monitors(closed):
     bed = closed
     bed.deploy("--open-firewall").ok()
     bed.do("host4", "iptables -D INPUT -j OVERWEAVE-INPUT")
     bed.do("host3", "sed -i /overweave/d /etc/nftables.conf")
     bed.do("host2", "firewall-cmd --permanent --load-zone-defaults=public")
     bed.do("host1", "ufw --force delete 1")
-    found = findings(bed.fab("doctor", "--json", "-"), "firewall")
+    found = filter_findings(bed.fab("doctor", "--json", "-"), "firewall")
     assert {f["host"]: f["severity"] for f in found if "repair" in f["fix"]} == {
         "host1": "error",
         "host2": "warning",
@@ -198,10 +210,10 @@ def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(c
         "host4": "error",
     }
     bed.fab("repair", "--yes").ok()
-    assert findings(bed.fab("doctor", "--json", "-"), "firewall") == []
+    assert filter_findings(bed.fab("doctor", "--json", "-"), "firewall") == []
 
     bed.deploy("--monitor").ok()
-    assert all(reaches(bed, "host1" if name == "host4" else "host4", name, 9790) for name in RELOADS)
+    assert all(can_connect(bed, "host1" if name == "host4" else "host4", name, 9790) for name in RELOADS)
 
     bed.deploy("--encrypt").ok()
     for name in RELOADS:
@@ -210,24 +222,26 @@ def test_doctor_sees_missing_rules_and_they_follow_the_tunnel_and_the_monitors(c
     assert bed.deploy().ok().out == NOTHING_TO_DO
 
     bed.fab("leave-tunnel", "--yes").ok()
-    assert not any("51820" in its or "overweave0" in its for its in rules(bed).values())
+    assert not any(
+        "51820" in ruleset or "overweave0" in ruleset for ruleset in read_firewall_rules(bed).values()
+    )
     assert bed.deploy().ok().out == NOTHING_TO_DO
 
 
 PLACES = {
-    "host1": (Place(UFW, "ip"), Place(UFW, "ip6")),
-    "host2": (Place(FIREWALLD, table="public"),),
-    "host3": (Place(Tool.NFT, "inet", "filter", "input", "/etc/nftables.conf"),),
+    "host1": (RuleLocation(UFW, "ip"), RuleLocation(UFW, "ip6")),
+    "host2": (RuleLocation(FIREWALLD, table="public"),),
+    "host3": (RuleLocation(Tool.NFT, "inet", "filter", "input", "/etc/nftables.conf"),),
     "host4": (
-        Place(Tool.IPTABLES_NFT, "ip", "filter", "INPUT", "/etc/iptables/rules.v4"),
-        Place(Tool.IPTABLES_NFT, "ip6", "filter", "INPUT"),
+        RuleLocation(Tool.IPTABLES_NFT, "ip", "filter", "INPUT", "/etc/iptables/rules.v4"),
+        RuleLocation(Tool.IPTABLES_NFT, "ip6", "filter", "INPUT"),
     ),
 }
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", PLACES)
-def test_rules_for_hundreds_of_scattered_hosts_can_be_written_twice_and_removed_twice(four, name):
+def test_writing_and_removing_rules_for_many_peers_is_idempotent(four, name):
     def change(former, wanted):
         step = ChangeFirewall(name, "", former, wanted).change()
         result = four.lab.host(name).run(step.words, stdin=step.stdin_bytes(), timeout=900)
@@ -238,7 +252,10 @@ def test_rules_for_hundreds_of_scattered_hosts_can_be_written_twice_and_removed_
     peers = [*(f"10.77.{number}.7" for number in numbers), "fd00:77::1", "fd00:77::5"]
     ports = frozenset({Port("tcp", 2377), Port("tcp", 7946), Port("udp", 4789), ESP})
     places = frozenset((place, IN) for place in PLACES[name])
-    wanted, before = Openings(places, frozenset(map(ip_address, peers)), ports), rules(four, name)
+    wanted, before = (
+        Openings(places, frozenset(map(ip_address, peers)), ports),
+        read_firewall_rules(four, name),
+    )
     for former in (Openings(), wanted):
         change(former, wanted)
         assert four.do(name, f"sh {SCRIPT} check") == ""
@@ -250,4 +267,4 @@ def test_rules_for_hundreds_of_scattered_hosts_can_be_written_twice_and_removed_
     assert "fd00:77::5" in ruleset
     for _ in range(2):
         change(wanted, Openings())
-        assert rules(four, name) == before
+        assert read_firewall_rules(four, name) == before

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from overweave.core.command import change_script
-from overweave.remote.packages import LIST, OWN, command
+from overweave.remote.packages import OWN_PACKAGES_QUERY, TUNNEL_PACKAGES_FILE, build_package_script
 
 pytestmark = pytest.mark.lab
 
 TOOLS, PROGRAM = "wireguard-tools", "wireguard-go"
-DUMMY = """\
+DEFINE_DUMMY = """\
 dummy() { # NAME DEPENDS
   mkdir -p /tmp/dummies/$1/DEBIAN
   printf '%s\\n' "Package: $1" "Version: 1" "Architecture: all" "Maintainer: lab" "Depends: ${2:-dpkg}" \\
@@ -19,7 +19,7 @@ dummy() { # NAME DEPENDS
 }
 """
 # The other program gets the lock just before our apt does.
-OVERTAKEN = """\
+RACE_WITH_OTHER_INSTALL = """\
 dummy upgraded; dummy new
 dpkg -i /tmp/dummies/upgraded.deb; dpkg --unpack /tmp/dummies/upgraded.deb
 cat > /usr/local/bin/apt-get << 'END'
@@ -29,16 +29,16 @@ dpkg --configure upgraded && dpkg -i /tmp/dummies/new.deb && exec /usr/bin/apt-g
 END
 chmod +x /usr/local/bin/apt-get
 """
-HOLD = """\
+HOLD_DPKG_LOCK = """\
 cp /usr/bin/perl /tmp/dummies/other-apt
 systemd-run --quiet --collect --unit other-apt /tmp/dummies/other-apt -MFcntl -e '
   open F, ">>", "/var/lib/dpkg/lock-frontend"; $lock = pack "sx30", F_WRLCK; fcntl F, F_SETLKW, $lock; sleep'
 until grep -q " $(systemctl show -p MainPID --value other-apt) " /proc/locks; do sleep 0.1; done
 """
 EARLIER_APT = "apt-get -qq -y -o DPkg::Lock::Timeout=60 -o Dpkg::Use-Pty=0 --no-install-recommends"
-CLEAN = f"""\
+CLEANUP_SCRIPT = f"""\
 systemctl stop other-apt 2> /dev/null || :
-rm -rf /tmp/dummies /usr/local/bin/apt-get {LIST} /var/lib/dpkg/info/{TOOLS}.prerm
+rm -rf /tmp/dummies /usr/local/bin/apt-get {TUNNEL_PACKAGES_FILE} /var/lib/dpkg/info/{TOOLS}.prerm
 rmdir /var/lib/overweave 2> /dev/null || :
 dpkg --purge upgraded new needs {TOOLS} {PROGRAM} 2> /dev/null
 """
@@ -47,46 +47,47 @@ WAITING = "waiting for the package lock, which is held by other-apt (pid "
 
 @pytest.fixture
 def do(clean):
+    """Yield a function that runs a script on host1, where the shell function dummy builds a package."""
     clean.do("host1", "mkdir -p /tmp/dummies")
-    yield lambda text: clean.do("host1", DUMMY + text)
-    clean.do("host1", CLEAN)
+    yield lambda text: clean.do("host1", DEFINE_DUMMY + text)
+    clean.do("host1", CLEANUP_SCRIPT)
 
 
 def script(action, *packages):
-    return change_script(*command(action, "apt-get", packages)).shell()
+    return change_script(*build_package_script(action, "apt-get", packages)).to_shell_line()
 
 
-def states(do):
+def read_package_states(do):
     listed = do("dpkg-query -W -f '${Package} ${db:Status-Abbrev}\\n'")
     found = dict(line.split() for line in listed.splitlines())
     return {name: found[name] for name in ("upgraded", "new", "needs", TOOLS, PROGRAM) if name in found}
 
 
-def test_what_another_run_installs_at_the_same_time_stays(do):
-    do(OVERTAKEN)
+def test_removal_keeps_packages_installed_concurrently_by_others(do):
+    do(RACE_WITH_OTHER_INSTALL)
     do(script("install", TOOLS, PROGRAM))
-    assert do(OWN.shell()).split() == [PROGRAM, TOOLS]
+    assert do(OWN_PACKAGES_QUERY.to_shell_line()).split() == [PROGRAM, TOOLS]
     do(script("remove"))
-    assert states(do) == {"upgraded": "ii", "new": "ii"}
+    assert read_package_states(do) == {"upgraded": "ii", "new": "ii"}
 
 
-def test_a_rollback_removes_only_what_its_own_step_has_installed(do):
+def test_rollback_removes_only_packages_of_its_own_step(do):
     do(script("install", TOOLS))
     do(script("install", PROGRAM))
     do(script("undo", PROGRAM))
-    assert states(do) == {TOOLS: "ii"}
-    assert do(OWN.shell()).split() == [TOOLS]
+    assert read_package_states(do) == {TOOLS: "ii"}
+    assert do(OWN_PACKAGES_QUERY.to_shell_line()).split() == [TOOLS]
 
 
-def test_a_package_that_another_one_needs_stays_and_is_not_marked_for_removal(do):
+def test_package_with_dependents_is_kept_and_not_marked_for_removal(do):
     do(script("install", TOOLS, PROGRAM))
     do(f"dummy needs {TOOLS}; dpkg -i /tmp/dummies/needs.deb")
     assert do(script("remove")).strip() == f"{TOOLS} stays: other packages need it"
-    assert states(do) == {"needs": "ii", TOOLS: "ii"}
+    assert read_package_states(do) == {"needs": "ii", TOOLS: "ii"}
 
 
 @pytest.mark.long
-def test_a_removal_that_fails_says_so_and_keeps_its_list(do):
+def test_failed_package_removal_reports_error_and_can_be_retried(do):
     do(script("install", TOOLS))
     refuse = f"/var/lib/dpkg/info/{TOOLS}.prerm"
     do(f"printf '#!/bin/sh\\necho not today; exit 1\\n' > {refuse}; chmod +x {refuse}")
@@ -94,26 +95,26 @@ def test_a_removal_that_fails_says_so_and_keeps_its_list(do):
     assert "not today" in said
     assert said.strip().endswith("status 1")
     do(f"rm {refuse}; {script('remove')}")
-    assert states(do) == {}
+    assert read_package_states(do) == {}
 
 
 @pytest.mark.parametrize("history", [True, False], ids=["with apt's history", "without"])
-def test_the_list_of_an_earlier_version_counts_only_where_it_is_confirmed(do, history):
+def test_only_confirmed_entries_of_legacy_package_list_are_removed(do, history):
     do(f"dummy new; dpkg -i /tmp/dummies/new.deb; {EARLIER_APT} install {TOOLS}")
     do(f"apt-get -y install {PROGRAM}")
     do("gzip -f /var/log/apt/history.log" if history else "rm /var/log/apt/history.log*")
     listed = f"new nftables {TOOLS} {PROGRAM if history else ''}"
-    do(f"mkdir -p /var/lib/overweave; printf '%s\\n' {listed} > {LIST}")
-    assert do(OWN.shell()).split() == [TOOLS]
+    do(f"mkdir -p /var/lib/overweave; printf '%s\\n' {listed} > {TUNNEL_PACKAGES_FILE}")
+    assert do(OWN_PACKAGES_QUERY.to_shell_line()).split() == [TOOLS]
     assert "new stays: nothing shows that Overweave has installed it" in do(script("remove"))
-    assert states(do) == {"new": "ii", PROGRAM: "ii"}
+    assert read_package_states(do) == {"new": "ii", PROGRAM: "ii"}
     assert do("command -v nft")
 
 
 @pytest.mark.long
-def test_a_held_lock_is_named_and_waited_for(clean, do):
+def test_deploy_and_destroy_wait_for_dpkg_lock_and_name_holder(clean, do):
     def while_locked(*words):
-        do(HOLD)
+        do(HOLD_DPKG_LOCK)
         run = clean.start(*words, inventory=clean.inventory)
         seen = any(WAITING in line for line in run.stderr)
         do("systemctl stop other-apt")
@@ -121,6 +122,6 @@ def test_a_held_lock_is_named_and_waited_for(clean, do):
         assert (seen, run.returncode) == (True, 0), out + err
 
     while_locked("deploy-overlay", "--encrypt", "--yes")
-    assert states(do)[TOOLS] == "ii"
+    assert read_package_states(do)[TOOLS] == "ii"
     while_locked("destroy-overlay", "--yes")
-    assert states(do) == {}
+    assert read_package_states(do) == {}

@@ -15,10 +15,15 @@ import yaml
 from tests import policy_model
 from tests.kernel.engine import Container
 from tests.lab import policies, routed, swarms
-from tests.lab.bed import CHECKOUT, GREEN, NOTHING_TO_DO, differences
-from tests.lab.counter import counting
-from tests.lab.policies import inside, python, serve, wrong
-from tests.lab.routed import OUTSIDE, address, look_up
+from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.counter import run_counter
+from tests.lab.policies import (
+    find_policy_mismatches,
+    make_nsenter_prefix,
+    make_python_command,
+    start_echo_server,
+)
+from tests.lab.routed import OUTSIDE, get_container_address, resolve_names
 from tests.policy_model import Party
 
 from overweave.lab import faults
@@ -26,13 +31,13 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 FLEET = ("host1", "host2", "host3")
-THREE = ("-H", ",".join(FLEET))
+FLEET_OPTIONS = ("-H", ",".join(FLEET))
 AGENT, FOLDER = "overweave-routed", "/var/lib/overweave/routed"
-KEYS = ("IPAddress", "GlobalIPv6Address")
+ADDRESS_KEYS = ("IPAddress", "GlobalIPv6Address")
 PORTS = (("tcp", 81), ("tcp", 82), ("udp", 81), ("udp", 82), ("icmp", 0))
 WEB_TO_DB = [{"to": {"label": "role=db"}, "allow": [{"from": {"label": "role=web"}, "ports": ["tcp/81"]}]}]
 # Connects to port 81 of some addresses until /run/enough exists. Prints its attempts, and those that passed.
-STRANGER = """\
+UNAUTHORIZED_CLIENT = """\
 import os, select, socket, sys
 attempts = passed = 0
 while not os.path.exists("/run/enough"):
@@ -56,7 +61,7 @@ sock.bind(("", 81))
 subprocess.run(sys.argv[1:], check=True)
 print(bool(select.select([sock], [], [], 1)[0]))
 """
-DATAGRAM = """\
+SEND_DATAGRAM = """\
 import socket, sys
 source, target = sys.argv[1:]
 family, *_, to = socket.getaddrinfo(target, 81, type=socket.SOCK_DGRAM)[0]
@@ -67,7 +72,7 @@ sock.bind((source, 0))
 sock.sendto(b"!", to)
 """
 # The same datagram in a broadcast frame with so many tags of VLAN 0, which kernels take for none.
-TAGGED = """\
+SEND_VLAN_TAGGED = """\
 import socket, struct, sys
 tags, *ends = sys.argv[1:]
 header = struct.pack("!HHIBBxx4s4s", 0x4500, 29, 0, 64, 17, *map(socket.inet_aton, ends))
@@ -81,18 +86,18 @@ sock.send(ethernet + header + struct.pack("!HHHxx", 9999, 81, 9) + b"!")
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory):
-    """At the end, the hosts are as they were."""
-    with routed.hosts(tmp_path_factory.mktemp("policy"), (*routed.ENGINES, "28")) as bed:
+    """Yield a routed network with a policy; afterwards, assert that destroying it restores the hosts."""
+    with routed.create_routed_bed(tmp_path_factory.mktemp("policy"), (*routed.ENGINES, "28")) as bed:
         routed.serve_outside_names(bed, "host4", FLEET)
-        before, kernels = bed.state(), routed.kernels(bed, FLEET)
+        before, kernels = bed.state(), routed.read_kernel_states(bed, FLEET)
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "auto"})
-        ran = policies.deploy(bed, WEB_TO_DB, "--ipv6", *THREE).ok()
-        assert GREEN in ran.out
+        ran = policies.deploy_policy(bed, WEB_TO_DB, "--ipv6", *FLEET_OPTIONS).ok()
+        assert ALL_PAIRS_GREEN in ran.out
         assert "rule 1: label role=db matches no container on overweave" in ran.err
         yield bed
-        bed.fab("destroy-overlay", "--yes", *THREE).ok()
-        assert [one for one in differences(before, bed.state()) if "pid" not in one] == []
-        assert routed.kernels(bed, FLEET) == kernels
+        bed.fab("destroy-overlay", "--yes", *FLEET_OPTIONS).ok()
+        assert [one for one in diff_persistent_state(before, bed.state()) if "pid" not in one] == []
+        assert routed.read_kernel_states(bed, FLEET) == kernels
 
 
 @pytest.fixture
@@ -105,21 +110,22 @@ def fleet(lab):
         lab.do(name, f"systemctl start {AGENT}")
 
 
-def deploy(bed, policy):
-    return policies.deploy(bed, policy, *THREE).ok()
+def deploy_policy(bed, policy):
+    return policies.deploy_policy(bed, policy, *FLEET_OPTIONS).ok()
 
 
-def run(bed, host, name, role="", options=""):
-    """Returns its address."""
-    swarms.run(bed, host, name, f"--network overweave {f'--label role={role}' * bool(role)} {options}")
-    return address(bed, host, name)
+def start_container(bed, host, name, role="", options=""):
+    """Start a container on the network, and return its address."""
+    label = f"--label role={role}" if role else ""
+    swarms.run_idle_container(bed, host, name, f"--network overweave {label} {options}")
+    return get_container_address(bed, host, name)
 
 
 def is_open(bed, host, container, target, *, wanted):
-    return wanted != bool(wrong(bed, host, container, [(target, "tcp", 81, wanted)]))
+    return wanted != bool(find_policy_mismatches(bed, host, container, [(target, "tcp", 81, wanted)]))
 
 
-def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet):
+def test_enforced_policy_matches_reference_model(fleet):
     """With published ports and the hosts' own nft. tests/kernel/test_policy.py has many more policies."""
     seeds = range(2)
     random, outside = Random(seeds.start), Party("", fleet.hosts[3].address)
@@ -128,16 +134,21 @@ def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet):
     for number, (name, host) in enumerate(placed.items()):
         labels = policy_model.random_labels(random)
         words = shlex.join(f"--label={key}={value}" for key, value in labels.items())
-        run(fleet, host, name, options=f"{words} -p 810{number}:81 -p 810{number}:81/udp")
-        serve(fleet, host, name)
-        parties[host, name] = [Party(name, address(fleet, host, name, key), labels) for key in KEYS]
+        start_container(fleet, host, name, options=f"{words} -p 810{number}:81 -p 810{number}:81/udp")
+        start_echo_server(fleet, host, name)
+        parties[host, name] = [
+            Party(name, get_container_address(fleet, host, name, key), labels) for key in ADDRESS_KEYS
+        ]
         published += [(fleet.lab.host(host).address, 8100 + number, parties[host, name][0])]
     containers = [party for its in parties.values() for party in its]
     for host in FLEET:
-        gateways = (address(fleet, host, f"t-{FLEET.index(host)}", key) for key in ("Gateway", "IPv6Gateway"))
+        gateways = (
+            get_container_address(fleet, host, f"t-{FLEET.index(host)}", key)
+            for key in ("Gateway", "IPv6Gateway")
+        )
         parties[host, ""] = [Party("", gateway, host=host) for gateway in gateways]
     for host in ("host2", "host4"):
-        serve(fleet, host)
+        start_echo_server(fleet, host)
     others = {host: [Party("", fleet.hosts[1].address, host="host2"), outside] for host in FLEET}
     # Also without a policy, a host takes no connections at its slice's first address from other slices.
     others["host2"] += parties["host2", ""]
@@ -146,65 +157,70 @@ def test_the_hosts_let_through_what_a_model_of_the_rules_says(fleet):
     for seed in seeds:
         ranges = [outside.address, f"{routed.LAN}.0/24", "10.0.0.0/8"]
         policy = policy_model.random_policy(Random(seed), list(placed), FLEET, ranges)
-        deploy(fleet, policy)
+        deploy_policy(fleet, policy)
         targets = {
             at: [
-                (server.address, *port, policy_model.allows(policy, network, client, server, *port))
+                (server.address, *port, policy_model.is_allowed(policy, network, client, server, *port))
                 for client, server, port in itertools.product(
-                    its, containers + others[at[0]] * bool(at[1]), PORTS
+                    its, containers + (others[at[0]] if at[1] else []), PORTS
                 )
                 if (":" in client.address) == (":" in server.address) and client != server
             ]
             for at, its in parties.items()
         }
         for host, protocol, (at, port, server) in itertools.product(fleet.hosts, ("tcp", "udp"), published):
-            allowed = policy_model.allows(policy, network, Party("", host.address), server, protocol, 81)
+            allowed = policy_model.is_allowed(policy, network, Party("", host.address), server, protocol, 81)
             targets.setdefault((host.name, ""), []).append((at, protocol, port, allowed))
         with ThreadPoolExecutor(len(targets)) as pool:
-            found = {at: pool.submit(wrong, fleet, *at, its) for at, its in targets.items()}
+            found = {at: pool.submit(find_policy_mismatches, fleet, *at, its) for at, its in targets.items()}
         mistakes = [f"{at}: {its}" for at, one in found.items() if (its := one.result())]
         assert not mistakes, "\n".join(map(str, (f"seed {seed}", *policy, *containers, *mistakes)))
         for name, host in list(placed.items())[:3]:
-            names = look_up(fleet, host, "example.org", "t-5", container=name)
+            names = resolve_names(fleet, host, "example.org", "t-5", container=name)
             assert names == [[OUTSIDE], [parties["host3", "t-5"][0].address]]
 
 
-def test_a_new_container_has_no_rights_while_its_agent_is_dead(fleet):
-    deploy(fleet, WEB_TO_DB)
+def test_new_container_inherits_no_access_while_agent_is_stopped(fleet):
+    deploy_policy(fleet, WEB_TO_DB)
     db, web, cache = (
-        run(fleet, "host3", "t-db", "db"),
-        run(fleet, "host1", "t-web", "web"),
-        run(fleet, "host1", "t-old"),
+        start_container(fleet, "host3", "t-db", "db"),
+        start_container(fleet, "host1", "t-web", "web"),
+        start_container(fleet, "host1", "t-old"),
     )
-    run(fleet, "host2", "t-stranger")
-    serve(fleet, "host3", "t-db")
-    serve(fleet, "host4")
+    start_container(fleet, "host2", "t-stranger")
+    start_echo_server(fleet, "host3", "t-db")
+    start_echo_server(fleet, "host4")
     assert is_open(fleet, "host1", "t-web", db, wanted=True)
     for name in ("host1", "host3"):
         fleet.do(name, f"systemctl stop {AGENT}")
     assert is_open(fleet, "host1", "t-web", db, wanted=True)
 
     fleet.do("host1", "docker rm -f t-web t-old")
-    assert (run(fleet, "host1", "t-heir"), run(fleet, "host1", "t-new", "db")) == (web, cache)
-    serve(fleet, "host1", "t-new")
+    assert (start_container(fleet, "host1", "t-heir"), start_container(fleet, "host1", "t-new", "db")) == (
+        web,
+        cache,
+    )
+    start_echo_server(fleet, "host1", "t-new")
     both = [(db, "tcp", 81, False), (fleet.hosts[3].address, "tcp", 81, True)]
-    assert wrong(fleet, "host1", "t-heir", both) == []
+    assert find_policy_mismatches(fleet, "host1", "t-heir", both) == []
     assert not is_open(fleet, "host2", "t-stranger", cache, wanted=False)
 
     # host3 still takes that address for the web's.
     fleet.do("host1", f"systemctl start {AGENT}")
-    run(fleet, "host2", "t-web", "web")
+    start_container(fleet, "host2", "t-web", "web")
     assert is_open(fleet, "host2", "t-web", cache, wanted=True)
     assert not is_open(fleet, "host1", "t-heir", db, wanted=False)
 
 
-def churn(bed, rounds):
-    """Strangers keep connecting while databases take the addresses of open containers. Returns their
-    attempts, and those that got through."""
-    databases = {host: run(bed, host, "t-db", "db") for host in FLEET}
+def count_leaks_during_churn(bed, rounds):
+    """Let unauthorized clients keep connecting while databases take the addresses of unprotected containers.
+
+    Return the number of attempts, and the number that got through.
+    """
+    databases = {host: start_container(bed, host, "t-db", "db") for host in FLEET}
     for host in FLEET:
-        run(bed, host, "t-stranger")
-        run(bed, host, "t-web", "web")
+        start_container(bed, host, "t-stranger")
+        start_container(bed, host, "t-web", "web")
         bed.do(host, "rm -f /run/enough; docker rm -f t-db")
 
     def come_and_go(host):
@@ -218,8 +234,10 @@ def churn(bed, rounds):
             bed.do(host, "docker rm -f t-db")
 
     with ThreadPoolExecutor(6) as pool:
-        calling = inside("t-stranger") + python(STRANGER, *databases.values())
-        strangers = [
+        calling = make_nsenter_prefix("t-stranger") + make_python_command(
+            UNAUTHORIZED_CLIENT, *databases.values()
+        )
+        unauthorized_clients = [
             pool.submit(bed.lab.host(host).run, ("sh", "-c", calling), timeout=1500) for host in FLEET
         ]
         try:
@@ -229,16 +247,16 @@ def churn(bed, rounds):
                 bed.do(host, "touch /run/enough")
     return [
         sum(map(int, column))
-        for column in zip(*(one.result().stdout.split() for one in strangers), strict=True)
+        for column in zip(*(future.result().stdout.split() for future in unauthorized_clients), strict=True)
     ]
 
 
 @pytest.mark.long
-def test_no_stranger_gets_through_while_databases_come_and_go(fleet):
-    deploy(fleet, WEB_TO_DB)
+def test_unauthorized_clients_stay_blocked_during_container_churn(fleet):
+    deploy_policy(fleet, WEB_TO_DB)
     attempts = 0
     while attempts < 50_000:
-        more, passed = churn(fleet, 5)
+        more, passed = count_leaks_during_churn(fleet, 5)
         print(f"{passed} of {more} attempts got through")
         assert passed == 0
         attempts += more
@@ -247,67 +265,88 @@ def test_no_stranger_gets_through_while_databases_come_and_go(fleet):
 
 
 @pytest.mark.long
-def test_without_the_gate_strangers_get_through(fleet):
-    deploy(fleet, WEB_TO_DB)
+def test_unauthorized_clients_get_through_without_bridge_gate(fleet):
+    deploy_policy(fleet, WEB_TO_DB)
     for host in FLEET:
-        remove = f"sed -i.whole 's/ + _refilling(\"bridge\", .*//' {FOLDER}/agent.py"
+        # The ruleset is "inet table + bridge table". With `or`, it is only the first.
+        remove = f"sed -i.whole 's/+ _render_table_refill(/or _render_table_refill(/' {FOLDER}/agent.py"
         fleet.do(host, f"{remove}; systemctl restart {AGENT}; nft flush table bridge overweave_policy")
         restore = f"mv {FOLDER}/agent.py.whole {FOLDER}/agent.py; systemctl restart {AGENT}"
         fleet.undo.append(lambda host=host, restore=restore: fleet.do(host, restore))
-    attempts, passed = churn(fleet, 3)
+    attempts, passed = count_leaks_during_churn(fleet, 3)
     print(f"{passed} of {attempts} attempts got through")
     assert passed > 0
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("host", ["host1", "host3"])
-def test_there_is_no_way_around_the_rules_on_one_host(fleet, host):
+def test_policy_blocks_same_host_broadcast_spoofing_vlan_and_proxy_bypass(fleet, host):
     """The host may reach the database, so docker-proxy could."""
     web_and_host = [{"from": {"label": "role=web"}}, {"from": {"host": host}}]
-    deploy(fleet, [{"to": {"label": "role=db"}, "allow": web_and_host}])
-    db, web = run(fleet, host, "t-db", "db", "-p 8181:81"), run(fleet, host, "t-web", "web")
-    run(fleet, host, "t-stranger")
+    deploy_policy(fleet, [{"to": {"label": "role=db"}, "allow": web_and_host}])
+    db, web = (
+        start_container(fleet, host, "t-db", "db", "-p 8181:81"),
+        start_container(fleet, host, "t-web", "web"),
+    )
+    start_container(fleet, host, "t-stranger")
     link_local = (
-        fleet.do(host, inside("t-db") + "ip -6 -br address show eth0 scope link").split()[2].partition("/")[0]
+        fleet.do(host, make_nsenter_prefix("t-db") + "ip -6 -br address show eth0 scope link")
+        .split()[2]
+        .partition("/")[0]
     )
 
-    def arrives(sender, *words, program=DATAGRAM):
-        command = inside(sender) + python(program, *words)
-        return fleet.do(host, f"{inside('t-db')}{python(LISTENER)} {command}") == "True\n"
+    def arrives(sender, *words, program=SEND_DATAGRAM):
+        command = make_nsenter_prefix(sender) + make_python_command(program, *words)
+        return (
+            fleet.do(host, f"{make_nsenter_prefix('t-db')}{make_python_command(LISTENER)} {command}")
+            == "True\n"
+        )
 
     wait_for(lambda: arrives("t-web", "", db), 30, "the web's datagram")
     broadcast = f"{db.rpartition('.')[0]}.255"
     for target in (db, broadcast, "255.255.255.255", "224.0.0.1", "ff02::1%eth0", f"{link_local}%eth0"):
         assert not arrives("t-stranger", "", target), target
-    for forged in (web, address(fleet, host, "t-db", "Gateway")):
+    for forged in (web, get_container_address(fleet, host, "t-db", "Gateway")):
         assert not arrives("t-stranger", forged, db), forged
-    assert arrives("t-web", 0, web, db, program=TAGGED)
+    assert arrives("t-web", 0, web, db, program=SEND_VLAN_TAGGED)
     for tags, target in itertools.product((1, 2), (db, "255.255.255.255")):
-        assert not arrives("t-stranger", tags, address(fleet, host, "t-stranger"), target, program=TAGGED), (
-            tags
-        )
+        assert not arrives(
+            "t-stranger",
+            tags,
+            get_container_address(fleet, host, "t-stranger"),
+            target,
+            program=SEND_VLAN_TAGGED,
+        ), tags
 
-    serve(fleet, host, "t-db")
-    assert wrong(fleet, host, "", [("127.0.0.1", "tcp", 8181, True), (db, "tcp", 81, True)]) == []
-    own = (
-        fleet.lab.host(host).address,
-        *(address(fleet, host, "t-db", key) for key in ("Gateway", "IPv6Gateway")),
+    start_echo_server(fleet, host, "t-db")
+    assert (
+        find_policy_mismatches(fleet, host, "", [("127.0.0.1", "tcp", 8181, True), (db, "tcp", 81, True)])
+        == []
     )
-    assert wrong(fleet, host, "t-stranger", [(at, "tcp", 8181, False) for at in own]) == []
+    host_addresses = (
+        fleet.lab.host(host).address,
+        *(get_container_address(fleet, host, "t-db", key) for key in ("Gateway", "IPv6Gateway")),
+    )
+    assert (
+        find_policy_mismatches(
+            fleet, host, "t-stranger", [(host_address, "tcp", 8181, False) for host_address in host_addresses]
+        )
+        == []
+    )
 
 
-def test_the_policy_outlasts_a_reload_a_flush_and_a_boot_without_the_agent(fleet):
-    deploy(fleet, WEB_TO_DB)
+def test_policy_survives_firewall_reload_flush_and_boot_without_agent(fleet):
+    deploy_policy(fleet, WEB_TO_DB)
     always, host = "--restart always", fleet.lab.host("host3")
     for name, role in (("t-db", "db"), ("t-web", "web"), ("t-stranger", "")):
-        run(fleet, "host3", name, role, always)
+        start_container(fleet, "host3", name, role, always)
 
     def holds(*, for_web=True):
-        db = address(fleet, "host3", "t-db")
+        db = get_container_address(fleet, "host3", "t-db")
         assert is_open(fleet, "host3", "t-web", db, wanted=for_web) == for_web
         assert not is_open(fleet, "host3", "t-stranger", db, wanted=False)
 
-    serve(fleet, "host3", "t-db")
+    start_echo_server(fleet, "host3", "t-db")
     for harm in (
         "iptables-save | iptables-restore",
         "nft flush table inet overweave_policy",
@@ -324,21 +363,21 @@ def test_the_policy_outlasts_a_reload_a_flush_and_a_boot_without_the_agent(fleet
     wait_for(
         lambda: fleet.do("host3", "docker ps -q -f name=^t- | wc -l").strip() == "3", 60, "the containers"
     )
-    serve(fleet, "host3", "t-db")
+    start_echo_server(fleet, "host3", "t-db")
     holds(for_web=False)
-    deploy(fleet, WEB_TO_DB)
+    deploy_policy(fleet, WEB_TO_DB)
     holds()
 
 
 @pytest.mark.long
-def test_a_connection_that_stays_allowed_outlasts_each_change(fleet):
-    deploy(fleet, [])
+def test_allowed_connection_survives_policy_changes(fleet):
+    deploy_policy(fleet, [])
     to_counter = {"to": {"name": "counter"}, "allow": [{"from": {}, "ports": "tcp/6379"}]}
     from_all = {"from": {}, "allow": [{"to": {"name": "counter"}}]}
-    with counting(fleet, "host3", ("host1", "host3")) as counter:
+    with run_counter(fleet, "host3", ("host1", "host3")) as counter:
         since = time.time()
         for policy in ([to_counter], [to_counter, from_all, *WEB_TO_DB], [from_all], []):
-            deploy(fleet, policy)
+            deploy_policy(fleet, policy)
             counter.wait()
         kept = counter.figures(since, of="kept")
         print(kept, counter.figures(since))
@@ -346,33 +385,33 @@ def test_a_connection_that_stays_allowed_outlasts_each_change(fleet):
 
 
 @pytest.mark.long
-def test_a_policy_stays_until_the_inventory_takes_it_away_and_a_failed_change_is_rolled_back(fleet):
-    deploy(fleet, WEB_TO_DB)
-    db = run(fleet, "host1", "t-db", "db")
-    serve(fleet, "host1", "t-db")
-    assert deploy(fleet, None).out == NOTHING_TO_DO
+def test_policy_stays_until_explicitly_removed_and_failed_change_rolls_back(fleet):
+    deploy_policy(fleet, WEB_TO_DB)
+    db = start_container(fleet, "host1", "t-db", "db")
+    start_echo_server(fleet, "host1", "t-db")
+    assert deploy_policy(fleet, None).out == NOTHING_TO_DO
     state = fleet.state()
-    assert "remove the policy" in policies.deploy(fleet, [], "--dry-run", *THREE).ok().out
-    assert "host3 would not learn of that" in policies.deploy(fleet, [], "-H", "host1,host2").said
+    assert "remove the policy" in policies.deploy_policy(fleet, [], "--dry-run", *FLEET_OPTIONS).ok().out
+    assert "host3 would not learn of that" in policies.deploy_policy(fleet, [], "-H", "host1,host2").said
 
     fleet.do("host3", f"mkdir -p {FOLDER}/policy.json.new/in-the-way")
-    assert policies.deploy(fleet, [{"to": {"label": "role=db"}, "allow": [{}]}], *THREE).status
+    assert policies.deploy_policy(fleet, [{"to": {"label": "role=db"}, "allow": [{}]}], *FLEET_OPTIONS).status
     fleet.do("host3", f"rm -r {FOLDER}/policy.json.new")
     assert not is_open(fleet, "host2", "", db, wanted=False)
-    assert differences(state, fleet.state()) == []
-    assert "its policy is not the inventory's" in fleet.fab("doctor", *THREE).out
+    assert diff_persistent_state(state, fleet.state()) == []
+    assert "its policy is not the inventory's" in fleet.fab("doctor", *FLEET_OPTIONS).out
 
-    deploy(fleet, [])
+    deploy_policy(fleet, [])
     assert is_open(fleet, "host2", "", db, wanted=True)
     assert "overweave_policy" not in fleet.do("host1", "nft list tables")
 
 
 @pytest.mark.long
-def test_the_three_tiers_of_the_manual(fleet):
+def test_documented_three_tier_policy_allows_only_intended_calls(fleet):
     rules, file = map(
         yaml.safe_load, re.findall(r"```yaml\n(.*?)```", (CHECKOUT / "docs/policy.md").read_text(), re.S)[:2]
     )
-    deploy(fleet, rules["policy"])
+    deploy_policy(fleet, rules["policy"])
     ports = {"web": 80, "api": 8080, "db": 5432}
     for name, port in ports.items():
         file["services"][name] |= {"image": fleet.image, "command": f"httpd -f -p {port}"}
@@ -394,7 +433,7 @@ def test_the_three_tiers_of_the_manual(fleet):
     assert not any(calls("host3", *pair) for pair in (("web", "db"), ("db", "web"), ("db", "api")))
 
 
-def test_fake_engine_of_the_kernel_tier_has_only_fields_that_real_engines_have(fleet):
+def test_fake_engine_reports_only_fields_of_real_engines(fleet):
     def list_fields(value, path=""):
         items = value.items() if isinstance(value, dict) else ()
         return {path}.union(*(list_fields(inner, f"{path}/{key}") for key, inner in items))
@@ -403,7 +442,7 @@ def test_fake_engine_of_the_kernel_tier_has_only_fields_that_real_engines_have(f
         fake = Container(stack, "t-web", ("", ""), {}, [])
         fake.health = "healthy"
     for host in FLEET:
-        run(fleet, host, "t-web", options="--health-cmd true")
+        start_container(fleet, host, "t-web", options="--health-cmd true")
         with closing(fleet.at(host)) as engine:
             real = engine.containers(filters={"name": "t-web"})[0] | engine.inspect_container("t-web")
         assert list_fields(fake.describe()) <= list_fields(real)

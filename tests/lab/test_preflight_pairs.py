@@ -1,6 +1,6 @@
-"""Something between the hosts is wrong: preflight finds exactly that, and leaves nothing on the hosts.
+"""Preflight reports exactly the fault that was injected between hosts, and leaves nothing on the hosts.
 
-What breaks is the wire, where no rule of a host can be read: what is found was measured.
+The faults are on the wire, where no host's rules show them, so every finding comes from a measurement.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from itertools import permutations
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import load
-from tests.lab.marks import CURRENT_ID, long, on_both, on_current
+from tests.lab.bed import load_json_report
+from tests.lab.marks import CURRENT_ID, mark_long, on_both, on_current
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -22,26 +22,26 @@ from overweave.remote.stores.consul import SECRETS
 pytestmark = pytest.mark.lab
 
 HOSTS = ("host1", "host2", "host3")
-LEFT = """\
+LIST_PROBE_RESOURCES = """\
 ip -o link | awk -F': ' '{ print $2 }' | sort
 ss -Hlntu | awk '{ print $1, $5 }' | sort
 ps -e -o comm= | grep -xE 'perl|python3.*' || true
 """
-FDB = """\
+LIST_FDB_AND_NEIGHBOURS = """\
 for ns in /run/docker/netns/*; do
     nsenter --net=$ns bridge fdb show
     nsenter --net=$ns ip neigh show nud permanent
 done 2>/dev/null | grep -vE '^(33:33|01:00:5e):' | sort
 """
-"""Without the multicast groups, which an interface joins by itself. A bridge learns no such address."""
+"""Omits the multicast groups, which an interface joins by itself. A bridge learns no such address."""
 
 
-def left(bed):
-    """Links, listeners and programs on the hosts that might be a measurement's."""
-    return [bed.do(host.name, LEFT) for host in bed.hosts]
+def list_probe_resources(bed):
+    """Return the links, listeners and processes on the hosts that might belong to a measurement."""
+    return [bed.do(host.name, LIST_PROBE_RESOURCES) for host in bed.hosts]
 
 
-def ended(bed):
+def await_boot_units(bed):
     """Wait for the unit that runs after each start of an engine: it announces its host's containers
     to all engines, which log that."""
     at_work = "systemctl is-active overweave-boot || true"
@@ -54,53 +54,55 @@ def ended(bed):
 
 @pytest.fixture(scope="module", params=["clean", pytest.param("deployed", marks=pytest.mark.long)])
 def kind(request):
-    """For the module, so that all tests of one kind come together."""
+    """Return the name of the bed fixture to use. The module scope groups all tests of one kind together."""
     return request.param
 
 
-WITHOUT = pytest.mark.parametrize("kind", ["clean"], indirect=True)
-"""What has nothing to do with who has the ports."""
+CLEAN_HOSTS_ONLY = pytest.mark.parametrize("kind", ["clean"], indirect=True)
+"""Marks tests whose result does not depend on whether engines hold the ports."""
 
 
 @pytest.fixture
 def place(request, bed, kind):
-    """Hosts without and with engines that have the ports; in the end they must be as they were."""
+    """Yield clean hosts, or deployed hosts whose engines hold the ports; afterwards, assert that they are
+    unchanged."""
     request.getfixturevalue(kind)
-    ended(bed)
-    before, were = bed.state(), left(bed)
+    await_boot_units(bed)
+    before, resources_before = bed.state(), list_probe_resources(bed)
     yield bed
     bed.mend()
-    wait_for(lambda: left(bed) == were, 20, "an end of everything that measured")
+    wait_for(lambda: list_probe_resources(bed) == resources_before, 20, "an end of everything that measured")
     assert bed.state() == before
 
 
-def findings(bed, *words):
-    """What was found about the paths, gravest first: (check, severity, host, peer), and all of it."""
+def run_preflight(bed, *words):
+    """Run preflight; return the findings, gravest first, both as (check, severity, host, peer) and in
+    full."""
     path = bed.folder / "preflight.json"
     path.unlink(missing_ok=True)
     ran = bed.fab("preflight", "--json", str(path), *words)
-    found = [f for f in load(path)["findings"] if f["check"] != "engine.warnings"]
+    found = [f for f in load_json_report(path)["findings"] if f["check"] != "engine.warnings"]
     assert ran.status == (4 if any(f["severity"] == "error" for f in found) else 0), ran
     return [(f["check"], f["severity"], f["host"], f["peer"]) for f in found], found
 
 
-def cut(bed, from_, to, *what):
+def drop_on_wire(bed, from_, to, *match):
     """Lose packets between two hosts, on the wire."""
     called = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
     assert called.read_text() == "1\n", "this machine's rules see no frames between hosts"
     source, target = (bed.lab.host(name).address for name in (from_, to))
-    rule = ("FORWARD", "-i", bed.lab.spec.bridge, "-s", source, "-d", target, *what, "-j", "DROP")
+    rule = ("FORWARD", "-i", bed.lab.spec.bridge, "-s", source, "-d", target, *match, "-j", "DROP")
     bed.machine("iptables", "-w", "-I", *rule)
     bed.undo.append(lambda: bed.machine("iptables", "-w", "-D", *rule))
 
 
-def to(protocol, port):
+def match_port(protocol, port):
     return "-p", protocol, "--dport", str(port)
 
 
 @on_both
-def test_a_wire_that_is_fine_is_no_finding(place):
-    assert findings(place) == ([], [])
+def test_healthy_underlay_gives_no_findings(place):
+    assert run_preflight(place) == ([], [])
 
 
 PORTS = [
@@ -112,12 +114,14 @@ PORTS = [
 
 @on_both
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS)
-def test_one_way(request, place, kind, check, protocol, port):
+def test_port_blocked_in_single_direction_is_reported_as_unidirectional(
+    request, place, kind, check, protocol, port
+):
     if (kind, check) == ("deployed", "pairs.udp-7946") and CURRENT_ID in request.node.name:
         why = "a swarm's engine would log the probe of its encrypted gossip as an attack, so none is sent"
         request.applymarker(pytest.mark.xfail(reason=why, strict=True))
-    cut(place, "host2", "host3", *to(protocol, port))
-    brief, (found,) = findings(place)
+    drop_on_wire(place, "host2", "host3", *match_port(protocol, port))
+    brief, (found,) = run_preflight(place)
     assert brief == [(check, "error", "host2", "host3")]
     assert "; one way: from host3 to host2 it is fine" in found["seen"]
     host2, host3 = (place.lab.host(name).address for name in ("host2", "host3"))
@@ -128,44 +132,44 @@ def test_one_way(request, place, kind, check, protocol, port):
 
 
 @pytest.mark.long
-@WITHOUT
+@CLEAN_HOSTS_ONLY
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS[:1])
-def test_both_ways(place, check, protocol, port):
+def test_port_blocked_in_both_directions_gives_two_findings(place, check, protocol, port):
     for pair in (("host1", "host3"), ("host3", "host1")):
-        cut(place, *pair, *to(protocol, port))
-    brief, found = findings(place)
+        drop_on_wire(place, *pair, *match_port(protocol, port))
+    brief, found = run_preflight(place)
     assert brief == [(check, "error", "host1", "host3"), (check, "error", "host3", "host1")]
     assert not any("one way" in f["seen"] for f in found)
 
 
 @pytest.mark.long
-@WITHOUT
+@CLEAN_HOSTS_ONLY
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS[1:2])
-def test_one_host_and_all_others_is_told_once(place, check, protocol, port):
+def test_host_blocked_from_all_peers_is_reported_once(place, check, protocol, port):
     for other in ("host1", "host3"):
-        cut(place, "host2", other, *to(protocol, port))
-        cut(place, other, "host2", *to(protocol, port))
-    assert findings(place)[0] == [(check, "error", "host2", "")]
+        drop_on_wire(place, "host2", other, *match_port(protocol, port))
+        drop_on_wire(place, other, "host2", *match_port(protocol, port))
+    assert run_preflight(place)[0] == [(check, "error", "host2", "")]
 
 
-def test_the_stores_port(clean):
-    """Not where engines use it: they would take a minute to say what they have (moby#29316)."""
-    cut(clean, "host2", "host1", *to("tcp", 8501))
-    assert findings(clean)[0] == [("pairs.tcp-8501", "error", "host2", "host1")]
-
-
-@pytest.mark.long
-def test_the_stores_port_from_everywhere(clean):
-    cut(clean, "host2", "host1", *to("tcp", 8501))
-    cut(clean, "host3", "host1", *to("tcp", 8501))
-    assert findings(clean)[0] == [("pairs.tcp-8501", "error", "host1", "")]
+def test_blocked_store_port_is_reported_for_affected_pair(clean):
+    """Only on clean hosts: engines that use the store would take a minute to answer (moby#29316)."""
+    drop_on_wire(clean, "host2", "host1", *match_port("tcp", 8501))
+    assert run_preflight(clean)[0] == [("pairs.tcp-8501", "error", "host2", "host1")]
 
 
 @pytest.mark.long
-def test_ports_of_the_store_that_one_server_does_not_need(place):
+def test_store_port_blocked_for_all_peers_is_reported_on_server(clean):
+    drop_on_wire(clean, "host2", "host1", *match_port("tcp", 8501))
+    drop_on_wire(clean, "host3", "host1", *match_port("tcp", 8501))
+    assert run_preflight(clean)[0] == [("pairs.tcp-8501", "error", "host1", "")]
+
+
+@pytest.mark.long
+def test_blocked_store_peer_ports_are_only_info_with_single_server(place):
     for protocol in ("tcp", "udp"):
-        cut(place, "host2", "host1", "-p", protocol, "--dport", "8300:8301")
-    brief, (found,) = findings(place)
+        drop_on_wire(place, "host2", "host1", "-p", protocol, "--dport", "8300:8301")
+    brief, (found,) = run_preflight(place)
     assert brief == [("pairs.store-peers", "note", "", "")]
     # An agent that has the gossip's key answers no ping without it.
     running = place.lab.host("host1").run(("test", "-e", SECRETS)).ok
@@ -174,68 +178,70 @@ def test_ports_of_the_store_that_one_server_does_not_need(place):
 
 
 @pytest.mark.long
-def test_nothing_arrives_at_all(place):
+def test_fully_blocked_path_gives_single_path_error(place):
     for protocol in ("udp", "icmp"):
-        cut(place, "host3", "host2", "-p", protocol)
-    cut(place, "host3", "host2", *to("tcp", 7946))
-    assert findings(place)[0] == [("pairs.path", "error", "host3", "host2")]
+        drop_on_wire(place, "host3", "host2", "-p", protocol)
+    drop_on_wire(place, "host3", "host2", *match_port("tcp", 7946))
+    assert run_preflight(place)[0] == [("pairs.path", "error", "host3", "host2")]
 
 
 @pytest.mark.long
-@WITHOUT
-def test_echo_requests_that_do_not_pass_are_but_a_note(place):
+@CLEAN_HOSTS_ONLY
+def test_blocked_icmp_is_only_info(place):
     for pair in permutations(HOSTS, 2):
-        cut(place, *pair, "-p", "icmp")
-    assert findings(place)[0] == [("pairs.icmp", "note", "", "")]
+        drop_on_wire(place, *pair, "-p", "icmp")
+    assert run_preflight(place)[0] == [("pairs.icmp", "note", "", "")]
 
 
 @pytest.mark.long
-@WITHOUT
-def test_packets_that_get_lost(place):
-    """Only what is measured: ssh with a third of its packets lost may take any time."""
+@CLEAN_HOSTS_ONLY
+def test_packet_loss_gives_warning(place):
+    """Only ICMP is dropped: ssh with a third of its packets lost could take arbitrarily long."""
     rule = "INPUT -i eth0 -p icmp -m statistic --mode nth --every 3 --packet 0 -j DROP"
     place.do("host3", f"iptables -w -I {rule}")
     place.undo.append(lambda: place.do("host3", f"iptables -w -D {rule}"))
-    found = {f[:3] for f in findings(place)[0]}
+    found = {f[:3] for f in run_preflight(place)[0]}
     assert ("pairs.loss", "warning", "host3") in found
 
 
 @pytest.mark.long
-@WITHOUT
-def test_a_long_way(place):
+@CLEAN_HOSTS_ONLY
+def test_high_latency_is_reported_as_info(place):
     host3 = place.lab.host("host3")
-    place.undo.append(lambda: faults.clear(host3))
-    faults.netem(host3, delay_ms=150)
-    assert [f[:2] for f in findings(place)[0]] == [("pairs.round-trip", "note")]
+    place.undo.append(lambda: faults.clear_faults(host3))
+    faults.apply_netem(host3, delay_ms=150)
+    assert [f[:2] for f in run_preflight(place)[0]] == [("pairs.round-trip", "note")]
 
 
-def shrink(bed):
-    """Give host2 a way to the others that carries less than its card believes. (A smaller cable would take
-    the operator's own ssh with it.)"""
+def shrink_path_mtu(bed):
+    """Make the path MTU between host2 and the other hosts smaller than its interface's MTU.
+
+    A smaller MTU on the link itself would also break the operator's ssh.
+    """
     for pair in permutations(HOSTS, 2):
         if "host2" in pair:
-            cut(bed, *pair, "-m", "length", "--length", "1401:")
+            drop_on_wire(bed, *pair, "-m", "length", "--length", "1401:")
 
 
 @on_current
-@WITHOUT
-def test_a_path_that_is_too_small(place):
-    shrink(place)
-    brief, (found,) = findings(place, "--mtu", "1500")
+@CLEAN_HOSTS_ONLY
+def test_path_mtu_below_network_mtu_is_error_with_suggested_value(place):
+    shrink_path_mtu(place)
+    brief, (found,) = run_preflight(place, "--mtu", "1500")
     assert brief == [("pairs.mtu", "error", "host2", "")]
     assert "those up to 1400 pass whole" in found["seen"]
     assert "`network: mtu: 1400`" in found["fix"]
 
 
 @pytest.mark.long
-def test_a_path_that_is_small_and_a_network_made_for_it(clean):
-    shrink(clean)
-    assert findings(clean, "--mtu", "1400") == findings(clean) == ([], [])
+def test_small_path_mtu_passes_with_matching_or_automatic_network_mtu(clean):
+    shrink_path_mtu(clean)
+    assert run_preflight(clean, "--mtu", "1400") == run_preflight(clean) == ([], [])
 
 
 @contextlib.contextmanager
-def squatter(bed, host, protocol, number):
-    """Somebody on a host who has a port, until the end of its standard input."""
+def occupy_port(bed, host, protocol, number):
+    """Run a process on a host that holds a port until the block ends."""
     kind = "DGRAM" if protocol == "udp" else "STREAM"
     program = (
         f"$| = 1; socket my $s, AF_INET, SOCK_{kind}, 0; setsockopt $s, SOL_SOCKET, SO_REUSEADDR, 1; "
@@ -257,36 +263,38 @@ def squatter(bed, host, protocol, number):
     ("host", "port"),
     [
         ("host2", "tcp 7946"),
-        *long(("host3", "udp 7946"), ("host1", "tcp 8500"), ("host1", "tcp 8501"), ("host1", "udp 8600")),
+        *mark_long(
+            ("host3", "udp 7946"), ("host1", "tcp 8500"), ("host1", "tcp 8501"), ("host1", "udp 8600")
+        ),
     ],
 )
-def test_a_port_of_somebody_else(clean, host, port):
+def test_port_in_use_is_reported_with_owning_process(clean, host, port):
     protocol, number = port.split()
-    before = left(clean)
-    with squatter(clean, host, protocol, int(number)):
-        brief, (found,) = findings(clean)
+    before = list_probe_resources(clean)
+    with occupy_port(clean, host, protocol, int(number)):
+        brief, (found,) = run_preflight(clean)
     assert brief == [("ports.taken", "error", host, "")]
     assert f"{protocol.upper()} {number} at " in found["seen"]
     assert "is taken by perl (pid " in found["seen"]
-    wait_for(lambda: left(clean) == before, 20, "an end of everything")
+    wait_for(lambda: list_probe_resources(clean) == before, 20, "an end of everything")
 
 
 @on_current
-def test_vxlans_port_of_somebody_else(clean):
-    with squatter(clean, "host2", "udp", 4789):
-        brief, _ = findings(clean)
+def test_vxlan_port_in_use_is_error(clean):
+    with occupy_port(clean, "host2", "udp", 4789):
+        brief, _ = run_preflight(clean)
     assert brief == [("pairs.vxlan-port", "error", "host2", "")]
 
 
-def test_a_host_without_python_is_not_measured(clean):
+def test_host_without_python_gives_unmeasured_warning(clean):
     clean.do("host2", "mkdir /usr/bin/away && mv /usr/bin/python3* /usr/bin/away")
     clean.undo.append(lambda: clean.do("host2", "mv /usr/bin/away/* /usr/bin && rmdir /usr/bin/away"))
-    brief, (found,) = findings(clean)
+    brief, (found,) = run_preflight(clean)
     assert brief == [("pairs.measured", "warning", "host2", "")]
     assert "python3" in found["fix"]
 
 
-def test_engines_and_store_do_not_notice(deployed):
+def test_preflight_adds_no_engine_logs_store_logs_or_fdb_entries(deployed):
     # libnetwork's watcher of neighbours says so when a signal of its runtime interrupts it, at any moment.
     logs_of = "journalctl -q -u docker -o cat | grep -v 'Failed to receive from netlink: interrupted'"
 
@@ -295,11 +303,13 @@ def test_engines_and_store_do_not_notice(deployed):
         return logs | {"consul": deployed.do("host1", "docker logs consul 2>&1")}
 
     def rows():
-        return {h.name: set(deployed.do(h.name, FDB).splitlines()) for h in deployed.hosts}
+        return {
+            h.name: set(deployed.do(h.name, LIST_FDB_AND_NEIGHBOURS).splitlines()) for h in deployed.hosts
+        }
 
-    ended(deployed)
+    await_boot_units(deployed)
     before = said(), rows()
-    assert findings(deployed) == ([], [])
+    assert run_preflight(deployed) == ([], [])
     assert {name: now.removeprefix(before[0][name]) for name, now in said().items()} == dict.fromkeys(
         before[0], ""
     )
@@ -310,16 +320,18 @@ def test_engines_and_store_do_not_notice(deployed):
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT], ids=["SIGKILL", "Ctrl-C"])
-def test_nothing_is_left_of_one_that_is_broken_off(place, number):
+def test_interrupted_preflight_leaves_no_links_listeners_or_processes(place, number):
     """Probes that get no answer go on for a while, and that is when it is ended."""
-    cut(place, "host2", "host3", *to("tcp", 7946))
-    before = left(place)
+    drop_on_wire(place, "host2", "host3", *match_port("tcp", 7946))
+    before = list_probe_resources(place)
     with place.start("preflight", inventory=place.inventory, start_new_session=True) as process:
         try:
-            wait_for(lambda: "python3" in place.do("host2", LEFT), 20, "the program on the host")
+            wait_for(
+                lambda: "python3" in place.do("host2", LIST_PROBE_RESOURCES), 20, "the program on the host"
+            )
             process.send_signal(number)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(10)
         finally:
             process.kill()
-    wait_for(lambda: left(place) == before, 20, "an end of everything that measured")
+    wait_for(lambda: list_probe_resources(place) == before, 20, "an end of everything that measured")

@@ -1,4 +1,4 @@
-"""Stand-ins for the hosts that people have: what they are like, and the life of a fleet on them."""
+"""Lab profiles that imitate common hosts: their properties, and a fleet's life cycle on them."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.bed import GREEN, LAB, NOTHING_TO_DO, SLOT, bed_of, fresh
+from tests.lab.bed import ALL_PAIRS_GREEN, LAB, NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-ENGINE = {
+ENGINE_PACKAGES = {
     *("docker.io", "docker-cli", "containerd", "runc", "tini-static"),
     *("docker-ce", "docker-ce-cli", "containerd.io"),
 }
-PACKAGES = "dpkg-query -Wf '${Package} ' || rpm -qa --qf '%{NAME} '"
+LIST_PACKAGES = "dpkg-query -Wf '${Package} ' || rpm -qa --qf '%{NAME} '"
 # Docker gives firewalld a zone and a policy of its own, so only the other zones are compared.
-SETTINGS = """\
+DUMP_NETWORK_SETTINGS = """\
 if command -v ufw; then ufw status; ufw show added; fi
 if command -v firewall-cmd; then
   for zone in public trusted; do
@@ -33,7 +33,7 @@ ip -brief -4 address show dev eth0 | tr -s ' ' | cut -d ' ' -f 2-
 ip route show dev eth0
 ip rule
 """
-LEFT = """\
+LIST_LEFTOVERS = """\
 docker ps -aq
 docker images -q
 docker network ls -q --filter type=custom
@@ -45,105 +45,110 @@ nft list ruleset 2>&1 | grep -i overweave || :
 
 
 @contextmanager
-def hosts_like(like, folder, hosts=3):
-    lab = fresh(f"{LAB}p", hosts, f"10.93.{20 + SLOT}.0/24", like=like.split(","))
-    with bed_of(lab, folder) as bed:
+def create_profile_bed(like, folder, hosts=3):
+    lab = create_fresh_lab(f"{LAB}p", hosts, f"10.93.{20 + SLOT}.0/24", like=like.split(","))
+    with open_bed(lab, folder) as bed:
         again = bed.run("lab.up", "--name", lab.name, "--like", like, program=bed.overweave, cwd=folder)
         assert f"{hosts} hosts are up" in again.ok().err
         yield bed
 
 
-def on_all(bed, script):
+def run_on_all_hosts(bed, script):
     with ThreadPoolExecutor(len(bed.hosts)) as pool:
         return list(pool.map(lambda host: bed.do(host.name, script), bed.hosts))
 
 
-def by_address(bed, task, *words):
-    """As a user who has nothing but the addresses, a key, and sudo."""
+def run_without_inventory(bed, task, *words):
+    """Run a task as a user who has only the addresses, a key, and sudo."""
     hosts = ",".join(f"ops@{host.address}" for host in bed.hosts)
     return bed.run(task, "-H", hosts, "-i", str(bed.lab.key), *words, program=bed.overweave, cwd=bed.home)
 
 
 @contextmanager
-def deployed_from_nothing(bed):
-    """One command deploys, the second has nothing to do, and in the end only Docker is left."""
-    packages, settings = on_all(bed, PACKAGES), on_all(bed, SETTINGS)
+def deploy_then_destroy(bed):
+    """Deploy with one command and assert that a repeat does nothing; on exit, destroy and assert that only
+    Docker remains."""
+    packages, settings = run_on_all_hosts(bed, LIST_PACKAGES), run_on_all_hosts(bed, DUMP_NETWORK_SETTINGS)
     deploy = ("deploy-overlay", "--yes", "--install-docker", "--open-firewall", "--encrypt")
-    assert GREEN in by_address(bed, *deploy).ok().out
-    assert all("overweave0" in links for links in on_all(bed, "wg show interfaces"))
-    assert by_address(bed, *deploy).ok().out == NOTHING_TO_DO
+    assert ALL_PAIRS_GREEN in run_without_inventory(bed, *deploy).ok().out
+    assert all("overweave0" in links for links in run_on_all_hosts(bed, "wg show interfaces"))
+    assert run_without_inventory(bed, *deploy).ok().out == NOTHING_TO_DO
     yield
-    by_address(bed, "destroy-overlay", "--yes").ok()
-    assert on_all(bed, LEFT) == ["", "", ""]
-    assert on_all(bed, SETTINGS) == settings
-    for host, before, after in zip(bed.hosts, packages, on_all(bed, PACKAGES), strict=True):
+    run_without_inventory(bed, "destroy-overlay", "--yes").ok()
+    assert run_on_all_hosts(bed, LIST_LEFTOVERS) == ["", "", ""]
+    assert run_on_all_hosts(bed, DUMP_NETWORK_SETTINGS) == settings
+    for host, before, after in zip(bed.hosts, packages, run_on_all_hosts(bed, LIST_PACKAGES), strict=True):
         changed = {*before.split()} ^ {*after.split()}
-        assert changed <= ENGINE
-        assert bool(changed) == ("fresh" in host.like)
+        assert changed <= ENGINE_PACKAGES
+        assert bool(changed) == ("fresh" in host.profiles)
 
 
-def test_new_ubuntu_machines_in_a_cloud_need_one_command(tmp_path):
-    with hosts_like("ubuntu+cloud+fresh", tmp_path) as bed, deployed_from_nothing(bed):
-        assert all(status.startswith("Status: active") for status in on_all(bed, "ufw status"))
+def test_single_command_deploys_on_fresh_ubuntu_cloud_hosts(tmp_path):
+    with create_profile_bed("ubuntu+cloud+fresh", tmp_path) as bed, deploy_then_destroy(bed):
+        assert all(status.startswith("Status: active") for status in run_on_all_hosts(bed, "ufw status"))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("like", ["ubuntu,rhel,fresh", "ubuntu+cloud+fresh,rhel+cloud+fresh,debian"])
-def test_the_life_of_a_fleet(like, tmp_path):
-    with hosts_like(like, tmp_path) as bed, deployed_from_nothing(bed):
-        by_address(bed, "check").ok()
+def test_mixed_distribution_fleet_deploys_and_survives_reboot(like, tmp_path):
+    with create_profile_bed(like, tmp_path) as bed, deploy_then_destroy(bed):
+        run_without_inventory(bed, "check").ok()
         for host in bed.hosts:
             faults.power_off(host, hard=False)
         for host in bed.hosts:
             faults.power_on(host)
-        wait_for(lambda: by_address(bed, "check").status == 0, 180, "a green check after the reboot")
-        assert GREEN in by_address(bed, "validate-overlay").ok().out
+        wait_for(
+            lambda: run_without_inventory(bed, "check").status == 0, 180, "a green check after the reboot"
+        )
+        assert ALL_PAIRS_GREEN in run_without_inventory(bed, "validate-overlay").ok().out
 
 
 @pytest.mark.long
-def test_a_plain_overlay_moves_into_the_tunnel_behind_both_firewalls(tmp_path):
-    with hosts_like("ubuntu,rhel", tmp_path) as bed:
-        settings = on_all(bed, SETTINGS)
-        assert GREEN in bed.deploy("--open-firewall").ok().out
-        assert GREEN in bed.deploy("--open-firewall", "--encrypt").ok().out
+def test_overlay_can_be_encrypted_later_behind_ufw_and_firewalld(tmp_path):
+    with create_profile_bed("ubuntu,rhel", tmp_path) as bed:
+        settings = run_on_all_hosts(bed, DUMP_NETWORK_SETTINGS)
+        assert ALL_PAIRS_GREEN in bed.deploy("--open-firewall").ok().out
+        assert ALL_PAIRS_GREEN in bed.deploy("--open-firewall", "--encrypt").ok().out
         bed.fab("doctor").ok()
         bed.fab("destroy-overlay", "--yes").ok()
-        assert on_all(bed, SETTINGS) == settings
+        assert run_on_all_hosts(bed, DUMP_NETWORK_SETTINGS) == settings
 
 
 @pytest.mark.long
-def test_a_perl_without_modules_is_enough(tmp_path):
+def test_deploy_needs_no_perl_modules(tmp_path):
     """RHEL packs POSIX, Socket and the others apart."""
-    with hosts_like("debian", tmp_path) as bed:
-        on_all(bed, "rm -r /usr/lib/*/perl-base; ! perl -MPOSIX -e 1")
-        assert GREEN in bed.deploy().ok().out
+    with create_profile_bed("debian", tmp_path) as bed:
+        run_on_all_hosts(bed, "rm -r /usr/lib/*/perl-base; ! perl -MPOSIX -e 1")
+        assert ALL_PAIRS_GREEN in bed.deploy().ok().out
 
 
 @pytest.fixture(scope="module")
 def kinds(tmp_path_factory):
-    lab = fresh(f"{LAB}k", 3, f"10.93.{70 + SLOT}.0/24", like=("ubuntu+cloud", "rhel+cloud+fresh", "fresh"))
-    with bed_of(lab, tmp_path_factory.mktemp("kinds")) as bed:
+    lab = create_fresh_lab(
+        f"{LAB}k", 3, f"10.93.{70 + SLOT}.0/24", like=("ubuntu+cloud", "rhel+cloud+fresh", "fresh")
+    )
+    with open_bed(lab, tmp_path_factory.mktemp("kinds")) as bed:
         yield bed
 
 
-def lets_in(bed, name, port):
-    """Whether host3 reaches a port of a host, at which something listens."""
+def is_port_reachable(bed, name, port):
+    """Start a server on a host's port, and return whether host3 reaches it."""
     bed.do(name, f"systemd-run --unit=port{port} python3 -m http.server {port}")
     wait_for(lambda: bed.do(name, f"ss -Hltn sport = :{port}"), 30, "a server")
-    address = bed.lab.spec.own_address(bed.lab.host(name).number)
+    address = bed.lab.spec.get_eth0_address(bed.lab.host(name).number)
     return bed.lab.host("host3").run(("timeout", "3", "bash", "-c", f": < /dev/tcp/{address}/{port}")).ok
 
 
 @pytest.mark.long
-class TestWhatTheyHave:
-    def test_ubuntu(self, kinds):
+class TestProfileProperties:
+    def test_ubuntu_profile_has_ufw_netplan_sudo_rs_and_held_apt_lock(self, kinds):
         def says(script):
             return kinds.do("host1", script)
 
         assert "Status: active" in says("ufw status")
-        assert not lets_in(kinds, "host1", 8001)
+        assert not is_port_reachable(kinds, "host1", 8001)
         says("ufw allow 8002/tcp")
-        assert lets_in(kinds, "host1", 8002)
+        assert is_port_reachable(kinds, "host1", 8002)
         card = json.loads(says("networkctl --json=short status eth0"))
         assert (card["AdministrativeState"], card["MTU"]) == ("configured", 9001)
         assert "netplan" in card["NetworkFile"]
@@ -156,14 +161,14 @@ class TestWhatTheyHave:
         says("rm /var/lib/lab-upgraded; systemctl restart unattended-upgrades")
         assert "(unattended-upgr)" in says("! apt-get install wireguard-tools 2>&1")
 
-    def test_rhel(self, kinds):
+    def test_rhel_profile_has_firewalld_networkmanager_and_dnf(self, kinds):
         def says(script):
             return kinds.do("host2", script)
 
         assert says("firewall-cmd --get-zone-of-interface eth0") == "public\n"
-        assert not lets_in(kinds, "host2", 8001)
+        assert not is_port_reachable(kinds, "host2", 8001)
         says("firewall-cmd --add-port 8002/tcp")
-        assert lets_in(kinds, "host2", 8002)
+        assert is_port_reachable(kinds, "host2", 8002)
         assert "eth0:connected:eth0" in says("nmcli -t -f DEVICE,STATE,CONNECTION device").split()
         assert says("cat /sys/class/net/eth0/mtu") == "9001\n"
         assert says("for it in perl apt-get dpkg docker dockerd wg; do command -v $it || :; done") == ""
@@ -173,7 +178,7 @@ class TestWhatTheyHave:
         assert says("rpm -qf /usr/bin/wg").startswith("wireguard-tools-")
         assert says("docker info --format '{{.ServerVersion}}'").startswith("28.")
 
-    def test_fresh(self, kinds):
+    def test_fresh_profile_lacks_docker_until_installed_with_apt(self, kinds):
         def says(script):
             return kinds.do("host3", script)
 
@@ -184,4 +189,4 @@ class TestWhatTheyHave:
         assert says("docker info --format '{{.Images}}'") == "0\n"
 
     def test_no_unit_has_failed(self, kinds):
-        assert on_all(kinds, "systemctl --failed --no-legend") == ["", "", ""]
+        assert run_on_all_hosts(kinds, "systemctl --failed --no-legend") == ["", "", ""]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import DROP_IN, GREEN, NET, NOTHING_TO_DO, differences
-from tests.lab.marks import long
+from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, NET, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.marks import mark_long
 
 from overweave.lab.waiting import wait_for
-from overweave.remote.ssh.errors import NOT_ACCEPTED
+from overweave.remote.ssh.errors import REFUSED_HINT
 
 pytestmark = pytest.mark.lab
 
@@ -22,18 +22,18 @@ def untouched(clean):
     assert clean.state() == before
 
 
-def refused(bed, *words, status, said, **more):
+def assert_refused(bed, *words, status, said, **more):
     ran = bed.fab(*words, **more)
     assert (ran.status, ran.said, ran.out) == (status, f"overweave: {said}", ""), ran
 
 
-def test_one_machine_under_two_names(untouched):
+def test_same_machine_under_two_names_is_refused(untouched):
     """Only ssh knows where an alias leads."""
     config = untouched.home / ".ssh/config"
     config.write_text(f"Host nfs\n  HostName {NET}.11\n  User root\n  IdentityFile {untouched.lab.key}\n")
     untouched.undo.append(config.unlink)
     for words in (("deploy-overlay",), ("validate-overlay", "--wait-lock", "100")):
-        refused(
+        assert_refused(
             untouched,
             *words,
             "-H",
@@ -43,8 +43,8 @@ def test_one_machine_under_two_names(untouched):
         )
 
 
-def test_a_port_with_no_sshd_and_an_address_with_no_host(untouched):
-    refused(
+def test_deploy_reports_refused_ssh_port_and_unreachable_host(untouched):
+    assert_refused(
         untouched,
         "-t",
         "1",
@@ -53,7 +53,7 @@ def test_a_port_with_no_sshd_and_an_address_with_no_host(untouched):
         f"host1,host2:2222,root@{NET}.99",
         status=3,
         said=f"host2: unreachable: {NET}.12 port 2222: Connection refused\n"
-        f"  -> {NOT_ACCEPTED}\n"
+        f"  -> {REFUSED_HINT}\n"
         f"{NET}.99: no answer from {NET}.99 port 22 within 1 s\n"
         "  -> is the host up, and does a firewall let ssh through?\n"
         "  nothing was changed: this command needs all of its hosts\n"
@@ -63,10 +63,10 @@ def test_a_port_with_no_sshd_and_an_address_with_no_host(untouched):
     )
 
 
-def test_a_key_that_opens_nothing(untouched, tmp_path, other_key):
+def test_deploy_reports_rejected_ssh_key(untouched, tmp_path, other_key):
     inventory = untouched.wanted()
     inventory["hosts"]["host2"]["key"] = str(other_key)
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         inventory=untouched.write("i.yml", inventory),
@@ -77,10 +77,10 @@ def test_a_key_that_opens_nothing(untouched, tmp_path, other_key):
 
 
 @pytest.mark.long
-def test_a_key_that_is_not_there(untouched):
+def test_deploy_reports_missing_ssh_key_file(untouched):
     inventory = untouched.wanted()
     inventory["ssh"]["key"] = "/nowhere/id"
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         "-H",
@@ -108,14 +108,14 @@ def fingerprints(bed):
     return found
 
 
-def test_a_host_key_that_is_unknown_and_one_that_is_accepted(untouched, tmp_path, fingerprints):
+def test_unknown_host_key_is_refused_until_accepted(untouched, tmp_path, fingerprints):
     known = tmp_path / "known_hosts"
     known.write_text("".join(untouched.lab.known_hosts.read_text().splitlines(keepends=True)[:2]))
     inventory = untouched.wanted()
     inventory["ssh"]["known_hosts"] = str(known)
     path = untouched.write("i.yml", inventory)
     before = known.read_text()
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         inventory=path,
@@ -132,7 +132,7 @@ def test_a_host_key_that_is_unknown_and_one_that_is_accepted(untouched, tmp_path
 
 
 @pytest.mark.long
-def test_a_new_key_is_written_where_ssh_writes_it(untouched, tmp_path):
+def test_accepted_host_key_is_written_to_default_known_hosts(untouched, tmp_path):
     """Without known_hosts in the inventory it is ~/.ssh/known_hosts, which is made if need be."""
     inventory = untouched.wanted()
     del inventory["ssh"]["known_hosts"]
@@ -151,16 +151,16 @@ def test_a_new_key_is_written_where_ssh_writes_it(untouched, tmp_path):
     untouched.fab("status", inventory=path, environment=home).ok()
 
 
-def test_a_host_key_that_has_changed(untouched, tmp_path, fingerprints, other_key):
+def test_changed_host_key_is_refused_even_with_accept_new(untouched, tmp_path, fingerprints, other_key):
     known = tmp_path / "known_hosts"
     first, *rest = untouched.lab.known_hosts.read_text().splitlines(keepends=True)
-    stranger = " ".join(other_key.with_suffix(".pub").read_text().split()[:2])
-    known.write_text(f"{first.split()[0]} {stranger}\n{''.join(rest)}")
+    foreign_key = " ".join(other_key.with_suffix(".pub").read_text().split()[:2])
+    known.write_text(f"{first.split()[0]} {foreign_key}\n{''.join(rest)}")
     wrong = untouched.machine("ssh-keygen", "-lf", str(other_key)).split()[1]
     inventory = untouched.wanted()
     inventory["ssh"]["known_hosts"] = str(known)
     for option in ((), ("--accept-new-host-keys",)):
-        refused(
+        assert_refused(
             untouched,
             "deploy-overlay",
             *option,
@@ -173,9 +173,9 @@ def test_a_host_key_that_has_changed(untouched, tmp_path, fingerprints, other_ke
         )
 
 
-@pytest.mark.parametrize("user", ["nosudo", *long("pwops")])
-def test_a_user_whom_sudo_does_not_let(untouched, user):
-    refused(
+@pytest.mark.parametrize("user", ["nosudo", *mark_long("pwops")])
+def test_deploy_reports_user_without_passwordless_sudo(untouched, user):
+    assert_refused(
         untouched,
         "deploy-overlay",
         "-H",
@@ -194,9 +194,9 @@ def without_docker(clean):
     clean.undo.append(lambda: clean.do("host2", back))
 
 
-def test_a_host_without_docker(clean, without_docker):
+def test_deploy_and_plan_refuse_host_without_docker(clean, without_docker):
     for task in ("deploy-overlay", "plan-overlay"):
-        refused(
+        assert_refused(
             clean,
             task,
             status=4,
@@ -207,7 +207,7 @@ def test_a_host_without_docker(clean, without_docker):
 
 
 @pytest.mark.long
-def test_an_engine_in_swarm_mode(clean):
+def test_consul_backend_refuses_engine_in_swarm_mode(clean):
     clean.do("host2", f"docker swarm init --advertise-addr {NET}.12")
     clean.undo.append(
         lambda: clean.do("host2", "docker swarm leave --force; docker network rm docker_gwbridge")
@@ -216,7 +216,7 @@ def test_an_engine_in_swarm_mode(clean):
     for name in ("ingress", "docker_gwbridge"):
         wait_for(lambda name=name: name in clean.do("host2", "docker network ls"), 20, name)
     before = clean.state()
-    refused(
+    assert_refused(
         clean,
         "deploy-overlay",
         "--backend",
@@ -229,15 +229,15 @@ def test_an_engine_in_swarm_mode(clean):
     assert clean.state() == before
 
 
-CHOOSE = (
+FREE_SUBNET_HINT = (
     "\n  -> take one that is free on all hosts: `--subnet 10.255.0.0/16`, "
     "or `network: subnet:` in the inventory"
 )
 
 
-def test_a_subnet_that_overlaps_a_route(untouched):
-    said = f"the subnet 10.98.0.0/16 overlaps the route to {NET}.0/24 on eth0" + CHOOSE
-    refused(
+def test_deploy_refuses_subnet_overlapping_host_route(untouched):
+    said = f"the subnet 10.98.0.0/16 overlaps the route to {NET}.0/24 on eth0" + FREE_SUBNET_HINT
+    assert_refused(
         untouched,
         "deploy-overlay",
         "--subnet",
@@ -248,12 +248,12 @@ def test_a_subnet_that_overlaps_a_route(untouched):
 
 
 @pytest.mark.long
-def test_an_archive_that_holds_another_image(untouched):
+def test_deploy_refuses_archive_without_named_image(untouched):
     archives = untouched.wanted()["images"]["archives"]
     inventory = untouched.wanted()
     inventory["images"]["probe"] = "busybox:9"
     inventory["images"]["archives"]["busybox:9"] = archives["busybox:1.30.1"]
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         inventory=untouched.write("i.yml", inventory),
@@ -264,7 +264,7 @@ def test_an_archive_that_holds_another_image(untouched):
 
 
 @pytest.mark.long
-def test_an_archive_that_is_no_archive(bare, tmp_path):
+def test_deploy_refuses_corrupt_image_archive(bare, tmp_path):
     before = bare.state()
     (tmp_path / "broken.tar").write_text("this is no tar")
     inventory = bare.wanted()
@@ -276,11 +276,11 @@ def test_an_archive_that_is_no_archive(bare, tmp_path):
 
 
 @pytest.mark.long
-def test_a_daemon_json_with_a_cluster_store(untouched):
+def test_deploy_refuses_cluster_store_in_daemon_json(untouched):
     text = '{\\"cluster-store\\": \\"etcd://10.0.0.1:2379\\"}'
     untouched.do("host2", f'echo "{text}" > /etc/docker/daemon.json')
     untouched.undo.append(lambda: untouched.do("host2", "rm /etc/docker/daemon.json"))
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         status=4,
@@ -290,14 +290,14 @@ def test_a_daemon_json_with_a_cluster_store(untouched):
 
 
 @pytest.mark.long
-def test_flags_of_somebody_else(untouched):
+def test_deploy_refuses_foreign_cluster_flags(untouched):
     untouched.do(
         "host1",
         "cp -p /etc/default/docker /root/docker\n"
         "echo 'DOCKER_OPTS=\"--cluster-store=etcd://10.0.0.1:2379\"' >> /etc/default/docker",
     )
     untouched.undo.append(lambda: untouched.do("host1", "mv /root/docker /etc/default/docker"))
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         status=4,
@@ -307,7 +307,7 @@ def test_flags_of_somebody_else(untouched):
 
 
 @pytest.mark.long
-def test_a_drop_in_that_would_win(untouched):
+def test_deploy_refuses_later_drop_in_overriding_exec_start(untouched):
     later = f"{DROP_IN.rpartition('/')[0]}/zzz-mine.conf"
     untouched.do(
         "host1",
@@ -316,7 +316,7 @@ def test_a_drop_in_that_would_win(untouched):
         "systemctl daemon-reload",
     )
     untouched.undo.append(lambda: untouched.do("host1", f"rm -r $(dirname {later}); systemctl daemon-reload"))
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         status=4,
@@ -326,11 +326,11 @@ def test_a_drop_in_that_would_win(untouched):
 
 
 @pytest.mark.long
-def test_a_container_named_consul_of_somebody_else(clean):
+def test_deploy_refuses_foreign_container_named_consul(clean):
     clean.do("host1", "docker create --name consul busybox:1.30.1")
     clean.undo.append(lambda: clean.do("host1", "docker rm consul"))
     before = clean.state()
-    refused(
+    assert_refused(
         clean,
         "deploy-overlay",
         status=4,
@@ -340,12 +340,12 @@ def test_a_container_named_consul_of_somebody_else(clean):
     assert clean.state() == before
 
 
-def test_everything_that_forbids_it_is_said_at_once(untouched):
+def test_deploy_reports_all_preflight_errors_at_once(untouched):
     untouched.do("host2", "echo '[]' > /etc/docker/daemon.json; hostname host3")
     untouched.undo.append(lambda: untouched.do("host2", "rm /etc/docker/daemon.json; hostname host2"))
     inventory = untouched.wanted()
     inventory["hosts"]["host1"]["advertise"] = "eth1"
-    refused(
+    assert_refused(
         untouched,
         "deploy-overlay",
         inventory=untouched.write("i.yml", inventory),
@@ -360,13 +360,13 @@ def test_everything_that_forbids_it_is_said_at_once(untouched):
 
 
 @pytest.mark.long
-def test_a_network_with_other_attributes_and_its_replacement(deployed):
+def test_subnet_change_is_refused_until_network_replacement_is_confirmed(deployed):
     before = deployed.state()
     network = "network overweave exists with other attributes: subnet 10.211.0.0/16, wanted 10.212.0.0/16"
     hint = (
         "\n  -> ask for it as it is, choose another name with --network, or replace it with --replace-network"
     )
-    refused(
+    assert_refused(
         deployed,
         "deploy-overlay",
         "--subnet",
@@ -390,13 +390,13 @@ def test_a_network_with_other_attributes_and_its_replacement(deployed):
     assert deployed.do(
         "host3", "docker network inspect -f '{{(index .IPAM.Config 0).Subnet}}' overweave"
     ) == ("10.212.0.0/16\n")
-    swarms.run(deployed, "host2", "web", "--network overweave --restart always")
+    swarms.run_idle_container(deployed, "host2", "web", "--network overweave --restart always")
     deployed.undo.append(lambda: deployed.do("host2", "docker rm -f web"))
     drill.restart_and_reboot(deployed, "host2")
 
 
 @pytest.mark.long
-def test_a_network_that_can_not_be_replaced_is_made_again(deployed):
+def test_failed_network_replacement_restores_original_network(deployed):
     option = "com.docker.network.driver.overlay.vxlanid_list"
     wanted = deployed.wanted() | {"network": {"options": {option: "none"}}}
     before = deployed.state()
@@ -408,11 +408,11 @@ def test_a_network_that_can_not_be_replaced_is_made_again(deployed):
     assert (
         "\n  changes rolled back on host1, host2, host3\n  network overweave is as it was before" in ran.said
     )
-    assert differences(before, deployed.state()) == []
-    assert GREEN in deployed.fab("validate-overlay").ok().out
+    assert diff_persistent_state(before, deployed.state()) == []
+    assert ALL_PAIRS_GREEN in deployed.fab("validate-overlay").ok().out
 
 
-def test_a_network_that_is_in_use_is_not_replaced(deployed):
+def test_replace_network_refuses_network_in_use(deployed):
     deployed.do(
         "host2", "docker run -d --name used --stop-signal KILL --network overweave busybox:1.30.1 sleep 1000"
     )

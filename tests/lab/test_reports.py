@@ -1,5 +1,8 @@
-"""Reports of real hosts: all of one proof tell the same, a file that can't be written is told of at once, and
-networks are listed as engines and kernels have them."""
+"""Reports from lab hosts.
+
+All formats of one proof agree, an unwritable file is reported at once, and networks are listed as engines and
+kernels have them.
+"""
 
 from __future__ import annotations
 
@@ -10,20 +13,20 @@ from xml.etree import ElementTree
 import pytest
 from jsonschema import Draft202012Validator
 from prometheus_client.parser import text_string_to_metric_families
-from tests.lab.bed import CHECKOUT, GREEN, NET, load
+from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NET, load_json_report
 
 pytestmark = pytest.mark.lab
 
 
-def test_every_report_of_a_proof_tells_of_every_pair(deployed):
+def test_every_proof_report_format_covers_all_pairs(deployed):
     files = {kind: deployed.folder / f"proof.{kind}" for kind in ("json", "junit", "prometheus", "html")}
     options = [word for kind, path in files.items() for word in (f"--{kind}", str(path))]
-    assert GREEN in deployed.fab("validate-overlay", *options).ok().out
+    assert ALL_PAIRS_GREEN in deployed.fab("validate-overlay", *options).ok().out
 
-    told = load(files["json"])
-    Draft202012Validator(load(CHECKOUT / "docs/reference/proof.schema.json")).validate(told)
-    assert {(p["from"], p["to"], p["green"]) for p in told["pairs"]} == {
-        (a, b, True) for a in told["hosts"] for b in told["hosts"] if a != b
+    report = load_json_report(files["json"])
+    Draft202012Validator(load_json_report(CHECKOUT / "docs/reference/proof.schema.json")).validate(report)
+    assert {(p["from"], p["to"], p["green"]) for p in report["pairs"]} == {
+        (a, b, True) for a in report["hosts"] for b in report["hosts"] if a != b
     }
     suites = ElementTree.fromstring(files["junit"].read_text())
     passed = {
@@ -34,24 +37,24 @@ def test_every_report_of_a_proof_tells_of_every_pair(deployed):
     }
     assert passed >= {
         (f"overlay {check}", f"{p['from']} -> {p['to']}")
-        for p in told["pairs"]
+        for p in report["pairs"]
         for check in p["checks"]
-        if check in told["checks"]
+        if check in report["checks"]
     }
     metrics = {m.name: m.samples for m in text_string_to_metric_families(files["prometheus"].read_text())}
     assert [s.value for s in metrics["overweave_proof_green"]] == [1]
     assert [s.value for s in metrics["overweave_pair_green"]] == [1] * 6
     page = files["html"].read_text()
     drawn = json.loads(page.partition('id="data">')[2].partition("</script>")[0])
-    assert (drawn["green"], drawn["hosts"], len(drawn["pairs"])) == (True, told["hosts"], 6)
+    assert (drawn["green"], drawn["hosts"], len(drawn["pairs"])) == (True, report["hosts"], 6)
 
     again = deployed.deploy("--html", str(files["html"])).ok()
-    assert GREEN in again.out, "with nothing to change, it tests for the sake of the page"
+    assert ALL_PAIRS_GREEN in again.out, "with nothing to change, it tests for the sake of the page"
     assert files["html"].read_text() != page
 
 
 @pytest.mark.parametrize("task", ["validate-overlay", "deploy-overlay"])
-def test_a_file_that_can_not_be_written_is_told_of_before_any_host_is_asked(bed, task):
+def test_unwritable_report_file_is_refused_before_connecting(bed, task):
     ran = bed.fab(task, "--html", "/nowhere/proof.html")
     assert (ran.status, ran.out) == (2, "")
     assert ran.err == (
@@ -61,14 +64,14 @@ def test_a_file_that_can_not_be_written_is_told_of_before_any_host_is_asked(bed,
 
 
 # An engine that was killed leaves such when its store is away; the tool would rightly tell of them.
-OF_NOBODY = """\
+REMOVE_ORPHANED_NAMESPACES = """\
 used=$(docker ps -q | xargs -r docker inspect -f '{{.NetworkSettings.SandboxKey}}')
 for file in /var/run/docker/netns/????????????; do
   case ${file##*/} in *[-_]*) continue ;; esac
   case $used in *"$file"*) ;; *) umount -l "$file" 2> /dev/null || :; rm -f "$file" ;; esac
 done
 """
-START = """\
+CREATE_SHOP = """\
 docker network create --internal shop > /dev/null
 docker run -d --name web --network overweave $1 sleep 100000
 docker run -d --name sidecar --network container:web $1 sleep 100000
@@ -76,44 +79,45 @@ docker run -d --name bare --network host $1 sleep 100000
 docker run -d --name db --network shop $1 sleep 100000
 docker create --name rests --network shop $1
 """
-END = "docker rm -f web sidecar bare db rests; docker network rm shop"
+REMOVE_SHOP = "docker rm -f web sidecar bare db rests; docker network rm shop"
 
 
 @pytest.fixture
 def shop(deployed):
-    """On host1, a container of each kind: on the overlay and in its sandbox, in the host's, on a bridge."""
+    """Start containers on host1: on the overlay, sharing that container's sandbox, in host mode, and on a
+    bridge."""
     image = deployed.wanted()["images"]["probe"]
     for host in deployed.hosts:
-        deployed.do(host.name, OF_NOBODY)
-    deployed.do("host1", START.replace("$1", image))
-    deployed.undo.append(lambda: deployed.do("host1", END))
+        deployed.do(host.name, REMOVE_ORPHANED_NAMESPACES)
+    deployed.do("host1", CREATE_SHOP.replace("$1", image))
+    deployed.undo.append(lambda: deployed.do("host1", REMOVE_SHOP))
     return deployed
 
 
-def test_networks_are_listed_as_engines_and_kernels_have_them(shop):
+def test_networks_report_matches_engine_and_kernel_state(shop):
     before = shop.state()
     file = shop.folder / "networks.json"
     tree = shop.fab("networks", "--tree", "--json", str(file)).ok().out
     assert shop.state() == before
-    told = load(file)
-    Draft202012Validator(load(CHECKOUT / "docs/reference/networks.schema.json")).validate(told)
-    assert (told["complete"], told["wrong"], told["notes"]) == (True, [], [])
+    report = load_json_report(file)
+    Draft202012Validator(load_json_report(CHECKOUT / "docs/reference/networks.schema.json")).validate(report)
+    assert (report["complete"], report["wrong"], report["notes"]) == (True, [], [])
 
     engines = {
         name: {
             n["Name"]: n for n in json.loads(shop.do(name, "docker network inspect $(docker network ls -q)"))
         }
-        for name in told["hosts"]
+        for name in report["hosts"]
     }
-    for row in told["networks"]:
-        assert set(row["hosts"]) == {name for name, its in engines.items() if row["name"] in its}
+    for row in report["networks"]:
+        assert set(row["hosts"]) == {name for name, entry in engines.items() if row["name"] in entry}
         for name, its in row["hosts"].items():
             raw = engines[name][row["name"]]
-            here = [key for key in raw["Containers"] if not key.startswith("ep-")]
-            assert (its["id"], its["endpoints"]) == (raw["Id"], len(here))
+            local_endpoints = [key for key in raw["Containers"] if not key.startswith("ep-")]
+            assert (its["id"], its["endpoints"]) == (raw["Id"], len(local_endpoints))
             assert (row["driver"], row["scope"]) == (raw["Driver"], raw["Scope"])
             assert its["subnets"] == [config["Subnet"] for config in raw["IPAM"]["Config"]]
-    flags = {row["name"]: row["flags"] for row in told["networks"]}
+    flags = {row["name"]: row["flags"] for row in report["networks"]}
     assert flags == {name: ["internal"] if name == "shop" else [] for name in engines["host1"]}
 
     table = [line.split("  ") for line in shop.fab("networks").ok().out.splitlines()]
@@ -126,10 +130,10 @@ def test_networks_are_listed_as_engines_and_kernels_have_them(shop):
     )
     assert cells["shop"] == ["shop", "bridge", "local", subnet, "-", "internal", "1 on host1"]
 
-    host1 = told["trees"][0]
+    host1 = report["trees"][0]
     networks = {network["name"]: network for network in host1["networks"]}
     sandboxes = {sandbox["key"]: sandbox for sandbox in host1["sandboxes"]}
-    where = {
+    nsenter_options = {
         "overweave": f"--net=/var/run/docker/netns/{networks['overweave']['namespace']}",
         "shop": "-t 1 -n",
     }
@@ -142,7 +146,7 @@ def test_networks_are_listed_as_engines_and_kernels_have_them(shop):
         link = shop.do("host1", f"nsenter -t {pid} -n ip -o address show {inside['name']}")
         assert (its["address"] in link, inside["addresses"]) == (True, [its["address"]])
         ends = shop.do("host1", f"nsenter -t {pid} -n ip -o link show {inside['name']}")
-        ends += shop.do("host1", f"nsenter {where[network]} ip -o link show {port['name']}")
+        ends += shop.do("host1", f"nsenter {nsenter_options[network]} ip -o link show {port['name']}")
         assert f"{inside['index']}: {inside['name']}@if{port['index']}: " in ends
         assert f"{port['index']}: {port['name']}@if{inside['index']}: " in ends
         assert f" master {port['master']} " in ends
@@ -165,8 +169,8 @@ def test_networks_are_listed_as_engines_and_kernels_have_them(shop):
     seen = f"BROKEN: {port['name']}, the other end of eth0 of db, is in no bridge, not in {port['master']}\n"
     assert seen in ran.out
     assert ran.out.endswith("\n1 thing is not as it should be: `fab doctor` looks for the cause\n")
-    nothing = shop.fab("networks", "--network", "shops")
-    assert (nothing.status, nothing.said) == (
+    unknown_network = shop.fab("networks", "--network", "shops")
+    assert (unknown_network.status, unknown_network.said) == (
         2,
         "overweave: there is no network 'shops'\n  -> did you mean shop?",
     )

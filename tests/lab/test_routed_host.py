@@ -12,16 +12,21 @@ from functools import partial
 
 import pytest
 from tests.lab import policies, routed, swarms
-from tests.lab.bed import GREEN, NOTHING_TO_DO
-from tests.lab.policies import inside, python, serve, wrong
-from tests.lab.routed import address, resolves
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.policies import (
+    find_policy_mismatches,
+    make_nsenter_prefix,
+    make_python_command,
+    start_echo_server,
+)
+from tests.lab.routed import get_container_address, wait_for_records
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 AGENT = "overweave-routed"
-CHECK = "sh /var/lib/overweave/routed/start.sh check"
+CHECK_COMMAND = "sh /var/lib/overweave/routed/start.sh check"
 RANGE = "10.211.0.0/16"
 POLICY = [
     {
@@ -29,8 +34,8 @@ POLICY = [
         "allow": [{"from": {"label": "role=web"}, "ports": ["tcp/81", "tcp/443", "tcp/8000-8100"]}],
     }
 ]
-BEFORE_THE_NEXT_LOOK = 15
-"""Seconds. An agent that hears of no change looks at the kernel after 30."""
+REPAIR_TIMEOUT_SECONDS = 15
+"""Shorter than the 30 s after which an agent checks the kernel without a change notification."""
 # Sends from one socket until it gets an answer.
 PERSISTENT_CLIENT = """\
 import select, socket, sys
@@ -56,8 +61,10 @@ while not os.path.exists("/run/t-enough"):
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory):
-    with routed.hosts(tmp_path_factory.mktemp("host"), ("20.10-consul", "20.10-etcd", "28")) as bed:
-        assert GREEN in policies.deploy(bed, POLICY, "--ipv6", "--monitor").ok().out
+    with routed.create_routed_bed(
+        tmp_path_factory.mktemp("host"), ("20.10-consul", "20.10-etcd", "28")
+    ) as bed:
+        assert ALL_PAIRS_GREEN in policies.deploy_policy(bed, POLICY, "--ipv6", "--monitor").ok().out
         yield bed
 
 
@@ -70,42 +77,46 @@ def fleet(lab):
         lab.do(host.name, f"rm -f /run/t-*; systemctl start {AGENT}")
 
 
-def run(bed, host, name, options=""):
+def start_container(bed, host, name, options=""):
     """Start a container, and return its address."""
-    swarms.run(bed, host, name, f"--network overweave {options}")
-    return address(bed, host, name)
+    swarms.run_idle_container(bed, host, name, f"--network overweave {options}")
+    return get_container_address(bed, host, name)
 
 
 def wait_for_file(bed, host, path):
     wait_for(lambda: bed.lab.host(host).run(("test", "-e", path)).ok, 30, f"{path} on {host}")
 
 
-def wait_for_repair(bed, host, what):
-    wait_for(lambda: not bed.do(host, CHECK).strip(), BEFORE_THE_NEXT_LOOK, f"the repair of {what}")
+def wait_for_repair(bed, host, description):
+    wait_for(
+        lambda: not bed.do(host, CHECK_COMMAND).strip(),
+        REPAIR_TIMEOUT_SECONDS,
+        f"the repair of {description}",
+    )
 
 
 def wait_for_monitor(bed, host, *, has_agent_error):
-    def is_so():
+    def has_expected_verdict():
         metrics = bed.do(host, "curl -s 127.0.0.1:9789/metrics")
         if has_agent_error:
             return 'check="monitor.agent"' in metrics and f'healthy{{host="{host}"}} 0' in metrics
         return "monitor.agent" not in metrics
 
-    wait_for(is_so, 60, f"the verdict of the monitor on {host}")
+    wait_for(has_expected_verdict, 60, f"the verdict of the monitor on {host}")
 
 
 def read_errors(bed, host):
     return json.loads(bed.do(host, f"cat /run/{AGENT}/state.json"))["errors"]
 
 
-def said(ran):
-    return " ".join(f"{ran.out} {ran.err}".split())
+def flatten_output(result):
+    return " ".join(f"{result.out} {result.err}".split())
 
 
 @pytest.mark.parametrize(("host", "tools"), [("host2", ["iptables"]), ("host3", ["iptables", "ip6tables"])])
-def test_docker_user_applies_before_and_after_an_engine_restart_and_a_boot(fleet, host, tools):
-    run(fleet, "host1", "t-client")
-    run(fleet, host, "t-server", "--restart always")
+def test_docker_user_rules_apply_after_repair_engine_restart_and_reboot(fleet, host, tools):
+    start_container(fleet, "host1", "t-client")
+    start_container(fleet, host, "t-server", "--restart always")
     for tool in tools:
         fleet.undo.append(partial(fleet.do, host, f"{tool} -F DOCKER-USER"))
 
@@ -115,10 +126,12 @@ def test_docker_user_applies_before_and_after_an_engine_restart_and_a_boot(fleet
             rule = "DOCKER-USER -p tcp --dport 82 -j DROP"
             fleet.do(host, f"{tool} -C {rule} || {tool} -I {rule}")
         fleet.do(host, "systemctl stop 't-*'")
-        serve(fleet, host, "t-server")
-        ends = [address(fleet, host, "t-server", key) for key in ("IPAddress", "GlobalIPv6Address")]
+        start_echo_server(fleet, host, "t-server")
+        ends = [
+            get_container_address(fleet, host, "t-server", key) for key in ("IPAddress", "GlobalIPv6Address")
+        ]
         targets = [(end, "tcp", port, port == 81) for end in ends[: len(tools)] for port in (81, 82)]
-        assert wrong(fleet, "host1", "t-client", targets) == []
+        assert find_policy_mismatches(fleet, "host1", "t-client", targets) == []
 
     assert_only_port_82_is_blocked()
     # As after a firewall's reload: the agent writes its rule while the engine's are there.
@@ -133,11 +146,11 @@ def test_docker_user_applies_before_and_after_an_engine_restart_and_a_boot(fleet
     assert_only_port_82_is_blocked()
 
 
-def test_the_rules_of_an_earlier_version_are_moved_without_a_lost_packet(fleet):
-    run(fleet, "host1", "t-client")
-    server = run(fleet, "host2", "t-server")
-    serve(fleet, "host2", "t-server")
-    assert wrong(fleet, "host1", "t-client", [(server, "tcp", 81, True)]) == []
+def test_old_iptables_rules_are_migrated_without_packet_loss(fleet):
+    start_container(fleet, "host1", "t-client")
+    server = start_container(fleet, "host2", "t-server")
+    start_echo_server(fleet, "host2", "t-server")
+    assert find_policy_mismatches(fleet, "host1", "t-client", [(server, "tcp", 81, True)]) == []
     accept = f"-m comment --comment {AGENT} -j ACCEPT"
     fleet.do(
         "host2",
@@ -147,13 +160,15 @@ def test_the_rules_of_an_earlier_version_are_moved_without_a_lost_packet(fleet):
         iptables -D FORWARD -j {AGENT}; iptables -F {AGENT}; iptables -X {AGENT}""",
     )
     with ThreadPoolExecutor() as pool:
-        client = pool.submit(fleet.do, "host1", inside("t-client") + python(EAGER_CLIENT, server))
+        client = pool.submit(
+            fleet.do, "host1", make_nsenter_prefix("t-client") + make_python_command(EAGER_CLIENT, server)
+        )
         try:
             wait_for_file(fleet, "host1", "/run/t-sent")
             fleet.do("host2", f"systemctl start {AGENT}")
             rules = fleet.do("host2", "iptables -S")
             fleet.do("host2", f"iptables -I FORWARD -j {AGENT}")
-            wait_for(lambda: fleet.do("host2", "iptables -S") == rules, BEFORE_THE_NEXT_LOOK, "the order")
+            wait_for(lambda: fleet.do("host2", "iptables -S") == rules, REPAIR_TIMEOUT_SECONDS, "the order")
         finally:
             fleet.do("host1", "touch /run/t-enough")
         client.result()
@@ -161,7 +176,7 @@ def test_the_rules_of_an_earlier_version_are_moved_without_a_lost_packet(fleet):
     assert f"--comment {AGENT}" not in rules
 
 
-def test_a_new_bridge_avoids_the_range_also_after_an_upgrade(fleet):
+def test_new_bridge_avoids_routed_range_after_agent_upgrade(fleet):
     fleet.do("host3", f"systemctl stop {AGENT}; ip route replace unreachable {RANGE} proto 87")
     fleet.do("host3", f"systemctl start {AGENT}")
     assert fleet.do("host3", f"ip route show {RANGE}").split()[-2:] == ["scope", "link"]
@@ -180,8 +195,8 @@ def test_a_new_bridge_avoids_the_range_also_after_an_upgrade(fleet):
     assert subnet.startswith("10.212.")
 
 
-def test_the_agent_hears_of_changes_to_links_entries_and_ipsec_policies(fleet):
-    harms = (
+def test_agent_promptly_repairs_links_neighbours_routes_and_ipsec_policies(fleet):
+    fault_commands = (
         "ip link delete ow-vxlan",
         "ip link set ow-vxlan address 02:11:22:33:44:55",
         "ip xfrm policy flush",
@@ -189,31 +204,31 @@ def test_the_agent_hears_of_changes_to_links_entries_and_ipsec_policies(fleet):
         "ip neigh flush dev ow-vxlan nud permanent",
         "ip -6 route flush proto 87",
     )
-    for number, harm in enumerate(harms):
+    for number, fault_command in enumerate(fault_commands):
         host = fleet.hosts[number % 3].name
         state = "ip xfrm policy | sort; ip -6 route | sort; ip neigh show dev ow-vxlan | sort"
         state += "; cat /sys/class/net/ow-vxlan/address"
         before = fleet.do(host, state)
-        fleet.do(host, harm)
-        wait_for_repair(fleet, host, harm)
-        assert fleet.do(host, state) == before, harm
-    assert GREEN in fleet.fab("validate-overlay").ok().out
+        fleet.do(host, fault_command)
+        wait_for_repair(fleet, host, fault_command)
+        assert fleet.do(host, state) == before, fault_command
+    assert ALL_PAIRS_GREEN in fleet.fab("validate-overlay").ok().out
 
 
-def test_a_flow_that_began_without_the_masquerade_recovers(fleet):
-    run(fleet, "host3", "t-client")
-    serve(fleet, "host2")
+def test_udp_flow_started_without_masquerade_recovers(fleet):
+    start_container(fleet, "host3", "t-client")
+    start_echo_server(fleet, "host2")
     fleet.do("host3", f"systemctl stop {AGENT}; nft delete table inet overweave_routed")
-    client = inside("t-client") + python(PERSISTENT_CLIENT, fleet.hosts[1].address)
+    client = make_nsenter_prefix("t-client") + make_python_command(PERSISTENT_CLIENT, fleet.hosts[1].address)
     fleet.do("host3", f"systemd-run --quiet --collect --unit t-client {client}")
     wait_for_file(fleet, "host3", "/run/t-sent")
     fleet.do("host3", f"test ! -e /run/t-answered; systemctl start {AGENT}")
     wait_for_file(fleet, "host3", "/run/t-answered")
 
 
-def test_the_agent_works_and_reports_while_run_is_full(fleet):
-    db = run(fleet, "host3", "t-db", "--label role=db")
-    serve(fleet, "host3", "t-db")
+def test_agent_keeps_working_and_reports_full_run_directory(fleet):
+    db = start_container(fleet, "host3", "t-db", "--label role=db")
+    start_echo_server(fleet, "host3", "t-db")
     size, used = fleet.do("host3", "df --output=size,used /run | tail -n 1").split()
     make_room = f"systemctl stop 't-fill*'; rm -f /run/t-filler; mount -o remount,size={size}k /run"
     fleet.undo.append(lambda: fleet.do("host3", make_room))
@@ -226,17 +241,21 @@ def test_the_agent_works_and_reports_while_run_is_full(fleet):
     agent = f"systemctl show -p MainPID,NRestarts {AGENT}"
     before = fleet.do("host3", agent)
 
-    web = run(fleet, "host1", "t-web", "--label role=web")
-    run(fleet, "host1", "t-stranger")
-    resolves(fleet, "host3", "t-web", [web])
-    assert wrong(fleet, "host1", "t-web", [(db, "tcp", 81, True), (db, "tcp", 82, False)]) == []
-    assert wrong(fleet, "host1", "t-stranger", [(db, "tcp", 81, False)]) == []
+    web = start_container(fleet, "host1", "t-web", "--label role=web")
+    start_container(fleet, "host1", "t-stranger")
+    wait_for_records(fleet, "host3", "t-web", [web])
+    assert (
+        find_policy_mismatches(fleet, "host1", "t-web", [(db, "tcp", 81, True), (db, "tcp", 82, False)]) == []
+    )
+    assert find_policy_mismatches(fleet, "host1", "t-stranger", [(db, "tcp", 81, False)]) == []
     wait_for_monitor(fleet, "host3", has_agent_error=True)
     for task in ("doctor", "check"):
         ran = fleet.fab(task)
         assert ran.status == 1, ran
-        assert "host3: /run is full" in said(ran)
-        assert f"its agent reports: the agent can't write to /run/{AGENT}: /run is full" in said(ran)
+        assert "host3: /run is full" in flatten_output(ran)
+        assert f"its agent reports: the agent can't write to /run/{AGENT}: /run is full" in flatten_output(
+            ran
+        )
     assert "/run is full" in fleet.deploy().said
     assert fleet.do("host3", agent) == before
 
@@ -245,34 +264,34 @@ def test_the_agent_works_and_reports_while_run_is_full(fleet):
     fleet.fab("doctor").ok()
 
 
-def test_a_crash_of_nft_is_reported_with_its_cause_until_it_is_over(fleet):
+def test_nft_crash_is_reported_with_cause_until_resolved(fleet):
     def run_later_nft(command):
-        """As a container does that has the host's network and its own nft."""
+        """Run a newer nft on host2's ruleset, as a container with host networking and its own nft does."""
         spaces = (f"--mount=/proc/{fleet.hosts[2].pid}/ns/mnt", f"--net=/proc/{fleet.hosts[1].pid}/ns/net")
         fleet.machine("nsenter", *spaces, "/usr/sbin/nft", command)
 
     remove = "add table inet other; delete table inet other"
     fleet.undo.append(lambda: run_later_nft(remove))
     run_later_nft("add table inet other; add set inet other banned { type ipv4_addr; }")
-    db = run(fleet, "host2", "t-db", "--label role=db")
+    db = start_container(fleet, "host2", "t-db", "--label role=db")
     wait_for_monitor(fleet, "host2", has_agent_error=True)
     doctor = fleet.fab("doctor")
     assert doctor.status == 1
-    assert "the policy can't be enforced: signal 11 (nft before 1.1.2 crashes" in said(doctor)
-    assert "host2: nft 1.0.6 crashes on the host's ruleset" in said(fleet.fab("preflight"))
+    assert "the policy can't be enforced: signal 11 (nft before 1.1.2 crashes" in flatten_output(doctor)
+    assert "host2: nft 1.0.6 crashes on the host's ruleset" in flatten_output(fleet.fab("preflight"))
 
     run_later_nft(remove)
     wait_for(lambda: not read_errors(fleet, "host2"), 30, "the end of the error")
-    run(fleet, "host1", "t-web", "--label role=web")
-    serve(fleet, "host2", "t-db")
-    assert wrong(fleet, "host1", "t-web", [(db, "tcp", 81, True)]) == []
+    start_container(fleet, "host1", "t-web", "--label role=web")
+    start_echo_server(fleet, "host2", "t-db")
+    assert find_policy_mismatches(fleet, "host1", "t-web", [(db, "tcp", 81, True)]) == []
 
 
-def test_a_saved_ruleset_loads_again_or_preflight_warns(fleet):
-    run(fleet, "host1", "t-web", "--label role=web")
+def test_saved_nft_ruleset_reloads_or_preflight_warns(fleet):
+    start_container(fleet, "host1", "t-web", "--label role=web")
     loads = {}
     for host in fleet.hosts:
-        run(fleet, host.name, "t-db", "--label role=db")
+        start_container(fleet, host.name, "t-db", "--label role=db")
         save = "nft list ruleset > /run/t-saved; grep -q 8000-8100 /run/t-saved"
         wait_for(lambda host=host, save=save: host.run(("sh", "-c", save)).ok, 30, "the ports of the policy")
         loads[host.name] = host.run(("unshare", "-n", "nft", "-f", "/run/t-saved")).ok
@@ -283,11 +302,11 @@ def test_a_saved_ruleset_loads_again_or_preflight_warns(fleet):
 
     fleet.do("host3", "(echo flush ruleset; cat /run/t-saved) | nft -f -")
     wait_for_repair(fleet, "host3", "a reload")
-    assert GREEN in fleet.fab("validate-overlay").ok().out
+    assert ALL_PAIRS_GREEN in fleet.fab("validate-overlay").ok().out
     assert fleet.deploy().ok().out == NOTHING_TO_DO
 
 
-def test_preflight_names_a_python_without_ctypes_and_a_program_that_overwrites_marks(fleet):
+def test_preflight_reports_missing_ctypes_and_wg_quick_conflict(fleet):
     # From Python 3.12 on, as on host3, a program can enter namespaces without it.
     for host in ("host1", "host3"):
         folder = fleet.do(host, "python3 -c 'import ctypes; print(ctypes.__path__[0])'").strip()
@@ -298,5 +317,5 @@ def test_preflight_names_a_python_without_ctypes_and_a_program_that_overwrites_m
     fleet.undo.append(lambda: fleet.do("host3", "nft delete table ip wg-quick-wg0"))
     ran = fleet.fab("preflight")
     assert ran.status
-    assert "host[1,3]: its Python lacks ctypes" in said(ran)
-    assert "host3: wg-quick has a default route" in said(ran)
+    assert "host[1,3]: its Python lacks ctypes" in flatten_output(ran)
+    assert "host3: wg-quick has a default route" in flatten_output(ran)

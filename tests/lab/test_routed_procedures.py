@@ -10,95 +10,105 @@ import signal
 
 import pytest
 from tests.lab import drill, policies, routed, swarms
-from tests.lab.bed import GREEN, NOTHING_TO_DO
-from tests.lab.counter import counting
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.counter import run_counter
 from tests.lab.marks import CURRENT
 from tests.lab.remedies import await_metric, fix_as_printed, list_errors, read_check
-from tests.lab.routed import address, pings
-from tests.lab.test_tunnel_move import CLEAR, without_loss
+from tests.lab.routed import can_ping, get_container_address
+from tests.lab.test_tunnel_move import NO_CLEARTEXT_PATTERN, assert_no_lost_writes
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
-ALWAYS = "--network overweave --restart always"
-THREE = ("-H", "host1,host2,host3")
-HEALTHY = r"healthy\S* 1"
+RESTART_ALWAYS_OPTIONS = "--network overweave --restart always"
+FLEET_ARGS = ("-H", "host1,host2,host3")
+HEALTHY_METRIC = r"healthy\S* 1"
 OPEN_TO_ALL = [{"to": {"name": "counter"}, "allow": [{"from": {}, "ports": ["6379/tcp", "icmp"]}]}]
 # Its label is new to the policy, so a host that misses the change does not announce it.
-REVOKED = [*OPEN_TO_ALL, {"from": {"label": "role=old"}, "allow": []}]
+REVOKING_POLICY = [*OPEN_TO_ALL, {"from": {"label": "role=old"}, "allow": []}]
 
 
 def read_keys(bed, host):
     return set(bed.do(host, "cd /var/lib/overweave; grep -h . routed/key* monitor/key*").split())
 
 
-def test_encryption_new_keys_and_a_revocation_without_one_host_lose_no_write(tmp_path):
-    with routed.hosts(tmp_path, [CURRENT] * 4) as bed:
-        policies.deploy(bed, OPEN_TO_ALL, "--monitor", *THREE).ok()
+def test_encryption_key_rotation_and_revocation_with_host_down_lose_no_write(tmp_path):
+    with routed.create_routed_bed(tmp_path, [CURRENT] * 4) as bed:
+        policies.deploy_policy(bed, OPEN_TO_ALL, "--monitor", *FLEET_ARGS).ok()
         for host in ("host2", "host3"):
-            swarms.run(bed, host, "old", f"{ALWAYS} --label role=old")
-        swarms.run(bed, "host3", "kept", ALWAYS)
-        with counting(bed, "host1", ["host2"]) as counter:
-            assert pings(bed, "host3", "counter", "old")
-            with without_loss(counter, "into the tunnel"):
-                assert re.search(CLEAR, bed.deploy("--encrypt", "--batch", "2", *THREE).ok().out)
+            swarms.run_idle_container(bed, host, "old", f"{RESTART_ALWAYS_OPTIONS} --label role=old")
+        swarms.run_idle_container(bed, "host3", "kept", RESTART_ALWAYS_OPTIONS)
+        with run_counter(bed, "host1", ["host2"]) as counter:
+            assert can_ping(bed, "host3", "counter", "old")
+            with assert_no_lost_writes(counter, "into the tunnel"):
+                assert re.search(
+                    NO_CLEARTEXT_PATTERN, bed.deploy("--encrypt", "--batch", "2", *FLEET_ARGS).ok().out
+                )
 
             old = read_keys(bed, "host1")
             assert "name all" in bed.fab("runbook.rotate-secrets", "-H", "host1,host2").said
-            with without_loss(counter, "new keys"):
-                bed.fab("runbook.rotate-secrets", *THREE).ok()
+            with assert_no_lost_writes(counter, "new keys"):
+                bed.fab("runbook.rotate-secrets", *FLEET_ARGS).ok()
             new = read_keys(bed, "host1")
             assert (len(new), new & old, read_keys(bed, "host3")) == (2, set(), new)
-            assert bed.deploy(*THREE).ok().out == NOTHING_TO_DO
-            await_metric(bed, "host1", HEALTHY)
+            assert bed.deploy(*FLEET_ARGS).ok().out == NOTHING_TO_DO
+            await_metric(bed, "host1", HEALTHY_METRIC)
 
-            assert pings(bed, "host3", target := address(bed, "host2", "old"), "kept")
+            assert can_ping(bed, "host3", target := get_container_address(bed, "host2", "old"), "kept")
             bed.do("host3", "systemctl stop overweave-tunnel")
-            assert not pings(bed, "host3", target, "kept")
+            assert not can_ping(bed, "host3", target, "kept")
 
-            drill.off([bed.lab.host("host3")])
-            assert "--skip-unreachable" in policies.deploy(bed, REVOKED, "-H", "host1,host2").said
-            with without_loss(counter, "a revocation without host3"):
-                ran = bed.deploy("--skip-unreachable", "--json", "-", *THREE).ok()
-            assert [one["host"] for one in json.loads(ran.out)["not_asked"]] == ["host3"]
+            drill.power_off_hosts([bed.lab.host("host3")])
+            assert (
+                "--skip-unreachable" in policies.deploy_policy(bed, REVOKING_POLICY, "-H", "host1,host2").said
+            )
+            with assert_no_lost_writes(counter, "a revocation without host3"):
+                ran = bed.deploy("--skip-unreachable", "--json", "-", *FLEET_ARGS).ok()
+            assert [entry["host"] for entry in json.loads(ran.out)["not_asked"]] == ["host3"]
             assert "- role=old -> anybody all ports" in ran.err
-            assert not pings(bed, "host2", "counter", "old")
-            assert GREEN in bed.fab("add-host", "host4", "--skip-unreachable", "--yes").ok().out
+            assert not can_ping(bed, "host2", "counter", "old")
+            assert ALL_PAIRS_GREEN in bed.fab("add-host", "host4", "--skip-unreachable", "--yes").ok().out
 
-            drill.on([bed.lab.host("host3")])
-            wait_for(lambda: pings(bed, "host3", "counter", "kept"), 90, "host3 to be back")
-            assert not pings(bed, "host3", "counter", "old")
+            drill.power_on_hosts([bed.lab.host("host3")])
+            wait_for(lambda: can_ping(bed, "host3", "counter", "kept"), 90, "host3 to be back")
+            assert not can_ping(bed, "host3", "counter", "old")
             # Without a policy in the inventory, the newer one must win.
-            bed.write(bed.inventory.name, {key: its for key, its in bed.wanted().items() if key != "policy"})
+            bed.write(
+                bed.inventory.name, {key: value for key, value in bed.wanted().items() if key != "policy"}
+            )
             report = read_check(bed)
-            assert {one["host"] for one in list_errors(report) if "outdated" in one["seen"]} == {"host3"}
+            assert {entry["host"] for entry in list_errors(report) if "outdated" in entry["seen"]} == {
+                "host3"
+            }
             bed.deploy().ok()
-            assert not pings(bed, "host3", "kept", "old")
+            assert not can_ping(bed, "host3", "kept", "old")
 
-            with without_loss(counter, "out of the tunnel"):
+            with assert_no_lost_writes(counter, "out of the tunnel"):
                 bed.fab("leave-tunnel", "--yes", "--batch", "100%").ok()
             drill.restart_and_reboot(bed, "host2")
 
 
-def test_a_wider_policy_is_shown_and_asked_for_and_a_mistyped_one_is_refused(tmp_path):
-    def limit(label, *allow):
+def test_wider_policy_prompts_for_confirmation_and_mistyped_label_is_refused(tmp_path):
+    def write_policy(label, *allow):
         bed.write(
             bed.inventory.name, bed.wanted() | {"policy": [{"to": {"label": label}, "allow": [*allow]}]}
         )
 
     api, port = {"from": {"label": "role=api"}}, {"ports": ["tcp/80"]}
-    with routed.hosts(tmp_path, [CURRENT] * 2) as bed:
-        limit("role=db", api | port)
+    with routed.create_routed_bed(tmp_path, [CURRENT] * 2) as bed:
+        write_policy("role=db", api | port)
         bed.deploy().ok()
-        swarms.run(bed, "host1", "db", f"{ALWAYS} --label role=db --label env=prod")
+        swarms.run_idle_container(
+            bed, "host1", "db", f"{RESTART_ALWAYS_OPTIONS} --label role=db --label env=prod"
+        )
 
-        limit("role=db,env=prod", api | port)
+        write_policy("role=db,env=prod", api | port)
         refused = bed.deploy()
         assert (refused.status, "write {label: [role=db, env=prod]}" in refused.said) == (4, True)
-        limit("role=cache", api | port)
+        write_policy("role=cache", api | port)
         assert "lose all protection: db on host1" in bed.deploy("--dry-run").ok().out
 
-        limit("role=db", api, port)
+        write_policy("role=db", api, port)
         keyboard, terminal = os.openpty()
         with open(keyboard, "wb", 0) as typed, open(terminal, "rb") as stdin:
             typed.write(b"n\n")
@@ -110,21 +120,23 @@ def test_a_wider_policy_is_shown_and_asked_for_and_a_mistyped_one_is_refused(tmp
         assert "label role=api matches no container" in bed.fab("check").ok().out
 
 
-def test_a_replaced_network_keeps_its_containers_and_one_that_began_in_the_tunnel_leaves_it(tmp_path):
-    with routed.hosts(tmp_path) as bed:
+def test_leave_tunnel_and_replace_network_keep_containers_and_aliases(tmp_path):
+    with routed.create_routed_bed(tmp_path) as bed:
         bed.deploy("--encrypt").ok()
         for number, host in enumerate(bed.hosts, 1):
-            swarms.run(bed, host.name, "app", f"{ALWAYS} --network-alias app{number} -p 8080:80")
-            swarms.run(bed, host.name, "job", "--network overweave --network-alias batch")
+            swarms.run_idle_container(
+                bed, host.name, "app", f"{RESTART_ALWAYS_OPTIONS} --network-alias app{number} -p 8080:80"
+            )
+            swarms.run_idle_container(bed, host.name, "job", "--network overweave --network-alias batch")
             bed.do(host.name, "docker stop job")
-        swarms.run(bed, "host2", "fixed", f"{ALWAYS} --ip 10.211.2.4")
+        swarms.run_idle_container(bed, "host2", "fixed", f"{RESTART_ALWAYS_OPTIONS} --ip 10.211.2.4")
 
         def assert_aliases_work():
             for host in bed.hosts:
                 calls = [(bed, host.name, name, "app") for name in ("app1", "app2", "app3", "10.211.2.4")]
-                wait_for(lambda calls=calls: all(pings(*call) for call in calls), 30, "all aliases")
+                wait_for(lambda calls=calls: all(can_ping(*call) for call in calls), 30, "all aliases")
 
-        assert GREEN in bed.fab("leave-tunnel", "--yes").ok().out
+        assert ALL_PAIRS_GREEN in bed.fab("leave-tunnel", "--yes").ok().out
         assert "overweave0" not in bed.do("host1", "ip link")
         assert bed.deploy().ok().out == NOTHING_TO_DO
 
@@ -132,22 +144,22 @@ def test_a_replaced_network_keeps_its_containers_and_one_that_began_in_the_tunne
         assert "lose their connections" in bed.fab("deploy-overlay", *replacing).said
         assert "has the fixed address" in bed.deploy(*replacing, "--subnet", "10.212.0.0/16").said
         bed.broken_off("connect app to overweave again", signal.SIGINT, "deploy-overlay", "--yes", *replacing)
-        assert address(bed, "host3", "app", "GlobalIPv6Address") == ""
+        assert get_container_address(bed, "host3", "app", "GlobalIPv6Address") == ""
         assert_aliases_work()
 
-        assert GREEN in bed.deploy(*replacing).ok().out
-        assert address(bed, "host3", "app", "GlobalIPv6Address")
+        assert ALL_PAIRS_GREEN in bed.deploy(*replacing).ok().out
+        assert get_container_address(bed, "host3", "app", "GlobalIPv6Address")
         assert_aliases_work()
         for host in bed.hosts:
             assert "8080" in bed.do(host.name, "docker start job; docker port app")
         drill.restart_and_reboot(bed, "host2")
-        assert pings(bed, "host2", "batch", "app")
+        assert can_ping(bed, "host2", "batch", "app")
 
 
-def test_containers_move_over_from_a_swarm(tmp_path):
-    with swarms.hosts_with(CURRENT, tmp_path) as bed:
-        left = "docker images -q; find /etc /var/lib -name '*overweave*'"
-        before = bed.do("host1", left)
+def test_containers_migrate_from_swarm_to_routed_network(tmp_path):
+    with swarms.create_swarm_bed(CURRENT, tmp_path) as bed:
+        list_leftovers = "docker images -q; find /etc /var/lib -name '*overweave*'"
+        before = bed.do("host1", list_leftovers)
         bed.deploy().ok()
         assert "is an overlay, and keeps its backend" in bed.deploy("--backend", "routed").said
         refused = bed.deploy("--ipv6")
@@ -157,12 +169,12 @@ def test_containers_move_over_from_a_swarm(tmp_path):
         assert "is routed" in bed.fab("destroy-overlay", "--yes", "--network", "new").said
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "auto"})
         for host in ("host1", "host2"):
-            swarms.run(bed, host, f"app-{host}", ALWAYS)
+            swarms.run_idle_container(bed, host, f"app-{host}", RESTART_ALWAYS_OPTIONS)
             bed.do(host, f"docker network connect new app-{host}")
         # One is created again, as the manual says. The other is only disconnected.
         bed.do("host1", "docker rm -f app-host1")
-        swarms.run(bed, "host1", "app-host1", "--network new --restart always")
-        assert pings(bed, "host1", "app-host2", "app-host1")
+        swarms.run_idle_container(bed, "host1", "app-host1", "--network new --restart always")
+        assert can_ping(bed, "host1", "app-host2", "app-host1")
         bed.do("host2", "docker network disconnect overweave app-host2")
         warned = " ".join(bed.fab("destroy-overlay", "--yes").ok().out.split())
         assert re.search("can't start again without it.*: app-host2 on host2[.]", warned)
@@ -172,10 +184,12 @@ def test_containers_move_over_from_a_swarm(tmp_path):
         assert "nothing to do" in bed.fab("destroy-overlay", "--yes").ok().out
         assert bed.deploy("--dry-run").ok().out == "nothing to do\n"
         report = read_check(bed)
-        assert [(one["check"], one["host"]) for one in list_errors(report)] == [("containers.mode", "host2")]
+        assert [(error["check"], error["host"]) for error in list_errors(report)] == [
+            ("containers.mode", "host2")
+        ]
         fix_as_printed(bed, report)
         drill.restart_and_reboot(bed, "host2")
         for host in ("host1", "host2"):
             bed.do(host, f"docker rm -f app-{host}")
         bed.fab("destroy-overlay", "--yes", "--network", "new").ok()
-        assert bed.do("host1", left) == before
+        assert bed.do("host1", list_leftovers) == before

@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 from tests.lab import drill, policies, routed, swarms
 from tests.lab.bed import CHECKOUT
-from tests.lab.marks import CURRENT, long
+from tests.lab.marks import CURRENT, mark_long
 from tests.lab.remedies import find_commands, fix_as_printed, list_errors, read_check, run_fix
-from tests.lab.requests_by_name import requesting
-from tests.lab.routed import address, pings
+from tests.lab.requests_by_name import run_request_clients
+from tests.lab.routed import can_ping, get_container_address
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 FOLDER = "/var/lib/overweave/routed"
-ALWAYS = "--network overweave --restart always"
+RESTART_ALWAYS_OPTIONS = "--network overweave --restart always"
 POLICY = [{"to": {"label": "role=db"}, "allow": [{"from": {"name": "web"}, "ports": ["tcp/81"]}]}]
-IN_AN_EMERGENCY = "systemctl disable overweave-policy; systemctl restart docker"
+EMERGENCY_START_COMMAND = "systemctl disable overweave-policy; systemctl restart docker"
 # Lab hosts reach no mirror, so the package is put into a repository on the host before it is removed.
 REMOVE_NFT = """\
 mkdir -p /opt/nft/DEBIAN; cd /opt; cp --parents /usr/sbin/nft nft
@@ -31,20 +31,20 @@ dpkg --remove nftables
 
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory):
-    with routed.hosts(tmp_path_factory.mktemp("remedies"), [CURRENT] * 3) as bed:
-        policies.deploy(bed, POLICY).ok()
-        swarms.run(bed, "host1", "db", f"{ALWAYS} --label role=db")
-        policies.serve(bed, "host1", "db")
-        swarms.run(bed, "host2", "web", ALWAYS)
+    with routed.create_routed_bed(tmp_path_factory.mktemp("remedies"), [CURRENT] * 3) as bed:
+        policies.deploy_policy(bed, POLICY).ok()
+        swarms.run_idle_container(bed, "host1", "db", f"{RESTART_ALWAYS_OPTIONS} --label role=db")
+        policies.start_echo_server(bed, "host1", "db")
+        swarms.run_idle_container(bed, "host2", "web", RESTART_ALWAYS_OPTIONS)
         yield bed
 
 
 @pytest.fixture
 def unharmed(fleet):
     """The fleet with two containers on host3. No request from host2 to host1 may fail during the test."""
-    swarms.run(fleet, "host3", "t-db", f"{ALWAYS} --label role=db")
-    swarms.run(fleet, "host3", "t-stranger", ALWAYS)
-    with requesting(fleet, {"web": "host2"}, "db:81") as clients:
+    swarms.run_idle_container(fleet, "host3", "t-db", f"{RESTART_ALWAYS_OPTIONS} --label role=db")
+    swarms.run_idle_container(fleet, "host3", "t-stranger", RESTART_ALWAYS_OPTIONS)
+    with run_request_clients(fleet, {"web": "host2"}, "db:81") as clients:
         yield fleet
         failures = clients.list_failures()
     fleet.do("host3", "timeout 60 docker rm -f t-db t-stranger")
@@ -54,7 +54,7 @@ def unharmed(fleet):
 def reboot(bed, name):
     """Reboot a host, and say whether its engine has started."""
     host = bed.lab.host(name)
-    drill.off([host], hard=False)
+    drill.power_off_hosts([host], hard=False)
     faults.power_on(host, wait=False)
     has_ended = "systemctl is-active -q docker || journalctl -b -u docker | grep -q 'Dependency failed'"
     wait_for(
@@ -71,33 +71,33 @@ def reboot(bed, name):
         (": >", "config.json", False),
         (": >", "agent.py", False),
         ("rm", "policy.json", True),
-        *long((": >", "start.sh", False), (": >", "key", True), (": >", "policy.json", True)),
+        *mark_long((": >", "start.sh", False), (": >", "key", True), (": >", "policy.json", True)),
     ],
 )
-def test_a_damaged_file_is_named_opens_nothing_at_a_boot_and_its_fix_works(unharmed, damage, file, starts):
+def test_damaged_agent_file_is_reported_fails_closed_at_boot_and_is_fixable(unharmed, damage, file, starts):
     bed = unharmed
     bed.do("host3", f"{damage} {FOLDER}/{file}")
     assert f"{FOLDER}/{file}" in bed.fab("doctor").out
     assert reboot(bed, "host3") is starts
     if starts:
-        assert not pings(bed, "host3", address(bed, "host3", "t-db"), "t-stranger")
+        assert not can_ping(bed, "host3", get_container_address(bed, "host3", "t-db"), "t-stranger")
     report = read_check(bed)
     assert [one for one in list_errors(report) if file in one["seen"]]
     fix_as_printed(bed, report)
 
 
 @pytest.mark.long
-def test_docker_starts_in_an_emergency_as_the_manual_says(unharmed):
-    assert IN_AN_EMERGENCY in (CHECKOUT / "docs/policy.md").read_text()
+def test_documented_emergency_command_starts_docker(unharmed):
+    assert EMERGENCY_START_COMMAND in (CHECKOUT / "docs/policy.md").read_text()
     unharmed.do("host3", f": > {FOLDER}/agent.py")
     assert not reboot(unharmed, "host3")
-    unharmed.do("host3", f"{IN_AN_EMERGENCY}; docker exec t-db true")
+    unharmed.do("host3", f"{EMERGENCY_START_COMMAND}; docker exec t-db true")
     fix_as_printed(unharmed, read_check(unharmed))
     unharmed.do("host3", "systemctl is-enabled overweave-policy")
 
 
 @pytest.mark.long
-def test_host_without_nft_keeps_docker_down_until_the_fix_installs_it(unharmed):
+def test_missing_nft_keeps_docker_down_until_fix_installs_nftables(unharmed):
     bed = unharmed
     bed.do("host3", REMOVE_NFT)
     assert not reboot(bed, "host3")
@@ -108,7 +108,7 @@ def test_host_without_nft_keeps_docker_down_until_the_fix_installs_it(unharmed):
     fix_as_printed(bed, read_check(bed))
 
 
-def test_changed_address_is_named_and_its_fix_closes_the_firewall_to_the_old_one(unharmed):
+def test_changed_host_address_is_reported_and_fix_removes_old_firewall_rule(unharmed):
     bed, wanted = unharmed, unharmed.wanted()
     lost = f"{routed.LAN}.99"
     bed.do("host3", f"ip address add {lost}/24 dev eth0; ip route add {routed.LAN}.0/25 dev eth0 src {lost}")
@@ -127,7 +127,7 @@ def test_changed_address_is_named_and_its_fix_closes_the_firewall_to_the_old_one
     assert lost not in bed.do("host1", "iptables -S")
 
 
-def test_the_fix_for_a_clone_leaves_its_original_alone(unharmed):
+def test_fix_for_cloned_host_does_not_disturb_original(unharmed):
     bed = unharmed
     bed.fab("remove-host", "host3", "--disconnect", "--yes").ok()
     files = "var/lib/overweave var/lib/docker/* etc/systemd/system/overweave* etc/systemd/system/*/overweave*"

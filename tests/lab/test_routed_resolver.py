@@ -7,18 +7,18 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab import policies, routed, swarms
-from tests.lab.bed import GREEN
-from tests.lab.policies import serve, wrong
-from tests.lab.requests_by_name import requesting
-from tests.lab.routed import OUTSIDE, address, look_up, resolves
+from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.policies import find_policy_mismatches, start_echo_server
+from tests.lab.requests_by_name import run_request_clients
+from tests.lab.routed import OUTSIDE, get_container_address, resolve_names, wait_for_records
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 FLEET = ("host1", "host2", "host3")
-THREE = ("-H", ",".join(FLEET))
+FLEET_ARGS = ("-H", ",".join(FLEET))
 AGENT, FOLDER = "overweave-routed", "/var/lib/overweave/routed"
-ON = "--network overweave"
+NETWORK_OPTION = "--network overweave"
 POLICY = [{"to": {"label": "role=db"}, "allow": [{"from": {"label": "role=web"}, "ports": ["tcp/81"]}]}]
 CAP_SYS_ADMIN = 1 << 21
 HOST_SOCKETS = 4
@@ -26,10 +26,13 @@ HOST_SOCKETS = 4
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory):
-    """Each host also has the network app_default, which gets a container's default route by its name."""
-    with routed.hosts(tmp_path_factory.mktemp("resolver"), (*routed.ENGINES, "28")) as bed:
+    """Deploy a routed network, and create the bridge network app_default on each host.
+
+    Its name sorts first, so it gets a container's default route.
+    """
+    with routed.create_routed_bed(tmp_path_factory.mktemp("resolver"), (*routed.ENGINES, "28")) as bed:
         routed.serve_outside_names(bed, "host4", FLEET)
-        assert GREEN in bed.deploy("--ipv6", *THREE).ok().out
+        assert ALL_PAIRS_GREEN in bed.deploy("--ipv6", *FLEET_ARGS).ok().out
         for number, host in enumerate(FLEET, 1):
             bed.do(host, f"docker network create --ipv6 --subnet fd00:{number}::/64 app_default")
         yield bed
@@ -44,7 +47,7 @@ def fleet(lab):
         lab.do(host, f"systemctl start {AGENT}")
 
 
-def find_next(host):
+def find_next_host(host):
     return FLEET[(FLEET.index(host) + 1) % len(FLEET)]
 
 
@@ -55,40 +58,45 @@ def run_on_all(work):
 
 def start_server(bed, host, name, options=""):
     """Start a container that answers at ports 81 and 82, and return its address when all hosts know it."""
-    swarms.run(bed, host, name, f"{ON} {options}")
-    serve(bed, host, name)
-    found = address(bed, host, name)
+    swarms.run_idle_container(bed, host, name, f"{NETWORK_OPTION} {options}")
+    start_echo_server(bed, host, name)
+    found = get_container_address(bed, host, name)
     for other in FLEET:
-        resolves(bed, other, name, [found])
+        wait_for_records(bed, other, name, [found])
     return found
 
 
-def read_unit(bed, host, key):
+def read_agent_unit_property(bed, host, key):
     return int(bed.do(host, f"systemctl show --value -p {key} {AGENT}"))
 
 
-def test_a_container_that_is_connected_later_reaches_the_range_under_the_policy(fleet):
-    policies.deploy(fleet, POLICY, *THREE).ok()
-    fleet.undo.append(lambda: policies.deploy(fleet, [], *THREE).ok())
+def test_late_connected_container_reaches_remote_containers_per_policy(fleet):
+    policies.deploy_policy(fleet, POLICY, *FLEET_ARGS).ok()
+    fleet.undo.append(lambda: policies.deploy_policy(fleet, [], *FLEET_ARGS).ok())
     for host in FLEET:
         start_server(fleet, host, f"t-db-{host}", "--label role=db")
 
     def try_from(host):
-        other, strict = find_next(host), "--sysctl net.ipv4.conf.all.rp_filter=1"
-        database = [address(fleet, other, f"t-db-{other}", key) for key in ("IPAddress", "GlobalIPv6Address")]
+        other, strict = find_next_host(host), "--sysctl net.ipv4.conf.all.rp_filter=1"
+        database = [
+            get_container_address(fleet, other, f"t-db-{other}", key)
+            for key in ("IPAddress", "GlobalIPv6Address")
+        ]
         failed = []
         for role in ("web", "stranger"):
-            swarms.run(fleet, host, f"t-{role}", f"--network app_default --label role={role} {strict}")
+            swarms.run_idle_container(
+                fleet, host, f"t-{role}", f"--network app_default --label role={role} {strict}"
+            )
             fleet.do(host, f"docker network connect overweave t-{role}")
             targets = [
                 (one, "tcp", port, (role, port) == ("web", 81)) for one in database for port in (81, 82)
             ]
-            failed += wrong(fleet, host, f"t-{role}", targets)
-        assert look_up(fleet, host, f"t-db-{other}", container="t-web") == [database[:1]]
+            failed += find_policy_mismatches(fleet, host, f"t-{role}", targets)
+        assert resolve_names(fleet, host, f"t-db-{other}", container="t-web") == [database[:1]]
         fleet.do(host, "docker network disconnect overweave t-web")
         gone = [[], [OUTSIDE]]
         wait_for(
-            lambda: look_up(fleet, host, f"t-db-{other}", "example.org", container="t-web") == gone,
+            lambda: resolve_names(fleet, host, f"t-db-{other}", "example.org", container="t-web") == gone,
             30,
             "the names to go",
         )
@@ -98,33 +106,44 @@ def test_a_container_that_is_connected_later_reaches_the_range_under_the_policy(
 
 
 @pytest.mark.parametrize("count", [4, pytest.param(167, marks=pytest.mark.long)])
-def test_the_first_lookup_and_the_first_packet_of_a_container_pass(fleet, count):
+def test_first_lookup_and_packet_of_new_container_succeed(fleet, count):
     for host in FLEET:
         start_server(fleet, host, f"t-{host}")
-    kept = [read_unit(fleet, host, "NFileDescriptorStore") for host in FLEET]
+    stored_fds = [read_agent_unit_property(fleet, host, "NFileDescriptorStore") for host in FLEET]
     for host in FLEET:
-        other = find_next(host)
+        other = find_next_host(host)
         ping = f"docker create --rm --network app_default {fleet.image} ping -4 -c 1 -W 20"
         job = 'docker network connect overweave "$job"; docker start -a "$job"'
         # A ping by name tests both. One by address leaves the agent the least time for the route.
-        for target, times in ((f"t-{other}", count), (address(fleet, other, f"t-{other}"), 1 + count // 4)):
-            said = fleet.do(
+        for target, times in (
+            (f"t-{other}", count),
+            (get_container_address(fleet, other, f"t-{other}"), 1 + count // 4),
+        ):
+            output = fleet.do(
                 host, f"for _ in $(seq {times}); do job=$({ping} {target}); {job} 2>&1 || :; done"
             )
-            assert said.count("1 packets received") == times, said
+            assert output.count("1 packets received") == times, output
     wait_for(
-        lambda: [read_unit(fleet, host, "NFileDescriptorStore") for host in FLEET] == kept,
+        lambda: (
+            [read_agent_unit_property(fleet, host, "NFileDescriptorStore") for host in FLEET] == stored_fds
+        ),
         60,
         "systemd to close the sockets of the containers that have ended",
     )
 
 
-def test_only_the_networks_containers_see_dotted_names_and_hosts_see_the_others(fleet):
+def test_dotted_aliases_resolve_only_in_network_and_plain_names_on_hosts(fleet):
     found = start_server(fleet, "host3", "t-mq", "--hostname mq.shop --network-alias example.com")
     for host in FLEET:
-        swarms.run(fleet, host, "t-unrelated", "--network app_default")
-        assert look_up(fleet, host, "mq.shop", "example.com", "example.org") == [[found], [found], [OUTSIDE]]
-        unrelated = look_up(fleet, host, "t-mq", "t-mq.overweave", "example.com", container="t-unrelated")
+        swarms.run_idle_container(fleet, host, "t-unrelated", "--network app_default")
+        assert resolve_names(fleet, host, "mq.shop", "example.com", "example.org") == [
+            [found],
+            [found],
+            [OUTSIDE],
+        ]
+        unrelated = resolve_names(
+            fleet, host, "t-mq", "t-mq.overweave", "example.com", container="t-unrelated"
+        )
         assert unrelated == [[], [], [OUTSIDE]]
         on_the_host = (
             "for name in t-mq t-mq.overweave example.com; do getent ahostsv4 $name | head -n 1; done"
@@ -136,16 +155,16 @@ def test_only_the_networks_containers_see_dotted_names_and_hosts_see_the_others(
         ]
 
 
-def test_answers_leave_out_unhealthy_and_stopping_replicas_unless_none_is_healthy(fleet):
+def test_dns_omits_unhealthy_and_stopping_replicas_unless_none_is_healthy(fleet):
     health = "--health-cmd 'test ! -e /sick' --health-interval 1s --health-retries 1"
     # As process 1, sleep ignores SIGTERM.
     for host in FLEET:
-        fleet.do(host, f"docker run -d --name t-api {ON} {health} {fleet.image} sleep 9999")
-    first, second, third = (address(fleet, host, "t-api") for host in FLEET)
+        fleet.do(host, f"docker run -d --name t-api {NETWORK_OPTION} {health} {fleet.image} sleep 9999")
+    first, second, third = (get_container_address(fleet, host, "t-api") for host in FLEET)
 
     def expect(*addresses):
         for host in FLEET:
-            resolves(fleet, host, "t-api", addresses)
+            wait_for_records(fleet, host, "t-api", addresses)
 
     expect(first, second, third)
     fleet.do("host1", "docker exec t-api touch /sick")
@@ -158,28 +177,28 @@ def test_answers_leave_out_unhealthy_and_stopping_replicas_unless_none_is_health
     expect(first)
 
 
-def test_a_restart_or_a_hang_of_the_agent_loses_no_lookup(fleet):
+def test_agent_restart_or_hang_loses_no_lookup(fleet):
     for host in FLEET:
         start_server(fleet, host, f"t-{host}")
     names = (*(f"tcp/t-{host}:81" for host in FLEET), "example.org")
-    with requesting(fleet, {f"t-{host}": host for host in FLEET}, *names) as clients:
+    with run_request_clients(fleet, {f"t-{host}": host for host in FLEET}, *names) as clients:
         run_on_all(lambda host: fleet.do(host, f"systemctl restart {AGENT}"))
         assert clients.list_failures() == []
 
     # A killed process takes the one query with it that it is answering, so this is asked after the signal.
     def hang(host):
-        fleet.do(host, f"kill -STOP {read_unit(fleet, host, 'MainPID')}")
-        return look_up(fleet, host, "example.org", *(f"t-{one}" for one in FLEET))
+        fleet.do(host, f"kill -STOP {read_agent_unit_property(fleet, host, 'MainPID')}")
+        return resolve_names(fleet, host, "example.org", *(f"t-{one}" for one in FLEET))
 
-    wanted = [[OUTSIDE], *([address(fleet, host, f"t-{host}")] for host in FLEET)]
+    wanted = [[OUTSIDE], *([get_container_address(fleet, host, f"t-{host}")] for host in FLEET)]
     assert run_on_all(hang) == [wanted] * 3
 
 
-def test_a_stopped_or_crashing_agent_costs_no_local_or_outside_name(fleet):
+def test_local_and_external_names_resolve_while_agent_is_down(fleet):
     def try_on(host):
         wanted = [[start_server(fleet, host, f"t-{host}")], [OUTSIDE]]
         fleet.do(host, f"systemctl stop {AGENT}")
-        assert look_up(fleet, host, f"t-{host}", "example.org") == wanted
+        assert resolve_names(fleet, host, f"t-{host}", "example.org") == wanted
         fleet.do(host, f"systemctl start {AGENT}")
         return wanted
 
@@ -188,23 +207,23 @@ def test_a_stopped_or_crashing_agent_costs_no_local_or_outside_name(fleet):
         fleet.do(host, f"mv {FOLDER}/agent.py {FOLDER}/whole; systemctl kill -s KILL {AGENT}")
         fleet.undo.append(lambda host=host: fleet.do(host, f"mv {FOLDER}/whole {FOLDER}/agent.py"))
         wait_for(
-            lambda host=host: read_unit(fleet, host, "NFileDescriptorStore") <= HOST_SOCKETS,
+            lambda host=host: read_agent_unit_property(fleet, host, "NFileDescriptorStore") <= HOST_SOCKETS,
             30,
             "systemd to close the containers' sockets",
         )
-        assert look_up(fleet, host, f"t-{host}", "example.org") == wanted[host]
+        assert resolve_names(fleet, host, f"t-{host}", "example.org") == wanted[host]
 
 
-def test_an_agent_remembers_the_names_of_a_silent_peer_across_its_restart(fleet):
+def test_restarted_agent_keeps_names_of_unreachable_peer(fleet):
     found = start_server(fleet, "host2", "t-remembered")
     fleet.do("host2", f"systemctl stop {AGENT}")
     fleet.do("host1", f"systemctl restart {AGENT}")
-    assert look_up(fleet, "host1", "t-remembered") == [[found]]
+    assert resolve_names(fleet, "host1", "t-remembered") == [[found]]
 
 
-def test_the_process_that_reads_packets_cannot_get_cap_sys_admin(fleet):
+def test_network_facing_agent_process_lacks_cap_sys_admin(fleet):
     for host in FLEET:
-        pid = read_unit(fleet, host, "MainPID")
+        pid = read_agent_unit_property(fleet, host, "MainPID")
         peers = fleet.do(host, "ss -Hltnp sport = :9791")
         assert (peers.count("pid="), f"pid={pid}," in peers) == (1, True)
         masks = fleet.do(host, f"grep -h ^Cap /proc/{pid}/task/*/status").split()[1::2]

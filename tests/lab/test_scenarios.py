@@ -1,23 +1,23 @@
-"""The pages of docs/scenarios on one host and two: every command in them is run, and says what the page says.
+"""Run every command of the one- and two-host pages in docs/scenarios, and compare the output with the page.
 
-Those of overlays are in the tests that have one: test_deploy.py, test_etcd.py and test_swarm.py.
+The pages about overlays run in the tests that deploy one: test_deploy.py, test_etcd.py and test_swarm.py.
 """
 
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import as_made
+from tests.lab.bed import get_persistent_state
 from tests.lab.marks import on_current
-from tests.lab.pages import walk
+from tests.lab.pages import run_page
 
 pytestmark = [pytest.mark.lab, on_current]
 
 HOSTS = ("host1", "host2")
-REMOVE = "docker ps -aq | xargs -r docker rm -f; docker network prune -f"
-"""For what a page that was broken off has left."""
-STRAY = "for its in /var/run/docker/netns/*; do umount $its || true; rm -f $its; done"
-"""Sandboxes of containers whose engine was killed, by tests before: `fab networks --tree` shows them. Of some
-nothing is mounted any more."""
+CLEANUP_SCRIPT = "docker ps -aq | xargs -r docker rm -f; docker network prune -f"
+"""Removes what an aborted page has left behind."""
+REMOVE_STALE_SANDBOXES = "for its in /var/run/docker/netns/*; do umount $its || true; rm -f $its; done"
+"""Removes the sandboxes left by engines that earlier tests killed, which `fab networks --tree` would show.
+Some are no longer mounted."""
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +25,7 @@ def loaded(bed):
     """Clean hosts, which have the image that the pages need."""
     bed.make_clean()
     for name in HOSTS:
-        bed.do(name, STRAY)
+        bed.do(name, REMOVE_STALE_SANDBOXES)
     return bed
 
 
@@ -46,9 +46,9 @@ def hosts(loaded):
         "macvlan",
     ],
 )
-def test_a_page_says_what_hosts_say_and_leaves_nothing(hosts, page):
-    before = as_made(hosts.state())
-    hosts.undo.append(lambda: [hosts.do(name, REMOVE) for name in HOSTS])
-    walk(hosts, page)
+def test_scenario_page_matches_real_output_and_cleans_up(hosts, page):
+    before = get_persistent_state(hosts.state())
+    hosts.undo.append(lambda: [hosts.do(name, CLEANUP_SCRIPT) for name in HOSTS])
+    run_page(hosts, page)
     hosts.undo.pop()
-    assert as_made(hosts.state()) == before
+    assert get_persistent_state(hosts.state()) == before

@@ -11,7 +11,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from tests.lab.bed import SLOT, bed_of, fresh, load
+from tests.lab.bed import SLOT, create_fresh_lab, load_json_report, open_bed
 
 from overweave.lab.waiting import wait_for
 
@@ -36,19 +36,19 @@ services:
     deploy: {endpoint_mode: dnsrr, placement: {constraints: [node.hostname==host2]}}
   jobs: {<<: *all, deploy: {replicas: 0}}
 """
-BARE = """\
+BUILD_BARE_IMAGE_SCRIPT = """\
 cd "$(mktemp -d)"
 docker run --rm --network none {image} cat /bin/busybox > httpd
 chmod +x httpd; ln httpd sleep; tar -c . | docker import - bare:1
 """
-"""An image without a shell."""
-THEIRS = "docker service inspect $(docker service ls -q); docker stack ps -q shop | sort"
+"""Builds an image without a shell."""
+INSPECT_USER_SERVICES = "docker service inspect $(docker service ls -q); docker stack ps -q shop | sort"
 
 
 @pytest.fixture(scope="module", params=["28", pytest.param("20.10-consul", marks=pytest.mark.long)])
 def hosts(request, tmp_path_factory):
-    lab = fresh(f"v{SLOT}", 3, f"10.96.{200 + SLOT}.0/24", engines=(request.param,))
-    with bed_of(lab, tmp_path_factory.mktemp("services")) as bed:
+    lab = create_fresh_lab(f"v{SLOT}", 3, f"10.96.{200 + SLOT}.0/24", engines=(request.param,))
+    with open_bed(lab, tmp_path_factory.mktemp("services")) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": "swarm", "store": {}})
         for host in HOSTS:
             # Without a server, an engine asks public ones for names that it does not know.
@@ -65,10 +65,10 @@ def swarm(hosts):
 
 @pytest.fixture
 def shop(swarm):
-    """A stack, whose network is not attachable, and of which host3 has nothing."""
+    """Deploy a stack whose network is not attachable, and which has no task on host3."""
     if not swarm.do("host1", "docker service ls -qf name=shop"):
         for host in HOSTS[:2]:
-            swarm.do(host, BARE.format(image=swarm.wanted()["images"]["probe"]))
+            swarm.do(host, BUILD_BARE_IMAGE_SCRIPT.format(image=swarm.wanted()["images"]["probe"]))
         swarm.do("host1", f"docker stack deploy --resolve-image never -c - shop <<'END'\n{STACK}END")
     states = "docker stack ps shop -f desired-state=running --format '{{.CurrentState}}' || :"
     wait_for(lambda: swarm.do("host1", states).count("Running") == 4, 60, "the stack's tasks")
@@ -79,40 +79,40 @@ def has_ipvs():
     return Path("/proc/net/ip_vs").exists()
 
 
-def prove(bed, *words):
+def run_prove_services(bed, *args):
     report = bed.folder / "services.json"
-    ran = bed.fab("prove-services", *words, "--json", str(report))
-    assert ran.status in (0, 1), ran
-    return ran, load(report)
+    result = bed.fab("prove-services", *args, "--json", str(report))
+    assert result.status in (0, 1), result
+    return result, load_json_report(report)
 
 
-def cells(report, service):
+def get_service_results(report, service):
     ways = report["services"][service]["ways"]
-    return {way["way"]: [its["ok"] for its in way["checks"].values()] for way in ways}
+    return {way["way"]: [check["ok"] for check in way["checks"].values()] for way in ways}
 
 
-def own_cells(report, host):
-    return {kind: its and its["ok"] for kind, its in report["checks"][host].items()}
+def get_probe_results(report, host):
+    return {kind: check and check["ok"] for kind, check in report["checks"][host].items()}
 
 
-def expected():
+def expected_probe_results():
     return {"round robin": True, "virtual address": has_ipvs(), "host port": True, "mesh port": has_ipvs()}
 
 
-def until_mended(bed, host, do, undo):
-    bed.do(host, do)
+def run_with_undo(bed, host, command, undo):
+    bed.do(host, command)
     bed.undo.append(lambda: bed.do(host, undo))
 
 
-def container(bed, host, service):
+def find_container_name(bed, host, service):
     return bed.do(host, f"docker ps -f name={service} --format '{{{{.Names}}}}'").strip()
 
 
-def test_its_own_services_are_reached_each_way_that_the_kernel_has(swarm):
+def test_probe_services_are_reached_by_every_path_kernel_supports(swarm):
     before = swarm.do("host1", "docker service ls -q")
-    ran, report = prove(swarm)
+    ran, report = run_prove_services(swarm)
     assert (ran.status, report["green"]) == ((0, True) if has_ipvs() else (1, False)), ran
-    assert [own_cells(report, host) for host in HOSTS] == [expected()] * 3, ran
+    assert [get_probe_results(report, host) for host in HOSTS] == [expected_probe_results()] * 3, ran
     assert {its["ok"] for its in report["large_answers"].values()} == {has_ipvs() or None}
     assert ["has no IPVS" in cause for cause in report["causes"]] == ([] if has_ipvs() else [True])
     assert (swarm.do("host1", "docker service ls -q"), swarm.probes()) == (before, [])
@@ -121,13 +121,13 @@ def test_its_own_services_are_reached_each_way_that_the_kernel_has(swarm):
     assert "Overweave has no container on the network blue on host1, host2, host3" in refused.said
 
 
-def test_a_users_service_is_proven_from_every_host_and_notices_nothing(shop):
-    before = shop.do("host1", THEIRS)
-    ran, report = prove(shop, "--service", "shop_db")
+def test_user_service_is_proven_from_every_host_without_side_effects(shop):
+    before = shop.do("host1", INSPECT_USER_SERVICES)
+    ran, report = run_prove_services(shop, "--service", "shop_db")
     assert (ran.status, report["green"], report["passed"]) == (0, True, 12), ran
     port = report["services"]["shop_db"]["ways"][-1]
     assert (port["keeps_address"], port["seen_as"]["host3"]) == (True, [shop.lab.host("host3").address])
-    assert (shop.do("host1", THEIRS), shop.probes()) == (before, [])
+    assert (shop.do("host1", INSPECT_USER_SERVICES), shop.probes()) == (before, [])
     table = shop.do(
         "host2", "cat /proc/$(docker inspect -f {{.State.Pid}} $(docker ps -qf name=shop_db))/net/snmp"
     )
@@ -139,11 +139,11 @@ def test_a_users_service_is_proven_from_every_host_and_notices_nothing(shop):
 
 
 @pytest.mark.long
-def test_what_could_not_be_checked_is_said_and_is_not_green(shop):
-    ran, report = prove(shop, "--all", "--get", "8080/httpd")
+def test_unchecked_paths_are_reported_and_not_green(shop):
+    ran, report = run_prove_services(shop, "--all", "--get", "8080/httpd")
     named = {kind: [True] * 3 for kind in ("name", "tasks name", "each task")}
-    assert cells(report, "shop_worker") == named | {"host port": [None] * 3}, ran
-    assert cells(report, "shop_web") == named | {
+    assert get_service_results(report, "shop_worker") == named | {"host port": [None] * 3}, ran
+    assert get_service_results(report, "shop_web") == named | {
         "virtual address": [has_ipvs()] * 3,
         "mesh port": [has_ipvs()] * 3,
         "large answer": [has_ipvs() or None] * 3,
@@ -151,17 +151,19 @@ def test_what_could_not_be_checked_is_said_and_is_not_green(shop):
     assert ["has no IPVS" in cause for cause in report["causes"]] == ([] if has_ipvs() else [True])
     assert "not checked it has no task that runs" in ran.out
     outside = ("--service", "shop_db", "-H", "host1")
-    ran, report = prove(shop, *outside)
+    ran, report = run_prove_services(shop, *outside)
     assert (ran.status, report["green"], report["red"]) == (1, False, 0), ran
     assert "tasks run on host2, outside these hosts" in ran.out
-    ran, report = prove(shop, *outside, "--allow-unchecked")
+    ran, report = run_prove_services(shop, *outside, "--allow-unchecked")
     assert (ran.status, report["green"]) == (0, False)
-    assert prove(shop, "--service", "shop_jobs", "--allow-unchecked")[0].status == 1, "nothing was proven"
+    assert run_prove_services(shop, "--service", "shop_jobs", "--allow-unchecked")[0].status == 1, (
+        "nothing was proven"
+    )
 
 
 @pytest.mark.long
-def test_mistakes_are_refused(shop):
-    for words, said in (
+def test_prove_services_rejects_invalid_service_and_get_options(shop):
+    for args, message in (
         (("--service", "shop_wb"), "did you mean shop_web"),
         (("--service", ","), "--service needs names"),
         (("--all", "--get", "large"), "no port with a path"),
@@ -170,8 +172,8 @@ def test_mistakes_are_refused(shop):
             "none of these services publishes TCP 8081 through the routing mesh",
         ),
     ):
-        ran = shop.fab("prove-services", *words)
-        assert (ran.status, said in ran.said) == (2, True), ran
+        ran = shop.fab("prove-services", *args)
+        assert (ran.status, message in ran.said) == (2, True), ran
 
 
 @pytest.mark.long
@@ -182,77 +184,90 @@ def test_mistakes_are_refused(shop):
         ("INPUT -p udp -m udp --dport 4789 -j DROP", "each task"),
     ],
 )
-def test_a_firewall_is_named_and_its_remedy_works(shop, rule, way):
-    until_mended(shop, "host2", f"iptables -I {rule}", f"iptables -F {rule.split()[0]}")
-    ran, report = prove(shop, "--service", "shop_db")
-    assert [kind for kind, oks in cells(report, "shop_db").items() if not all(oks)] == [way], ran
+def test_blocking_firewall_rule_is_reported_with_working_fix(shop, rule, way):
+    run_with_undo(shop, "host2", f"iptables -I {rule}", f"iptables -F {rule.split()[0]}")
+    ran, report = run_prove_services(shop, "--service", "shop_db")
+    assert [kind for kind, oks in get_service_results(report, "shop_db").items() if not all(oks)] == [way], (
+        ran
+    )
     (cause,) = report["causes"]
     assert cause.startswith(f"on host2, `-A {rule}`")
     shop.do("host2", cause.split("`")[-2])
-    prove(shop, "--service", "shop_db")[0].ok()
+    run_prove_services(shop, "--service", "shop_db")[0].ok()
 
 
 @pytest.mark.long
-def test_a_task_that_waits_and_a_port_without_a_program_are_red(swarm):
+def test_pending_task_and_port_without_listener_fail_proof(swarm):
     create = (
         "docker service create -d --no-resolve-image --name deaf --replicas 4 --stop-grace-period 0s "
         f"-p mode=host,published=8082,target=80 {swarm.wanted()['images']['probe']} httpd -f -p 127.0.0.1:80"
     )
-    until_mended(swarm, "host1", create, "docker service rm deaf")
+    run_with_undo(swarm, "host1", create, "docker service rm deaf")
     wait_for(lambda: "3/4" in swarm.do("host1", "docker service ls -f name=deaf"), 60, "its tasks")
-    ran, report = prove(swarm, "--service", "deaf", "--allow-unchecked")
-    assert (ran.status, cells(report, "deaf")) == (1, {"host port": [False] * 3})
+    ran, report = run_prove_services(swarm, "--service", "deaf", "--allow-unchecked")
+    assert (ran.status, get_service_results(report, "deaf")) == (1, {"host port": [False] * 3})
     assert "3 of 4 tasks run: no suitable node" in ran.out
     assert "let its program listen there at 0.0.0.0" in report["causes"][0]
 
 
 @pytest.mark.long
-def test_a_host_where_no_client_starts_is_not_checked(shop):
+def test_host_where_probe_cannot_start_is_unchecked(shop):
     absent = shop.write("absent.yml", shop.wanted() | {"images": {"probe": "localhost:1/absent:1"}})
     ran = shop.fab("prove-services", "--service", "shop_db", "--json", "-", inventory=absent)
-    assert (ran.status, cells(json.loads(ran.out), "shop_db")["each task"]) == (1, [True, True, None])
+    assert (ran.status, get_service_results(json.loads(ran.out), "shop_db")["each task"]) == (
+        1,
+        [True, True, None],
+    )
     assert "no client started there" in ran.out
 
 
 @pytest.mark.long
-def test_a_trace_leads_to_a_task(shop):
-    client, picture = container(shop, "host1", "shop_db"), shop.folder / "way.svg"
-    way = json.loads(shop.fab("trace", client, "shop_db", "--json", "-").ok().out)
-    assert (way["calls"]["ok"], way["there"]["hops"][-1]["host"]) == (True, "host2")
-    for source in (client, container(shop, "host2", "shop_web")):
-        way = json.loads(
+def test_trace_to_service_ends_at_task_or_explains_failure(shop):
+    client, picture = find_container_name(shop, "host1", "shop_db"), shop.folder / "way.svg"
+    report = json.loads(shop.fab("trace", client, "shop_db", "--json", "-").ok().out)
+    assert (report["calls"]["ok"], report["there"]["hops"][-1]["host"]) == (True, "host2")
+    for source in (client, find_container_name(shop, "host2", "shop_web")):
+        report = json.loads(
             shop.fab("trace", source, "shop_web", "--capture", "--svg", str(picture), "--json", "-").out
         )
-        kinds = ", ".join(hop["kind"] for hop in way["there"]["hops"])
+        kinds = ", ".join(hop["kind"] for hop in report["there"]["hops"])
         assert kinds.startswith("container, name, interface, veth, bridge, veth, interface, virtual address")
-        assert (way["ok"], way["there"]["arrives"], way["back"]["arrives"]) == (has_ipvs(), True, True)
-        assert has_ipvs() or way["broken"]["problems"][0]["seen"].endswith("has no IPVS")
+        assert (report["ok"], report["there"]["arrives"], report["back"]["arrives"]) == (
+            has_ipvs(),
+            True,
+            True,
+        )
+        assert has_ipvs() or report["broken"]["problems"][0]["seen"].endswith("has no IPVS")
         assert "virtual address" in "".join(ElementTree.parse(picture).getroot().itertext())
     assert "no task of shop_jobs runs" in shop.fab("trace", client, "shop_jobs").out
     assert "the services are shop_db, shop_jobs" in shop.fab("trace", client, "shop").said
-    apart = shop.fab("trace", f"host3:{container(shop, 'host3', 'overweave')}", "shop_db")
+    apart = shop.fab("trace", f"host3:{find_container_name(shop, 'host3', 'overweave')}", "shop_db")
     assert (apart.status, "no overlay network in common" in apart.out) == (1, True)
     shop.drop("host2", "udp", 4789, "host1")
-    way = json.loads(shop.fab("trace", client, "shop_db", "--json", "-").out)
-    assert (way["calls"]["ok"], way["broken"]["kind"]) == (False, "underlay")
+    report = json.loads(shop.fab("trace", client, "shop_db", "--json", "-").out)
+    assert (report["calls"]["ok"], report["broken"]["kind"]) == (False, "underlay")
 
 
 @pytest.mark.long
-def test_the_proof_goes_on_without_a_drained_manager(shop):
+def test_prove_services_skips_drained_manager(shop):
     update = "docker node update --availability {} host1"
-    until_mended(shop, "host1", update.format("drain"), update.format("active"))
-    wait_for(lambda: not container(shop, "host1", "shop_db"), 60, "the end of its task")
-    ran, report = prove(shop)
-    assert [own_cells(report, host) for host in HOSTS] == [dict.fromkeys(expected()), expected(), expected()]
+    run_with_undo(shop, "host1", update.format("drain"), update.format("active"))
+    wait_for(lambda: not find_container_name(shop, "host1", "shop_db"), 60, "the end of its task")
+    ran, report = run_prove_services(shop)
+    assert [get_probe_results(report, host) for host in HOSTS] == [
+        dict.fromkeys(expected_probe_results()),
+        expected_probe_results(),
+        expected_probe_results(),
+    ]
     assert (ran.status, report["green"]) == (1, False)
     assert f"its node is ready, drain; `{update.format('active')}` on host1" in report["left_out"]["host1"]
-    ran, report = prove(shop, "--service", "shop_db")
-    found = cells(report, "shop_db")
+    ran, report = run_prove_services(shop, "--service", "shop_db")
+    found = get_service_results(report, "shop_db")
     assert (ran.status, found["each task"], found["host port"]) == (1, [None, True, True], [True] * 3), ran
 
 
 @pytest.mark.long
-def test_a_missing_ingress_is_named_and_one_with_another_name_is_taken(swarm):
+def test_missing_ingress_is_reported_and_renamed_ingress_is_accepted(swarm):
     """moby#33420, moby#40184"""
     swarm.do("host1", "docker service ls -q | xargs -r docker service rm")
     # An engine keeps the old network if a task is still on it, and then refuses one with the same subnet.
@@ -261,11 +276,13 @@ def test_a_missing_ingress_is_named_and_one_with_another_name_is_taken(swarm):
     wait_for(
         lambda: swarm.do("host1", "yes | docker network rm ingress >&2 && echo gone || :"), 60, "no ingress"
     )
-    ran, report = prove(swarm)
+    ran, report = run_prove_services(swarm)
     assert ran.status == 1
-    assert [own_cells(report, host) for host in HOSTS] == [expected() | {"mesh port": False}] * 3
+    assert [get_probe_results(report, host) for host in HOSTS] == [
+        expected_probe_results() | {"mesh port": False}
+    ] * 3
     assert report["causes"][0].startswith("the swarm has no ingress network")
     swarm.do("host1", report["causes"][0].split("`")[1] + "-other")
-    ran, report = prove(swarm)
-    assert own_cells(report, "host1") == expected()
+    ran, report = run_prove_services(swarm)
+    assert get_probe_results(report, "host1") == expected_probe_results()
     assert "no ingress" not in ran.out

@@ -1,4 +1,4 @@
-"""Hosts as people harden their sshd, sudo and firewall, and a large fleet behind a jump host."""
+"""Hosts with a hardened sshd, sudo or firewall, and a large fleet behind a jump host."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ import socket
 
 import fabric
 import pytest
-from tests.lab.bed import GREEN, NET
+from tests.lab.bed import ALL_PAIRS_GREEN, NET
 
 from overweave.core.command import query
 from overweave.core.model import Access, Fleet, Host
 from overweave.overlay.session import connect
-from overweave.remote.ssh.errors import NOT_ACCEPTED
+from overweave.remote.ssh.errors import REFUSED_HINT
 
 pytestmark = pytest.mark.lab
 
 SSHD = "/etc/ssh/sshd_config"
-REMEDY = "echo 'Defaults:ops !requiretty' | sudo tee /etc/sudoers.d/zz-overweave"
+REQUIRETTY_FIX = "echo 'Defaults:ops !requiretty' | sudo tee /etc/sudoers.d/zz-overweave"
 
 
 @pytest.fixture
@@ -35,20 +35,20 @@ def hardened(clean):
 
 
 @pytest.mark.long
-def test_hosts_that_forward_no_ports_and_allow_few_sessions(hardened):
-    assert GREEN in hardened.deploy().ok().out
+def test_deploy_works_without_tcp_forwarding_and_with_two_sessions(hardened):
+    assert ALL_PAIRS_GREEN in hardened.deploy().ok().out
     assert "host1" in hardened.fab("store-status").ok().out
     assert hardened.fab("doctor").ok().out.startswith("healthy")
 
 
-def test_a_host_that_forwards_no_ports_needs_no_perl(hardened):
+def test_deploy_without_tcp_forwarding_needs_no_perl(hardened):
     hardened.do("host2", "chmod a-x /usr/bin/perl")
     hardened.undo.append(lambda: hardened.do("host2", "chmod 755 /usr/bin/perl"))
-    assert GREEN in hardened.deploy().ok().out
+    assert ALL_PAIRS_GREEN in hardened.deploy().ok().out
     assert hardened.fab("doctor").ok().out.startswith("healthy")
 
 
-def test_25_hosts_behind_a_jump_host_share_one_connection_to_it(bed, tmp_path):
+def test_25_hosts_share_single_jump_host_connection(bed, tmp_path):
     """Its sshd drops new connections at random while more than ten log in, and so do those of the hosts."""
     settings = tmp_path / "config"
     settings.write_text(
@@ -65,17 +65,17 @@ def test_25_hosts_behind_a_jump_host_share_one_connection_to_it(bed, tmp_path):
         assert answers == [f"host{1 + n % 2}\n" for n in range(25)]
 
 
-def test_a_jump_host_that_refuses_is_named_once(bed, tmp_path):
+def test_unreachable_jump_host_is_reported_once(bed, tmp_path):
     settings = tmp_path / "config"
     settings.write_text(f"Host gate\n  HostName {NET}.13\n  Port 2222\nHost host1 host2\n  ProxyJump gate\n")
     ran = bed.fab("status", "-H", "host1,host2", "-S", str(settings), inventory=None)
     assert ran.status == 3
     assert ran.said == (
-        f"overweave: jump host gate: unreachable: {NET}.13 port 2222: Connection refused\n  -> {NOT_ACCEPTED}"
+        f"overweave: jump host gate: unreachable: {NET}.13 port 2222: Connection refused\n  -> {REFUSED_HINT}"
     )
 
 
-def test_a_sudo_that_wants_a_terminal_and_the_remedy_that_is_told(bed):
+def test_sudo_requiretty_is_reported_with_working_fix(bed):
     host = "host1"
     bed.undo.append(lambda: bed.do(host, "rm -f /etc/sudoers.d/ops-tty /etc/sudoers.d/zz-overweave"))
     bed.do(host, "echo 'Defaults requiretty' > /etc/sudoers.d/ops-tty")
@@ -84,17 +84,17 @@ def test_a_sudo_that_wants_a_terminal_and_the_remedy_that_is_told(bed):
         assert (ran.status, ran.said) == (
             3,
             "overweave: host1: sudo lets user ops in from a terminal only (`requiretty` in its sudoers)\n"
-            f"  -> in a terminal there: `{REMEDY}`",
+            f"  -> in a terminal there: `{REQUIRETTY_FIX}`",
         )
         key, known_hosts = bed.lab.key, bed.lab.known_hosts
         options = ("-tt", "-i", str(key), "-o", f"UserKnownHostsFile={known_hosts}")
-        bed.machine("ssh", *options, f"ops@{NET}.11", REMEDY)
+        bed.machine("ssh", *options, f"ops@{NET}.11", REQUIRETTY_FIX)
         bed.fab("status", "-H", f"ops@{host}").ok()
     finally:
         bed.mend()
 
 
-def test_a_firewall_that_limits_connections(bed):
+def test_rate_limited_ssh_port_is_reported_with_hint(bed):
     bed.do("host1", "cp -p /etc/default/ufw /root/ufw")
     bed.undo.append(lambda: bed.do("host1", "ufw --force reset; mv /root/ufw /etc/default/ufw"))
     bed.do("host1", "ufw default allow; ufw limit 22/tcp; ufw --force enable")
@@ -104,7 +104,7 @@ def test_a_firewall_that_limits_connections(bed):
                 client.connect_ex((f"{NET}.11", 22))
         ran = bed.fab("status", "-H", "host1")
         assert ran.said == (
-            f"overweave: host1: unreachable: {NET}.11 port 22: Connection refused\n  -> {NOT_ACCEPTED}"
+            f"overweave: host1: unreachable: {NET}.11 port 22: Connection refused\n  -> {REFUSED_HINT}"
         )
     finally:
         bed.mend()

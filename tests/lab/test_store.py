@@ -1,4 +1,4 @@
-"""The store is shown as it is; backup, loss of all its data and restore leave a user's containers alone."""
+"""Store status, backup and restore. Even the loss of all store data leaves users' containers running."""
 
 from __future__ import annotations
 
@@ -9,8 +9,16 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import CURL, GREEN, NET, NOTHING_TO_DO, differences, directed, load
-from tests.lab.test_doctor import HOSTS, alive, remove_all, start_all
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    CONSUL_CURL,
+    NET,
+    NOTHING_TO_DO,
+    diff_persistent_state,
+    load_json_report,
+    make_directed_pairs,
+)
+from tests.lab.test_doctor import HOSTS, find_reachable_pairs, remove_all_apps, start_all_apps
 
 from overweave.backends.cluster_store.backup import file as backup_file
 from overweave.lab.waiting import wait_for
@@ -21,31 +29,31 @@ pytestmark = pytest.mark.lab
 @pytest.fixture
 def users(deployed):
     """The overlay with an app of a user on each host."""
-    start_all(deployed, "10.211.90")
+    start_all_apps(deployed, "10.211.90")
     yield deployed
-    remove_all(deployed)
+    remove_all_apps(deployed)
 
 
-def networks(bed):
-    """Ids of the overlay networks by name, which all hosts must know alike."""
+def read_overlay_ids(bed):
+    """Return the overlay networks' ids by name. All hosts must agree on them."""
     found = set()
     for name in HOSTS:
         with closing(bed.at(name)) as engine:
             listed = engine.networks()
         found.add(frozenset((n["Name"], n["Id"]) for n in listed if n["Driver"] == "overlay"))
-    (one,) = found
-    return dict(one)
+    (agreed,) = found
+    return dict(agreed)
 
 
-def told(bed, *words):
+def run_with_report(bed, *args):
     file = bed.folder / "store.json"
     file.unlink(missing_ok=True)
-    ran = bed.fab(*words, "--json", str(file))
-    return ran, load(file) if file.exists() else {}
+    result = bed.fab(*args, "--json", str(file))
+    return result, load_json_report(file) if file.exists() else {}
 
 
-def test_a_whole_store_is_shown_and_one_that_is_stopped_is_red(deployed):
-    ran, state = told(deployed, "store-status")
+def test_store_status_shows_healthy_store_and_fails_for_stopped_store(deployed):
+    ran, state = run_with_report(deployed, "store-status")
     assert ran.status == 0, ran
     assert (state["kind"], state["healthy"], state["problems"]) == ("store-status", True, [])
     (server,) = state["servers"]
@@ -66,7 +74,7 @@ def test_a_whole_store_is_shown_and_one_that_is_stopped_is_red(deployed):
     )
     deployed.undo.append(lambda: deployed.do("host1", "docker start consul"))
     deployed.do("host1", "docker stop consul")
-    ran, state = told(deployed, "store-status")
+    ran, state = run_with_report(deployed, "store-status")
     assert (ran.status, state["problems"]) == (1, ["no store runs on any of these hosts"])
     refused = deployed.fab("store-backup", str(deployed.folder / "none.tar"))
     assert (refused.status, refused.said) == (
@@ -77,28 +85,28 @@ def test_a_whole_store_is_shown_and_one_that_is_stopped_is_red(deployed):
     assert not (deployed.folder / "none.tar").exists()
 
 
-def test_what_would_be_lost_is_refused_or_forced_and_the_store_as_it_was_is_kept(users):
+def test_lossy_restore_needs_force_and_saves_previous_store(users):
     file = str(users.folder / "one.tar")
     ran = users.fab("runbook.back-up-store", file)
     assert ran.status == 0, ran
     assert stat.S_IMODE(Path(file).stat().st_mode) == 0o600
     backup = backup_file.read_backup(Path(file)).about
     assert [(n.name, n.vnis, n.endpoints) for n in backup.networks] == [("overweave", (users.vni(),), 6)]
-    there = users.fab("store-backup", file)
-    assert (there.status, there.said) == (
+    second_backup = users.fab("store-backup", file)
+    assert (second_backup.status, second_backup.said) == (
         2,
         f"overweave: {file} already exists\n  -> name another file, or add --force to replace that backup",
     )
     users.do("host1", "docker network create -d overlay --subnet 10.212.0.0/16 front")
     users.undo.append(lambda: users.do("host1", "docker network rm front 2> /dev/null || true"))
-    front = networks(users)["front"][:12]
-    before = (users.living(*HOSTS), networks(users))
-    its = backup_file.read_backup(Path(file))
-    (network,) = its.about.networks
-    another = replace(its.about, networks=(replace(network, id="f" * 64, vnis=(300,)),))
-    strange = users.folder / "strange.tar"
-    backup_file.write_backup(strange, replace(its, about=another))
-    refused = users.fab("store-restore", str(strange), "--force", "--yes")
+    front = read_overlay_ids(users)["front"][:12]
+    before = (users.living(*HOSTS), read_overlay_ids(users))
+    original = backup_file.read_backup(Path(file))
+    (network,) = original.about.networks
+    foreign_metadata = replace(original.about, networks=(replace(network, id="f" * 64, vnis=(300,)),))
+    foreign_file = users.folder / "strange.tar"
+    backup_file.write_backup(foreign_file, replace(original, about=foreign_metadata))
+    refused = users.fab("store-restore", str(foreign_file), "--force", "--yes")
     assert refused.status == 4, refused
     assert refused.said.startswith(f"overweave: network overweave (id {network.id[:12]}) is in use by ")
     assert "and 3 more, and is not in the backup: no container could join or leave it" in refused.said
@@ -109,31 +117,34 @@ def test_what_would_be_lost_is_refused_or_forced_and_the_store_as_it_was_is_kept
         "on it: the network would be lost, and its stopped containers could not start\n"
         "  -> use a newer backup, or add --force to lose the network",
     )
-    assert (users.living(*HOSTS), networks(users)) == before
+    assert (users.living(*HOSTS), read_overlay_ids(users)) == before
     unasked = users.fab("store-restore", file, "--force")
-    told_date = f"{its.about.made:%Y-%m-%d %H:%M:%S}.{its.about.made.microsecond // 1000:03}Z"
+    backup_date = f"{original.about.made:%Y-%m-%d %H:%M:%S}.{original.about.made.microsecond // 1000:03}Z"
     assert (unasked.status, unasked.said) == (
         2,
         "overweave: This replaces all data of the store by the backup of "
-        f"{told_date} with overweave. Nobody is there to ask.\n"
+        f"{backup_date} with overweave. Nobody is there to ask.\n"
         "  -> add --yes to go on without asking",
     )
-    ran, result = told(users, "store-restore", file, "--force", "--yes")
+    ran, result = run_with_report(users, "store-restore", file, "--force", "--yes")
     assert (ran.status, result["healthy"]) == (0, True), ran
-    assert (users.living(*HOSTS), networks(users)) == (before[0], {"overweave": before[1]["overweave"]})
+    assert (users.living(*HOSTS), read_overlay_ids(users)) == (
+        before[0],
+        {"overweave": before[1]["overweave"]},
+    )
     kept = Path(result["before"])
     assert kept.parent == users.home / ".local/state/overweave/backups"
     assert stat.S_IMODE(kept.stat().st_mode) == 0o600
     assert {n.name for n in backup_file.read_backup(kept).about.networks} == {"front", "overweave"}
-    assert alive(users) == directed(*HOSTS)
+    assert find_reachable_pairs(users) == make_directed_pairs(*HOSTS)
 
 
 @pytest.mark.long
-def test_a_store_whose_data_is_destroyed_comes_back_under_containers_that_notice_nothing(users):
+def test_restore_after_data_loss_does_not_disturb_containers(users):
     users.do("host1", "rm -rf /var/backups/overweave; systemctl start overweave-backup")
     image = users.wanted()["images"]["probe"]
     users.do("host2", f"docker run -d --name app-later --network overweave {image} sleep 9999")
-    before = (users.living(*HOSTS), networks(users))
+    before = (users.living(*HOSTS), read_overlay_ids(users))
     # Its volume goes with all it has held; engines are left with what they remember.
     users.do("host1", "docker rm -f consul && docker volume rm overweave-consul")
     ran = users.fab("runbook.restore-store", "host1:newest", "--yes")
@@ -141,11 +152,11 @@ def test_a_store_whose_data_is_destroyed_comes_back_under_containers_that_notice
     assert ran.status == 0, ran
     assert "in this order: store, restore, gossip\n" in ran.out
     assert "the backup is in " not in ran.err
-    assert (users.living(*HOSTS), networks(users)) == before
-    assert alive(users) == directed(*HOSTS)
+    assert (users.living(*HOSTS), read_overlay_ids(users)) == before
+    assert find_reachable_pairs(users) == make_directed_pairs(*HOSTS)
     # The new server has another id than the one that the backup knows by its name.
-    (node,) = json.loads(users.do("host1", f"{CURL} http://127.0.0.1:8500/v1/catalog/nodes"))
-    agent = json.loads(users.do("host1", f"{CURL} http://127.0.0.1:8500/v1/agent/self"))
+    (node,) = json.loads(users.do("host1", f"{CONSUL_CURL} http://127.0.0.1:8500/v1/catalog/nodes"))
+    agent = json.loads(users.do("host1", f"{CONSUL_CURL} http://127.0.0.1:8500/v1/agent/self"))
     assert node["ID"] == agent["Config"]["NodeID"]
     assert users.deploy().out == NOTHING_TO_DO
     users.do("host3", "docker exec app-host3 ping -q -c 1 -W 3 app-later")
@@ -158,14 +169,14 @@ def test_a_store_whose_data_is_destroyed_comes_back_under_containers_that_notice
     users.do("host1", "docker network create -d overlay back && docker network rm back")
 
 
-def missed(bed):
-    """What doctor says of backups."""
-    found = told(bed, "doctor")[1]["findings"]
-    return [(its["host"], its["seen"]) for its in found if its["check"] == "store.backups"]
+def list_backup_findings(bed):
+    """Return the host and the text of each finding of doctor about backups."""
+    found = run_with_report(bed, "doctor")[1]["findings"]
+    return [(finding["host"], finding["seen"]) for finding in found if finding["check"] == "store.backups"]
 
 
 @pytest.mark.long
-def test_a_timer_backs_the_store_up_on_its_host_and_doctor_tells_when_that_fails(deployed):
+def test_timer_backs_up_store_and_doctor_reports_failed_backup(deployed):
     timers = "systemctl is-active overweave-backup.timer || true"
     assert [deployed.do(name, timers).strip() for name in HOSTS] == ["active", "inactive", "inactive"]
     folder = "/var/backups/overweave"
@@ -173,7 +184,7 @@ def test_a_timer_backs_the_store_up_on_its_host_and_doctor_tells_when_that_fails
     # The names tell the second: the same one twice is one backup.
     next_second = "now=$(date +%s); while [ $now = $(date +%s) ]; do :; done"
     deployed.do("host1", f"rm -rf {folder}; {start}; {next_second}; {start}")
-    ran, listed = told(deployed, "store-backups")
+    ran, listed = run_with_report(deployed, "store-backups")
     assert ran.status == 0, ran
     newest, older = listed["backups"]
     assert (newest["host"], older["host"], newest["consul"]) == ("host1", "host1", "1.8.7")
@@ -182,20 +193,20 @@ def test_a_timer_backs_the_store_up_on_its_host_and_doctor_tells_when_that_fails
         "700",
         "600",
     ]
-    said = deployed.do("host1", "journalctl -u overweave-backup -o cat -n 20 --no-pager")
-    assert f"saved {folder}/{newest['name']}: {newest['size']} bytes; removed 0 older\n" in said
-    assert missed(deployed) == []
+    journal = deployed.do("host1", "journalctl -u overweave-backup -o cat -n 20 --no-pager")
+    assert f"saved {folder}/{newest['name']}: {newest['size']} bytes; removed 0 older\n" in journal
+    assert list_backup_findings(deployed) == []
     deployed.undo.append(
         lambda: deployed.do("host1", f"rm -rf {folder}; systemctl reset-failed overweave-backup")
     )
     deployed.do("host1", f"rm -rf {folder}; touch {folder}; ! {start}")
-    assert missed(deployed) == [("host1", "the last backup of the store failed")]
-    said = deployed.do("host1", "journalctl -u overweave-backup -o cat -n 5 --no-pager")
-    assert f"no backup: {folder} can't be made\n" in said
+    assert list_backup_findings(deployed) == [("host1", "the last backup of the store failed")]
+    journal = deployed.do("host1", "journalctl -u overweave-backup -o cat -n 5 --no-pager")
+    assert f"no backup: {folder} can't be made\n" in journal
 
 
 @pytest.mark.long
-def test_an_overlay_goes_while_its_store_is_down(clean):
+def test_destroy_works_while_external_store_is_down(clean):
     place = f"{NET}.13:8510"
     wanted = {"inventory": clean.write("external.yml", clean.wanted() | {"store": {"external": place}})}
     agent = f"consul agent -dev -bind {NET}.13 -client {NET}.13 -http-port 8510"
@@ -216,11 +227,11 @@ def test_an_overlay_goes_while_its_store_is_down(clean):
     clean.do("host2", "docker stop -t 0 app; docker network disconnect -f overweave app")
     clean.fab("destroy-overlay", "--yes", **wanted).ok()
     clean.do("host2", "docker rm app")
-    assert differences(clean.pristine, clean.state()) == []
+    assert diff_persistent_state(clean.pristine, clean.state()) == []
 
 
 @pytest.mark.long
-def test_a_consul_that_somebody_else_runs_is_used_and_left_as_it_is(clean):
+def test_external_consul_is_used_and_keeps_unrelated_keys(clean):
     place = f"{NET}.13:8510"
     api = f"curl -sf http://{place}/v1"
     wanted = {"inventory": clean.write("external.yml", clean.wanted() | {"store": {"external": place}})}
@@ -232,7 +243,7 @@ def test_a_consul_that_somebody_else_runs_is_used_and_left_as_it_is(clean):
     clean.undo.append(lambda: clean.do("host3", "systemctl stop theirs"))
     wait_for(lambda: "8300" in clean.do("host3", f"{api}/status/leader || true"), 30, "their leader")
     clean.do("host3", f"{api}/kv/theirs -X PUT -d 7")
-    assert GREEN in clean.fab("deploy-overlay", "--yes", **wanted).ok().out
+    assert ALL_PAIRS_GREEN in clean.fab("deploy-overlay", "--yes", **wanted).ok().out
     for name in HOSTS:
         used = clean.do(name, "docker info --format '{{.ClusterStore}}'; docker ps -a --format '{{.Names}}'")
         assert used.split() == [f"consul://{place}", f"overweave-anchor-overweave-{name}"]
@@ -240,7 +251,7 @@ def test_a_consul_that_somebody_else_runs_is_used_and_left_as_it_is(clean):
     assert "restart the engine" not in again.out + again.err
     file = clean.folder / "theirs.json"
     clean.fab("store-status", "--json", str(file), **wanted).ok()
-    state = load(file)
+    state = load_json_report(file)
     assert [(e["host"], e["ttl"]) for e in state["engines"]] == [(name, "10s") for name in HOSTS]
     assert clean.fab("doctor", **wanted).status == 0
     saved = str(clean.folder / "theirs.tar")
@@ -250,6 +261,6 @@ def test_a_consul_that_somebody_else_runs_is_used_and_left_as_it_is(clean):
     )
     gone = clean.fab("destroy-overlay", "--yes", **wanted).ok().out
     assert f"what engines have written under docker/ stays in the Consul at {place}: others may use" in gone
-    assert differences(clean.pristine, clean.state()) == []
+    assert diff_persistent_state(clean.pristine, clean.state()) == []
     assert clean.do("host3", f"{api}/kv/theirs?raw") == "7"
     assert clean.do("host3", f"{api}/kv/overweave?keys || true") == ""

@@ -1,4 +1,4 @@
-"""A store that survives the loss of a host: made of one that does not, in use, and taken away again."""
+"""A store grows from one server to three, survives failures and maintenance, and is removed again."""
 
 from __future__ import annotations
 
@@ -10,15 +10,22 @@ from contextlib import closing
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, differences, fresh, load
-from tests.lab.counter import counting
-from tests.lab.store_drill import join
-from tests.lab.wire import captured
+from tests.lab.bed import (
+    NOTHING_TO_DO,
+    SLOT,
+    create_fresh_lab,
+    diff_persistent_state,
+    load_json_report,
+    open_bed,
+)
+from tests.lab.counter import run_counter
+from tests.lab.store_drill import measure_join_times
+from tests.lab.wire import capture_traffic
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 from overweave.remote import certificates
-from overweave.remote.facts.credentials import ENVIRONMENT, OPERATOR
+from overweave.remote.facts.installed.credentials import ENGINE_ENV_FILE, OPERATOR_TOKEN_FILE
 from overweave.remote.stores.consul import SECRETS, TLS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -26,15 +33,15 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 NAMES = ("host1", "host2", "host3", "host4")
 SERVERS = NAMES[:3]
 NET = f"10.98.{170 + SLOT}"
-GAP_SECONDS = 5
-"""Between two increments of a counter, on a busy machine."""
+MAX_GAP_SECONDS = 5
+"""The longest pause allowed between two increments of a counter, on a busy machine."""
 
 
 @pytest.fixture(scope="module")
 def four(tmp_path_factory):
-    """Four clean hosts, of which three will carry a server."""
-    lab = fresh(f"s{SLOT}", hosts=len(NAMES), subnet=f"{NET}.0/24")
-    with bed_of(lab, tmp_path_factory.mktemp("four")) as made:
+    """Four clean hosts, of which three will run a store server."""
+    lab = create_fresh_lab(f"s{SLOT}", hosts=len(NAMES), subnet=f"{NET}.0/24")
+    with open_bed(lab, tmp_path_factory.mktemp("four")) as made:
         made.make_clean()
         yield made
 
@@ -46,51 +53,53 @@ def grown(four):
     four.write_inventory(servers=1, options={"autopilot": {"server_stabilization_time": "2s"}})
     four.deploy().ok()
     for name in NAMES:
-        start(four, name)
-    four.network = network(four)
+        start_app(four, name)
+    four.network = read_network_id(four)
     four.write_inventory(servers=3)
     four.grew = four.deploy()
     return four
 
 
-def start(bed, name):
+def start_app(bed, name):
     image = bed.wanted()["images"]["probe"]
     run = f"docker run -d --name app-{name} --restart always --network overweave {image} sleep 9999"
     bed.do(name, run)
 
 
-def network(bed):
+def read_network_id(bed):
     return bed.do("host1", "docker network inspect -f '{{.Id}}' overweave")
 
 
-def members(bed):
-    """What each host's agent says of itself: (its name, whether it is a server)."""
+def read_agent_roles(bed):
+    """Return (name, is server) for each host, as its own Consul agent reports it."""
     found = []
-    token = bed.do("host1", f"cat {OPERATOR}").strip()
+    token = bed.do("host1", f"cat {OPERATOR_TOKEN_FILE}").strip()
     for name in NAMES:
-        told = f"curl -sf -H 'X-Consul-Token: {token}'"
-        its = json.loads(bed.do(name, f"{told} http://127.0.0.1:8500/v1/agent/self"))
-        found.append((its["Member"]["Name"], its["Config"]["Server"]))
+        curl = f"curl -sf -H 'X-Consul-Token: {token}'"
+        agent = json.loads(bed.do(name, f"{curl} http://127.0.0.1:8500/v1/agent/self"))
+        found.append((agent["Member"]["Name"], agent["Config"]["Server"]))
     return found
 
 
-def leader(bed, at):
-    address = json.loads(bed.do(at, "curl -sf http://127.0.0.1:8500/v1/status/leader")).partition(":")[0]
+def find_leader(bed, queried_host):
+    address = json.loads(bed.do(queried_host, "curl -sf http://127.0.0.1:8500/v1/status/leader")).partition(
+        ":"
+    )[0]
     return next((host.name for host in bed.hosts if host.address == address), "")
 
 
-def reaches(bed, source, target):
+def can_ping(bed, source, target):
     with closing(bed.at(target)) as engine:
-        its = engine.inspect_container(f"app-{target}")["NetworkSettings"]["Networks"]["overweave"]
-    ping = f"docker exec app-{source} ping -q -c 1 -W 1 {its['IPAddress']}"
+        endpoint = engine.inspect_container(f"app-{target}")["NetworkSettings"]["Networks"]["overweave"]
+    ping = f"docker exec app-{source} ping -q -c 1 -W 1 {endpoint['IPAddress']}"
     return bed.lab.host(source).run(("sh", "-c", ping)).ok
 
 
 def check_store_grew_in_place(grown):
     grown.grew.ok()
     assert grown.grew.out.count("12 of 12 directed pairs green") == 1
-    assert members(grown) == [(name, name in SERVERS) for name in NAMES]
-    assert network(grown) == grown.network
+    assert read_agent_roles(grown) == [(name, name in SERVERS) for name in NAMES]
+    assert read_network_id(grown) == grown.network
     for name in NAMES:
         with closing(grown.at(name)) as engine:
             assert engine.inspect_container(f"app-{name}")["State"]["Running"]
@@ -106,10 +115,10 @@ def check_http_is_local(grown):
 
 
 def check_wire_shows_no_secret(grown):
-    held = "".join(grown.do(name, f"cat {SECRETS} {ENVIRONMENT}") for name in NAMES)
+    held = "".join(grown.do(name, f"cat {SECRETS} {ENGINE_ENV_FILE}") for name in NAMES)
     secrets = set(re.findall(r"[0-9a-f-]{36}", held))
     image = grown.wanted()["images"]["probe"]
-    with captured(grown, NAMES) as wire:
+    with capture_traffic(grown, NAMES) as wire:
         for name in NAMES:
             grown.do(name, f"docker run --rm --network overweave {image} true")
     assert len(wire.frames) > 10_000
@@ -118,7 +127,7 @@ def check_wire_shows_no_secret(grown):
 
 
 def rotate_certificates(grown):
-    """Engines use their own host's agent by HTTP, and agents read theirs anew."""
+    """Rotate the certificates without a restart: engines use their local agent by HTTP, and agents reload."""
     started = "docker inspect -f '{{.State.StartedAt}}' consul; systemctl show -p MainPID docker"
     running = {name: grown.do(name, started) for name in NAMES}
     old = {name: certificates.parse_certificate(grown.do(name, f"cat {TLS}")) for name in NAMES}
@@ -127,9 +136,9 @@ def rotate_certificates(grown):
         new = certificates.parse_certificate(grown.do(name, f"cat {TLS}"))
         assert len(new.trusted) == 1
         assert new.trusted != old[name].trusted
-        ask = f"echo | openssl s_client -connect 127.0.0.1:8501 -cert {TLS} -key {TLS} 2> /dev/null"
-        told = grown.do(name, f"{ask} | openssl x509 -noout -fingerprint -sha256")
-        assert told.partition("=")[2].replace(":", "").lower().startswith(new.fingerprint)
+        handshake = f"echo | openssl s_client -connect 127.0.0.1:8501 -cert {TLS} -key {TLS} 2> /dev/null"
+        fingerprint = grown.do(name, f"{handshake} | openssl x509 -noout -fingerprint -sha256")
+        assert fingerprint.partition("=")[2].replace(":", "").lower().startswith(new.fingerprint)
     assert {name: grown.do(name, started) for name in NAMES} == running
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
@@ -139,14 +148,14 @@ def kill_the_leader(grown):
         return grown.fab("store-status").status == 0
 
     assert healthy(), "the deployment has waited until all servers vote"
-    lost = leader(grown, "host4")
+    lost = find_leader(grown, "host4")
     client = next(name for name in SERVERS if name != lost)
-    with counting(grown, "host4", [client]) as counter:
+    with run_counter(grown, "host4", [client]) as counter:
         begun = time.time()
         # One that is killed through its engine stays down.
         grown.do(lost, "docker kill consul")
         try:
-            joined = join(grown, ["host4"], time.monotonic())
+            joined = measure_join_times(grown, ["host4"], time.monotonic())
         finally:
             grown.do(lost, "docker start consul")
         wait_for(healthy, 60, "the store to be whole again")
@@ -154,12 +163,12 @@ def kill_the_leader(grown):
         kept, anew = counter.figures(begun, of="kept"), counter.figures(begun, of="anew")
     assert (kept.lost, kept.unanswered, kept.connections) == (0, 0, 0), kept
     assert (anew.lost, anew.unanswered) == (0, 0), anew
-    assert max(kept.longest, anew.longest) < GAP_SECONDS, (kept, anew)
+    assert max(kept.longest, anew.longest) < MAX_GAP_SECONDS, (kept, anew)
     assert kept.acknowledged > 10 * joined["host4"]
 
 
 def cut_power_of_the_leader(grown):
-    lost = leader(grown, "host4")
+    lost = find_leader(grown, "host4")
     others = [name for name in NAMES if name != lost]
     pairs = [(a, b) for a in others for b in others if a != b]
     host = grown.lab.host(lost)
@@ -168,32 +177,33 @@ def cut_power_of_the_leader(grown):
     run = ("docker", "run", "--rm", "--network", "overweave", grown.wanted()["images"]["probe"], "true")
     # While the others elect a leader, an engine says that there is no such network.
     wait_for(lambda: grown.lab.host(others[-1]).run(run, timeout=60).ok, 60, "a container that joins")
-    assert [pair for pair in pairs if not reaches(grown, *pair)] == []
-    assert leader(grown, "host4") not in ("", lost)
+    assert [pair for pair in pairs if not can_ping(grown, *pair)] == []
+    assert find_leader(grown, "host4") not in ("", lost)
     grown.mend()
 
-    def whole():
+    def is_fleet_complete():
         grown.fab("status", "--json", str(grown.folder / "status.json"))
-        hosts = load(grown.folder / "status.json")["hosts"]
-        return len(hosts) == len(NAMES) and all(its["registered"] and its["sees"] == 3 for its in hosts)
+        hosts = load_json_report(grown.folder / "status.json")["hosts"]
+        return len(hosts) == len(NAMES) and all(entry["registered"] and entry["sees"] == 3 for entry in hosts)
 
-    wait_for(whole, 60, "the fleet to be whole again")
+    wait_for(is_fleet_complete, 60, "the fleet to be whole again")
     assert grown.fab("repair", "--yes").status == 0
     assert "12 of 12 directed pairs green" in grown.fab("validate-overlay").ok().out
 
 
-def servers(bed):
-    """Hosts whose server votes, and what every host's agent runs from."""
+def read_voters_and_image(bed):
+    """Return the hosts whose server votes, and the image of host1's Consul container."""
     ran = bed.fab("store-status", "--json", str(bed.folder / "store.json"))
-    state = load(bed.folder / "store.json")
+    state = load_json_report(bed.folder / "store.json")
     assert ran.status == (0 if len(state["servers"]) % 2 else 1), ran
-    assert all(its["voter"] and its["state"] == "alive" for its in state["servers"])
+    assert all(server["voter"] and server["state"] == "alive" for server in state["servers"])
     images = bed.do("host1", "docker inspect -f '{{.Config.Image}}' consul").strip()
-    return {its["name"] for its in state["servers"]}, images
+    return {server["name"] for server in state["servers"]}, images
 
 
-def has_archive(bed, image, script):
-    """An image that no host has, as an archive in the inventory; made of the store's by a script."""
+def add_image_archive(bed, image, script):
+    """Build ``image`` from the store's image with ``script``, and add it to the inventory as an archive. No
+    host keeps it."""
     path = bed.folder / f"{image.replace(':', '-')}.tar"
     bed.do("host1", f"{script}; docker save -o /root/image.tar {image}; docker rmi {image}")
     path.write_bytes((bed.lab.host("host1").etc.parent / "root/image.tar").read_bytes())
@@ -205,9 +215,9 @@ def has_archive(bed, image, script):
 def move_a_server(grown):
     before = grown.living(*NAMES)
     ran = grown.fab("store-replace-server", "host2", "--by", "host4", "--yes").ok()
-    assert servers(grown) == ({"host1", "host3", "host4"}, "consul:1.8.7")
+    assert read_voters_and_image(grown) == ({"host1", "host3", "host4"}, "consul:1.8.7")
     assert "change the inventory" not in ran.out
-    assert members(grown) == [(name, name != "host2") for name in NAMES]
+    assert read_agent_roles(grown) == [(name, name != "host2") for name in NAMES]
     assert "raft" not in grown.do("host2", "ls /var/lib/docker/volumes/overweave-consul/_data")
     assert grown.living(*NAMES) == before
     assert grown.deploy().ok().out == NOTHING_TO_DO
@@ -224,13 +234,13 @@ def check_bad_upgrades_change_nothing(grown):
         ],
     )
     broken = "#!/bin/sh\n[ $1 = version ] && exec /usr/bin/consul version\necho sorry, no agent\nexit 3\n"
-    has_archive(
+    add_image_archive(
         grown,
         "consul:broken",
         f"printf %s '{broken}' > /root/consul; chmod 755 /root/consul; docker create --name it consul:1.8.7; "
         "docker cp /root/consul it:/usr/local/bin/consul; docker commit it consul:broken; docker rm -v it",
     )
-    before, (voters, _) = grown.living(*NAMES), servers(grown)
+    before, (voters, _) = grown.living(*NAMES), read_voters_and_image(grown)
     failed = grown.fab("store-upgrade", "--image", "consul:broken", "--yes")
     assert failed.status == 5
     assert re.search(r": its agent does not stay up:\n    sorry, no agent\n", failed.said)
@@ -238,13 +248,13 @@ def check_bad_upgrades_change_nothing(grown):
     assert "the store as it was: `fab store-restore " in failed.said
     # The server that was taken back has just started.
     wait_for(lambda: grown.fab("store-status").status == 0, 30, "the store to be whole again")
-    assert servers(grown) == (voters, "consul:1.8.7")
+    assert read_voters_and_image(grown) == (voters, "consul:1.8.7")
     assert [name for name in NAMES if "broken" in grown.do(name, "docker images; docker ps -a")] == []
     assert grown.living(*NAMES) == before
 
 
 def upgrade_the_servers(grown):
-    has_archive(grown, "consul:next", "docker tag consul:1.8.7 consul:next")
+    add_image_archive(grown, "consul:next", "docker tag consul:1.8.7 consul:next")
     before = grown.living(*NAMES)
     ran = grown.fab("runbook.upgrade-store", "--image", "consul:next", "--yes").ok()
     assert "12 of 12 directed pairs green" in ran.out
@@ -252,7 +262,7 @@ def upgrade_the_servers(grown):
     order = [line.split()[2] for line in ran.err.splitlines() if "replace container consul" in line]
     assert sorted(order) == list(NAMES)
     assert order[-1] == "host2"
-    assert servers(grown) == ({"host1", "host3", "host4"}, "consul:next")
+    assert read_voters_and_image(grown) == ({"host1", "host3", "host4"}, "consul:next")
     assert all("1.8.7" not in grown.do(name, "docker images") for name in NAMES)
     assert grown.living(*NAMES) == before
     grown.write_inventory(image="consul:next")
@@ -265,7 +275,7 @@ def remove_a_server(grown):
     assert ran.out.splitlines()[-1] == (
         "change the inventory, or the next deployment undoes this: remove `servers: 3` under `store:`"
     )
-    assert servers(grown) == ({"host1", "host4"}, "consul:next")
+    assert read_voters_and_image(grown) == ({"host1", "host4"}, "consul:next")
     refused = grown.fab("store-remove-server", "host4", "--yes")
     assert (refused.status, refused.said) == (
         4,
@@ -283,9 +293,9 @@ def recover_a_lost_quorum(grown):
     ran = grown.fab("runbook.recover-lost-quorum", "--from", "host1", "--yes")
     assert ran.status == 0, ran
     assert "12 of 12 directed pairs green" in ran.out
-    assert servers(grown) == ({"host1", "host2", "host4"}, "consul:next")
+    assert read_voters_and_image(grown) == ({"host1", "host2", "host4"}, "consul:next")
     assert grown.living(*NAMES) == before
-    assert network(grown) == grown.network
+    assert read_network_id(grown) == grown.network
     assert grown.deploy().ok().out == NOTHING_TO_DO
     grown.do("host3", f"docker run --rm --network overweave {grown.wanted()['images']['probe']} true")
 
@@ -297,7 +307,7 @@ def check_partial_destroy_is_refused(grown):
 
 
 def turn_containers_into_services(grown):
-    before = (grown.living(*NAMES), network(grown), members(grown))
+    before = (grown.living(*NAMES), read_network_id(grown), read_agent_roles(grown))
     wanted = grown.wanted()
     store = {key: value for key, value in wanted["store"].items() if key != "image"}
     grown.write(grown.inventory.name, wanted | {"store": store | {"run_as": "service"}})
@@ -305,16 +315,16 @@ def turn_containers_into_services(grown):
     assert "12 of 12 directed pairs green" in ran.out
     moved = [line.split()[2] for line in ran.err.splitlines() if "copy its data for a service" in line]
     assert sorted(moved) == list(NAMES)
-    assert (grown.living(*NAMES), network(grown), members(grown)) == before
+    assert (grown.living(*NAMES), read_network_id(grown), read_agent_roles(grown)) == before
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
 def turn_a_server_into_an_agent(grown):
     grown.fab("store-remove-server", "host2", "--yes").ok()
-    assert members(grown) == [(name, name in ("host1", "host4")) for name in NAMES]
+    assert read_agent_roles(grown) == [(name, name in ("host1", "host4")) for name in NAMES]
     assert "raft" not in grown.do("host2", "ls /var/lib/overweave/consul")
     grown.fab("store-add-server", "host3", "--yes").ok()
-    assert members(grown) == [(name, name != "host2") for name in NAMES]
+    assert read_agent_roles(grown) == [(name, name != "host2") for name in NAMES]
     assert grown.deploy().ok().out == NOTHING_TO_DO
 
 
@@ -322,10 +332,10 @@ def destroy_without_a_trace(grown):
     with ThreadPoolExecutor(len(NAMES)) as pool:
         list(pool.map(lambda name: grown.do(name, f"docker rm -f app-{name}"), NAMES))
     grown.fab("destroy-overlay", "--yes").ok()
-    assert differences(grown.pristine, grown.state()) == []
+    assert diff_persistent_state(grown.pristine, grown.state()) == []
 
 
-def test_life_cycle_of_a_store_with_three_servers(grown):
+def test_three_server_store_survives_failures_and_maintenance(grown):
     check_store_grew_in_place(grown)
     check_http_is_local(grown)
     check_wire_shows_no_secret(grown)

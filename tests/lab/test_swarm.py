@@ -5,20 +5,26 @@ from __future__ import annotations
 import re
 
 import pytest
-from tests.lab.bed import GREEN, NOTHING_TO_DO, changes, differences, load
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    NOTHING_TO_DO,
+    diff_full_state,
+    diff_persistent_state,
+    load_json_report,
+)
 from tests.lab.marks import CURRENT, on_both, on_current
-from tests.lab.pages import walk
+from tests.lab.pages import run_page
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
-TOKEN = "SWMTKN"
-RESTARTS = "systemctl reset-failed docker; systemctl restart docker"
+TOKEN_PREFIX = "SWMTKN"
+RESTART_ENGINE = "systemctl reset-failed docker; systemctl restart docker"
 KEY = "/var/lib/docker/swarm/certificates/swarm-node.key"
 CERTIFICATE = KEY.replace(".key", ".crt")
-LISTED = "docker node ls 2> /dev/null | grep -v Unreachable || :"
-"""Who is there; nobody without a leader."""
+LIST_REACHABLE_NODES = "docker node ls 2> /dev/null | grep -v Unreachable || :"
+"""Prints nothing if the swarm has no leader."""
 
 
 @pytest.fixture
@@ -29,18 +35,20 @@ def swarm(clean):
     clean.make_clean()
 
 
-def test_what_would_not_be_encrypted_is_refused(swarm):
+def test_preflight_refuses_encrypted_network_on_engine_that_leaks_cleartext(swarm):
     wanted = {"backend": "swarm", "store": {}, "network": {"options": {"encrypted": ""}}}
     refused = swarm.fab("preflight", inventory=swarm.write("encrypted.yml", swarm.wanted() | wanted))
     assert refused.status == 4, refused
-    told = " ".join(refused.out.split())
-    assert "Docker 20.10.5+dfsg1 may send and accept clear packets on an encrypted network" in told
+    output = " ".join(refused.out.split())
+    assert "Docker 20.10.5+dfsg1 may send and accept clear packets on an encrypted network" in output
     state = f"src 10.0.0.1 dst 10.0.0.2 proto esp spi 1 aead 'rfc4106(gcm(aes))' 0x{'01' * 20} 64"
-    can = swarm.do("host1", f"unshare -n ip xfrm state add {state} > /dev/null 2>&1 && echo yes || echo no")
-    assert ("the kernel can't encrypt packets (ESP)" in told) is (can == "no\n")
+    esp_support = swarm.do(
+        "host1", f"unshare -n ip xfrm state add {state} > /dev/null 2>&1 && echo yes || echo no"
+    )
+    assert ("the kernel can't encrypt packets (ESP)" in output) is (esp_support == "no\n")
 
 
-def test_services_are_not_proven_without_a_swarm(swarm):
+def test_prove_services_requires_swarm(swarm):
     assert swarm.fab("prove-services").said == (
         "overweave: services need a swarm, and these hosts are not in one\n"
         "  -> run `fab backends` to see whether their engines can form one"
@@ -50,23 +58,23 @@ def test_services_are_not_proven_without_a_swarm(swarm):
 def deploy_without_an_engine_restart(swarm):
     before = swarm.pids()
     ran = swarm.deploy("--backend", "swarm").ok()
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     assert "create a swarm at " in ran.out
     assert "join the swarm at " in ran.out
     assert swarm.pids() == before
     tokens = swarm.do(
         "host1", "docker swarm join-token -q worker; docker swarm join-token -q manager"
     ).split()
-    assert all(token.startswith(TOKEN) for token in tokens)
-    told = [ran.out, ran.err, *(p.read_text() for p in swarm.home.rglob("*.log"))]
-    told += [
+    assert all(token.startswith(TOKEN_PREFIX) for token in tokens)
+    outputs = [ran.out, ran.err, *(p.read_text() for p in swarm.home.rglob("*.log"))]
+    outputs += [
         swarm.do(h.name, "grep -rh . /var/lib/overweave /var/log/overweave* || :; journalctl -b")
         for h in swarm.hosts
     ]
-    assert not [token for token in tokens for text in told if token in text], "who has it can join"
+    assert not [token for token in tokens for text in outputs if token in text], "who has it can join"
     state = swarm.state()
     assert swarm.deploy().out == NOTHING_TO_DO, "what is there is found again by itself"
-    assert changes(state, swarm.state()) == []
+    assert diff_full_state(state, swarm.state()) == []
 
 
 def check_status_and_doctor(swarm):
@@ -84,17 +92,16 @@ def check_status_and_doctor(swarm):
 
 
 def reach_containers_by_name(swarm):
-    """As the page tells it that people learn it by."""
+    """Run the commands of the tutorial page overlay-by-swarm."""
     swarm.undo += [
         lambda: swarm.do("host1", "docker rm -f web"),
         lambda: swarm.do("host2", "docker rm -f client"),
     ]
-    walk(swarm, "overlay-by-swarm")
+    run_page(swarm, "overlay-by-swarm")
     swarm.mend()
 
 
 def prove_network_that_a_worker_does_not_list(swarm):
-    """A worker does not list it."""
     swarm.do("host1", "docker network create -d overlay --attachable side; docker node demote host3")
     swarm.undo.append(lambda: swarm.do("host1", "docker node promote host3; docker network rm side"))
     assert "side" not in swarm.do("host3", "docker network ls")
@@ -105,7 +112,8 @@ def prove_network_that_a_worker_does_not_list(swarm):
 
 
 def cut_power_of_the_leader(swarm):
-    """The others go on; behind it all pairs are proven again without a command."""
+    """Assert that the other hosts keep working, and that all pairs recover by themselves when the leader
+    returns."""
 
     def managers():
         return re.findall("Leader|Reachable", swarm.do("host1", "docker node ls"))
@@ -119,10 +127,10 @@ def cut_power_of_the_leader(swarm):
     rest = swarm.fab("validate-overlay", "-H", "host2,host3")
     assert "2 of 2 directed pairs green" in rest.out, rest
     swarm.mend()
-    swarm.prove(GREEN)
+    swarm.prove(ALL_PAIRS_GREEN)
     report = swarm.folder / "proof.json"
     swarm.fab("validate-overlay", "--json", str(report)).ok()
-    assert load(report)["between"] == "containers that stand on the network"
+    assert load_json_report(report)["between"] == "containers that stand on the network"
 
 
 def rotate_certificates_and_tokens(swarm):
@@ -131,26 +139,26 @@ def rotate_certificates_and_tokens(swarm):
     old = swarm.do("host1", inspect)
     ran = swarm.fab("rotate-certificates").ok()
     assert "3 of 3 nodes have their new certificate" in ran.err
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
     new = swarm.do("host1", inspect)
     assert new.partition("SWMTKN")[0] != old.partition("SWMTKN")[0]
     swarm.fab("rotate-join-tokens").ok()
     newest = swarm.do("host1", inspect)
     tokens = [text.split()[-2:] for text in (old, new, newest)]
-    assert len({token.rsplit("-", 1)[1] for its in tokens[1:] for token in its}) == 4
+    assert len({token.rsplit("-", 1)[1] for pair in tokens[1:] for token in pair}) == 4
     assert swarm.pids() == before
 
 
 @pytest.mark.long
 @on_current
-def test_the_runbook_for_secrets_replaces_its_tokens_and_its_ca(swarm):
+def test_rotate_secrets_replaces_swarm_join_token_and_ca(swarm):
     def secrets():
         token = swarm.do("host1", "docker swarm join-token -q worker")
         return {swarm.do("host1", "docker swarm ca"), token.rpartition("-")[2]}
 
     swarm.deploy("--backend", "swarm").ok()
     old = secrets()
-    assert GREEN in swarm.fab("runbook.rotate-secrets").ok().out
+    assert ALL_PAIRS_GREEN in swarm.fab("runbook.rotate-secrets").ok().out
     assert secrets().isdisjoint(old)
 
 
@@ -162,15 +170,15 @@ def lock_and_unlock_a_manager(swarm):
     swarm.fab("swarm-unlock-key", str(key)).ok()
     assert key.stat().st_mode & 0o777 == 0o600
     assert key.read_text().strip() == swarm.do("host2", "docker swarm unlock-key -q").strip()
-    swarm.do("host1", RESTARTS)
+    swarm.do("host1", RESTART_ENGINE)
     assert "manager LOCKED" in swarm.fab("status").out
     refused = swarm.fab("deploy-overlay")
     assert (refused.status, refused.said.splitlines()[0]) == (
         4,
         "overweave: host1: the engine is in a swarm that is locked",
     )
-    told = swarm.fab("unlock-swarm", "--key", str(key)).ok().out
-    assert told == "unlocked: host1\n"
+    output = swarm.fab("unlock-swarm", "--key", str(key)).ok().out
+    assert output == "unlocked: host1\n"
     assert "3 of 3 nodes ready" in swarm.fab("status").out
     assert key.read_text().strip() not in "".join(p.read_text() for p in swarm.home.rglob("*.log"))
     # Containers that Docker has given up come back a moment later, by the boot unit.
@@ -180,35 +188,35 @@ def lock_and_unlock_a_manager(swarm):
 
 
 def recover_a_lost_quorum(swarm):
-    """Of two managers one is gone: no majority is left. A worker, and what runs on it, stays."""
+    """Lose one of two managers, and so the majority, then recover. The worker and its containers stay."""
     swarm.do("host1", "docker node demote host3")
     # It stops managing at once, but would come back as a manager until it has a new certificate, 5 s later.
     subject = f"openssl x509 -noout -subject -in {CERTIFICATE}"
     wait_for(lambda: "swarm-worker" in swarm.do("host3", subject), 60, "host3 to be a worker")
-    book = ("runbook.recover-lost-swarm", "--from", "host1", "-H", "host1", "--yes")
-    refused = swarm.fab(*book)
+    runbook = ("runbook.recover-lost-swarm", "--from", "host1", "-H", "host1", "--yes")
+    refused = swarm.fab(*runbook)
     assert refused.status == 4
     assert re.fullmatch(
         r"overweave: the swarm has a leader, host[12]: the quorum is not lost\n"
         r"  -> to remove a manager that is gone: `fab remove-host HOST --dead`",
         refused.said,
     )
-    runs = swarm.do("host3", "docker ps -q --no-trunc")
+    worker_containers = swarm.do("host3", "docker ps -q --no-trunc")
     # An engine that starts without a majority waits for one for 40 s: what it knows of the swarm goes first.
-    comes_back = "rm -rf /var/lib/docker/swarm; systemctl start docker; docker network rm docker_gwbridge"
+    reset_script = "rm -rf /var/lib/docker/swarm; systemctl start docker; docker network rm docker_gwbridge"
     swarm.do("host2", "systemctl stop docker.socket docker")
-    swarm.undo.append(lambda: swarm.do("host2", comes_back))
-    wait_for(lambda: "eachable" not in swarm.do("host1", LISTED), 60, "the loss to be seen")
-    ran = swarm.fab(*book).ok()
+    swarm.undo.append(lambda: swarm.do("host2", reset_script))
+    wait_for(lambda: "eachable" not in swarm.do("host1", LIST_REACHABLE_NODES), 60, "the loss to be seen")
+    ran = swarm.fab(*runbook).ok()
     assert "the swarm is back, and nothing was proven between hosts: host1 is the only one here" in ran.err
-    assert swarm.do("host3", "docker ps -q --no-trunc") == runs
+    assert swarm.do("host3", "docker ps -q --no-trunc") == worker_containers
     assert swarm.do("host1", "docker node ls --format '{{.Hostname}} {{.ManagerStatus}}'") == (
         "host1 Leader\nhost3 \n"
     )
     swarm.mend()
 
 
-SHOP = """
+CREATE_SHOP_SERVICE = """
 printf x | docker secret create password -
 echo a | docker config create page -
 docker service create -d --name shop --secret password --config page --mode global {image} sleep 100000
@@ -221,7 +229,7 @@ def destroy_and_keep_users_services(swarm):
 
     # The host that was lost joins again.
     swarm.deploy("--backend", "swarm").ok()
-    swarm.do("host1", SHOP.format(image=swarm.image))
+    swarm.do("host1", CREATE_SHOP_SERVICE.format(image=swarm.image))
     wait_for(lambda: all(tasks()), 60, "a task on each host")
     before = tasks()
     gone = " ".join(swarm.fab("destroy-overlay", "--yes").ok().out.split())
@@ -238,11 +246,11 @@ def destroy_and_keep_users_services(swarm):
     wait_for(lambda: not any(tasks()), 60, "the end of the tasks")
     for host in reversed(swarm.hosts):
         swarm.do(host.name, "docker swarm leave --force && docker network rm docker_gwbridge")
-    assert differences(swarm.pristine, swarm.state()) == []
+    assert diff_persistent_state(swarm.pristine, swarm.state()) == []
 
 
 @on_both
-def test_life_cycle_of_a_swarm(swarm):
+def test_swarm_survives_failures_and_rotations_from_deploy_to_destroy(swarm):
     deploy_without_an_engine_restart(swarm)
     check_status_and_doctor(swarm)
     # The page shows the output of the current engine.

@@ -1,4 +1,4 @@
-"""All hosts of a swarm lose their power, and nobody runs a command."""
+"""A swarm recovers by itself after all its hosts lose power."""
 
 from __future__ import annotations
 
@@ -6,39 +6,47 @@ import time
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import GREEN
-from tests.lab.marks import long
+from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.marks import mark_long
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
-CALLS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
+PING_ALL_APPS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
 
 
 @pytest.mark.parametrize(
     ("engine", "managers", "losses"),
-    [("28", 3, 1), *long(("28", 1, 2), ("26", 3, 2))],
+    [("28", 3, 1), *mark_long(("28", 1, 2), ("26", 3, 2))],
 )
-def test_containers_come_back_and_reach_each_other(engine, managers, losses, tmp_path):
-    with swarms.hosts_with(engine, tmp_path) as bed:
+def test_containers_restart_and_reconnect_after_fleet_power_loss(engine, managers, losses, tmp_path):
+    with swarms.create_swarm_bed(engine, tmp_path) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"swarm": {"managers": managers}})
         bed.deploy().ok()
         for host, policy in zip(bed.hosts, ("always", "unless-stopped", "always"), strict=True):
-            swarms.run(bed, host.name, f"app-{host.name}", f"--network overweave --restart {policy}")
-        swarms.run(bed, "host2", "stopped", "--network overweave --restart unless-stopped")
+            swarms.run_idle_container(
+                bed, host.name, f"app-{host.name}", f"--network overweave --restart {policy}"
+            )
+        swarms.run_idle_container(bed, "host2", "stopped", "--network overweave --restart unless-stopped")
         for name in ("sidecar", "stopped-sidecar"):
-            swarms.run(bed, "host2", name, "--network container:app-host2 --restart unless-stopped")
+            swarms.run_idle_container(
+                bed, "host2", name, "--network container:app-host2 --restart unless-stopped"
+            )
         bed.do("host2", "docker stop stopped stopped-sidecar")
 
         def all_talk():
-            return all(host.run(("docker", "exec", f"app-{host.name}", *CALLS)).ok for host in bed.hosts)
+            return all(
+                host.run(("docker", "exec", f"app-{host.name}", *PING_ALL_APPS)).ok for host in bed.hosts
+            )
 
         for _ in range(losses):
-            drill.off(bed.hosts)
+            drill.power_off_hosts(bed.hosts)
             power = time.monotonic()
-            drill.on(bed.hosts)
+            drill.power_on_hosts(bed.hosts)
             wait_for(all_talk, 180, "containers that reach each other by name")
             print(f"Docker {engine}, {managers} managers: whole after {time.monotonic() - power:.0f} s")
-            wait_for(lambda: bed.hosts[1].run(("docker", "exec", "sidecar", *CALLS)).ok, 90, "the sidecar")
-            bed.prove(GREEN)
+            wait_for(
+                lambda: bed.hosts[1].run(("docker", "exec", "sidecar", *PING_ALL_APPS)).ok, 90, "the sidecar"
+            )
+            bed.prove(ALL_PAIRS_GREEN)
         assert bed.do("host2", "docker ps -qf name=stopped") == ""

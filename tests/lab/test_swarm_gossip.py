@@ -1,11 +1,11 @@
-"""The gossip of a new swarm loses the arrival of an engine, as it does by chance in large fleets."""
+"""An engine of a new swarm misses the gossip message that another has joined, as happens in large fleets."""
 
 from __future__ import annotations
 
 import shlex
 
 import pytest
-from tests.lab.bed import SLOT, bed_of, fresh
+from tests.lab.bed import SLOT, create_fresh_lab, open_bed
 from tests.lab.marks import CURRENT
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -17,15 +17,17 @@ until (: < /dev/tcp/{peer}/7946) 2> /dev/null; do sleep 0.1; done
 sleep {seconds}
 iptables -D {rule} -j DROP
 """
-NEWS_SECONDS = 3
-"""Engines repeat news for less than this."""
+GOSSIP_RETRANSMIT_SECONDS = 3
+"""Engines retransmit a gossip message for less than this."""
 
 
-def test_no_anchor_fails_to_start_for_an_engine_that_has_missed_another(tmp_path):
+def test_anchors_start_despite_lost_gossip_join_message(tmp_path):
     net = f"10.94.{100 + SLOT}"
-    with bed_of(fresh(f"g{SLOT}", hosts=5, subnet=f"{net}.0/24", engines=[CURRENT]), tmp_path) as bed:
+    with open_bed(
+        create_fresh_lab(f"g{SLOT}", hosts=5, subnet=f"{net}.0/24", engines=[CURRENT]), tmp_path
+    ) as bed:
         deaf = DROP_UNTIL_JOINED.format(
-            rule="INPUT -p udp --dport 7946", peer=f"{net}.15", seconds=NEWS_SECONDS
+            rule="INPUT -p udp --dport 7946", peer=f"{net}.15", seconds=GOSSIP_RETRANSMIT_SECONDS
         )
         late = DROP_UNTIL_JOINED.format(rule="OUTPUT -p tcp --dport 2377", peer=f"{net}.14", seconds=0)
         for name, script in (("host4", deaf), ("host5", late)):

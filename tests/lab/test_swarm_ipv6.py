@@ -1,4 +1,4 @@
-"""A swarm that somebody made at IPv6 addresses, on hosts that ssh reaches by IPv4."""
+"""An existing swarm on IPv6 addresses, whose hosts ssh reaches by IPv4."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import GREEN, NOTHING_TO_DO
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 ADDRESSES = {f"host{number}": f"fd00:96::1{number}" for number in (1, 2, 3)}
@@ -18,21 +18,21 @@ PING_HEADERS = 28
 
 @pytest.fixture
 def swarm(tmp_path):
-    with swarms.hosts_with("28", tmp_path) as bed:
+    with swarms.create_swarm_bed("28", tmp_path) as bed:
         for name, address in ADDRESSES.items():
             bed.do(name, f"ip -6 address add {address}/64 dev eth0 nodad")
-        swarms.begin(bed, LISTEN, ADDRESSES["host1"])
+        swarms.init_swarm(bed, LISTEN, ADDRESSES["host1"])
         for name in ("host2", "host3"):
-            swarms.join(bed, name, f"{LISTEN} --advertise-addr {ADDRESSES[name]}")
+            swarms.join_swarm(bed, name, f"{LISTEN} --advertise-addr {ADDRESSES[name]}")
         yield bed
 
 
-def test_it_is_deployed_with_room_for_the_larger_header_and_is_healthy(swarm):
-    assert GREEN in swarm.deploy().ok().out
+def test_ipv6_swarm_deploys_with_reduced_mtu_and_doctor_flags_ingress_mtu(swarm):
+    assert ALL_PAIRS_GREEN in swarm.deploy().ok().out
     assert swarm.deploy().ok().out.startswith(NOTHING_TO_DO)
 
     for name, container in (("host1", "c1"), ("host2", "c2")):
-        swarms.run(swarm, name, container)
+        swarms.run_idle_container(swarm, name, container)
         assert int(swarm.do(name, f"docker exec {container} cat /sys/class/net/eth0/mtu")) == MTU
     swarm.do("host1", f"docker exec c1 ping -c 1 -w 30 -s {MTU - PING_HEADERS} c2")
 
@@ -49,7 +49,7 @@ def test_it_is_deployed_with_room_for_the_larger_header_and_is_healthy(swarm):
     assert "nothing found" in swarm.fab("doctor").ok().out
 
 
-def test_published_ports_that_only_the_engine_answers_are_not_red(swarm):
+def test_ipv6_ports_answered_by_engine_are_unchecked_not_failed(swarm):
     swarm.deploy().ok()
     port = "published=8081,target=80,mode=host"
     swarm.do("host1", f"docker service create -q --name web -p {port} {swarm.image} httpd -f -p 80")

@@ -13,16 +13,16 @@ from overweave.lab.waiting import wait_for
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-def life(bed: Bed) -> Iterator[str]:
-    """The commands, and between them what gives each its work."""
+def iter_life_cycle_commands(bed: Bed) -> Iterator[str]:
+    """Yield the commands in order, and prepare the hosts in between so that each has work to do."""
     wanted = bed.wanted() | {
         "swarm": {"managers": 1, "autolock": True},
         "networks": {"shop": {"driver": "overlay"}},
     }
     bed.write(bed.inventory.name, wanted)
     yield from ("backends", "preflight", "plan-overlay", "deploy-overlay --yes", "apply-networks --yes")
-    swarms.run(bed, "host1", "client")
-    swarms.run(bed, "host2", "web")
+    swarms.run_idle_container(bed, "host1", "client")
+    swarms.run_idle_container(bed, "host2", "web")
     yield from ("validate-overlay", "status", "doctor", "networks", "trace client web", "audit")
     yield "bench-overlay --seconds 1 -H host1,host2"
     bed.do("host2", "docker swarm leave")
@@ -34,9 +34,9 @@ def life(bed: Bed) -> Iterator[str]:
     bed.do("host1", "systemctl restart docker")
     yield "unlock-swarm --key FILE"
     wait_for(lambda: bed.do("host1", "docker ps -qf name=overweave-anchor"), 60, "the anchor")
-    at = f"{swarms.LAN}.22"
-    drill.add_address(bed, "host2", at)
-    wanted["hosts"]["host2"]["advertise"], wanted["swarm"]["autolock"] = at, False
+    new_address = f"{swarms.LAN}.22"
+    drill.add_address(bed, "host2", new_address)
+    wanted["hosts"]["host2"]["advertise"], wanted["swarm"]["autolock"] = new_address, False
     bed.write(bed.inventory.name, wanted)
     yield "replace-address host2 --yes"
     yield from ("deploy-overlay --encrypt --yes", "rotate-tunnel-keys", "leave-tunnel --yes")
@@ -44,10 +44,10 @@ def life(bed: Bed) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("engine", ["20.10-consul", "26"])
-def test_every_task_succeeds(engine, tmp_path_factory):
+def test_every_swarm_task_succeeds_on_older_engines(engine, tmp_path_factory):
     failed = []
-    with swarms.hosts_with(engine, tmp_path_factory.mktemp("tasks")) as bed:
-        for command in life(bed):
+    with swarms.create_swarm_bed(engine, tmp_path_factory.mktemp("tasks")) as bed:
+        for command in iter_life_cycle_commands(bed):
             ran = bed.fab(*command.replace("FILE", str(bed.folder / "key")).split())
             if ran.status:
                 failed.append(f"{command}: {ran.out[-1000:]!r} {ran.said!r}")

@@ -1,5 +1,7 @@
-"""What fails in the middle of a deployment is taken back: the hosts are as they were, and the message names
-the cause. A saboteur in docker.service strikes once the host's unit is ours: preflight can't see it."""
+"""A deployment that fails midway is rolled back, and its message names the cause.
+
+A hook in docker.service injects the fault only once our drop-in is installed, so preflight can't see it.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +9,16 @@ import re
 import signal
 
 import pytest
-from tests.lab.bed import DOWN, DROP_IN, GREEN, NET, SECONDS, differences
+from tests.lab.bed import (
+    ALL_PAIRS_GREEN,
+    COMMAND_TIMEOUT_SECONDS,
+    DROP_IN,
+    ENGINE_DOWN_ERRORS,
+    NET,
+    diff_persistent_state,
+)
 from tests.lab.marks import CURRENT, CURRENT_ID, on_current
-from tests.lab.test_lock import under_way
+from tests.lab.test_lock import start_and_await_line
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -17,17 +26,17 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 SABOTEUR = "/root/saboteur"
-REJECTED = "iptables -w -{} OUTPUT -p tcp --dport {} -j REJECT --reject-with tcp-reset"
+REJECT_RULE_TEMPLATE = "iptables -w -{} OUTPUT -p tcp --dport {} -j REJECT --reject-with tcp-reset"
 
 
-def sabotage(bed, name, strike, retreat="true", *, hook="ExecStartPre"):
-    """Have a host do something at each start of its engine with our drop-in, and undo it without."""
+def install_engine_fault(bed, name, inject, revert="true", *, hook="ExecStartPre"):
+    """Have the host run ``inject`` whenever its engine starts with our drop-in, and ``revert`` without it."""
     unit = "/etc/systemd/system/docker.service.d/10-saboteur.conf"
     bed.do(
         name,
         f"mkdir -p /etc/systemd/system/docker.service.d\n"
         f"cat > {unit} <<'X'\n[Service]\n{hook}=/bin/sh {SABOTEUR} $MAINPID\nX\n"
-        f"cat > {SABOTEUR} <<'X'\nif [ -e {DROP_IN} ]; then {strike}\nelse {retreat}\nfi\nX\n"
+        f"cat > {SABOTEUR} <<'X'\nif [ -e {DROP_IN} ]; then {inject}\nelse {revert}\nfi\nX\n"
         "systemctl daemon-reload",
     )
     bed.undo.append(
@@ -37,64 +46,65 @@ def sabotage(bed, name, strike, retreat="true", *, hook="ExecStartPre"):
     )
 
 
-def failed_units(bed):
-    """What `systemctl is-system-running` looks at."""
+def list_failed_units(bed):
+    """Return each host's failed units, on which `systemctl is-system-running` depends."""
     return {
         h.name: bed.do(h.name, "systemctl list-units --all --state=failed --plain --no-legend")
         for h in bed.hosts
     }
 
 
-def overlay_namespaces(bed):
-    """Those that are mounted: an engine deletes the empty file of a namespace up to a minute later."""
+def list_overlay_namespaces(bed):
+    """Return each host's mounted overlay namespaces. An engine deletes an unmounted one's file up to a minute
+    later."""
     return {h.name: re.findall(r"/netns/(\d+-\w+)", bed.do(h.name, "cat /proc/1/mounts")) for h in bed.hosts}
 
 
-def fails(bed, *said, status=5, late=(), more=()):
-    """A deployment that ends with these words, and with all hosts as they were. Returns what it said.
+def assert_deploy_rolls_back(bed, *messages, status=5, late_statuses=(), more=()):
+    """Assert that a deployment fails with these messages and leaves all hosts unchanged. Return its result.
 
-    ``late``: exit codes of where it is noticed a step later."""
-    before, units, namespaces = bed.state(), failed_units(bed), overlay_namespaces(bed)
-    ran = bed.deploy(*more)
-    assert ran.status in (status, *late), ran
-    missing = [text for text in said if text not in ran.said]
-    assert not missing, ran.said
-    assert differences(before, bed.state()) == []
+    ``late_statuses`` has further exit codes to accept, for a fault that may be noticed one step later.
+    """
+    before, units, namespaces = bed.state(), list_failed_units(bed), list_overlay_namespaces(bed)
+    result = bed.deploy(*more)
+    assert result.status in (status, *late_statuses), result
+    missing = [text for text in messages if text not in result.said]
+    assert not missing, result.said
+    assert diff_persistent_state(before, bed.state()) == []
     for host in bed.hosts:
         assert bed.do(host.name, "ls /var/lib/overweave 2>/dev/null || true") == ""
         assert bed.do(host.name, "systemctl is-active docker") == "active\n"
-    assert failed_units(bed) == units
-    assert overlay_namespaces(bed) == namespaces
-    return ran
+    assert list_failed_units(bed) == units
+    assert list_overlay_namespaces(bed) == namespaces
+    return result
 
 
-def works_without(bed):
-    """With the saboteur gone the same command ends green."""
+def assert_deploys_without_fault(bed):
     bed.mend()
     ran = bed.deploy()
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out
 
 
-TAKEN_BACK = "\n  changes rolled back on host1, host2, host3"
+ROLLED_BACK_MESSAGE = "\n  changes rolled back on host1, host2, host3"
 
 
-def test_an_engine_that_does_not_start(clean):
-    """A setting as a flag and in the file."""
+def test_deploy_rolls_back_when_engine_fails_to_start(clean):
+    """The same setting is given both as a flag and in daemon.json."""
     twice = 'echo \'{"cluster-store": "consul://192.0.2.1:8500"}\' > /etc/docker/daemon.json'
-    sabotage(clean, "host2", twice, "rm -f /etc/docker/daemon.json")
-    ran = fails(
+    install_engine_fault(clean, "host2", twice, "rm -f /etc/docker/daemon.json")
+    ran = assert_deploy_rolls_back(
         clean,
         "host2: the engine does not start:\n",
         "cause on host2: cluster-store is given both as a flag and in /etc/docker/daemon.json (moby#31359)\n"
         "    -> remove cluster-store from /etc/docker/daemon.json",
-        TAKEN_BACK,
+        ROLLED_BACK_MESSAGE,
     )
     assert "host1     roll back the changes" in ran.err
-    works_without(clean)
+    assert_deploys_without_fault(clean)
 
 
-ENGINES = (
+INCOMPATIBLE_ENGINES = (
     pytest.param(
         # One string of the binary is replaced: what it says then is what Debian 12's says.
         "sed 's#libkv/store/consul#libkv/store/consxl#g; s#consul#consxl#g' "
@@ -114,8 +124,8 @@ ENGINES = (
 )
 
 
-@pytest.mark.parametrize(("prepare", "run", "cause"), ENGINES)
-def test_another_engine_than_preflight_saw(clean, prepare, run, cause):
+@pytest.mark.parametrize(("prepare", "run", "cause"), INCOMPATIBLE_ENGINES)
+def test_deploy_rolls_back_on_incompatible_engine_missed_by_preflight(clean, prepare, run, cause):
     folder = "/etc/systemd/system/docker.service.d"
     clean.do(
         "host2",
@@ -132,40 +142,40 @@ def test_another_engine_than_preflight_saw(clean, prepare, run, cause):
             f"rm -rf {folder} /root/engine /root/dockerd; systemctl daemon-reload; systemctl restart docker",
         )
     )
-    fails(clean, "host2: the engine does not start:\n", cause, TAKEN_BACK)
+    assert_deploy_rolls_back(clean, "host2: the engine does not start:\n", cause, ROLLED_BACK_MESSAGE)
 
 
 @pytest.mark.long
-def test_a_port_that_is_taken(clean):
+def test_deploy_rolls_back_when_store_port_is_in_use(clean):
     listener = (
         "use Socket; socket(S,PF_INET,SOCK_STREAM,0); setsockopt(S,SOL_SOCKET,SO_REUSEADDR,1); "
         "bind(S,sockaddr_in(8501,INADDR_ANY)) or die; listen(S,9); while (accept(C, S)) { close C }"
     )
-    sabotage(
+    install_engine_fault(
         clean,
         "host1",
         f"systemd-run --quiet --unit=squatter perl -e '{listener}'",
         "systemctl stop squatter 2>/dev/null; true",
     )
-    fails(
+    assert_deploy_rolls_back(
         clean,
         "host1: the store has elected no leader",
         "cause on host1: the port is taken: ",
-        TAKEN_BACK,
+        ROLLED_BACK_MESSAGE,
         status=6,
     )
 
 
 @pytest.mark.long
-def test_a_store_that_can_not_be_reached(clean):
-    rule = REJECTED.format("{}", 8501)
-    sabotage(clean, "host2", rule.format("A"), f"{rule.format('D')} 2>/dev/null; true")
-    fails(
+def test_deploy_rolls_back_when_store_is_unreachable(clean):
+    rule = REJECT_RULE_TEMPLATE.format("{}", 8501)
+    install_engine_fault(clean, "host2", rule.format("A"), f"{rule.format('D')} 2>/dev/null; true")
+    assert_deploy_rolls_back(
         clean,
         "host2: the engine is not registered in the store after 20 s\n"
         "  -> is the store's port open from host2? `fab preflight` tests it\n",
         f"cause on host2: the engine does not reach the store at {NET}.11:8501 (moby#29316)",
-        TAKEN_BACK,
+        ROLLED_BACK_MESSAGE,
         status=6,
     )
 
@@ -175,8 +185,8 @@ SWARM = ("--backend", "swarm")
 
 @pytest.fixture
 def in_use(clean):
-    """Clean hosts with containers of users: one has the name of an anchor, and those on host2 are such as no
-    restart policy brings back."""
+    """Clean hosts with users' containers. One has an anchor's name, and no restart policy brings back those
+    on host2."""
     run, forever = "docker run -d --name", f"{clean.image} sleep 100000"
     clean.undo.append(lambda: clean.do("host2", "docker rm -f app beside held > /dev/null"))
     clean.undo.append(lambda: clean.do("host3", "docker rm -f overweave-anchor-overweave-host3 > /dev/null"))
@@ -189,9 +199,12 @@ def in_use(clean):
     return clean
 
 
-def with_engines_anew(bed):
-    """One that has left a swarm may go on to listen on the gossip's port (moby: "timeout waiting for leave
-    broadcast"), which the next test is refused for."""
+def restart_engines_on_cleanup(bed):
+    """Restart all engines after the test.
+
+    An engine that has left a swarm may keep listening on the gossip port (moby: "timeout waiting for leave
+    broadcast"), which would fail the next test's preflight.
+    """
     bed.undo += [lambda name=host.name: bed.do(name, "systemctl restart docker") for host in bed.hosts]
 
 
@@ -205,14 +218,14 @@ def with_engines_anew(bed):
     indirect=["bed"],
     scope="module",
 )
-def test_what_fails_last_of_all(in_use, more):
-    """Behind the health gate, where all but an anchor is there."""
+def test_failure_in_last_step_rolls_back_and_restores_user_containers(in_use, more):
+    """The failure comes after the health gate, when only an anchor is missing."""
     if more:
-        with_engines_anew(in_use)
-    fails(
+        restart_engines_on_cleanup(in_use)
+    assert_deploy_rolls_back(
         in_use,
         'The container name "/overweave-anchor-overweave-host3" is already in use',
-        TAKEN_BACK,
+        ROLLED_BACK_MESSAGE,
         more=more,
     )
     assert in_use.do("host2", "docker inspect --format '{{.State.Status}}' app beside held").split() == [
@@ -223,25 +236,25 @@ def test_what_fails_last_of_all(in_use, more):
 
 
 @pytest.mark.long
-def test_hosts_leave_the_swarm_of_a_run_that_was_killed_by_themselves(clean):
-    with_engines_anew(clean)
+def test_hosts_leave_new_swarm_after_deploy_is_killed(clean):
+    restart_engines_on_cleanup(clean)
     before = clean.state()
     clean.broken_off("host1     create overlay network", signal.SIGKILL, "deploy-overlay", *SWARM)
-    left = []
+    leftovers = []
 
-    def back():
-        left[:] = differences(before, clean.state())
-        return not left
+    def is_restored():
+        leftovers[:] = diff_persistent_state(before, clean.state())
+        return not leftovers
 
     try:
-        wait_for(back, 150, "the hosts as they were")
+        wait_for(is_restored, 150, "the hosts as they were")
     finally:
-        assert left == []
+        assert leftovers == []
 
 
 @pytest.mark.long
-def test_a_store_that_does_not_take_its_new_settings(deployed):
-    """The store that worked has been put away, and comes back."""
+def test_invalid_store_settings_are_rolled_back(deployed):
+    """The working store was set aside, and is restored."""
     before = deployed.state()
     inventory = deployed.wanted()
     inventory["store"] = {**inventory.get("store", {}), "options": {"no_such_setting": True}}
@@ -249,62 +262,68 @@ def test_a_store_that_does_not_take_its_new_settings(deployed):
     assert ran.status == 6, ran
     assert ran.said.startswith("overweave: host1: the store has elected no leader")
     assert "  changes rolled back on host1" in ran.said.splitlines()
-    wait_for(lambda: are_as_before(deployed, before), 20, "the store as it was")
+    wait_for(lambda: is_state_restored(deployed, before), 20, "the store as it was")
     assert {n: s.alive["pid"] for n, s in deployed.state().items()} == {
         n: s.alive["pid"] for n, s in before.items()
     }
-    assert GREEN in deployed.fab("validate-overlay").ok().out
+    assert ALL_PAIRS_GREEN in deployed.fab("validate-overlay").ok().out
 
 
 @pytest.mark.long
-def test_a_disk_that_is_full(bare):
-    """Where the engine unpacks what is loaded into it."""
+def test_deploy_rolls_back_when_disk_is_full(bare):
+    """The full file system is the one where the engine unpacks loaded images."""
     place = "/var/lib/docker/tmp"
-    sabotage(
+    install_engine_fault(
         bare,
         "host1",
         f"mkdir -p {place}; mount -t tmpfs -o size=1m none {place}",
         f"umount {place} 2>/dev/null; true",
     )
-    fails(bare, "host1: ", "no space left on device", "cause on host1: a disk is full", TAKEN_BACK)
+    assert_deploy_rolls_back(
+        bare, "host1: ", "no space left on device", "cause on host1: a disk is full", ROLLED_BACK_MESSAGE
+    )
 
 
 @pytest.mark.long
-def test_an_engine_that_is_killed_whenever_it_starts(clean):
-    sabotage(clean, "host3", "kill -9 $1", hook="ExecStartPost")
-    fails(clean, "cause on host3: the engine was killed", TAKEN_BACK, late=(6,))
+def test_deploy_rolls_back_when_engine_is_killed_at_every_start(clean):
+    install_engine_fault(clean, "host3", "kill -9 $1", hook="ExecStartPost")
+    assert_deploy_rolls_back(
+        clean, "cause on host3: the engine was killed", ROLLED_BACK_MESSAGE, late_statuses=(6,)
+    )
 
 
 @pytest.mark.long
-def test_an_engine_that_is_killed_once_comes_back_and_is_waited_for(clean):
+def test_deploy_succeeds_or_rolls_back_when_engine_is_killed_once(clean):
     """systemd starts it again after 2 s: no reason to give up."""
-    sabotage(clean, "host3", "[ -e /root/once ] || { touch /root/once; kill -9 $1; }", hook="ExecStartPost")
+    install_engine_fault(
+        clean, "host3", "[ -e /root/once ] || { touch /root/once; kill -9 $1; }", hook="ExecStartPost"
+    )
     clean.undo.append(lambda: clean.do("host3", "rm -f /root/once"))
     ran = clean.deploy()
     assert ran.status in (0, 5), ran
     if ran.status == 5:
         assert "cause on host3: the engine was killed" in ran.said
-        assert TAKEN_BACK in ran.said
+        assert ROLLED_BACK_MESSAGE in ran.said
         clean.do("host3", f"test ! -e {DROP_IN}")
 
 
-def cut_off(bed, name):
-    """Host that loses its ssh while its engine restarts, until its unit is its own again."""
+def block_ssh_on_engine_restart(bed, name):
+    """Make the host drop ssh traffic from the restart of its engine until our drop-in is removed."""
     rules = "iptables -w -{0} OUTPUT -p tcp --sport 22 -j DROP"
-    sabotage(bed, name, rules.format("A"), f"{rules.format('D')} 2>/dev/null; true")
+    install_engine_fault(bed, name, rules.format("A"), f"{rules.format('D')} 2>/dev/null; true")
 
 
-def are_as_before(bed, before):
+def is_state_restored(bed, before):
     try:
-        return differences(before, bed.state()) == []
-    except DOWN:  # an engine is just restarting
+        return diff_persistent_state(before, bed.state()) == []
+    except ENGINE_DOWN_ERRORS:  # an engine is just restarting
         return False
 
 
 @pytest.mark.long
-def test_an_ssh_connection_that_is_cut_off(clean):
-    """The host itself misses the heartbeat, and takes back what was begun."""
-    cut_off(clean, "host2")
+def test_host_rolls_itself_back_after_losing_ssh_connection(clean):
+    """The host notices the missing heartbeat."""
+    block_ssh_on_engine_restart(clean, "host2")
     ready = clean.state()
     ran = clean.deploy()
     assert ran.status == 3, ran
@@ -314,13 +333,13 @@ def test_an_ssh_connection_that_is_cut_off(clean):
         "\n  host2 is out of reach: it rolls back its changes by itself when it notices that this connection "
         "is gone, or at its next boot" in ran.said
     )
-    wait_for(lambda: are_as_before(clean, ready), 60, "host2 as it was")
+    wait_for(lambda: is_state_restored(clean, ready), 60, "host2 as it was")
 
 
 @pytest.mark.long
-def test_the_power_of_a_host_is_lost(clean):
+def test_host_rolls_back_at_boot_after_power_loss_during_deploy(clean):
     host3 = clean.lab.host("host3")
-    sabotage(clean, "host3", "touch /run/striking; sleep 20", "true")
+    install_engine_fault(clean, "host3", "touch /run/striking; sleep 20", "true")
     clean.undo.append(lambda: faults.power_on(host3))
     ready = clean.state()
     process = clean.start("deploy-overlay", "--yes", inventory=clean.inventory)
@@ -332,35 +351,37 @@ def test_the_power_of_a_host_is_lost(clean):
     assert "  changes rolled back on host1, host2" in err.splitlines()
     assert "host3 is out of reach: it rolls back its changes by itself" in err
     faults.power_on(host3)
-    wait_for(lambda: are_as_before(clean, ready), 60, "host3 as it was")
-    works_without(clean)
+    wait_for(lambda: is_state_restored(clean, ready), 60, "host3 as it was")
+    assert_deploys_without_fault(clean)
 
 
 @on_current
-def test_a_host_loses_its_power_in_a_swarm_that_was_just_made(clean):
+def test_new_swarm_is_rolled_back_after_host_power_loss(clean):
     host3 = clean.lab.host("host3")
     clean.undo.append(lambda: faults.power_on(host3))
     before = clean.state()
-    with under_way(clean, "host1     create overlay network", "deploy-overlay", "--yes") as process:
+    with start_and_await_line(
+        clean, "host1     create overlay network", "deploy-overlay", "--yes"
+    ) as process:
         # It must not come to its end before the host is off.
         process.send_signal(signal.SIGSTOP)
         faults.power_off(host3)
         process.send_signal(signal.SIGCONT)
-        _, err = process.communicate(timeout=SECONDS)
+        _, err = process.communicate(timeout=COMMAND_TIMEOUT_SECONDS)
     assert process.returncode == 3, err
     assert "  changes rolled back on host1, host2" in err.splitlines()
     assert "host3 is out of reach: it rolls back its changes by itself" in err
     faults.power_on(host3)
-    wait_for(lambda: are_as_before(clean, before), 150, "host3 as it was")
+    wait_for(lambda: is_state_restored(clean, before), 150, "host3 as it was")
 
 
 @pytest.mark.long
-def test_the_operators_machine_is_lost(clean):
-    """SIGKILL in the middle: every host notices, and takes back what was begun."""
+def test_all_hosts_roll_back_after_deploy_is_killed(clean):
+    """SIGKILL stands for the loss of the operator's machine."""
     before = clean.state()
     ran = clean.broken_off("host1     run container consul", signal.SIGKILL, "deploy-overlay", "--yes")
     assert ran.status == -signal.SIGKILL
-    wait_for(lambda: are_as_before(clean, before), 60, "the hosts as they were")
+    wait_for(lambda: is_state_restored(clean, before), 60, "the hosts as they were")
     ran = clean.deploy("--wait-lock", "30")
     assert ran.status == 0, ran
-    assert GREEN in ran.out
+    assert ALL_PAIRS_GREEN in ran.out

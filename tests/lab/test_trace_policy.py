@@ -14,16 +14,19 @@ POLICY = [
 ]
 
 
-def test_trace_names_the_rule_that_drops_a_packet_and_still_finds_a_dead_path(tmp_path):
-    with routed.hosts(tmp_path, ("28", "26")) as bed:
+def test_trace_names_dropping_policy_rule_and_still_detects_broken_path(tmp_path):
+    with routed.create_routed_bed(tmp_path, ("28", "26")) as bed:
         routed.serve_outside_names(bed, "host2", ("host1", "host2"))
-        policies.deploy(bed, POLICY).ok()
-        swarms.run(bed, "host1", "web")
-        swarms.run(bed, "host2", "neighbour")
-        swarms.run(bed, "host2", "db", "--network overweave --label role=db")
-        policies.serve(bed, "host2", "db")
+        policies.deploy_policy(bed, POLICY).ok()
+        swarms.run_idle_container(bed, "host1", "web")
+        swarms.run_idle_container(bed, "host2", "neighbour")
+        swarms.run_idle_container(bed, "host2", "db", "--network overweave --label role=db")
+        policies.start_echo_server(bed, "host2", "db")
         assert (
-            policies.wrong(bed, "host1", "web", [(routed.address(bed, "host2", "db"), "tcp", 81, True)]) == []
+            policies.find_policy_mismatches(
+                bed, "host1", "web", [(routed.get_container_address(bed, "host2", "db"), "tcp", 81, True)]
+            )
+            == []
         )
 
         def trace(*words):

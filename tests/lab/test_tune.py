@@ -6,7 +6,7 @@ import json
 import signal
 
 import pytest
-from tests.lab.bed import changes
+from tests.lab.bed import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.lab import faults
@@ -15,67 +15,69 @@ from overweave.lab.waiting import wait_for
 pytestmark = pytest.mark.lab
 
 TUNE = ("bench-overlay", "-H", "host1,host3", "--tune", "--seconds", "0.3")
-OFF = "ethtool -K eth0 tx off sg off tso off gso off"
+DISABLE_OFFLOADS = "ethtool -K eth0 tx off sg off tso off gso off"
 UNIT = "/etc/systemd/system/offloads-off.service"
 OFF_AT_BOOT = f"""[Unit]
 Before=network-online.target ssh.service
 [Service]
 Type=oneshot
-ExecStart=/usr/bin/env {OFF} gro on
+ExecStart=/usr/bin/env {DISABLE_OFFLOADS} gro on
 [Install]
 WantedBy=multi-user.target"""
 """A lab host gets a new interface at each boot, with its offloads on."""
-IS_ON = "tx-tcp-segmentation: on"
+TSO_ON_LINE = "tx-tcp-segmentation: on"
 
 
 @pytest.fixture
 def slow(deployed):
-    """GRO is on, which leaves a single trial."""
+    """Turn off the offloads of host3. GRO is turned on, which leaves a single trial."""
     for name in ("host1", "host3"):
         deployed.do(name, "ethtool -K eth0 gro on")
-        deployed.undo.append(lambda n=name: deployed.do(n, OFF.replace("off", "on") + " gro off"))
-    deployed.do("host3", OFF)
+        deployed.undo.append(
+            lambda n=name: deployed.do(n, DISABLE_OFFLOADS.replace("off", "on") + " gro off")
+        )
+    deployed.do("host3", DISABLE_OFFLOADS)
     return deployed
 
 
-def settings(bed):
+def read_offload_settings(bed):
     return bed.do("host3", "ethtool -k eth0; find /etc/systemd/system -name 'overweave-t*'")
 
 
 @on_current
-def test_what_helps_is_kept_across_a_boot_and_can_be_undone(slow):
-    before, state = settings(slow), slow.state()
+def test_beneficial_tuning_survives_reboot_and_can_be_undone(slow):
+    before, state = read_offload_settings(slow), slow.state()
     assert "run `ethtool -K eth0 tx-checksum-ip-generic on" in slow.fab("--dry", *TUNE).ok().out
     assert "Nobody is there to ask" in slow.fab(*TUNE).said
-    assert (settings(slow), changes(state, slow.state())) == (before, [])
+    assert (read_offload_settings(slow), diff_full_state(state, slow.state())) == (before, [])
 
     (trial,) = json.loads(slow.fab(*TUNE, "--yes", "--json").ok().out)["trials"]
     assert (trial["setting"], trial["kept"]) == ("offloads", ["host3"])
     assert "nothing to try" in slow.fab(*TUNE).ok().out
     slow.fab("bench-overlay", "--untune", "--dry-run").ok()
-    assert IS_ON in settings(slow)
+    assert TSO_ON_LINE in read_offload_settings(slow)
 
     slow.do("host3", f"echo '{OFF_AT_BOOT}' > {UNIT}; systemctl enable offloads-off; sync")
     slow.undo.append(lambda: slow.do("host3", f"systemctl disable offloads-off; rm {UNIT}"))
     faults.power_off(slow.lab.host("host3"))
     faults.power_on(slow.lab.host("host3"))
-    wait_for(lambda: IS_ON in settings(slow), 60, "the settings after the boot")
+    wait_for(lambda: TSO_ON_LINE in read_offload_settings(slow), 60, "the settings after the boot")
     slow.fab("bench-overlay", "--untune").ok()
-    assert settings(slow) == before
+    assert read_offload_settings(slow) == before
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-def test_a_trial_that_is_broken_off_leaves_nothing(slow, number):
-    before = settings(slow)
+def test_interrupted_tuning_trial_restores_settings(slow, number):
+    before = read_offload_settings(slow)
     assert slow.broken_off("turn 6 of 12, with offloads", number, *TUNE, "--yes").status != 0
-    wait_for(lambda: settings(slow) == before, 60, "the former settings")
+    wait_for(lambda: read_offload_settings(slow) == before, 60, "the former settings")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("task", ["remove-host host3", "destroy-overlay"])
-def test_a_host_without_the_overlay_has_nothing_of_it(slow, task):
-    before = settings(slow)
+def test_remove_host_and_destroy_revert_tuning(slow, task):
+    before = read_offload_settings(slow)
     assert "offloads on host3: kept\n" in slow.fab(*TUNE, "--yes").ok().out
     assert "remove overweave-tune-offloads.service" in slow.fab(*task.split(), "--yes").ok().out
-    assert settings(slow) == before
+    assert read_offload_settings(slow) == before

@@ -6,52 +6,60 @@ import re
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import CHECKOUT, GREEN, SLOT, bed_of, differences, fresh
-from tests.lab.leaks import FOLDER, TUNNEL, address_of, anchor, inner_address, leaked, ping
-from tests.lab.marks import long
-from tests.lab.test_tunnel import CLEAR
+from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, SLOT, create_fresh_lab, diff_persistent_state, open_bed
+from tests.lab.leaks import (
+    FOLDER,
+    TUNNEL,
+    capture_leaked_packets,
+    get_advertised_address,
+    get_anchor_address,
+    get_anchor_name,
+    make_ping_command,
+)
+from tests.lab.marks import mark_long
+from tests.lab.test_tunnel import NO_CLEARTEXT_PATTERN
 
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.tunnel import GUARD_UNIT
+from overweave.remote.facts.installed.tunnel import GUARD_UNIT
 
 pytestmark = pytest.mark.lab
-RELEASED = "tests/released/tunnel-1"
-KINDS = {"from its start": [("--encrypt",)], "later": [(), ("--encrypt", "--batch", "100%")]}
-VPN = """\
+VERSION_1_FOLDER = "tests/released/tunnel-1"
+DEPLOY_SEQUENCES = {"from its start": [("--encrypt",)], "later": [(), ("--encrypt", "--batch", "100%")]}
+START_VPN_SCRIPT = """\
 umask 077
 printf '[Interface]\\nPrivateKey=%s\\nAddress=10.64.0.2/32\\n' $(wg genkey) > /tmp/vpn.conf
 printf '[Peer]\\nPublicKey=%s\\nAllowedIPs=0.0.0.0/0\\n' $(wg genkey | wg pubkey) >> /tmp/vpn.conf
 wg-quick up /tmp/vpn.conf > /dev/null 2>&1
 """
-REMAINS = (
+LIST_GUARD_STATE = (
     "ip rule; ip xfrm policy; { ip route show table all; nft list tables; } | grep -E '4789|overweave' || :"
 )
 
 
-@pytest.fixture(scope="module", params=["later", *long("from its start")])
+@pytest.fixture(scope="module", params=["later", *mark_long("from its start")])
 def encrypted(request, tmp_path_factory):
-    lab = fresh(f"g{SLOT}", hosts=3, subnet=f"10.99.{130 + SLOT}.0/24", engines=["28"])
-    with bed_of(lab, tmp_path_factory.mktemp("guard")) as bed:
+    lab = create_fresh_lab(f"g{SLOT}", hosts=3, subnet=f"10.99.{130 + SLOT}.0/24", engines=["28"])
+    with open_bed(lab, tmp_path_factory.mktemp("guard")) as bed:
         bed.make_clean()
-        had = bed.do("host2", REMAINS)
-        for words in KINDS[request.param]:
-            bed.deploy(*words).ok()
+        state_before = bed.do("host2", LIST_GUARD_STATE)
+        for args in DEPLOY_SEQUENCES[request.param]:
+            bed.deploy(*args).ok()
         yield bed
         bed.fab("destroy-overlay", "--yes").ok()
-        assert differences(bed.pristine, bed.state()) == []
-        assert bed.do("host2", REMAINS) == had
+        assert diff_persistent_state(bed.pristine, bed.state()) == []
+        assert bed.do("host2", LIST_GUARD_STATE) == state_before
 
 
-def test_vxlan_leaks_only_without_the_guard(encrypted):
+def test_vxlan_leaks_only_without_guard(encrypted):
     """tests/kernel/test_tunnel_guard.py has the other faults, for each layer of the guard."""
-    assert leaked(encrypted) == []
-    assert any("VXLAN" in line for line in leaked(encrypted, guarded=False))
+    assert capture_leaked_packets(encrypted) == []
+    assert any("VXLAN" in line for line in capture_leaked_packets(encrypted, guarded=False))
 
 
 @pytest.mark.long
-def test_traffic_comes_back_by_itself_after_wg_quick_and_other_rules(encrypted):
-    reaches, peer = ping(encrypted), address_of(encrypted, "host1")
-    encrypted.do("host2", f"{VPN}{reaches}; wg-quick down /tmp/vpn.conf")
+def test_traffic_recovers_after_wg_quick_and_foreign_routing_rules(encrypted):
+    reaches, peer = make_ping_command(encrypted), get_advertised_address(encrypted, "host1")
+    encrypted.do("host2", f"{START_VPN_SCRIPT}{reaches}; wg-quick down /tmp/vpn.conf")
     # Not a default route: that would take the tunnel's own packets, too.
     encrypted.do("host2", f"ip route add {peer} dev eth0 table 52; ip rule add pref 7 lookup 52")
     encrypted.do("host2", f"{reaches}; ip rule delete pref 7; ip route flush table 52")
@@ -60,25 +68,25 @@ def test_traffic_comes_back_by_itself_after_wg_quick_and_other_rules(encrypted):
 
 
 @pytest.mark.long
-def test_doctor_names_a_rule_that_nothing_can_precede_and_its_remedy_works(encrypted):
-    peer = address_of(encrypted, "host1")
+def test_doctor_reports_priority_1_routing_rule_with_working_fix(encrypted):
+    peer = get_advertised_address(encrypted, "host1")
     encrypted.do("host2", f"ip route add {peer} dev eth0 table 52; ip rule add pref 1 lookup 52")
-    said = encrypted.fab("doctor").out
-    assert "host2: the rule `1: from all lookup 52`" in said
-    remedy = re.search(r"`(ip rule delete .*?)`", said)[1]
-    encrypted.do("host2", f"{remedy}; {ping(encrypted)}; ip route flush table 52")
-    encrypted.prove(GREEN, 180)
+    output = encrypted.fab("doctor").out
+    assert "host2: the rule `1: from all lookup 52`" in output
+    remedy = re.search(r"`(ip rule delete .*?)`", output)[1]
+    encrypted.do("host2", f"{remedy}; {make_ping_command(encrypted)}; ip route flush table 52")
+    encrypted.prove(ALL_PAIRS_GREEN, 180)
 
 
 @pytest.mark.long
-def test_repair_writes_a_missing_guard(encrypted):
+def test_repair_reinstalls_missing_guard(encrypted):
     encrypted.do("host2", f"sh {FOLDER}/guard.sh down; systemctl --quiet disable {GUARD_UNIT}")
-    said = encrypted.fab("repair", "--yes").ok().out
-    assert "host2: its guard lacks its rules in `nft list table inet overweave`, its policies" in said
-    assert "guard" not in said.partition("; now:")[2]
+    output = encrypted.fab("repair", "--yes").ok().out
+    assert "host2: its guard lacks its rules in `nft list table inet overweave`, its policies" in output
+    assert "guard" not in output.partition("; now:")[2]
 
 
-def test_the_engine_starts_only_after_the_guard(encrypted):
+def test_engine_starts_only_after_guard(encrypted):
     bed, host = encrypted, encrypted.lab.host("host2")
     bed.do("host2", "printf '#!/bin/sh\\necho nft is broken >&2; exit 1' > /usr/local/sbin/nft")
     bed.do("host2", "chmod +x /usr/local/sbin/nft; systemctl stop docker.socket docker")
@@ -96,10 +104,10 @@ def test_the_engine_starts_only_after_the_guard(encrypted):
     host.run(("sh", "-c", "systemctl reset-failed; systemctl start docker"))
     assert "no_leak" in bed.do("host2", "nft list table inet overweave"), "even without the tunnel's unit"
     bed.do("host2", f"systemctl --quiet enable --now {TUNNEL}")
-    drill.off([host], hard=False)
-    drill.on([host])
+    drill.power_off_hosts([host], hard=False)
+    drill.power_on_hosts([host])
     bed.fab("repair", "--yes")
-    bed.prove(GREEN, 180)
+    bed.prove(ALL_PAIRS_GREEN, 180)
 
 
 def install_version_1(bed, name):
@@ -107,27 +115,29 @@ def install_version_1(bed, name):
     bed.do(
         name, f"systemctl stop {TUNNEL}; systemctl --quiet disable {GUARD_UNIT}; sh {FOLDER}/guard.sh down"
     )
-    for path in (CHECKOUT / RELEASED).iterdir():
+    for path in (CHECKOUT / VERSION_1_FOLDER).iterdir():
         folder = "/etc/systemd/system" if path.suffix == ".service" else FOLDER
         assert bed.lab.host(name).run(("tee", f"{folder}/{path.name}"), stdin=path.read_bytes()).ok
     bed.do(name, f"rm /etc/systemd/system/{GUARD_UNIT}; systemctl daemon-reload; systemctl start {TUNNEL}")
 
 
 @pytest.mark.long
-def test_files_of_version_1_get_the_guard_without_a_lost_packet(encrypted, request):
+def test_version_1_tunnel_gains_guard_without_packet_loss(encrypted, request):
     bed, task = encrypted, "repair" if "later" in request.node.name else "deploy-overlay"
     install_version_1(bed, "host2")
-    bed.do("host2", ping(bed))
-    bed.prove(GREEN, 180)
+    bed.do("host2", make_ping_command(bed))
+    bed.prove(ALL_PAIRS_GREEN, 180)
     assert "no_leak" not in bed.do("host2", "nft list table inet overweave")
-    inside = f"docker exec {anchor('host2')}"
-    bed.do("host2", f"{inside} ping -i 0.05 {inner_address(bed, 'host1')} > /tmp/pings 2>&1 < /dev/null &")
+    inside = f"docker exec {get_anchor_name('host2')}"
+    bed.do(
+        "host2", f"{inside} ping -i 0.05 {get_anchor_address(bed, 'host1')} > /tmp/pings 2>&1 < /dev/null &"
+    )
     assert "change the encrypted tunnel" in bed.fab(task, "--yes").ok().out
     bed.do("host2", f"{inside} killall -INT ping; until grep -q transmitted /tmp/pings; do sleep 0.05; done")
     answered = sorted(map(int, re.findall(r"seq=(\d+)", bed.do("host2", "cat /tmp/pings"))))
     assert answered
     assert answered == list(range(len(answered)))
-    assert leaked(bed) == []
+    assert capture_leaked_packets(bed) == []
     # The break may have cut the gossip, and names come back with it.
-    assert re.search(CLEAR, bed.prove(GREEN, 180).out)
+    assert re.search(NO_CLEARTEXT_PATTERN, bed.prove(ALL_PAIRS_GREEN, 180).out)
     assert "tunnel" not in bed.deploy("--dry-run").ok().out

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.lab.marks import on_both, on_current
 
-from overweave.remote.facts.live import JOURNAL
+from overweave.remote.facts.live import ENGINE_JOURNAL_QUERY
 from overweave.remote.steps.unit_start import START_UNIT
 
 pytestmark = pytest.mark.lab
@@ -30,16 +30,16 @@ journalctl -o cat _PID=$(systemctl show -p MainPID --value docker)
 
 @on_current
 @pytest.mark.long
-def test_the_lines_of_an_earlier_process_with_the_engines_pid_are_not_the_engines(clean):
+def test_engine_log_excludes_earlier_process_with_same_pid(clean):
     """After a reboot, an engine often has the PID of the one before it."""
     assert "an earlier process" in clean.do("host3", REUSE_PID)
-    lines = clean.do("host3", JOURNAL.shell())
+    lines = clean.do("host3", ENGINE_JOURNAL_QUERY.to_shell_line())
     assert "Starting up" in lines
     assert "an earlier process" not in lines
 
 
 @on_both
-def test_a_unit_that_fails_shows_its_own_lines_or_those_of_the_unit_that_it_needs(deployed):
+def test_failed_unit_shows_own_log_or_log_of_failed_dependency(deployed):
     def failure(name):
         result = deployed.lab.host("host1").run(
             ("sh", "-ec", f"{START_UNIT}start_unit start {name}.service 60")

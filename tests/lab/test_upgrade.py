@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import NOTHING_TO_DO, SLOT, bed_of, fresh
-from tests.lab.counter import counting
+from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.counter import run_counter
 
 from overweave.lab import image
 
@@ -20,16 +20,17 @@ PROGRAMS = (
     *("sbin/dockerd", "sbin/docker-proxy", "sbin/runc"),
     *("bin/docker", "bin/containerd", "bin/containerd-shim-runc-v2"),
 )
-AT = "/opt/docker28"
+BUNDLE_PATH = "/opt/docker28"
 INSTALL = (
-    f"systemctl stop docker.socket docker containerd && cp -r --remove-destination {AT}/usr / "
+    f"systemctl stop docker.socket docker containerd && cp -r --remove-destination {BUNDLE_PATH}/usr / "
     "&& systemctl start docker"
 )
 
 
-def bundle(folder: Path) -> Path:
-    """The programs of Docker 28 with their own libraries: Debian 11 has no packages of them."""
-    root = image.ensure("28", str).rootfs
+def bundle_engine_programs(folder: Path) -> Path:
+    """Copy the programs of Docker 28 and their libraries into ``folder``: Debian 11 has no packages of
+    them."""
+    root = image.ensure_engine_image("28", str).rootfs
     for program in PROGRAMS:
         copy = folder / "usr" / program
         copy.parent.mkdir(parents=True, exist_ok=True)
@@ -39,23 +40,23 @@ def bundle(folder: Path) -> Path:
             shutil.copy(root / library, folder)
         for loader in folder.glob("ld-linux*") if needs.returncode == 0 else ():
             for change in (
-                ("--set-interpreter", f"{AT}/{loader.name}"),
-                ("--force-rpath", "--set-rpath", AT),
+                ("--set-interpreter", f"{BUNDLE_PATH}/{loader.name}"),
+                ("--force-rpath", "--set-rpath", BUNDLE_PATH),
             ):
                 subprocess.run(("patchelf", *change, copy), check=True)
     return folder
 
 
-def test_no_write_is_lost(tmp_path):
-    programs = bundle(tmp_path / "docker28")
+def test_engine_upgrade_from_20_10_to_28_loses_no_write(tmp_path):
+    programs = bundle_engine_programs(tmp_path / "docker28")
     upgrade = ("runbook.engine-upgrade", "--to", "28", "--by", INSTALL, "--yes")
-    with bed_of(fresh(f"s{SLOT}", 3, f"{swarms.LAN}.0/24"), tmp_path) as bed:
+    with open_bed(create_fresh_lab(f"s{SLOT}", 3, f"{swarms.LAN}.0/24"), tmp_path) as bed:
         for host in bed.hosts:
-            shutil.copytree(programs, f"/proc/{host.pid}/root{AT}")
-            bed.do(host.name, f"for program in {AT}/usr/sbin/*; do $program --version; done")
+            shutil.copytree(programs, f"/proc/{host.pid}/root{BUNDLE_PATH}")
+            bed.do(host.name, f"for program in {BUNDLE_PATH}/usr/sbin/*; do $program --version; done")
         bed.deploy().ok()
-        with counting(bed, "host1", ["host2", "host3"]) as counter:
-            assert "fab runbook.leave-cluster-store" in swarms.commands(bed.fab(*upgrade))
+        with run_counter(bed, "host1", ["host2", "host3"]) as counter:
+            assert "fab runbook.leave-cluster-store" in swarms.extract_suggested_commands(bed.fab(*upgrade))
             for words in (("runbook.leave-cluster-store", "--yes"), upgrade):
                 begun = time.time()
                 bed.fab(*words).ok()

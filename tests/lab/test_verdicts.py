@@ -1,4 +1,4 @@
-"""Reports, plans and exit codes tell what is so, through an outage and a change of managers."""
+"""Reports, plans and exit codes stay accurate through an outage and a change of managers."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from tests.lab import swarms
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-def test_an_outage_then_a_manager_that_leaves_then_the_end(tmp_path):
-    with swarms.hosts_with("28", tmp_path, hosts=4) as bed:
+def test_reports_and_exit_codes_reflect_outage_and_manager_removal(tmp_path):
+    with swarms.create_swarm_bed("28", tmp_path, hosts=4) as bed:
         wanted = bed.wanted() | {"networks": {"shop": {"driver": "overlay"}}}
         bed.write(bed.inventory.name, wanted)
         metrics = tmp_path / "proof.prom"
@@ -30,8 +30,8 @@ def test_an_outage_then_a_manager_that_leaves_then_the_end(tmp_path):
         others = {name: host for name, host in wanted["hosts"].items() if name != "host1"}
         rest = bed.write("rest.yml", wanted | {"hosts": others})
         for task in ("status", "doctor"):
-            said = " ".join(bed.fab(task, inventory=rest).out.split())
-            assert f"host1 ({swarms.LAN}.11, manager) is in the swarm and not in the inventory" in said
+            output = " ".join(bed.fab(task, inventory=rest).out.split())
+            assert f"host1 ({swarms.LAN}.11, manager) is in the swarm and not in the inventory" in output
 
         removed = bed.fab("remove-host", "host1", "--yes").ok()
         assert "make host4 a manager" in removed.out

@@ -12,7 +12,7 @@ import threading
 from contextlib import contextmanager, suppress
 
 import pytest
-from tests.lab.bed import changes
+from tests.lab.bed import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.core.errors import DeadlineExceeded
@@ -21,12 +21,12 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-STYLE = re.compile(r"\x1b\[[\d;]*m|\r")
-SECONDS = 120
+ANSI_STYLE_PATTERN = re.compile(r"\x1b\[[\d;]*m|\r")
+TIMEOUT_SECONDS = 120
 
 
-class Output:
-    """What a running command has printed."""
+class OutputReader:
+    """Collects the output of a running command in a background thread."""
 
     def __init__(self, descriptor):
         self.data, self._taken = b"", 0
@@ -40,21 +40,21 @@ class Output:
 
     @property
     def text(self):
-        return STYLE.sub("", self.data.decode(errors="replace"))
+        return ANSI_STYLE_PATTERN.sub("", self.data.decode(errors="replace"))
 
     def shows(self, pattern):
-        """Wait for more output, behind what the last call has found."""
+        """Wait until the pattern appears in the output, after the previous call's match."""
         search = re.compile(pattern).search
         with suppress(DeadlineExceeded):
-            wait_for(lambda: bool(search(self.text, self._taken)), SECONDS, pattern)
+            wait_for(lambda: bool(search(self.text, self._taken)), TIMEOUT_SECONDS, pattern)
         found = search(self.text, self._taken)
         assert found, f"{pattern} is not in:\n{self.text[-4000:]}"
         self._taken = found.end()
 
 
 @contextmanager
-def watching(bed, *words, **more):
-    with bed.start("watch", *words, inventory=bed.inventory, **more) as process:
+def start_watch(bed, *args, **options):
+    with bed.start("watch", *args, inventory=bed.inventory, **options) as process:
         try:
             yield process
         finally:
@@ -67,15 +67,15 @@ def install_monitors(bed, hosts):
 
 
 @on_current
-def test_a_mixed_fleet_turns_red_and_green_in_a_terminal_and_the_journals_remember_it(deployed):
+def test_watch_shows_failure_and_recovery_in_terminal_and_in_history(deployed):
     install_monitors(deployed, "host1,host2")
     before = deployed.state()
     keyboard, terminal = os.openpty()
     deployed.undo.append(lambda: os.close(keyboard))
     termios.tcsetwinsize(terminal, (24, 80))
-    settings, screen = termios.tcgetattr(terminal), Output(keyboard)
+    settings, screen = termios.tcgetattr(terminal), OutputReader(keyboard)
     streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
-    with watching(deployed, "--since", "0", environment={"TERM": "xterm"}, **streams) as process:
+    with start_watch(deployed, "--since", "0", environment={"TERM": "xterm"}, **streams) as process:
         screen.shows(r"\x1b\[Hhealthy: \d+ probes of 3 containers on 3 hosts passed")
         screen.shows(r"host2 +ok +- +1 +monitor +healthy *\nhost3 +ok +ok +- +1 +watch +healthy")
         deployed.drop("host2", "udp", 4789, "host1")
@@ -83,14 +83,14 @@ def test_a_mixed_fleet_turns_red_and_green_in_a_terminal_and_the_journals_rememb
         screen.shows(r"\x1b\[HNOT healthy: \d probes failed on 3 of 3 hosts")
         screen.shows(r"host2 +FAILED +- .* FAILED peers *\nhost3 +FAILED +ok +- .* FAILED peers")
         for name in ("host2", "host3"):
-            faults.clear(deployed.lab.host(name))
+            faults.clear_faults(deployed.lab.host(name))
         termios.tcsetwinsize(terminal, (30, 120))
         screen.shows(r"\x1b\[Hhealthy: .{111}\n")
         os.write(keyboard, b"q")
-        assert process.wait(SECONDS) == 0
+        assert process.wait(TIMEOUT_SECONDS) == 0
     assert termios.tcgetattr(terminal) == settings
     os.close(terminal)
-    screen.reader.join(SECONDS)
+    screen.reader.join(TIMEOUT_SECONDS)
     assert screen.text.rpartition("q quits")[2].count("\x1b[?1049l") == 1
     assert screen.text.rfind("\x1b[?25h") > screen.text.rfind("\x1b[?25l")
 
@@ -101,15 +101,15 @@ def test_a_mixed_fleet_turns_red_and_green_in_a_terminal_and_the_journals_rememb
     ]
     story = [change["text"].partition(":")[0] for change in report["changes"] if change["host"] == "host2"]
     assert story[-4:] == ["failed", "NOT healthy", "ended", "healthy"]
-    assert changes(before, deployed.state()) == []
+    assert diff_full_state(before, deployed.state()) == []
 
 
 @pytest.mark.long
 @on_current
-def test_it_probes_new_containers_and_follows_a_host_through_a_reboot(deployed):
+def test_watch_probes_new_containers_and_reconnects_after_reboot(deployed):
     host3 = deployed.lab.host("host3")
-    with watching(deployed) as process:
-        lines = Output(process.stdout.fileno())
+    with start_watch(deployed) as process:
+        lines = OutputReader(process.stdout.fileno())
         lines.shows("fleet healthy: ")
         deployed.undo.append(lambda: deployed.do("host2", "docker rm -f late"))
         run = f"docker run -d --name late --network overweave --cap-add NET_ADMIN {deployed.image} sleep 9999"
@@ -125,15 +125,15 @@ def test_it_probes_new_containers_and_follows_a_host_through_a_reboot(deployed):
         faults.power_on(host3)
         lines.shows(r"host3 reconnected(?s:.*)fleet healthy: ")
         process.send_signal(signal.SIGINT)
-        assert process.wait(SECONDS) == 0
+        assert process.wait(TIMEOUT_SECONDS) == 0
 
 
 @pytest.mark.long
 @on_current
-def test_a_monitor_that_hangs_or_is_stopped_is_not_green(deployed):
+def test_watch_reports_hung_or_stopped_monitor_as_unhealthy(deployed):
     install_monitors(deployed, "host1,host2,host3")
-    with watching(deployed, "--since", "0", "--json", "-", stderr=subprocess.DEVNULL) as process:
-        lines = Output(process.stdout.fileno())
+    with start_watch(deployed, "--since", "0", "--json", "-", stderr=subprocess.DEVNULL) as process:
+        lines = OutputReader(process.stdout.fileno())
         lines.shows('"healthy": true')
         deployed.undo.append(lambda: deployed.do("host1", "systemctl kill -s CONT overweave-monitor"))
         deployed.do("host1", "systemctl kill -s STOP overweave-monitor")
@@ -141,7 +141,9 @@ def test_a_monitor_that_hangs_or_is_stopped_is_not_green(deployed):
         lines.shows('"host": "host2", "level": "error", "text": "NOT healthy: its monitor does not run')
         ran = deployed.fab("watch", "--once")
         assert (ran.status, "NO RESULT host2  its monitor does not run" in ran.out) == (1, True)
-        wait_for(lambda: "has finished no round" in deployed.fab("watch", "--once").out, SECONDS, "a hang")
+        wait_for(
+            lambda: "has finished no round" in deployed.fab("watch", "--once").out, TIMEOUT_SECONDS, "a hang"
+        )
         deployed.do("host1", "systemctl kill -s CONT overweave-monitor")
         deployed.do("host2", "systemctl start overweave-monitor")
         lines.shows('"healthy": true.*\n')

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import GREEN, NOTHING_TO_DO, differences
+from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
 
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
-NO_PERL = """\
+REMOVE_PERL = """\
 rm /usr/bin/perl
 echo 'AllowTcpForwarding no' >> /etc/ssh/sshd_config
 systemctl reload ssh
@@ -28,26 +28,26 @@ printf 'Filename: ./python3.deb\\nSize: %s\\nSHA256: %s\\n' "$(stat -c %s python
   cat tree/DEBIAN/control - > Packages
 echo 'deb [trusted=yes lang=none] file:/srv/python ./' >> /etc/apt/sources.list
 """
-NO_PYTHON = 'apt-get -qq -y purge "$(basename "$(readlink -f /usr/bin/python3)")-minimal"'
-PYTHONS = "ls /usr/bin | grep '^python' || :"
+REMOVE_PYTHON = 'apt-get -qq -y purge "$(basename "$(readlink -f /usr/bin/python3)")-minimal"'
+LIST_PYTHONS = "ls /usr/bin | grep '^python' || :"
 
 
-def test_python_is_installed_where_that_is_possible_and_the_overlay_works_everywhere(tmp_path):
-    with swarms.hosts_with("28", tmp_path) as bed:
-        bed.do("host1", NO_PERL)
+def test_deploy_installs_python_where_possible_and_works_without_python(tmp_path):
+    with swarms.create_swarm_bed("28", tmp_path) as bed:
+        bed.do("host1", REMOVE_PERL)
         bed.do("host2", OFFER_PYTHON)
         for name in ("host2", "host3"):
-            bed.do(name, NO_PYTHON)
-            assert bed.do(name, PYTHONS) == ""
+            bed.do(name, REMOVE_PYTHON)
+            assert bed.do(name, LIST_PYTHONS) == ""
         before = bed.state()
 
         ran = bed.deploy().ok()
-        assert GREEN in ran.out
+        assert ALL_PAIRS_GREEN in ran.out
         (warning,) = (line for line in ran.err.splitlines() if "Python could not be installed" in line)
         assert "host3" in warning
-        assert bed.do("host2", PYTHONS)
+        assert bed.do("host2", LIST_PYTHONS)
         assert bed.deploy().ok().out == NOTHING_TO_DO
-        skipped = [line for line in bed.prove(GREEN).out.splitlines() if "Python" in line]
+        skipped = [line for line in bed.prove(ALL_PAIRS_GREEN).out.splitlines() if "Python" in line]
         assert skipped
         assert all("host3" in line and "host1" not in line and "host2" not in line for line in skipped)
 
@@ -56,5 +56,5 @@ def test_python_is_installed_where_that_is_possible_and_the_overlay_works_everyw
         wait_for(lambda: "all there" in bed.do("host3", journal), 60, "the end of the boot unit")
 
         bed.fab("destroy-overlay", "--yes").ok()
-        assert bed.do("host2", PYTHONS) == ""
-        assert differences(before, bed.state()) == []
+        assert bed.do("host2", LIST_PYTHONS) == ""
+        assert diff_persistent_state(before, bed.state()) == []

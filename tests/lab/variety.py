@@ -13,14 +13,14 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any
 
-from tests.lab.bed import Bed, Ran
+from tests.lab.bed import Bed, CommandOutcome
 
-from overweave.core.model import IMAGES, MTU_OPTION
+from overweave.core.model import DEFAULT_STORE_IMAGES, MTU_OPTION
 
 DOMAIN = "corp.test"
 OUTSIDE_NAME, OUTSIDE_ADDRESS = f"www.{DOMAIN}", "192.0.2.80"
 """The only name that the fleet's name server knows."""
-NAME_SERVER = f"""\
+NAME_SERVER_SCRIPT = f"""\
 import socket, sys
 sock = socket.socket(type=socket.SOCK_DGRAM)
 sock.bind((sys.argv[1], 53))
@@ -101,7 +101,9 @@ def vary_hosts(bed: Bed) -> None:
     This is their pristine state from then on."""
     first = bed.hosts[0]
     for address in (LOOPBACK_RESOLVER, first.address):
-        bed.do(first.name, shlex.join(("systemd-run", "--quiet", "python3", "-c", NAME_SERVER, address)))
+        bed.do(
+            first.name, shlex.join(("systemd-run", "--quiet", "python3", "-c", NAME_SERVER_SCRIPT, address))
+        )
 
     def set_up(host, machine: Machine) -> None:
         daemon = dict(machine.daemon)
@@ -141,14 +143,15 @@ def load_image(bed: Bed, image: str, name: str) -> None:
 
 @dataclass(frozen=True)
 class NamedHosts:
-    """Hosts that only ``-H`` names. ``targets`` are the words for it, and ``names`` are those in reports."""
+    """Hosts given only by ``-H``, without an inventory. ``targets`` are its values, and ``names`` appear in
+    reports."""
 
     bed: Bed
     targets: tuple[str, ...]
     names: tuple[str, ...]
     start_options: dict[str, Any] = field(default_factory=dict)
 
-    def fab(self, *words: str, hosts: int | None = None) -> Ran:
+    def fab(self, *words: str, hosts: int | None = None) -> CommandOutcome:
         """Run `fab` with ``-H``, for all hosts or for the first few."""
         return self.bed.run(*words, "-H", ",".join(self.targets[:hosts]), **self.start_options)
 
@@ -188,5 +191,5 @@ def _replace_inventory(bed: Bed) -> None:
     The key goes into ~/.ssh/config. Lab hosts have no registry, so they get the lab's image of the store
     under the name of the default image, as if they had pulled it."""
     if store := bed.wanted().get("store"):
-        load_image(bed, store["image"], IMAGES[store["kind"]])
+        load_image(bed, store["image"], DEFAULT_STORE_IMAGES[store["kind"]])
     (bed.home / ".ssh/config").write_text(f"IdentityFile {bed.wanted()['ssh']['key']}\nUser root\n")

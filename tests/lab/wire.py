@@ -1,4 +1,4 @@
-"""What lab hosts send each other, read off their cards."""
+"""Captures the traffic between lab hosts on their interfaces."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.lab.bed import Bed
 
-_PROGRAM = """\
+_CAPTURE_SCRIPT = """\
 socket my $s, 17, 3, unpack 'n', pack 'S', 3 or die "$!\\n";
 setsockopt $s, 1, 33, 1 << 23;  # SO_RCVBUFFORCE
 $| = 1; print STDERR "up\\n";
@@ -25,7 +25,7 @@ while () {
 """
 
 
-class Captured:
+class CapturedFrames:
     """All frames, when the capture is over."""
 
     frames = b""
@@ -35,23 +35,23 @@ class Captured:
 
 
 @contextlib.contextmanager
-def captured(bed: Bed, names: Sequence[str]) -> Iterator[Captured]:
-    """What comes in and goes out on all devices of these hosts but loopback while this lasts."""
-    seen = Captured()
+def capture_traffic(bed: Bed, names: Sequence[str]) -> Iterator[CapturedFrames]:
+    """Capture all frames on these hosts' interfaces, except loopback, during the block."""
+    capture = CapturedFrames()
     with contextlib.ExitStack() as stack, tempfile.TemporaryFile("a+b") as file:
         started = []
         for name in names:
-            words = ("nsenter", "-t", str(bed.lab.host(name).pid), "-n", "perl", "-e", _PROGRAM)
+            command = ("nsenter", "-t", str(bed.lab.host(name).pid), "-n", "perl", "-e", _CAPTURE_SCRIPT)
             process = stack.enter_context(
-                subprocess.Popen(words, stdin=subprocess.PIPE, stdout=file, stderr=subprocess.PIPE)
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=file, stderr=subprocess.PIPE)
             )
             assert process.stderr is not None
             assert process.stderr.readline() == b"up\n"
             started.append(process)
         try:
-            yield seen
+            yield capture
         finally:
             for process in started:
                 process.communicate(b"\n")
             file.seek(0)
-            seen.frames = file.read()
+            capture.frames = file.read()

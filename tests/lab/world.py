@@ -1,4 +1,4 @@
-"""What users have on their hosts beside an overlay, and all that they would miss of it."""
+"""Creates typical user workloads on lab hosts, and detects any change to them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ configs: {{page: {{file: page}}}}
 secrets: {{password: {{file: password}}}}
 """
 
-PLAIN = """\
+CREATE_CONTAINERS_SCRIPT = """\
 project="--label com.docker.compose.project=blog"
 docker network create $project --label com.docker.compose.network=default blog_default
 docker network create --subnet 172.29.7.0/24 own
@@ -44,24 +44,24 @@ docker exec blog-db-1 sh -c 'echo "first post" > /data/post'
 docker exec by-hand sh -c 'echo kept > /files/file; echo in-its-layer > /note'
 """
 
-DATA = """\
+READ_DATA_SCRIPT = """\
 docker exec blog-db-1 cat /data/post
 docker exec by-hand cat /files/file /note
 docker exec blog-web-1 ping -c 1 -w 5 db > /dev/null
 docker exec by-hand ping -c 1 -w 5 hand > /dev/null
 """
 
-SHOP = 'docker exec "$(docker ps -qf name=shop_web)" cat /page /run/secrets/password'
+READ_SHOP_FILES = 'docker exec "$(docker ps -qf name=shop_web)" cat /page /run/secrets/password'
 
 
-def begin(bed: Bed, *, swarm: bool) -> None:
+def create_workloads(bed: Bed, *, swarm: bool) -> None:
     """Give every host plain containers, and with ``swarm`` all together a swarm with a stack of services."""
     image = bed.wanted()["images"]["probe"]
     archive = bed.wanted()["images"]["archives"][image]
     for host in bed.hosts:
         with open(archive, "rb") as file:
             assert host.run(("docker", "load"), stdin=file.read()).ok
-        bed.do(host.name, PLAIN.format(image=image))
+        bed.do(host.name, CREATE_CONTAINERS_SCRIPT.format(image=image))
     if not swarm:
         # An engine shows networks in another way once it has restarted, and this one will.
         for host in bed.hosts:
@@ -82,54 +82,60 @@ def begin(bed: Bed, *, swarm: bool) -> None:
         wait_for(lambda name=host.name: bed.do(name, "docker ps -qf name=shop_web"), 60, "the user's service")
 
 
-def seen(bed: Bed) -> dict[str, Any]:
-    """All of it, by host: what it is, whether it runs, and what is in it."""
-    found: dict[str, Any] = {}
+def snapshot_workloads(bed: Bed) -> dict[str, Any]:
+    """Return the settings, state and data of all workloads, by host."""
+    snapshot: dict[str, Any] = {}
     for host in bed.hosts:
         with closing(bed.at(host.name)) as engine:
             info = engine.info()["Swarm"]
-            found[host.name] = {
+            snapshot[host.name] = {
                 "containers": {
-                    its["Name"]: container(its)
-                    for its in map(engine.inspect_container, engine.containers(all=True))
+                    item["Name"]: summarize_container(item)
+                    for item in map(engine.inspect_container, engine.containers(all=True))
                 },
                 "networks": {
-                    its["Name"]: {key: its[key] for key in ("Driver", "Labels", "Options", "IPAM")}
-                    for its in engine.networks()
+                    item["Name"]: {key: item[key] for key in ("Driver", "Labels", "Options", "IPAM")}
+                    for item in engine.networks()
                 },
-                "volumes": {its["Name"]: its for its in engine.volumes()["Volumes"]},
-                "data": bed.do(host.name, DATA),
+                "volumes": {item["Name"]: item for item in engine.volumes()["Volumes"]},
+                "data": bed.do(host.name, READ_DATA_SCRIPT),
                 "swarm": (info["LocalNodeState"], info["NodeID"], info["ControlAvailable"]),
             }
             if info["LocalNodeState"] == "active":
-                found[host.name]["shop"] = bed.do(host.name, SHOP)
+                snapshot[host.name]["shop"] = bed.do(host.name, READ_SHOP_FILES)
             if info["ControlAvailable"]:
-                found["swarm"] = {
-                    kind: {its["ID"]: its["Spec"] for its in ask()}
-                    for kind, ask in (
+                snapshot["swarm"] = {
+                    kind: {item["ID"]: item["Spec"] for item in list_items()}
+                    for kind, list_items in (
                         ("services", engine.services),
                         ("secrets", engine.secrets),
                         ("configs", engine.configs),
                         ("nodes", engine.nodes),
                     )
                 }
-    return found
+    return snapshot
 
 
-def container(its: dict[str, Any]) -> dict[str, Any]:
-    """An engine that restarts gives other addresses, but for those that somebody has chosen."""
-    networks = its["NetworkSettings"]["Networks"]
+def summarize_container(inspected: dict[str, Any]) -> dict[str, Any]:
+    """Return a container's stable settings. Dynamic addresses are left out, since an engine restart changes
+    them."""
+    networks = inspected["NetworkSettings"]["Networks"]
     return {
-        **{key: its[key] for key in ("Id", "Config", "HostConfig")},
-        "status": its["State"]["Status"],
+        **{key: inspected[key] for key in ("Id", "Config", "HostConfig")},
+        "status": inspected["State"]["Status"],
         "networks": {
-            name: {key: end[key] for key in ("Aliases", "IPAMConfig")} for name, end in networks.items()
+            name: {key: endpoint[key] for key in ("Aliases", "IPAMConfig")}
+            for name, endpoint in networks.items()
         },
     }
 
 
-def missed(before: Any, after: Any, where: str = "") -> list[str]:
-    """What was there before and is not as it was, in a form that fits a message."""
+def list_changes(before: Any, after: Any, prefix: str = "") -> list[str]:
+    """Describe each value of ``before`` that is missing or different in ``after``."""
     if isinstance(before, dict) and isinstance(after, dict):
-        return [it for key in before for it in missed(before[key], after.get(key), f"{where}{key}: ")]
-    return [] if before == after else [f"{where}{before} became {after}"]
+        return [
+            change
+            for key in before
+            for change in list_changes(before[key], after.get(key), f"{prefix}{key}: ")
+        ]
+    return [] if before == after else [f"{prefix}{before} became {after}"]

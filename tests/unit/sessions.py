@@ -1,4 +1,4 @@
-"""Sessions without hosts: each answers what is asked of it for facts, and its engine is a fake one."""
+"""Sessions on fake hosts, which have fake engines and canned answers to fact queries."""
 
 from __future__ import annotations
 
@@ -6,24 +6,25 @@ import json
 
 from tests.contract.fakes import FakeClock, FakeEngine
 from tests.golden.site import inventory_of
-from tests.unit.remote.facts.answers import answers
-from tests.unit.remote.facts.test_unit import DOCKER_CE, SHOWN
+from tests.unit.remote.facts.answers import answer_queries
+from tests.unit.remote.facts.docker.test_docker_unit import DOCKER_CE, SYSTEMCTL_SHOW
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 from overweave.core.errors import ConnectionProblem
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.inventory import load
-from overweave.overlay.session import IS_THERE, Session
-from overweave.remote.facts import engine_death
+from overweave.overlay.session import LIVENESS_QUERY, Session
+from overweave.remote.facts.docker import engine_death
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.lock import FleetLock
 
-NETWORK = "kp3q8m0v2jt7"
+OVERLAY_ID = "kp3q8m0v2jt7"
 LINKS = json.dumps([{"ifname": "eth0", "ifindex": 2, "addr_info": []}])
 
 
-class Engine(FakeEngine):
-    """``overlays``: what it tells of its networks, by name; ``there``: containers as it lists them."""
+class OverlayListingEngine(FakeEngine):
+    """A fake engine that also lists the networks in ``overlays``, by name, and the containers in
+    ``there``."""
 
     def __init__(self, where, wire):
         super().__init__(where, wire=wire)
@@ -33,70 +34,70 @@ class Engine(FakeEngine):
         return [*super().networks(), *self.overlays.values()]
 
     def network(self, name):
-        found = (its for its in self.overlays.values() if name in (its["Id"], its["Name"]))
+        found = (overlay for overlay in self.overlays.values() if name in (overlay["Id"], overlay["Name"]))
         return next(found, None) or super().network(name)
 
     def containers(self):
         return [*super().containers(), *self.there]
 
 
-class Answering:
-    """A host that is asked for facts, and for what is in its namespaces."""
+class CannedFactsHost:
+    """A host with canned answers to queries for its facts and namespaces."""
 
     def __init__(self, host, engine):
         self.host, self.reached_at, self.engine = host, host.access.address, engine
 
     def ask(self, *queries):
-        if queries == (IS_THERE,):
-            return (Result(IS_THERE, 0, "", ""),)
-        if queries == (engine_death.QUERY,):
-            return (Result(engine_death.QUERY, 0, "", ""),)
-        if "docker/netns" in queries[0].shell():
+        if queries == (LIVENESS_QUERY,):
+            return (CommandResult(LIVENESS_QUERY, 0, "", ""),)
+        if queries == (engine_death.CRASH_LOG_QUERY,):
+            return (CommandResult(engine_death.CRASH_LOG_QUERY, 0, "", ""),)
+        if "docker/netns" in queries[0].to_shell_line():
             return self._namespaces(*queries)
-        if "date" in queries[0].shell():
-            return tuple(answers(queries, {"br_netfilter": "br_netfilter:yes\n"}))
-        there = {"family": "inet", "local": self.reached_at, "prefixlen": 24, "scope": "global"}
+        if "date" in queries[0].to_shell_line():
+            return tuple(answer_queries(queries, {"br_netfilter": "br_netfilter:yes\n"}))
+        address_info = {"family": "inet", "local": self.reached_at, "prefixlen": 24, "scope": "global"}
         route = {"dst": "10.0.0.0/24", "dev": "eth0", "prefsrc": self.reached_at}
-        told = {
-            'echo "$overweave_unit"': SHOWN,
+        outputs = {
+            'echo "$overweave_unit"': SYSTEMCTL_SHOW,
             "systemctl cat": DOCKER_CE,
             "uname -n": f"{self.host.name}\nid of {self.host.name}\n",
-            "ip -json -4 address": json.dumps([{"ifname": "eth0", "mtu": 1500, "addr_info": [there]}]),
+            "ip -json -4 address": json.dumps([{"ifname": "eth0", "mtu": 1500, "addr_info": [address_info]}]),
             "ip -json -4 route": json.dumps([route]),
             "dockerd --version": "Docker version 20.10.5+dfsg1, build 55c4c88\n",
             "--cluster-store=consul": "consul etcd\n",
         }
-        return tuple(answers(queries, told))
+        return tuple(answer_queries(queries, outputs))
 
     def start(self, command):
         raise ConnectionProblem("this host runs no programs", host=self.host.name)
 
-    def _namespaces(self, looked, journal):
-        mark = looked.words[4]
+    def _namespaces(self, namespace_query, journal):
+        mark = namespace_query.words[4]
         parts = ("host 1", LINKS, "[]", "[]", "[]")
-        told = "".join(f"{part}\n{mark}\n" for part in parts)
-        return Result(looked, 0, told, ""), Result(journal, 0, "", "")
+        stdout = "".join(f"{part}\n{mark}\n" for part in parts)
+        return CommandResult(namespace_query, 0, stdout, ""), CommandResult(journal, 0, "", "")
 
 
-class Fleet:
+class FakeSessionFleet:
     """Hosts of an inventory, whose engines reach each other. ``said`` is their session's progress."""
 
     def __init__(self, count=3, /, **wanted):
         self.wanted = inventory_of(count, **wanted)
         self.said, wire = [], {}
-        self.engines = {name: Engine(name, wire) for name in self.wanted["hosts"]}
+        self.engines = {name: OverlayListingEngine(name, wire) for name in self.wanted["hosts"]}
 
     def session(self, *names):
-        """With all hosts, or with these."""
-        hosts = {n: its for n, its in self.wanted["hosts"].items() if n in names or not names}
+        """Return a session with the named hosts, or with all hosts if none is named."""
+        hosts = {n: settings for n, settings in self.wanted["hosts"].items() if n in names or not names}
         fleet = load.parse_fleet(json.dumps(self.wanted | {"hosts": hosts}))
-        readers = {host.name: Answering(host, self.engines[host.name]) for host in fleet.hosts}
+        readers = {host.name: CannedFactsHost(host, self.engines[host.name]) for host in fleet.hosts}
         self.clock = FakeClock()
         return Session(
             fleet,
             FleetFacts(fleet, {}),
             readers,
-            Cancel(),
+            CancelFlag(),
             self.clock,
             lambda *said: self.said.append(said),
             FleetLock(self.clock),
@@ -106,9 +107,9 @@ class Fleet:
         return load.parse_fleet(json.dumps(self.wanted)).host(name)
 
     def begin(self, managers=1):
-        """A swarm of all of them, and a network in it."""
+        """Create a swarm of all hosts, with an overlay network."""
         first, *others = self.engines
-        addresses = {name: its["address"] for name, its in self.wanted["hosts"].items()}
+        addresses = {name: settings["address"] for name, settings in self.wanted["hosts"].items()}
         self.engines[first].init_swarm(addresses[first], port=4789)
         for number, name in enumerate(others, 2):
             token = self.engines[first].join_token(manager=number <= managers)
@@ -118,7 +119,7 @@ class Fleet:
             engine.overlays["ingress"] = {"Name": "ingress", "Id": "i", "Scope": "swarm", "Driver": "overlay"}
             engine.overlays["overweave"] = {
                 "Name": "overweave",
-                "Id": NETWORK,
+                "Id": OVERLAY_ID,
                 "Driver": "overlay",
                 "Scope": "swarm",
                 "Attachable": True,
@@ -129,7 +130,7 @@ class Fleet:
         return self
 
     def lose(self, name):
-        """Its engine is off, as the managers see it."""
+        """Make a host's engine appear down to the managers."""
         engine = self.engines[name]
         engine.swarm.lose(engine.node)
         engine.restart()

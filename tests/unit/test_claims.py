@@ -10,75 +10,81 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 CLAIMS = {
-    "tests it between every two hosts": "swarm life_cycle_of_a_swarm[docker28]",
-    "reach each other by name": "swarm life_cycle_of_a_swarm[docker28]",
-    "root or sudo on the hosts": "audit a_deployment_stands_in_the_log_of_each_host[docker28]",
-    "with the same tasks": "commands the_list_of_tasks_reads_like_a_table_of_contents[overweave]",
+    "tests it between every two hosts": (
+        "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
+    ),
+    "reach each other by name": (
+        "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]"
+    ),
+    "root or sudo on the hosts": "audit deployment_is_recorded_in_audit_log_of_each_host[docker28]",
+    "with the same tasks": "commands task_list_is_complete_and_starts_with_main_tasks[overweave]",
     "names what would break, and the fix": (
-        "preflight_hosts exactly_that_is_found_and_the_command_that_is_told_mends_it"
+        "preflight_hosts preflight_reports_single_fault_and_printed_firewall_fix_works"
         "[docker28-a table of nftables]"
     ),
     "`doctor` finds faults, `repair` fixes them": (
-        "conformance the_life_of_an_overlay_on_hosts_named_by_address[swarm]"
+        "conformance overlay_lifecycle_succeeds_on_hosts_named_by_address[swarm]"
     ),
     "probes from each of your containers": (
-        "check what_users_intend_is_no_alarm_and_their_applications_notice_nothing[docker28]"
+        "check check_accepts_intended_setups_without_disturbing_applications[docker28]"
     ),
-    "follows a packet to the hop that drops it": "root_cause a_rule_that_drops_vxlan[docker28]",
-    "A failed deployment rolls back": "take_back what_fails_last_of_all[docker28]",
-    "even after Ctrl-C": "interrupt ctrl_c_is_repaired_by_the_next_run[docker28]",
-    "or a power loss": "take_back a_host_loses_its_power_in_a_swarm_that_was_just_made[docker28]",
-    "leaves the hosts as they were": "world all_that_a_user_has_is_there_runs_and_has_its_data[28]",
-    "`--encrypt` puts it": "tunnel an_overlay_in_a_tunnel_survives_a_reboot_and_leaves_nothing[docker28]",
-    "also behind NAT": "tunnel hosts_behind_routers_reach_each_other_through_a_relay",
-    "also while containers run": (
-        "tunnel_move in_and_out_under_a_counter_with_new_keys_and_faults_in_between[docker28]"
+    "follows a packet to the hop that drops it": (
+        "root_cause all_tasks_blame_firewall_rule_that_drops_vxlan[docker28]"
     ),
-    "no engine restarts": "swarm life_cycle_of_a_swarm[docker28]",
-    "engines restart once": "deploy life_cycle_with_consul_and_a_templated_unit",
-    "Compose and": "engines life_cycle_on_four_engines_with_kamal_and_compose",
-    "and Kamal": "engines life_cycle_on_four_engines_with_kamal_and_compose",
+    "A failed deployment rolls back": (
+        "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
+    ),
+    "even after Ctrl-C": "interrupt deploy_succeeds_after_earlier_deploy_was_interrupted[docker28]",
+    "or a power loss": "take_back new_swarm_is_rolled_back_after_host_power_loss[docker28]",
+    "leaves the hosts as they were": "world deploy_and_destroy_preserve_user_workloads_and_data[28]",
+    "`--encrypt` puts it": "tunnel encrypted_overlay_survives_reboot_and_is_fully_removed[docker28]",
+    "also behind NAT": "tunnel hosts_behind_nat_connect_through_relay",
+    "also while containers run": "tunnel_move entering_rekeying_and_leaving_tunnel_lose_no_write[docker28]",
+    "no engine restarts": "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]",
+    "engines restart once": "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy",
+    "Compose and": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
+    "and Kamal": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
 }
 """Words of the README, and their test: its file in tests/lab, and its name."""
 PROMISES = {
     "encryption fails closed": (
-        "tunnel_guard vxlan_leaks_only_without_the_guard[later]",
-        "tunnel_guard the_engine_starts_only_after_the_guard[later]",
-        "routed_life the_tunnel_carries_it_past_routers_and_fails_closed",
+        "tunnel_guard vxlan_leaks_only_without_guard[later]",
+        "tunnel_guard engine_starts_only_after_guard[later]",
+        "routed_life encrypted_routed_network_crosses_nat_and_fails_closed",
     ),
     "a policy fails closed": (
-        "policy a_new_container_has_no_rights_while_its_agent_is_dead",
-        "policy the_policy_outlasts_a_reload_a_flush_and_a_boot_without_the_agent",
-        "routed_remedies a_damaged_file_is_named_opens_nothing_at_a_boot_and_its_fix_works"
+        "policy new_container_inherits_no_access_while_agent_is_stopped",
+        "policy policy_survives_firewall_reload_flush_and_boot_without_agent",
+        "routed_remedies damaged_agent_file_is_reported_fails_closed_at_boot_and_is_fixable"
         "[: >-agent.py-False]",
     ),
     "a fleet of each release is taken over": (
-        "released a_fleet_of_the_release_is_taken_over_and_destroyed[first-consul]",
-        "released a_fleet_of_the_release_is_taken_over_and_destroyed[swarm-in-a-tunnel]",
-        "routed_upgrade a_routed_fleet_is_taken_over_without_a_failed_request_or_a_restart",
+        "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[first-consul]",
+        "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[swarm-in-a-tunnel]",
+        "routed_upgrade upgrade_from_release_fails_no_request_and_restarts_no_container",
     ),
     "a failure is rolled back": (
-        "take_back an_engine_that_does_not_start",
-        "routed_life a_failure_is_rolled_back_on_new_hosts_and_on_the_others",
+        "take_back deploy_rolls_back_when_engine_fails_to_start",
+        "routed_life failed_deploy_and_add_host_roll_back_on_all_hosts",
     ),
     "other people's packages, services and data stay": (
-        "packages what_another_run_installs_at_the_same_time_stays",
-        "other_swarms it_is_joined_proven_watched_and_left_as_it_was[services_without_tasks]",
-        "deploy what_a_user_had_before_stays",
+        "packages removal_keeps_packages_installed_concurrently_by_others",
+        "other_swarms existing_swarm_is_joined_proven_and_unchanged_after_destroy[services_without_tasks]",
+        "deploy deploy_and_destroy_preserve_existing_user_resources",
     ),
     "containers return after a power loss": (
-        "swarm_boot containers_come_back_and_reach_each_other[28-3-1]",
-        "boot a_host_with_several_containers_loses_power_while_its_store_lives",
+        "swarm_boot containers_restart_and_reconnect_after_fleet_power_loss[28-3-1]",
+        "boot host_with_several_containers_recovers_from_power_loss",
     ),
 }
 
 
 @pytest.mark.parametrize("claim", CLAIMS)
-def test_the_readme_says_it(claim):
+def test_listed_claim_appears_in_readme(claim):
     assert claim in " ".join((ROOT / "README.md").read_text().split())
 
 
-def test_ci_runs_the_test_of_each_claim_and_promise():
+def test_ci_selects_lab_test_for_every_claim_and_safety_promise():
     names = (*CLAIMS.values(), *(name for names in PROMISES.values() for name in names))
     tests = {"tests/lab/test_{}.py::test_{}".format(*test.split(" ", 1)) for test in names}
     files = sorted({test.partition("::")[0] for test in tests})

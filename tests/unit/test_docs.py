@@ -1,4 +1,4 @@
-"""Docs that can drift are held to the code."""
+"""Tests that the documentation stays in sync with the code."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 from markdown.extensions.toc import slugify
 
-from overweave.cli import reference
-from overweave.cli.collection import collect
+from overweave.cli.shell import reference
+from overweave.cli.shell.collection import collect
 from overweave.core import errors
 from overweave.inventory import schema as inventory_sections
 
 ROOT = Path(__file__).parents[2]
 
 
-def test_the_architecture_page_names_every_folder_of_the_package():
+def test_architecture_page_lists_every_package_folder():
     page = (ROOT / "docs/contributing/architecture.md").read_text()
     package = ROOT / "src/overweave"
     layout = page[page.index("    src/overweave/") : page.index("    playbooks/")]
@@ -27,89 +27,94 @@ def test_the_architecture_page_names_every_folder_of_the_package():
 
 
 @pytest.mark.parametrize("page", ["README.md", "CHANGELOG.md", "vagrant/README.md"])
-def test_links_of_pages_outside_of_docs_lead_somewhere(page):
-    """Those inside are looked at when the site is built."""
-    here = ROOT / page
+def test_links_in_pages_outside_docs_resolve(page):
+    """Links inside docs/ are checked when the site is built."""
+    page_path = ROOT / page
     wrong = []
-    for target, anchor in re.findall(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)", here.read_text()):
-        path = here.parent / target if target else here
+    for target, anchor in re.findall(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)", page_path.read_text()):
+        path = page_path.parent / target if target else page_path
         headings = (
             re.findall(r"^#+ (.+)$", path.read_text(), re.MULTILINE) if anchor and path.is_file() else []
         )
-        if not path.exists() or (anchor and anchor not in {slugify(it, "-") for it in headings}):
+        if not path.exists() or (anchor and anchor not in {slugify(heading, "-") for heading in headings}):
             wrong.append(f"{target}#{anchor}")
     assert wrong == []
 
 
-def test_the_inventory_reference_is_made_of_the_example():
+def test_inventory_reference_matches_generator_output():
     command = (sys.executable, "scripts/inventory_reference.py")
-    made = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    assert (ROOT / "docs/reference/inventory.md").read_text() == made, (
+    generated = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert (ROOT / "docs/reference/inventory.md").read_text() == generated, (
         f"{' '.join(command[1:])} makes it anew"
     )
 
 
 @pytest.mark.parametrize("folder", ["", "cluster-store"])
-def test_the_page_of_playbooks_is_made_of_their_docstrings(folder):
+def test_playbooks_page_matches_generator_output(folder):
     command = (sys.executable, "scripts/playbooks_page.py", folder)
-    made = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    assert (ROOT / "docs" / folder / "playbooks.md").read_text() == made, (
+    generated = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert (ROOT / "docs" / folder / "playbooks.md").read_text() == generated, (
         f"{' '.join(command[1:])} makes it anew"
     )
 
 
-def keys_of(schema, part, above):
-    """Every key that an inventory may have, as the reference names it."""
+def iter_schema_keys(schema, part, prefix):
+    """Yield every key that an inventory may have, as the reference names it."""
     for choice in (part, *part.get("anyOf", ())):
         if "items" in choice:
-            yield from keys_of(schema, choice["items"], above)
-        its = schema["$defs"][choice["$ref"].rpartition("/")[2]] if "$ref" in choice else choice
-        for name, below in its.get("properties", {}).items():
-            yield (path := f"{above}{name}")
-            yield from keys_of(schema, below, f"{path}.")
-        for below in its.get("patternProperties", {}).values():
-            yield from keys_of(schema, below, f"{above}{'IMAGE' if 'archives' in above else 'NAME'}.")
+            yield from iter_schema_keys(schema, choice["items"], prefix)
+        definition = schema["$defs"][choice["$ref"].rpartition("/")[2]] if "$ref" in choice else choice
+        for name, child in definition.get("properties", {}).items():
+            yield (path := f"{prefix}{name}")
+            yield from iter_schema_keys(schema, child, f"{path}.")
+        for child in definition.get("patternProperties", {}).values():
+            yield from iter_schema_keys(
+                schema, child, f"{prefix}{'IMAGE' if 'archives' in prefix else 'NAME'}."
+            )
 
 
-def test_the_inventory_reference_has_every_key_that_is_taken():
+def test_inventory_reference_documents_every_schema_key():
     schema = inventory_sections.GivenInventory.model_json_schema()
-    told = set(re.findall(r"^- `([\w.]+):", (ROOT / "docs/reference/inventory.md").read_text(), re.M))
+    documented = set(re.findall(r"^- `([\w.]+):", (ROOT / "docs/reference/inventory.md").read_text(), re.M))
     # What all hosts have in common is told once.
     common = {f"hosts.NAME.{name}" for name in ("key", "known_hosts", "jump", "proxy_command")}
     # So are the keys of a policy's selectors, and those of a peer.
-    taken = {re.sub(r"^policy\.allow\.to", "policy.allow.from", key) for key in keys_of(schema, schema, "")}
-    taken -= {
-        key for key in taken if re.match(r"policy\.(from|allow\.from\.(label|project|service|name))", key)
+    accepted = {
+        re.sub(r"^policy\.allow\.to", "policy.allow.from", key)
+        for key in iter_schema_keys(schema, schema, "")
     }
-    groups = {name for name in taken if any(key.startswith(f"{name}.") for key in taken)}
-    assert taken - groups - common == told & taken - groups
-    assert told - taken == {"store.options.log_level", "images.archives.IMAGE"}
+    accepted -= {
+        key for key in accepted if re.match(r"policy\.(from|allow\.from\.(label|project|service|name))", key)
+    }
+    groups = {name for name in accepted if any(key.startswith(f"{name}.") for key in accepted)}
+    assert accepted - groups - common == documented & accepted - groups
+    assert documented - accepted == {"store.options.log_level", "images.archives.IMAGE"}
 
 
-def test_the_page_of_all_tasks_is_what_they_tell_of_themselves():
-    """`python -m overweave.cli.reference > docs/reference/tasks.md` makes it."""
-    assert (ROOT / "docs/reference/tasks.md").read_text() == reference.page(collect(ROOT))
+def test_task_reference_matches_generator_output():
+    """`python -m overweave.cli.shell.reference > docs/reference/tasks.md` makes it."""
+    assert (ROOT / "docs/reference/tasks.md").read_text() == reference.render_task_reference(collect(ROOT))
 
 
-def test_the_page_of_all_tasks_has_each_option_with_its_help():
+def test_task_reference_includes_help_of_every_option():
     tasks = collect(ROOT)
-    _, shared, *sections = reference.page(tasks).split("\n## ")
-    own = {section.partition("\n")[0]: section for section in sections}
+    _, shared, *sections = reference.render_task_reference(tasks).split("\n## ")
+    section_by_task = {section.partition("\n")[0]: section for section in sections}
     missing = [
         (context.name, arg.names[0])
         for context in tasks.to_contexts()
         for arg in context.args.values()
-        if (arg.help or "").replace("`fab ", "`overweave ") not in own[context.name] + shared
+        if (arg.help or "").replace("`fab ", "`overweave ") not in section_by_task[context.name] + shared
     ]
     assert missing == []
 
 
-def test_pages_call_the_program_by_one_name():
+def test_only_fabfile_page_uses_fab_as_command_name():
     pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "vagrant/README.md"]
     assert [page.name for page in pages if re.search(r"\bfab\s+[a-z]", page.read_text())] == ["fabfile.md"]
 
 
-def test_every_task_has_an_example_that_begins_with_its_own_name():
+def test_every_task_docstring_has_example_invoking_that_task():
     tasks = collect(ROOT)
     for name in tasks.task_names:
         text = tasks[name].__doc__ or ""
@@ -117,7 +122,7 @@ def test_every_task_has_an_example_that_begins_with_its_own_name():
         assert examples == [f"fab {name}"], name
 
 
-def test_what_is_written_of_exit_codes_is_what_the_errors_have():
+def test_documented_exit_codes_match_error_classes():
     codes = {
         str(cls.exit_code)
         for cls in vars(errors).values()

@@ -1,6 +1,6 @@
-"""Every command of ours that is written anywhere is taken by the command line, and is run on real hosts.
+"""Tests that every documented command parses, and that a lab test runs it on real hosts.
 
-What the output beside it looks like is held by the lab tests, which run the same tasks.
+The output shown beside a command is checked by the lab tests, which run the same tasks.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ import pytest
 from fabric.main import Fab
 from invoke.exceptions import Exit, ParseError
 
-from overweave.cli.collection import collect
-from overweave.cli.executor import FleetExecutor
+from overweave.cli.execution.executor import FleetExecutor
+from overweave.cli.shell.collection import collect
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted(
@@ -29,23 +29,27 @@ PAGES = sorted(
         ROOT / "scripts/demo",
     )
 )
-LINE = re.compile(r"^(?: {2,}|\t)?(?:\$ )?((?:fab|overweave) [a-z-].*)$", re.MULTILINE)
+BLOCK_COMMAND = re.compile(r"^(?: {2,}|\t)?(?:\$ )?((?:fab|overweave) [a-z-].*)$", re.MULTILINE)
 """A command as it is typed: at a prompt or in a block by itself."""
-INLINE = re.compile(r"`((?:fab|overweave)\s[^`]+)`")
-END = re.compile(r"\s{2,}|\s#\s|\s[|>&;]|;")
+INLINE_COMMAND = re.compile(r"`((?:fab|overweave)\s[^`]+)`")
+COMMAND_END = re.compile(r"\s{2,}|\s#\s|\s[|>&;]|;")
 """Where another command, or a remark, begins."""
 
 
-def typed(text: str) -> set[str]:
-    return {END.split(line)[0].strip() for line in LINE.findall(text) if not line.startswith("overweave:")}
+def find_block_commands(text: str) -> set[str]:
+    return {
+        COMMAND_END.split(line)[0].strip()
+        for line in BLOCK_COMMAND.findall(text)
+        if not line.startswith("overweave:")
+    }
 
 
-def told(text: str) -> set[str]:
-    return {END.split(" ".join(code.split()))[0].strip() for code in INLINE.findall(text)}
+def find_inline_commands(text: str) -> set[str]:
+    return {COMMAND_END.split(" ".join(code.split()))[0].strip() for code in INLINE_COMMAND.findall(text)}
 
 
 class CommandLine:
-    """What the program makes of a command before it does anything."""
+    """A parser that reads a command as the program does, without running it."""
 
     def __init__(self) -> None:
         self.collection = collect(ROOT)
@@ -79,29 +83,31 @@ def line():
 
 @pytest.fixture(scope="module")
 def lab_tests():
-    """Their text, without the two that name every task, and that of the test on virtual machines."""
-    texts = (path.read_text() for path in (ROOT / "tests/lab").glob("*.py"))
-    names_all = r"\ndef (test_the_list_of_tasks|test_every_task_tells).*?(?=\n\n\n)"
-    # Its words as one of Python has them.
+    """The source of the lab tests and the Vagrant test, without the two tests that name every task."""
+    source = "".join(path.read_text() for path in (ROOT / "tests/lab").glob("*.py"))
+    names_all = r"\ndef (test_task_list_is_complete|test_task_help_shows_inventory_option).*?(?=\n\n\n)"
+    source, removed = re.subn(names_all, "", source, flags=re.DOTALL)
+    assert removed == 2
+    # Quoted like the arguments in a Python test.
     script = " ".join(f'"{word}"' for word in (ROOT / "scripts/test-vagrant").read_text().split())
-    return "".join(re.sub(names_all, "", text, flags=re.DOTALL) for text in texts) + script
+    return source + script
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_every_command_that_is_written_is_taken_and_is_run_by_a_lab_test(page, line, lab_tests):
-    assert wrong_commands((ROOT / page).read_text(), line, lab_tests) == []
+def test_documented_commands_parse_and_are_covered_by_lab_tests(page, line, lab_tests):
+    assert find_command_problems((ROOT / page).read_text(), line, lab_tests) == []
 
 
-def test_so_is_every_command_in_the_help_of_a_task(line, lab_tests):
+def test_task_help_commands_parse_and_are_covered_by_lab_tests(line, lab_tests):
     text = "\n".join(inspect.getdoc(line.collection[name]) for name in sorted(line.names))
-    assert wrong_commands(text, line, lab_tests) == []
+    assert find_command_problems(text, line, lab_tests) == []
 
 
-def wrong_commands(text, line, lab_tests):
+def find_command_problems(text, line, lab_tests):
     wrong = []
-    for command in sorted(typed(text) | told(text)):
+    for command in sorted(find_block_commands(text) | find_inline_commands(text)):
         words = command.split()
-        if command in told(text) and len(words) == 2 and not words[1].startswith("-"):
+        if command in find_inline_commands(text) and len(words) == 2 and not words[1].startswith("-"):
             # The name of a task in a sentence stands without what the task needs.
             tasks, options = [words[1]], set()
             if words[1] not in line.names:
@@ -125,15 +131,15 @@ def wrong_commands(text, line, lab_tests):
     return wrong
 
 
-def test_commands_are_found_where_they_are_written():
+def test_commands_are_extracted_from_blocks_and_inline_code():
     page = """
     $ fab preflight -H host1,host2 | less
     fab trace web db     # containers by name
     overweave: a message, not a command
 Say `fab\n  repair --gone ADDRESS`; then `fab status`.
 """
-    assert typed(page) == {"fab preflight -H host1,host2", "fab trace web db"}
-    assert told(page) == {"fab repair --gone ADDRESS", "fab status"}
+    assert find_block_commands(page) == {"fab preflight -H host1,host2", "fab trace web db"}
+    assert find_inline_commands(page) == {"fab repair --gone ADDRESS", "fab status"}
 
 
 @pytest.mark.parametrize(
@@ -144,6 +150,6 @@ Say `fab\n  repair --gone ADDRESS`; then `fab status`.
         ("fab trace web", "'trace' did not receive required positional arguments: 'target'"),
     ],
 )
-def test_a_command_that_is_not_taken_is_seen(line, command, why):
+def test_invalid_command_raises_parse_error(line, command, why):
     with pytest.raises(ParseError, match=re.escape(why)):
         line.parse(command)

@@ -16,20 +16,20 @@ BLOCKS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 @pytest.fixture(scope="module")
 def written():
-    """All names that the page's code makes, in its order."""
+    """The namespace that results from running the page's code blocks in order."""
     names = {}
     for block in BLOCKS:
         exec(compile(block, "docs/contributing/extend.md", "exec"), names)
     return names
 
 
-def test_the_check_of_the_page_passes_the_test_of_the_page(written):
+def test_example_check_passes_example_test(written):
     tests = [it for name, it in written.items() if name.startswith("test_")]
     assert len(tests) == 1
     tests[0]()
 
 
-def test_the_test_of_the_page_can_fail(written):
+def test_example_test_fails_when_example_check_is_broken(written):
     broken = BLOCKS[0].replace("version != known[first]", "False")
     assert broken != BLOCKS[0]
     names = dict(written)
@@ -39,20 +39,20 @@ def test_the_test_of_the_page_can_fail(written):
         names["test_engines_of_different_versions_are_reported"]()
 
 
-def test_the_rule_of_the_page_is_made_of_signs_that_rules_know(written):
+def test_example_rule_uses_only_known_symptoms(written):
     rule = written["SLOW_NAMES"]
     assert isinstance(rule, Rule)
-    known = {sign for its in RULES for sign in its.signs | its.but}
+    known = {sign for builtin_rule in RULES for sign in builtin_rule.signs | builtin_rule.but}
     assert rule.signs | rule.but <= known
 
 
-def test_the_backend_of_the_page_is_the_one_of_the_conformance_suite():
+def test_example_backend_matches_conformance_suite_backend():
     (shown,) = re.findall(r"^```py\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
     imports, found, rest = (ROOT / "tests/lab/minimal_backend.py").read_text().partition(shown)
     assert (found, rest, "\ndef " in imports) == (shown, "", False)
 
 
-def test_every_file_that_the_page_names_is_there():
+def test_paths_named_in_extend_page_exist():
     named = set(re.findall(r"`((?:src|tests|docs|scripts)/[\w./-]+)`", PAGE))
     assert named
     inside = re.findall(r"`((?:core|inventory|remote|overlay|backends|cli)/[\w./-]*)`", PAGE)

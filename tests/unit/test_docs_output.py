@@ -1,4 +1,4 @@
-"""What the pages show of findings and causes is in the words of the code: what changed there is stale."""
+"""Tests that the findings and causes shown in the docs still match the messages in the source."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 PAGES = ("README.md", "docs/troubleshooting.md", "docs/doctor.md")
-PART = re.compile(r"^ *(?:(?:ERROR|WARNING|NOTE) +[\w ]+?: |cause: [\w <>-]+: |why: |fix: )(.*)$")
-RULE = re.compile(r"`.*`, table \w+ \(\w+\), drops ")
-ENOUGH = 10
-"""Letters that a text has to have beside what is filled in, to be taken for the one that was said."""
+FINDING_LINE = re.compile(r"^ *(?:(?:ERROR|WARNING|NOTE) +[\w ]+?: |cause: [\w <>-]+: |why: |fix: )(.*)$")
+FIREWALL_RULE_LINE = re.compile(r"`.*`, table \w+ \(\w+\), drops ")
+MIN_LITERAL_LETTERS = 10
+"""Letters that a source string needs, besides its placeholders, to count as a match."""
 
 
 @cache
-def texts():
-    """The texts of the code, as (longest part, a pattern in which what is filled in may be anything)."""
+def collect_message_patterns():
+    """Return each source string as its longest literal part and a regex with wildcards for placeholders."""
     found = set()
     for path in (ROOT / "src/overweave").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
@@ -30,34 +30,42 @@ def texts():
                     parts = re.sub(r"\{\w*\}", "\0\0", text).split("\0")
                 case _:
                     continue
-            if sum(len(re.sub(r"\W", "", part)) for part in parts) >= ENOUGH:
+            if sum(len(re.sub(r"\W", "", part)) for part in parts) >= MIN_LITERAL_LETTERS:
                 found.add((max(parts, key=len), "".join(re.escape(part) or ".+?" for part in parts)))
     return found
 
 
-def shown(text):
-    """The parts of findings in a page's blocks, each on one line again."""
+def extract_findings(text):
+    """Return the parts of the findings in a page's blocks, with wrapped lines joined."""
     joined = re.sub(r"\n {12,}(?!why:|fix:)", " ", text)
-    return [match[1] for line in joined.splitlines() if (match := PART.match(line))]
+    return [match[1] for line in joined.splitlines() if (match := FINDING_LINE.match(line))]
 
 
-def known(said):
-    """Whether a text of the code begins it: some are put together of several."""
-    said = said.removeprefix("nft ")
+def is_source_message(message):
+    """Return whether a source string matches the start of ``message``; some messages join several strings."""
+    message = message.removeprefix("nft ")
     # The program prints commands with the name by which it was called.
-    forms = {said, said.replace("`overweave ", "`fab ")}
-    return any(part in form and re.match(pattern, form) for form in forms for part, pattern in texts())
+    forms = {message, message.replace("`overweave ", "`fab ")}
+    return any(
+        part in form and re.match(pattern, form)
+        for form in forms
+        for part, pattern in collect_message_patterns()
+    )
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_findings_in_a_page_are_in_the_words_of_the_code(page):
-    said = [text for text in shown((ROOT / page).read_text()) if not RULE.match(text)]
-    assert said
-    assert [text for text in said if not known(text)] == []
+def test_documented_findings_match_source_messages(page):
+    findings = [
+        text for text in extract_findings((ROOT / page).read_text()) if not FIREWALL_RULE_LINE.match(text)
+    ]
+    assert findings
+    assert [text for text in findings if not is_source_message(text)] == []
 
 
-def test_a_text_that_is_not_the_codes_is_seen():
-    (said,) = shown("    ERROR   host1: no FDB entry for db on host2 (10.211.0.6 on overweave)\n")
-    assert known(said)
-    assert not known("no forwarding line for db on host2 (10.211.0.6 on overweave)")
-    assert not known("the gossip is broken: host1, host2 | host3")
+def test_finding_text_missing_from_source_is_detected():
+    (finding,) = extract_findings(
+        "    ERROR   host1: no FDB entry for db on host2 (10.211.0.6 on overweave)\n"
+    )
+    assert is_source_message(finding)
+    assert not is_source_message("no forwarding line for db on host2 (10.211.0.6 on overweave)")
+    assert not is_source_message("the gossip is broken: host1, host2 | host3")

@@ -1,4 +1,5 @@
-"""Every error ends with the next thing to do: its own, that of its kind, or that of whoever catches it."""
+"""Tests that every error ends with a hint: its own, its class's default, or one from the code that catches
+it."""
 
 from __future__ import annotations
 
@@ -18,43 +19,51 @@ from overweave.core.errors import (
 )
 
 SOURCE = Path(__file__).parents[2] / "src/overweave"
-KINDS = {
+ERROR_CLASSES = {
     name: kind
     for name, kind in vars(errors).items()
     if isinstance(kind, type) and issubclass(kind, OverweaveError)
 }
-COMPOSED = {"FleetError", "Interrupted"}
-"""Its parts have theirs, and nobody is told what to do behind Ctrl-C."""
-CAUGHT = {
-    # cli/store.py and backup/on_hosts.py say which file, and what to name instead.
+EXEMPT_ERRORS = {"FleetError", "Interrupted"}
+"""The parts of a `FleetError` have their own hints, and Ctrl-C needs none."""
+CAUGHT_ERROR_COUNTS = {
+    # cli/commands/store.py and backup/on_hosts.py say which file, and what to name instead.
     "backends/cluster_store/backup/format.py": 2,
     "remote/facts/store/snapshot.py": 2,
     # A host that can't take part is a value: its message alone is told in the report.
     "remote/facts/between/measure.py": 1,
     "overlay/proof/agents.py": 1,
 }
-"""How many of a module never reach anybody as they are."""
+"""The number of errors in each module that are caught before they reach the user."""
 
 
-def without(text):
-    """Names and lines of errors that are made without a hint."""
+def find_errors_without_hint(text):
+    """Yield the class name and line of each error that is created without a hint."""
     for node in ast.walk(ast.parse(text)):
         if not isinstance(node, ast.Call) or any(word.arg in ("hint", None) for word in node.keywords):
             continue
         name = getattr(node.func, "id", getattr(node.func, "attr", ""))
-        if name in KINDS.keys() - COMPOSED and not KINDS[name].usual_hint:
+        if name in ERROR_CLASSES.keys() - EXEMPT_ERRORS and not ERROR_CLASSES[name].usual_hint:
             yield name, node.lineno
 
 
-def test_no_error_leaves_anybody_without_a_next_step():
-    found = {str(path.relative_to(SOURCE)): list(without(path.read_text())) for path in SOURCE.rglob("*.py")}
-    assert {name: errors for name, errors in found.items() if len(errors) != CAUGHT.get(name, 0)} == {}
+def test_every_user_facing_error_has_hint():
+    found = {
+        str(path.relative_to(SOURCE)): list(find_errors_without_hint(path.read_text()))
+        for path in SOURCE.rglob("*.py")
+    }
+    assert CAUGHT_ERROR_COUNTS.keys() <= found.keys()
+    assert {
+        name: errors for name, errors in found.items() if len(errors) != CAUGHT_ERROR_COUNTS.get(name, 0)
+    } == {}
 
 
-def test_an_error_without_a_hint_is_seen():
-    assert list(without("raise Refused('no')\nraise Refused('no', hint='x')")) == [("Refused", 1)]
-    assert list(without("raise errors.UsageError('no')")) == [("UsageError", 1)]
-    assert list(without("raise StoreError('no')")) == []
+def test_scanner_detects_error_without_hint():
+    assert list(find_errors_without_hint("raise Refused('no')\nraise Refused('no', hint='x')")) == [
+        ("Refused", 1)
+    ]
+    assert list(find_errors_without_hint("raise errors.UsageError('no')")) == [("UsageError", 1)]
+    assert list(find_errors_without_hint("raise StoreError('no')")) == []
 
 
 @pytest.mark.parametrize(
@@ -83,5 +92,5 @@ def test_an_error_without_a_hint_is_seen():
         (InventoryError("hosts", "is odd", hint="x"), "hosts: is odd\n  -> x"),
     ],
 )
-def test_a_kind_has_a_next_step_of_its_own_where_nobody_knows_a_better_one(error, said):
+def test_error_class_default_hint_applies_unless_overridden(error, said):
     assert str(error) == said

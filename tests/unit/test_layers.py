@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 import sys
+from collections import Counter
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -22,10 +23,11 @@ LAYERS = (
     {"cli"},
 )
 """Bottom to top: a folder imports from those below it, and never from one beside it."""
-MOST = 12
+MAX_ROOT_ENTRIES = 12
 """Entries of the package's root: each is a subject that a user would name."""
+MAX_MODULES_PER_FOLDER = 30
 
-EDGE = {
+THIRD_PARTY_IMPORTERS = {
     "paramiko": ("remote/ssh/", "remote/clients/"),
     "docker": ("remote/clients/",),
     "consul": ("remote/clients/",),
@@ -50,7 +52,7 @@ def parse_module(module):
 
 
 @cache
-def nodes(module):
+def parse_imports_and_attributes(module):
     every = ast.walk(parse_module(module))
     return [node for node in every if isinstance(node, ast.Import | ast.ImportFrom | ast.Attribute)]
 
@@ -64,10 +66,13 @@ def walk_run_time_code(node):
             yield from walk_run_time_code(child)
 
 
-def imports(module, *, at_run_time=False):
-    """(whether it is ours, what) for every import of a module, ours as in ``remote/facts/engine``."""
+def iter_imports(module, *, at_run_time=False):
+    """Yield (is internal, name) for each import of a module. Internal names look like
+    ``remote/facts/docker/engine``."""
     package = module.split("/")[:-1]
-    for node in walk_run_time_code(parse_module(module)) if at_run_time else nodes(module):
+    for node in (
+        walk_run_time_code(parse_module(module)) if at_run_time else parse_imports_and_attributes(module)
+    ):
         if isinstance(node, ast.Import):
             found = [(0, alias.name) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
@@ -85,32 +90,37 @@ def imports(module, *, at_run_time=False):
                 yield False, first
 
 
-def layer(path):
+def find_layer_index(path):
     return next((i for i, folders in enumerate(LAYERS) if path.split("/")[0] in folders), -1)
 
 
-def test_the_root_has_few_entries_and_each_folder_a_layer():
-    there = {path.name for path in SOURCE.iterdir()} - {"__pycache__"}
-    assert len(there) <= MOST
-    assert there == {"__init__.py", "py.typed"} | {name for folders in LAYERS for name in folders}
+def test_package_root_is_small_and_every_folder_has_layer():
+    entries = {path.name for path in SOURCE.iterdir()} - {"__pycache__"}
+    assert len(entries) <= MAX_ROOT_ENTRIES
+    assert entries == {"__init__.py", "py.typed"} | {name for folders in LAYERS for name in folders}
 
 
-def test_imports_go_down():
+def test_no_folder_has_too_many_modules():
+    counts = Counter(module.rpartition("/")[0] for module in MODULES if not module.endswith("__init__"))
+    assert {folder: count for folder, count in counts.items() if count > MAX_MODULES_PER_FOLDER} == {}
+
+
+def test_modules_import_only_from_lower_layers():
     upward = [
-        (module, what)
+        (module, imported)
         for module in MODULES
-        for ours, what in imports(module)
-        if ours
+        for is_internal, imported in iter_imports(module)
+        if is_internal
         and "/" in module
-        and what.split("/")[0] != module.split("/")[0]
-        and layer(what) >= layer(module)
+        and imported.split("/")[0] != module.split("/")[0]
+        and find_layer_index(imported) >= find_layer_index(module)
     ]
     assert upward == []
 
 
 def list_loaded_modules(module, known):
     """Yield the modules that a module imports at run time, with the packages that Python loads for them."""
-    for ours, what in imports(module, at_run_time=True):
+    for ours, what in iter_imports(module, at_run_time=True):
         parts = what.split("/") if ours else []
         prefixes = ("/".join(parts[:length]) for length in range(1, len(parts) + 1))
         found = [name for prefix in prefixes for name in (prefix, f"{prefix}/__init__") if name in known]
@@ -133,58 +143,72 @@ def test_backend_interface_imports_no_implementation():
     implementations = [
         (name, what)
         for name in ("backend", "data_path", "removal")
-        for _, what in imports(f"overlay/interface/{name}", at_run_time=True)
+        for _, what in iter_imports(f"overlay/interface/{name}", at_run_time=True)
         if what.startswith("overlay/") and not what.startswith(allowed)
     ]
     assert implementations == []
 
 
 def test_package_does_not_import_the_former_backend_module():
-    assert [m for m in MODULES for _, what in imports(m) if f"{what}/".startswith("overlay/backend/")] == []
+    assert [
+        m for m in MODULES for _, what in iter_imports(m) if f"{what}/".startswith("overlay/backend/")
+    ] == []
 
 
-def test_third_parties_stay_at_the_edge():
+def test_third_party_imports_are_confined_to_allowed_modules():
     strays = [
-        (module, what)
+        (module, imported)
         for module in MODULES
-        for ours, what in imports(module)
-        if not ours and what in EDGE and not module.startswith(EDGE[what])
+        for is_internal, imported in iter_imports(module)
+        if not is_internal
+        and imported in THIRD_PARTY_IMPORTERS
+        and not module.startswith(THIRD_PARTY_IMPORTERS[imported])
     ]
     assert strays == []
 
 
-def test_third_parties_are_all_known():
-    found = {what for m in MODULES for ours, what in imports(m) if not ours} - set(sys.stdlib_module_names)
-    assert found <= set(EDGE)
+def test_every_third_party_import_is_allowlisted():
+    found = {imported for m in MODULES for is_internal, imported in iter_imports(m) if not is_internal} - set(
+        sys.stdlib_module_names
+    )
+    assert found <= set(THIRD_PARTY_IMPORTERS)
 
 
 BETWEEN_BACKENDS = ("backends/choice", "hosts/migrate/")
-"""They choose a backend, or move a fleet from one to another."""
-WANTED = ("core/model", "inventory/")
+"""Modules that choose a backend, or move a fleet from one to another."""
+DESIRED_STATE_MODULES = ("core/model", "inventory/")
 """The inventory has keys for each backend, and the wanted state has their values."""
-QUESTIONS = {
-    "in_swarm": (*BETWEEN_BACKENDS, *WANTED, "backends/swarm/"),
-    "has_store": (*WANTED, "backends/cluster_store/"),
-    "in_etcd": (*BETWEEN_BACKENDS, *WANTED, "backends/cluster_store/"),
+BACKEND_ATTRIBUTE_READERS = {
+    "in_swarm": (*BETWEEN_BACKENDS, *DESIRED_STATE_MODULES, "backends/swarm/"),
+    "has_store": (*DESIRED_STATE_MODULES, "backends/cluster_store/"),
+    "is_etcd": (*BETWEEN_BACKENDS, *DESIRED_STATE_MODULES, "backends/cluster_store/"),
     "backend": (
         *BETWEEN_BACKENDS,
-        *WANTED,
+        *DESIRED_STATE_MODULES,
         "backends/",
         "overlay/interface/lookup",
-        "cli/fleet",
-        "cli/runner",
+        "cli/execution/fleet",
+        "cli/execution/runner",
         "cli/report/new_inventory",
     ),
 }
 """Attributes that tell which backend is in use, and who may read them."""
 
 
-def test_only_a_backend_knows_which_one_is_in_use():
+def test_rules_name_only_existing_modules_and_attributes():
+    prefixes = set().union(*THIRD_PARTY_IMPORTERS.values(), *BACKEND_ATTRIBUTE_READERS.values())
+    assert {prefix for prefix in prefixes if not any(m.startswith(prefix) for m in MODULES)} == set()
+    used = {getattr(node, "attr", "") for module in MODULES for node in parse_imports_and_attributes(module)}
+    assert {*BACKEND_ATTRIBUTE_READERS, "managers", "noun"} - used == set()
+
+
+def test_shared_code_reads_no_backend_identifying_attributes():
     asked = [
         (module, node.attr)
         for module in MODULES
-        for node in nodes(module)
-        if isinstance(node, ast.Attribute) and not module.startswith(QUESTIONS.get(node.attr, ""))
+        for node in parse_imports_and_attributes(module)
+        if isinstance(node, ast.Attribute)
+        and not module.startswith(BACKEND_ATTRIBUTE_READERS.get(node.attr, ""))
     ]
     assert asked == []
 
@@ -192,18 +216,17 @@ def test_only_a_backend_knows_which_one_is_in_use():
 DATA_PATH_READS = {
     # These fill in the inventory's `routed:` key, or refuse it.
     ("inventory/build", "wanted.routed"),
-    ("cli/fleet", "chosen.routed"),
+    ("cli/execution/fleet", "chosen.routed"),
     ("overlay/driver/data_path", "fleet.routed"),
     # These facts hold the value.
-    ("remote/facts/engine", "self.routed"),
+    ("remote/facts/docker/engine", "self.routed"),
     ("remote/facts/host", "self.routed"),
     ("remote/facts/live", "host.routed"),
     # Backends of other packages may still set this flag.
     ("overlay/backend", "self.overlay_driver"),
-    # Only the word is the same: whether the kernel follows the tunnel's routes, and the name of a check.
+    # Only the word is the same: whether the kernel follows the tunnel's routes.
     ("overlay/doctor/tunnel", "tunnel.routed"),
     ("overlay/tunnel/move", "t.routed"),
-    ("overlay/preflight/checks", "network.routed"),
 }
 """Every read of `.routed` and `.overlay_driver` in shared code. Other code asks a `DataPath`."""
 
@@ -213,17 +236,17 @@ def test_shared_code_does_not_test_for_a_routed_network():
         (module, ast.unparse(node))
         for module in MODULES
         if not module.startswith(("agent/", "backends/routed/", "backends/choice"))
-        for node in nodes(module)
+        for node in parse_imports_and_attributes(module)
         if isinstance(node, ast.Attribute) and node.attr in ("routed", "overlay_driver")
     }
     assert reads == DATA_PATH_READS
 
 
-def test_only_a_backend_asks_for_managers_or_compares_nouns():
+def test_shared_code_neither_reads_managers_nor_compares_backend_nouns():
     asked = [
         (module, line)
         for module in MODULES
-        if not module.startswith((*BETWEEN_BACKENDS, *WANTED, "backends/"))
+        if not module.startswith((*BETWEEN_BACKENDS, *DESIRED_STATE_MODULES, "backends/"))
         for line in re.findall(
             r"fleet\.managers.*|noun\W* (?:[=!]=|in) .*", (SOURCE / f"{module}.py").read_text()
         )
@@ -231,28 +254,30 @@ def test_only_a_backend_asks_for_managers_or_compares_nouns():
     assert asked == []
 
 
-def test_shared_code_opens_no_client_of_a_store():
+def test_shared_code_imports_no_store_client():
     clients = ("remote/clients/consul", "remote/clients/etcd")
-    users = {module for module in MODULES for _, what in imports(module) if what.startswith(clients)}
+    users = {module for module in MODULES for _, what in iter_imports(module) if what.startswith(clients)}
     assert {m for m in users if not m.startswith("remote/")} == {"backends/cluster_store/connection"}
 
 
-def test_only_a_session_changes_its_fields():
+def test_session_fields_are_not_assigned_from_outside():
     assigned = [
         (module, ast.unparse(node))
         for module in MODULES
-        for node in nodes(module)
+        for node in parse_imports_and_attributes(module)
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
         if ast.unparse(node.value).rpartition(".")[2] == "session"
     ]
     assert assigned == []
 
 
-def test_only_tasks_import_a_backend():
+def test_only_cli_migration_and_backend_choice_import_backends():
     foreign = [
-        (module, what)
+        (module, imported)
         for module in MODULES
-        for ours, what in imports(module)
-        if ours and what.startswith("backends/") and what.split("/")[:2] != module.split("/")[:2]
+        for is_internal, imported in iter_imports(module)
+        if is_internal
+        and imported.startswith("backends/")
+        and imported.split("/")[:2] != module.split("/")[:2]
     ]
     assert [pair for pair in foreign if not pair[0].startswith((*BETWEEN_BACKENDS, "cli/"))] == []

@@ -6,27 +6,27 @@ import ast
 import re
 from pathlib import Path
 
-from tests.unit.cli.test_options import CONTEXT
+from tests.unit.cli.execution.test_options import CONTEXT
 
-from overweave.cli import catalogue
-from overweave.cli.inventory import inventory_example
-from overweave.inventory.load import read_text
+from overweave.cli.commands.inventory import inventory_example
+from overweave.cli.shell import catalogue
+from overweave.inventory.load import load_piped_inventory
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src/overweave"
-OF_CHECKOUT = re.compile(
+CHECKOUT_ONLY_PATH = re.compile(
     r"(?<![\w/.-])(?:(?:docs|scripts|playbooks|tests|benchmarks|vagrant|src)/[\w./-]*"
     r"|inventory/example\.yml|[\w-]+\.md\b|README|CHANGELOG)"
 )
-KNOWN = {
+ALLOWED_MENTIONS = {
     # Its error says that --vagrant needs a checkout.
-    ("cli/fleet.py", "vagrant/Vagrantfile"),
+    ("cli/execution/fleet.py", "vagrant/Vagrantfile"),
     # The pattern that removes such names from the example.
-    ("cli/inventory.py", "docs/"),
+    ("cli/commands/inventory.py", "docs/"),
 }
 
 
-def texts(source):
+def extract_string_literals(source):
     """The strings of a module, without its docstrings."""
     nodes = list(ast.walk(ast.parse(source)))
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
@@ -34,34 +34,43 @@ def texts(source):
     return "\n".join(node.value for node in constants if isinstance(node.value, str))
 
 
-def test_no_message_help_or_template_names_one():
+def test_messages_help_and_templates_name_no_checkout_only_files():
     shown = {
         **{
-            path: texts(path.read_text())
+            path: extract_string_literals(path.read_text())
             for path in (*PACKAGE.rglob("*.py"), *PACKAGE.glob("cli/playbooks/*.py"))
         },
         **{
             path: re.sub(r"(?m)^\s*(#|//).*", "", path.read_text())
-            for path in (*PACKAGE.glob("core/templates/*"), *PACKAGE.glob("cli/report/page/*"))
-            if path.is_file() and path.name != "example.yml"
+            for path in PACKAGE.rglob("*")
+            if path.is_file()
+            and "__pycache__" not in path.parts
+            and path.suffix != ".py"
+            and path.name != "example.yml"
         },
-        catalogue.FILE: catalogue.FILE.read_text().replace("\\n", " "),
+        catalogue.CATALOGUE_FILE: catalogue.CATALOGUE_FILE.read_text().replace("\\n", " "),
     }
+    assert {path.suffix for path in shown} >= {".py", ".sh", ".pl", ".j2", ".js", ".yml"}
     found = {
         (str(path.relative_to(PACKAGE)), name)
         for path, text in shown.items()
-        for name in OF_CHECKOUT.findall(text)
+        for name in CHECKOUT_ONLY_PATH.findall(text)
     }
-    assert found == KNOWN
+    assert found == ALLOWED_MENTIONS
 
 
-def test_the_example_is_printed_whole_and_names_none(capsys):
+def test_printed_inventory_example_is_complete_without_checkout_paths(capsys):
     inventory_example(CONTEXT)
     printed = capsys.readouterr().out
-    assert OF_CHECKOUT.findall(printed) == []
-    assert read_text(printed.encode()) == read_text((ROOT / "inventory/example.yml").read_bytes())
+    assert CHECKOUT_ONLY_PATH.findall(printed) == []
+    assert load_piped_inventory(printed.encode()) == load_piped_inventory(
+        (ROOT / "inventory/example.yml").read_bytes()
+    )
 
 
-def test_such_names_are_seen():
+def test_scanner_finds_checkout_paths_outside_docstrings():
     source = '"""See docs/a.md."""\nraise E(f"{x}: see docs/b.md", hint="run scripts/setup; /usr/src/x")'
-    assert sorted(OF_CHECKOUT.findall(texts(source))) == ["docs/b.md", "scripts/setup"]
+    assert sorted(CHECKOUT_ONLY_PATH.findall(extract_string_literals(source))) == [
+        "docs/b.md",
+        "scripts/setup",
+    ]

@@ -1,4 +1,4 @@
-"""What `pipx install` takes, a wheel, an sdist and a git URL, is whole and has all tasks of the checkout."""
+"""Tests that the wheel, sdist and git URL that `pipx install` accepts are complete and have all tasks."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src/overweave"
 
 
-def files():
-    """Of the package, as they have to be in an archive."""
+def list_package_files():
+    """Return the package's file paths as they must appear in an archive."""
     folders = os.walk(PACKAGE, followlinks=True)
     found = (Path(folder, name) for folder, _, names in folders for name in names)
     return {path.relative_to(ROOT / "src").as_posix() for path in found if path.suffix != ".pyc"}
@@ -67,25 +67,25 @@ def install(tmp_path):
     """Install the package into a new environment, beside the other packages of this one, which
     need no download. Returns a function that runs its programs, far from the checkout."""
 
-    def installed(what):
-        there = tmp_path / "venv"
-        venv.create(there, with_pip=False)
-        (site,) = there.glob("lib/python3*/site-packages")
+    def installed(requirement):
+        venv_folder = tmp_path / "venv"
+        venv.create(venv_folder, with_pip=False)
+        (site,) = venv_folder.glob("lib/python3*/site-packages")
         # Its path alone: the links to the checkout that are in there are not followed.
         (site / "others.pth").write_text(sysconfig.get_path("purelib"))
         options = ("--quiet", "--no-deps", "--no-index", "--no-build-isolation", "--no-compile")
-        pip = (sys.executable, "-m", "pip", "--python", str(there / "bin/python"))
-        subprocess.run((*pip, "install", *options, what), check=True)
+        pip = (sys.executable, "-m", "pip", "--python", str(venv_folder / "bin/python"))
+        subprocess.run((*pip, "install", *options, requirement), check=True)
 
         def run(program, *words):
-            own = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
-            command = (str(there / "bin" / program), *words)
-            done = subprocess.run(command, cwd=tmp_path, env=own, capture_output=True, text=True)
+            environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
+            command = (str(venv_folder / "bin" / program), *words)
+            done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
             assert (done.returncode, done.stderr) == (0, ""), done
             return done.stdout
 
         where = "import overweave.core.render as it; print(it.__file__)"
-        assert run("python", "-c", where).startswith(str(there))
+        assert run("python", "-c", where).startswith(str(venv_folder))
         return run
 
     return installed
@@ -93,7 +93,7 @@ def install(tmp_path):
 
 @pytest.fixture(scope="module")
 def tasks():
-    """Those of the checkout, as it lists them."""
+    """The task list that the checkout prints."""
     command = (str(Path(sys.executable).with_name("overweave")), "--list")
     listed = subprocess.run(command, cwd="/", capture_output=True, text=True, check=True).stdout
     assert "  deploy-overlay  " in listed
@@ -101,22 +101,23 @@ def tasks():
     return listed
 
 
-def test_the_archives_have_all_of_the_package_and_nothing_else(dist):
+def test_sdist_and_wheel_contain_package_files_and_metadata(dist):
     with tarfile.open(dist / f"overweave-{__version__}.tar.gz") as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
-    assert {f"src/{name}" for name in files()} <= names
+    assert {f"src/{name}" for name in list_package_files()} <= names
     assert {"LICENSE", "README.md", "pyproject.toml"} <= names
     with zipfile.ZipFile(dist / f"overweave-{__version__}-py3-none-any.whl") as archive:
-        inside = {name for name in archive.namelist() if ".dist-info/" not in name}
-        told = Parser().parsestr(archive.read(f"overweave-{__version__}.dist-info/METADATA").decode())
-    assert inside == files()
-    assert "overweave/py.typed" in inside
-    assert told["Requires-Python"] == ">=3.11"
-    assert told["Version"] == __version__
-    assert (told["License-Expression"], told["License-File"]) == ("Apache-2.0", "LICENSE")
+        wheel_files = {name for name in archive.namelist() if ".dist-info/" not in name}
+        metadata = Parser().parsestr(archive.read(f"overweave-{__version__}.dist-info/METADATA").decode())
+    assert wheel_files == list_package_files()
+    assert "overweave/py.typed" in wheel_files
+    assert {Path(name).suffix for name in wheel_files} >= {".sh", ".pl", ".j2", ".js", ".css", ".yml", ".txt"}
+    assert metadata["Requires-Python"] == ">=3.11"
+    assert metadata["Version"] == __version__
+    assert (metadata["License-Expression"], metadata["License-File"]) == ("Apache-2.0", "LICENSE")
 
 
-def test_the_wheel_runs_where_there_is_no_checkout(dist, install, tasks):
+def test_installed_wheel_runs_without_checkout(dist, install, tasks):
     (wheel,) = dist.glob("*.whl")
     run = install(str(wheel))
     assert run("overweave", "--version") == f"overweave {__version__}\n"
@@ -126,7 +127,7 @@ def test_the_wheel_runs_where_there_is_no_checkout(dist, install, tasks):
     assert "Example: python -m overweave status -H" in run("python", "-m", "overweave", "help", "status")
 
 
-def test_a_fabfile_beside_the_installed_wheel_has_all_tasks(dist, install, tasks, tmp_path):
+def test_fabfile_with_installed_wheel_lists_all_tasks(dist, install, tasks, tmp_path):
     run = install(str(*dist.glob("*.whl")))
     shutil.copy(ROOT / "fabfile.py", tmp_path)
     fab = ("python", str(Path(sys.executable).with_name("fab")))
@@ -134,24 +135,24 @@ def test_a_fabfile_beside_the_installed_wheel_has_all_tasks(dist, install, tasks
     assert "web2" in run(*fab, "show-inventory", "-H", "web1,web2")
 
 
-def test_a_git_url_gives_all_tasks(source, install, tasks):
+def test_install_from_git_url_lists_all_tasks(source, install, tasks):
     assert install(f"git+{source.as_uri()}")("overweave", "--list") == tasks
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", ["3.12", "3.13", "3.14"])
-def test_later_versions_of_python_have_all_tasks(version, dist, tasks, tmp_path):
+def test_wheel_lists_all_tasks_on_newer_python_versions(version, dist, tasks, tmp_path):
     """With all that the package needs, from a package index."""
     uv = Path(sys.executable).with_name("uv")
     # Where pyenv has the versions, it offers only the chosen one.
-    own = os.environ | {"PYENV_VERSION": version, "VIRTUAL_ENV": str(tmp_path)}
-    if subprocess.run((uv, "python", "find", version), env=own, capture_output=True).returncode:
+    environment = os.environ | {"PYENV_VERSION": version, "VIRTUAL_ENV": str(tmp_path)}
+    if subprocess.run((uv, "python", "find", version), env=environment, capture_output=True).returncode:
         skip_for_lack_of(f"Python {version}")
     for words in (
         ("venv", "--clear", "--python", version, tmp_path),
         ("pip", "install", *dist.glob("*.whl")),
     ):
-        subprocess.run((uv, "--quiet", *words), env=own, check=True)
+        subprocess.run((uv, "--quiet", *words), env=environment, check=True)
     command = (tmp_path / "bin/python", "-W", "error", "-m", "overweave", "--list")
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert (done.returncode, done.stdout, done.stderr) == (0, tasks, "")

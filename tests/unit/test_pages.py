@@ -1,11 +1,11 @@
-"""How what a page says is compared with what hosts say."""
+"""Tests how the output shown in the docs is compared with the real output of hosts."""
 
 from __future__ import annotations
 
 import re
 
 import pytest
-from tests.lab.pages import DOCS, INDEX, SCENARIOS, Step, Values, steps
+from tests.lab.pages import DOCS, INDEX, SCENARIOS, Step, ValueBindings, parse_page_steps
 
 PAGE = """\
 Words, and $ no command.
@@ -25,8 +25,8 @@ $ not run
 """
 
 
-def test_the_steps_of_a_page_are_those_of_its_console_blocks():
-    assert steps(PAGE) == [
+def test_page_steps_are_parsed_from_console_blocks_only():
+    assert parse_page_steps(PAGE) == [
         Step("host1", "docker run -d busybox", ("0123456789ab",), 4),
         Step("", "fab networks", ("one", "", "two"), 6),
     ]
@@ -55,8 +55,8 @@ def test_the_steps_of_a_page_are_those_of_its_console_blocks():
         (["namespace 1-9df9a7e162"], ["namespace 1-d6czv4btf9"]),
     ],
 )
-def test_what_agrees(told, seen):
-    assert Values({}).agree(told, seen)
+def test_output_matches_despite_ellipses_spacing_and_volatile_values(told, seen):
+    assert ValueBindings({}).agree(told, seen)
 
 
 @pytest.mark.parametrize(
@@ -78,12 +78,12 @@ def test_what_agrees(told, seen):
         (["1 packets received"], ["0 packets received"]),
     ],
 )
-def test_what_does_not_agree(told, seen):
-    assert not Values({}).agree(told, seen)
+def test_output_with_different_lines_or_inconsistent_values_mismatches(told, seen):
+    assert not ValueBindings({}).agree(told, seen)
 
 
-def test_a_value_is_what_it_was_at_first_also_in_commands_and_one_that_did_not_agree_is_forgotten():
-    values = Values({"10.96.0.11": "10.98.20.11"})
+def test_values_bind_on_first_successful_match_and_apply_to_commands():
+    values = ValueBindings({"10.96.0.11": "10.98.20.11"})
     assert not values.agree(["172.18.0.2", "a"], ["172.19.0.2", "b"])
     assert values.here("ping 172.18.0.2") == "ping 172.18.0.2"
     assert values.agree(["172.18.0.2 of 10.96.0.11"], ["172.19.0.2 of 10.98.20.11"])
@@ -92,9 +92,9 @@ def test_a_value_is_what_it_was_at_first_also_in_commands_and_one_that_did_not_a
     assert not values.agree(["172.18.0.2"], ["172.18.0.2"])
 
 
-def test_every_page_is_run_by_a_test_and_listed():
+def test_every_scenario_page_has_lab_test_and_index_link():
     run = "".join(path.read_text() for path in (DOCS.parent / "tests/lab").glob("test_*.py"))
     assert {page for page in SCENARIOS if f'"{page}"' in run} == set(SCENARIOS)
     listed = {(INDEX.parent / link).resolve() for link in re.findall(r"\((\S+\.md)\)", INDEX.read_text())}
     assert listed >= {path.resolve() for path in SCENARIOS.values()}
-    assert all(steps(path.read_text()) for path in SCENARIOS.values())
+    assert all(parse_page_steps(path.read_text()) for path in SCENARIOS.values())

@@ -1,4 +1,4 @@
-"""No regular expression of the product takes longer than its text grows: each is tried on what it hates."""
+"""Tests that every regular expression of the product runs in linear time on worst-case input."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ import pytest
 SRC = Path(__file__).parents[2] / "src"
 METHODS = ("match", "fullmatch", "search", "findall", "finditer", "sub", "split")
 PUMPS = (" ", "\n", "\t", "a", "0", "A", "_", "-", ".", "/", "#", ":", "=", '"', "0.", "a/", "a ", " a", "0a")
-COMMON = "a0 A/.-#:\n"
+SAMPLE_CHARACTERS = "a0 A/.-#:\n"
 SUFFIXES = ("", "\0", "\n!")
 SHORT, LONG = 300, 3000
 """Pumps in a text. A linear pattern takes ten times as long for the longer one, a quadratic one a hundred."""
-WORTH_A_LOOK = 0.002
+MIN_SUSPICIOUS_SECONDS = 0.002
 """Seconds below which no time at all is worth measuring again."""
-TOO_STEEP = 40
+MAX_SLOWDOWN_RATIO = 40
 
 
 @dataclass(frozen=True)
-class Used:
+class RegexUse:
     where: str
     pattern: re.Pattern[str] | re.Pattern[bytes]
     method: str
@@ -48,14 +48,14 @@ class Used:
         return min(taken)
 
 
-class Anything(dict[str, object]):
-    """Names that are known while the program runs only."""
+class PlaceholderNamespace(dict[str, object]):
+    """A namespace that gives a placeholder for names that exist only at run time."""
 
     def __missing__(self, name: str) -> object:
         return "x"
 
 
-def used() -> Iterator[Used]:
+def iter_regex_uses() -> Iterator[RegexUse]:
     sources = {path: path.read_text() for path in sorted((SRC / "overweave").rglob("*.py"))}
     everything = "\n".join(sources.values())
     for path, source in sources.items():
@@ -67,99 +67,109 @@ def used() -> Iterator[Used]:
         for node in ast.walk(tree):
             if not (isinstance(node, ast.Call) and ast.unparse(node.func).startswith("re.")):
                 continue
-            what = ast.unparse(node.func).removeprefix("re.")
+            function_name = ast.unparse(node.func).removeprefix("re.")
             where = f"{path.relative_to(SRC)}:{node.lineno}"
-            if what in METHODS:
-                at = 2 + (what == "sub")
-                flags = value(node.args[at], module) if len(node.args) > at else 0
-                if isinstance(pattern := value(node.args[0], module), str | bytes):
-                    yield Used(where, re.compile(pattern, flags), what)
-        for constant, its in patterns(module):
+            if function_name in METHODS:
+                flags_index = 2 + (function_name == "sub")
+                flags = (
+                    evaluate_expression(node.args[flags_index], module) if len(node.args) > flags_index else 0
+                )
+                if isinstance(pattern := evaluate_expression(node.args[0], module), str | bytes):
+                    yield RegexUse(where, re.compile(pattern, flags), function_name)
+        for constant, compiled in iter_module_patterns(module):
             methods = set(re.findall(rf"\b{constant}(?:\[\w+\])?\.({'|'.join(METHODS)})\(", everything))
             for method in methods or {"fullmatch"}:
-                yield Used(f"{path.relative_to(SRC)} {constant}", its, method)
+                yield RegexUse(f"{path.relative_to(SRC)} {constant}", compiled, method)
 
 
-def value(node: ast.expr, module: Mapping[str, object]) -> object:
+def evaluate_expression(node: ast.expr, module: Mapping[str, object]) -> object:
     try:
-        return eval(compile(ast.Expression(node), "", "eval"), {}, Anything(module))
+        return eval(compile(ast.Expression(node), "", "eval"), {}, PlaceholderNamespace(module))
     except AttributeError:
         return None
 
 
-def patterns(module: Mapping[str, object]) -> Iterator[tuple[str, re.Pattern[str]]]:
-    for name, its in module.items():
-        for one in (
-            its.values() if isinstance(its, dict) else its if isinstance(its, tuple | list) else (its,)
+def iter_module_patterns(module: Mapping[str, object]) -> Iterator[tuple[str, re.Pattern[str]]]:
+    for name, member in module.items():
+        for item in (
+            member.values()
+            if isinstance(member, dict)
+            else member
+            if isinstance(member, tuple | list)
+            else (member,)
         ):
-            found = getattr(one, "pattern", None) if not isinstance(one, re.Pattern) else one
-            if isinstance(found, str) and type(one).__module__.startswith("overweave"):
+            found = getattr(item, "pattern", None) if not isinstance(item, re.Pattern) else item
+            if isinstance(found, str) and type(item).__module__.startswith("overweave"):
                 found = re.compile(found)
             if isinstance(found, re.Pattern):
                 yield name, found
 
 
-def beginnings(pattern: re.Pattern[str]) -> set[str]:
-    """Texts that match a pattern up to one of its repetitions, and its end."""
+def build_matching_prefixes(pattern: re.Pattern[str]) -> set[str]:
+    """Return texts that match a pattern up to each of its repetitions, and up to its end."""
     found = {""}
-    whole = parser.parse(pattern.pattern, pattern.flags & ~re.UNICODE if bytes_of(pattern) else pattern.flags)
+    parsed = parser.parse(
+        pattern.pattern, pattern.flags & ~re.UNICODE if is_bytes_pattern(pattern) else pattern.flags
+    )
 
     def sample(parts: parser.SubPattern, before: str) -> str:
         """``before``, and something that the parts match."""
         text = before
         for part in parts:
-            code, its = part
+            code, operand = part
             if code in (codes.MAX_REPEAT, codes.MIN_REPEAT):
                 found.add(text)
-                for _ in range(max(its[0], 1)):
-                    text = sample(its[2], text)
+                for _ in range(max(operand[0], 1)):
+                    text = sample(operand[2], text)
             elif code is codes.SUBPATTERN:
-                text = sample(its[-1], text)
+                text = sample(operand[-1], text)
             elif code is codes.BRANCH:
-                text, *_ = [sample(branch, text) for branch in its[1]]
+                text, *_ = [sample(branch, text) for branch in operand[1]]
             elif code in (codes.LITERAL, codes.NOT_LITERAL, codes.IN, codes.ANY):
-                one = compiler.compile(parser.SubPattern(whole.state, [part]), pattern.flags)
-                candidates = [chr(its)] if code is codes.LITERAL else COMMON
-                text += next((it for it in candidates if one.fullmatch(it)), "")
+                char_pattern = compiler.compile(parser.SubPattern(parsed.state, [part]), pattern.flags)
+                candidates = [chr(operand)] if code is codes.LITERAL else SAMPLE_CHARACTERS
+                text += next((char for char in candidates if char_pattern.fullmatch(char)), "")
         return text
 
-    found.add(sample(whole, ""))
+    found.add(sample(parsed, ""))
     return found
 
 
-def bytes_of(pattern: re.Pattern[str]) -> bool:
+def is_bytes_pattern(pattern: re.Pattern[str]) -> bool:
     return isinstance(pattern.pattern, bytes)
 
 
-def steep(its: Used, begin: str, pump: str, end: str) -> bool:
+def is_superlinear(use: RegexUse, begin: str, pump: str, end: str) -> bool:
     # One that doubles with each would never come back from the longer texts.
     for text in (begin + pump * times + end for times in (12, 16, 20, 24, 28, 32)):
-        if all(its.seconds(text) > 0.01 for _ in range(6)):
+        if all(use.seconds(text) > 0.01 for _ in range(6)):
             return True
-    if its.seconds(begin + pump * LONG + end) < WORTH_A_LOOK:
+    if use.seconds(begin + pump * LONG + end) < MIN_SUSPICIOUS_SECONDS:
         return False
-    longer, shorter = (its.seconds(begin + pump * times + end, 5) for times in (LONG, SHORT))
-    return longer > TOO_STEEP * shorter
+    longer, shorter = (use.seconds(begin + pump * times + end, 5) for times in (LONG, SHORT))
+    return longer > MAX_SLOWDOWN_RATIO * shorter
 
 
-def slow(its: Used) -> list[str]:
-    """Texts that take longer than they grow. Without a repetition that has no bound there are none."""
-    if not re.search(r"[*+]|,\}", str(its.pattern.pattern)):
+def find_slow_inputs(use: RegexUse) -> list[str]:
+    """Return at most one input that takes superlinear time. Without an unbounded repetition there is none."""
+    if not re.search(r"[*+]|,\}", str(use.pattern.pattern)):
         return []
-    tried = itertools.product(sorted(beginnings(its.pattern)), PUMPS, SUFFIXES)
-    found = (f"{begin!r} {pump!r}… {end!r}" for begin, pump, end in tried if steep(its, begin, pump, end))
+    tried = itertools.product(sorted(build_matching_prefixes(use.pattern)), PUMPS, SUFFIXES)
+    found = (
+        f"{begin!r} {pump!r}… {end!r}" for begin, pump, end in tried if is_superlinear(use, begin, pump, end)
+    )
     return list(itertools.islice(found, 1))
 
 
-def test_no_pattern_is_slow():
-    everything = list(used())
+def test_no_source_regex_takes_superlinear_time():
+    everything = list(iter_regex_uses())
     assert len(everything) > 100
-    told = [
-        f"{its.where} {its.method} {its.pattern.pattern!r}: {text}"
-        for its in everything
-        for text in slow(its)
+    slow_uses = [
+        f"{use.where} {use.method} {use.pattern.pattern!r}: {text}"
+        for use in everything
+        for text in find_slow_inputs(use)
     ]
-    assert told == []
+    assert slow_uses == []
 
 
 @pytest.mark.parametrize(
@@ -171,5 +181,5 @@ def test_no_pattern_is_slow():
         (r"([\d.]+)(ns|us)", "findall"),
     ],
 )
-def test_a_slow_one_is_found(pattern, method):
-    assert slow(Used("", re.compile(pattern), method)) != []
+def test_backtracking_regex_is_detected_as_slow(pattern, method):
+    assert find_slow_inputs(RegexUse("", re.compile(pattern), method)) != []

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from overweave.lab.box_recipe import BOXES
+from overweave.lab.box_recipe import BOX_RECIPES
 from overweave.lab.recipe import RECIPES
 
 FOLDER = Path(__file__).parents[2] / "vagrant"
 
-VBOXMANAGE = """\
+VBOXMANAGE_STUB = """\
 #!/bin/sh
 # Vagrant only looks whether VirtualBox is there; the checks of its settings are Vagrant's own.
 [ "$*" = --version ] && echo 7.0.10r158379
@@ -28,7 +28,7 @@ def vagrant(tmp_path):
         pytest.fail("there is no vagrant: apt-get install --no-install-recommends vagrant vagrant-libvirt")
     programs = tmp_path / "bin"
     programs.mkdir()
-    (programs / "VBoxManage").write_text(VBOXMANAGE)
+    (programs / "VBoxManage").write_text(VBOXMANAGE_STUB)
     (programs / "VBoxManage").chmod(0o755)
     # The caller's own VAGRANT_* and OVERWEAVE_* would change what is tested.
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("VAGRANT_", "OVERWEAVE_"))}
@@ -54,7 +54,7 @@ def vagrant(tmp_path):
     return run
 
 
-ALL = {
+LIBVIRT_OVERRIDES = {
     "OVERWEAVE_DRIVER": "qemu",
     "OVERWEAVE_ENGINE": "26",
     "OVERWEAVE_BOX": "overweave/trixie",
@@ -64,8 +64,10 @@ ALL = {
 }
 
 
-@pytest.mark.parametrize(("provider", "variables"), [("virtualbox", {}), ("libvirt", {}), ("libvirt", ALL)])
-def test_settings_of_each_provider_are_valid(vagrant, provider, variables):
+@pytest.mark.parametrize(
+    ("provider", "variables"), [("virtualbox", {}), ("libvirt", {}), ("libvirt", LIBVIRT_OVERRIDES)]
+)
+def test_vagrantfile_validates_for_each_provider(vagrant, provider, variables):
     result = vagrant("validate", VAGRANT_DEFAULT_PROVIDER=provider, **variables)
     assert result.returncode == 0, result.stdout + result.stderr
 
@@ -74,7 +76,7 @@ def test_settings_of_each_provider_are_valid(vagrant, provider, variables):
     ("variables", "made", "count"),
     [({}, [], 3), ({"OVERWEAVE_HOSTS": "2"}, ["host4"], 2), ({}, ["host4"], 4)],
 )
-def test_hosts_are_as_many_as_were_asked_for_or_made(vagrant, tmp_path, variables, made, count):
+def test_host_count_follows_environment_or_existing_machines(vagrant, tmp_path, variables, made, count):
     for name in (*made, "host9"):
         (tmp_path / "machines/machines" / name / "libvirt").mkdir(parents=True)
     for name in made:  # one that was destroyed leaves its folder
@@ -86,14 +88,14 @@ def test_hosts_are_as_many_as_were_asked_for_or_made(vagrant, tmp_path, variable
 
 
 @pytest.mark.parametrize("hosts", ["", "three", "0", "201"])
-def test_a_number_of_hosts_that_makes_no_sense_is_refused(vagrant, hosts):
+def test_invalid_host_count_is_refused(vagrant, hosts):
     result = vagrant("validate", "--ignore-provider", OVERWEAVE_HOSTS=hosts)
     assert result.returncode != 0
     assert "OVERWEAVE_HOSTS must be a number from 1 to 200" in result.stdout + result.stderr
 
 
-def test_words_that_nobody_knows_are_refused_and_engines_are_those_of_the_lab(vagrant):
-    engines = ", ".join(engine for engine, recipe in RECIPES.items() if recipe.suite in BOXES)
+def test_unknown_engine_or_driver_is_refused_with_valid_choices(vagrant):
+    engines = ", ".join(engine for engine, recipe in RECIPES.items() if recipe.suite in BOX_RECIPES)
     for variable, words in (("ENGINE", f"one of {engines}"), ("DRIVER", "kvm or qemu")):
         result = vagrant("validate", "--ignore-provider", **{f"OVERWEAVE_{variable}": "xen"})
         assert result.returncode != 0

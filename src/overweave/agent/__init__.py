@@ -1,6 +1,13 @@
-"""What measures and repairs on a host, as root. Each module with a ``main(*arguments)`` is a program.
+"""Programs that measure and repair on a host, as root.
 
-It runs on Python 3.8 and later with the standard library alone, and imports nothing of Overweave but itself,
-always as ``from .module import name``. `remote/agent.py` sends a program with the modules that it imports.
-A host starts it for every run, so it avoids modules that are slow to load: typing, dataclasses, re, json.
+Each module with a ``main(*arguments)`` is a program. A program has the name of its module, or of its folder
+if the module is ``main.py``. That name must be unique across the folders.
+
+This package runs on Python 3.8 and later with the standard library alone, and imports nothing of Overweave
+but itself. `remote/agent.py` sends a program with the modules that it imports. It finds only unindented
+imports of two forms: ``from .module import name`` within a folder, and
+``from overweave.agent.folder.module import name`` across folders. No ``__init__.py`` is sent.
+
+A host starts the program anew for every run, so the package avoids modules that are slow to load: typing,
+dataclasses, re, json.
 """

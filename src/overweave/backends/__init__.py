@@ -1,1 +1,2 @@
-"""What carries an overlay: one folder for each backend, behind `overlay.interface`."""
+"""The backends that implement an overlay: one folder for each, behind the interface
+`overlay.backend.Backend`."""

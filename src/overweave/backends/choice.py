@@ -10,40 +10,40 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Network
 
-from overweave.core.engine_versions import FIRST_FOR_ROUTED, FIRST_WITHOUT_A_STORE, version
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, MIN_VERSION_FOR_ROUTED, parse_docker_version
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, SWARM, TITLES, Fleet, Network
+from overweave.core.grouping import group_by_key
+from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, STORE_TITLES, SWARM, Fleet, Network
 from overweave.core.protocols import Progress
-from overweave.overlay.preflight.engine import forbidding_swarm
+from overweave.overlay.preflight.engine import list_swarm_blocking_settings
 from overweave.overlay.tunnel.interface import is_in_overlay
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
 
 from .cluster_store import placement
 
 FIRST_WITH_ATTACHABLE = (1, 13)
-ANNOUNCED = {
+CHOICE_MESSAGES = {
     ETCD: "the overlay has a store in etcd",
     SWARM: "the overlay uses Docker's own swarm mode",
     ROUTED: "the network is routed",
 }
 
 
-def with_choice(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None) -> Fleet:
-    """The fleet with the backend that ``auto`` stands for."""
-    if network := _find_only_network(fleet, hosts):
+def resolve_auto_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None) -> Fleet:
+    """Return the fleet with the backend that ``auto`` stands for, and report the choice."""
+    if network := _find_replacement_network(fleet, hosts):
         fleet = replace(fleet, network=network)
         if progress:
             progress("", f"the hosts' network is {network.name}")
-    name, why = choose_backend(fleet, hosts)
-    if progress and name in ANNOUNCED:
-        progress("", f"{ANNOUNCED[name]}: {why}")
+    name, reason = choose_backend(fleet, hosts)
+    if progress and name in CHOICE_MESSAGES:
+        progress("", f"{CHOICE_MESSAGES[name]}: {reason}")
     return replace(fleet, backend=name)
 
 
-def _find_only_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Network | None:
+def _find_replacement_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Network | None:
     """Find a routed network that has taken the place of the default one, as after a move from a swarm."""
     wanted = fleet.network
     found = {(c.network, c.subnet) for host in hosts.values() if (c := host.routed.config)}
@@ -55,24 +55,26 @@ def _find_only_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Network 
 
 
 def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:
-    """The backend that ``auto`` stands for, and why."""
+    """Return the backend that ``auto`` stands for, and the reason."""
     engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
     existing = [network for name in fleet.names if (network := hosts[name].network(fleet.network.name))]
-    if name := next((n for n in fleet.names if hosts[n].routed.is_of(fleet.network.name)), ""):
+    if name := next((n for n in fleet.names if hosts[n].routed.belongs_to_network(fleet.network.name)), ""):
         return ROUTED, f"{name} has a slice of it already"
     if any(network.routed for network in existing):
         return ROUTED, "its bridges are there already"
-    only = {
+    routed_only_features = {
         "IPv6": fleet.network.ipv6,
         "direct routes": fleet.routed.mode == "direct",
         "flannel's subnets": fleet.routed.mode == "flannel",
         "a policy": fleet.policy,
         "BGP": fleet.bgp and fleet.bgp.routers,
     }
-    if not existing and (feature := next((what for what, wanted in only.items() if wanted), "")):
+    if not existing and (
+        feature := next((feature_name for feature_name, wanted in routed_only_features.items() if wanted), "")
+    ):
         return ROUTED, f"no other backend has {feature}"
     for name in fleet.names:
-        if kind := placement.kind_known_to(hosts[name]):
+        if kind := placement.detect_store_kind(hosts[name]):
             return kind, f"{name} uses a cluster store already"
     if name := next((n for n, engine in engines.items() if engine.member.there), ""):
         return SWARM, f"{name} is in a swarm already"
@@ -81,64 +83,79 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
         return SWARM, f"{name}, whose engine is down, was deployed in a swarm"
     if fleet.store.external:
         return CONSUL, "the inventory names a store"
-    bare = [name for name in fleet.names if name not in engines]
-    if bare and (fleet.install_docker or not engines) and not fleet.store.decided:
-        return SWARM, f"{bare[0]} has no Docker yet, and a swarm works with every version"
-    kinds = [fleet.store.kind] if fleet.store.decided else list(TITLES)
-    without, *_ = reasons = [
-        {n: why for n, engine in engines.items() if (why := no_store(engine, kind))} for kind in kinds
+    without_docker = [name for name in fleet.names if name not in engines]
+    if without_docker and (fleet.install_docker or not engines) and not fleet.store.decided:
+        return SWARM, f"{without_docker[0]} has no Docker yet, and a swarm works with every version"
+    kinds = [fleet.store.kind] if fleet.store.decided else list(STORE_TITLES)
+    store_obstacles, *_ = reasons = [
+        {n: reason for n, engine in engines.items() if (reason := find_store_obstacle(engine, kind))}
+        for kind in kinds
     ]
-    if not without:
+    if not store_obstacles:
         return kinds[0], "all engines have a cluster store"
     if {} in reasons:
-        name, why = next(iter(without.items()))
-        return kinds[reasons.index({})], f"{name} has {why}"
-    barred = {n: why for n, engine in engines.items() if (why := no_swarm(hosts[n], engine))}
-    if barred and not any(map(no_routed, engines.values())):
-        name, why = next(iter(barred.items()))
-        return ROUTED, f"for a swarm, {name} has {why}"
-    if all(version(engine.version) >= FIRST_WITH_ATTACHABLE for engine in engines.values()):
-        name, why = next(iter(without.items()))
-        more = f", and {len(without) - 1} more" if len(without) > 1 else ""
-        return SWARM, f"{name} has {why}{more}"
+        name, reason = next(iter(store_obstacles.items()))
+        return kinds[reasons.index({})], f"{name} has {reason}"
+    swarm_obstacles = {
+        n: reason for n, engine in engines.items() if (reason := find_swarm_obstacle(hosts[n], engine))
+    }
+    if swarm_obstacles and not any(map(find_routed_obstacle, engines.values())):
+        name, reason = next(iter(swarm_obstacles.items()))
+        return ROUTED, f"for a swarm, {name} has {reason}"
+    if all(parse_docker_version(engine.version) >= FIRST_WITH_ATTACHABLE for engine in engines.values()):
+        name, reason = next(iter(store_obstacles.items()))
+        more = f", and {len(store_obstacles) - 1} more" if len(store_obstacles) > 1 else ""
+        return SWARM, f"{name} has {reason}{more}"
     return kinds[0], "no backend fits all engines"
 
 
-def without_restart(wanted: Fleet, hosts: Mapping[str, HostFacts]) -> str:
-    """A sentence for a user who has left the choice to ``auto``, and gets a new store where a swarm would
-    work, too. "" for all others."""
-    if wanted.backend != AUTO or wanted.store.external or wanted.store.decided:
+def suggest_swarm_backend(requested_fleet: Fleet, hosts: Mapping[str, HostFacts]) -> str:
+    """Return the hint that a swarm needs no engine restarts, if ``auto`` would create a new store where a
+    swarm would work, too. Otherwise return ""."""
+    if requested_fleet.backend != AUTO or requested_fleet.store.external or requested_fleet.store.decided:
         return ""
-    able = [_ability(host) for host in hosts.values()]
-    is_open = all(SWARM not in host.cannot and not host.uses for host in able)
-    has_store = any(all(kind not in host.cannot for host in able) for kind in TITLES)
-    return "With `--backend swarm`, no engine restarts." if able and is_open and has_store else ""
+    host_support = [_assess_host_support(host) for host in hosts.values()]
+    can_use_swarm = all(SWARM not in host.cannot and not host.uses for host in host_support)
+    can_use_store = any(all(kind not in host.cannot for host in host_support) for kind in STORE_TITLES)
+    return (
+        "With `--backend swarm`, no engine restarts."
+        if host_support and can_use_swarm and can_use_store
+        else ""
+    )
 
 
-def no_store(engine: Engine, kind: str) -> str:
-    """Why an engine can't use a store of this kind; "" if it can."""
-    if version(engine.version) >= FIRST_WITHOUT_A_STORE:
+def find_store_obstacle(engine: Engine, kind: str) -> str:
+    """Return why an engine can't use a store of this kind, or "" if it can."""
+    if parse_docker_version(engine.version) >= FIRST_WITHOUT_A_STORE:
         return f"Docker {engine.version}, without a cluster store"
     if not engine.speaks(kind):
-        return f"Docker {engine.version}, built without {TITLES[kind]}"
+        return f"Docker {engine.version}, built without {STORE_TITLES[kind]}"
     return ""
 
 
-def no_swarm(host: HostFacts, engine: Engine) -> str:
-    """Why a host's engine can't be in a swarm with attachable networks; "" if it can."""
-    if version(engine.version) < FIRST_WITH_ATTACHABLE:
+def find_swarm_obstacle(host: HostFacts, engine: Engine) -> str:
+    """Return why a host's engine can't be in a swarm with attachable networks, or "" if it can."""
+    if parse_docker_version(engine.version) < FIRST_WITH_ATTACHABLE:
         return f"Docker {engine.version}, without attachable networks"
-    return next((setting.reason for setting in forbidding_swarm(host)), "")
+    return next((setting.reason for setting in list_swarm_blocking_settings(host)), "")
 
 
-def no_routed(engine: Engine) -> str:
-    return f"Docker {engine.version}, before 20.10" if version(engine.version) < FIRST_FOR_ROUTED else ""
+def find_routed_obstacle(engine: Engine) -> str:
+    """Return why an engine can't use the routed backend, or "" if it can."""
+    return (
+        f"Docker {engine.version}, before 20.10"
+        if parse_docker_version(engine.version) < MIN_VERSION_FOR_ROUTED
+        else ""
+    )
 
 
 @frozen
-class Ability:
-    """The backends of one host's engine: ``cannot`` has the reason for each that does not work, ``uses`` is
-    the one in use, "" for none. ``advisories`` has the sources of known faults that harm the overlay."""
+class HostBackendSupport:
+    """The backends that one host's engine supports.
+
+    ``cannot`` has the reason for each backend that does not work. ``uses`` is the backend in use, or "" for
+    none. ``advisories`` has the sources of known faults that harm the overlay.
+    """
 
     host: str
     engine: str
@@ -148,34 +165,48 @@ class Ability:
 
 
 @frozen
-class Abilities:
-    """The backends of all hosts. ``chosen`` is the one that ``auto`` stands for, and ``why``; ``fits``: all
-    hosts can use it."""
+class FleetBackendSupport:
+    """The backends that each host supports. ``chosen`` is the backend that ``auto`` stands for, and ``why``
+    is the reason."""
 
-    hosts: tuple[Ability, ...]
+    hosts: tuple[HostBackendSupport, ...]
     chosen: str
     why: str
 
     @property
     def fits(self) -> bool:
+        """Whether every host can use the chosen backend."""
         return not any(self.chosen in host.cannot for host in self.hosts)
 
 
-def abilities(fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Finding] = ()) -> Abilities:
-    """The backends that each host can use, whatever the inventory wants. ``known``: their advisories."""
+def assess_backend_support(
+    fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Finding] = ()
+) -> FleetBackendSupport:
+    """Return the backends that each host can use, whatever the inventory wants, together with the host's
+    advisories."""
     chosen, why = choose_backend(fleet, hosts)
-    sources = grouped((finding.host, finding.matters) for finding in known)
-    able = (replace(_ability(hosts[n]), advisories=tuple(sources.get(n, ()))) for n in fleet.names)
-    return Abilities(tuple(able), chosen, why)
+    sources = group_by_key((finding.host, finding.matters) for finding in known)
+    host_support = (
+        replace(_assess_host_support(hosts[n]), advisories=tuple(sources.get(n, ()))) for n in fleet.names
+    )
+    return FleetBackendSupport(tuple(host_support), chosen, why)
 
 
-def _ability(host: HostFacts) -> Ability:
+def _assess_host_support(host: HostFacts) -> HostBackendSupport:
     engine = host.engine
     if not isinstance(engine, Engine):
-        return Ability(host.name, "no Docker", dict.fromkeys((*TITLES, SWARM, ROUTED), engine.why), "")
-    reasons = {kind: no_store(engine, kind) for kind in TITLES} | {
-        SWARM: no_swarm(host, engine),
-        ROUTED: no_routed(engine),
+        return HostBackendSupport(
+            host.name, "no Docker", dict.fromkeys((*STORE_TITLES, SWARM, ROUTED), engine.why), ""
+        )
+    reasons = {kind: find_store_obstacle(engine, kind) for kind in STORE_TITLES} | {
+        SWARM: find_swarm_obstacle(host, engine),
+        ROUTED: find_routed_obstacle(engine),
     }
-    uses = SWARM if engine.member.there else placement.kind_known_to(host) or ROUTED * host.routed.there
-    return Ability(host.name, engine.version, {name: why for name, why in reasons.items() if why}, uses)
+    uses = (
+        SWARM
+        if engine.member.there
+        else placement.detect_store_kind(host) or (ROUTED if host.routed.there else "")
+    )
+    return HostBackendSupport(
+        host.name, engine.version, {name: reason for name, reason in reasons.items() if reason}, uses
+    )

@@ -6,7 +6,8 @@ import sys
 
 
 def cache_bytecode() -> None:
-    """Invoke turns Python's cache off, so that every run would compile hundreds of modules again."""
+    """Turn Python's bytecode cache back on. Invoke turns it off, so every run would compile hundreds of
+    modules again."""
     sys.dont_write_bytecode = bool(sys.flags.dont_write_bytecode)
 
 

@@ -22,21 +22,24 @@ from invoke.terminals import pty_size
 from overweave import __version__
 from overweave.core.errors import OverweaveError, UsageError
 
-from . import cache_bytecode, called_as, completion, habits, help, typos
-from .collection import RUNBOOK, collect, merge
-from .executor import ClusterTask, FleetExecutor
-from .find_runbooks import Broken
+from . import cache_bytecode
+from .execution import called_as
+from .execution.executor import ClusterTask, FleetExecutor
+from .shell import completion, habits, help, typos
+from .shell.collection import RUNBOOK, collect, merge_tasks
+from .shell.find_runbooks import BrokenRunbook
 
-SUDO = "prompt-for-sudo-password"
+SUDO_PROMPT_OPTION = "prompt-for-sudo-password"
 CORE_HELP = {
     "dry": "Change nothing: tasks of the fleet show plans, others echo commands.",
-    SUDO: "Ask once for the password of sudo on the hosts. Without a terminal, set FABRIC_SUDO_PASSWORD.",
+    SUDO_PROMPT_OPTION: "Ask once for the password of sudo on the hosts. Without a terminal, "
+    "set FABRIC_SUDO_PASSWORD.",
 }
-OF_LOGINS = ("-H", "-i", "-S", "-t", "--prompt-for-")
-"""How the options begin that `--help` shows first."""
+LOGIN_OPTION_PREFIXES = ("-H", "-i", "-S", "-t", "--prompt-for-")
+"""The prefixes of the options that `--help` shows first."""
 
 
-class Program(Fab):  # type: ignore[misc]
+class OverweaveProgram(Fab):  # type: ignore[misc]
     """Fabric's program. It also suggests the nearest word for a wrong one, completes hosts, and ends with
     the exit codes of docs/reference/exit-codes.md."""
 
@@ -53,7 +56,7 @@ class Program(Fab):  # type: ignore[misc]
         print(f"overweave {__version__}")
 
     def run(self, argv: list[str] | None = None, exit: bool = True) -> None:
-        with called_as.called(self.binary):
+        with called_as.use_program_name(self.binary):
             super().run(argv, exit)
 
     def no_tasks_given(self) -> None:
@@ -69,7 +72,7 @@ class Program(Fab):  # type: ignore[misc]
     def print_help(self) -> None:
         print(f"Usage: {self.binary} [--core-opts] TASK [--options]\n")
         rows = self.initial_context.help_tuples()
-        first = [row for start in OF_LOGINS for row in rows if row[0].startswith(start)]
+        first = [row for start in LOGIN_OPTION_PREFIXES for row in rows if row[0].startswith(start)]
         for title, its in (
             ("Hosts and logins", first),
             ("Other options", [r for r in rows if r not in first]),
@@ -84,7 +87,9 @@ class Program(Fab):  # type: ignore[misc]
             return
         summaries = dict(self._make_pairs(self.scoped_collection))
         whole = self.args.list.value
-        for title, names in help.sections(self.scoped_collection, summaries, whole=bool(whole)).items():
+        for title, names in help.group_tasks_by_section(
+            self.scoped_collection, summaries, list_all=bool(whole)
+        ).items():
             if whole:
                 print(f"{title}:\n")
                 self.print_columns([(name, summaries[name]) for name in names])
@@ -93,59 +98,59 @@ class Program(Fab):  # type: ignore[misc]
                 print(f"{title}:", *lines, "", sep="\n")
 
     def print_task_help(self, name: str) -> None:
-        if name in self._plain_tasks():
+        if name in self._list_plain_tasks():
             super().print_task_help(name)
             return
         task = self.parser.contexts[name]
-        print(f"Usage: {self.binary} [--core-opts] {' '.join(help.words(task))} [--options]\n")
-        docstring = called_as.own(inspect.getdoc(self.collection[name]) or "")
-        print("\n".join(help.prose(docstring, pty_size()[0], self.leading_indent)))
-        if needed := help.arguments(task):
+        print(f"Usage: {self.binary} [--core-opts] {' '.join(help.list_usage_words(task))} [--options]\n")
+        docstring = called_as.insert_program_name(inspect.getdoc(self.collection[name]) or "")
+        print("\n".join(help.wrap_docstring(docstring, pty_size()[0], self.leading_indent)))
+        if needed := help.list_argument_rows(task):
             print("Arguments:")
             self.print_columns(needed)
         print("Options:")
-        self.print_columns(help.options(task))
+        self.print_columns(help.list_option_rows(task))
         print(f"`{self.binary} --help` lists the global options, such as -H HOSTS and -i KEY.")
 
     def create_config(self) -> None:
-        with _readable():
+        with _explain_config_errors():
             super().create_config()
 
     def update_config(self) -> None:
         # Invoke's prompt names a key of its configuration.
-        asks = self.args[SUDO].value
-        self.args[SUDO].set_value(False, cast=False)
-        with _passwords():
+        asks = self.args[SUDO_PROMPT_OPTION].value
+        self.args[SUDO_PROMPT_OPTION].set_value(False, cast=False)
+        with _guard_password_prompts():
             password = getpass.getpass("Password for sudo on the hosts: ") if asks else None
-            with _readable():
+            with _explain_config_errors():
                 super().update_config()
         if asks:
             self.config.sudo.password = password
 
     def parse_core(self, argv: list[str] | None) -> None:
-        with self._explained():
+        with self._explain_parse_errors():
             super().parse_core(argv)
         cache_bytecode()
 
     def parse_tasks(self) -> None:
-        self.core.command = _command(self.argv)
+        self.core.command = _extract_shell_command(self.argv)
         if self.adds_tasks:
             # With `auto_dash_names: false`, users type our tasks with underscores.
             words = [word.replace("_", "-") for word in self.argv[1:]]
-            merge(collect(Path(self.collection.loaded_from), words), self.collection)
-        typed, plain = self.core.unparsed, self._plain_tasks()
+            merge_tasks(collect(Path(self.collection.loaded_from), words), self.collection)
+        typed, plain = self.core.unparsed, self._list_plain_tasks()
         tasks = {*self.collection.task_names, *plain}
-        topic = habits.help_topic(typed, tasks, plain)
+        topic = habits.find_help_topic(typed, tasks, plain)
         if topic:
             self.args.help.set_value(topic, cast=False)
         elif topic is not None:
             # `help` must not run the fabfile's default task.
             self.collection.default = None
-        self.core.unparsed = [] if topic is not None else habits.usual(typed, tasks, plain)
-        with self._explained():
+        self.core.unparsed = [] if topic is not None else habits.normalise_arguments(typed, tasks, plain)
+        with self._explain_parse_errors():
             super().parse_tasks()
 
-    def _plain_tasks(self) -> set[str]:
+    def _list_plain_tasks(self) -> set[str]:
         """The names and aliases of a fabfile's own tasks, which keep Fabric's rules for their options."""
         return {
             word
@@ -156,10 +161,10 @@ class Program(Fab):  # type: ignore[misc]
 
     def parse_cleanup(self) -> None:
         if self.args.complete.value:
-            self._complete()
+            self._complete_hosts()
         try:
             try:
-                with self._explained():
+                with self._explain_parse_errors():
                     super().parse_cleanup()
             finally:
                 # A list and a help end with `Exit`, while their text may still be in the buffer.
@@ -170,58 +175,65 @@ class Program(Fab):  # type: ignore[misc]
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             raise Exit(code=128 + signal.SIGPIPE) from None
 
-    def _complete(self) -> None:
+    def _complete_hosts(self) -> None:
         """Print completions and end, if somebody is typing a host."""
         try:
             words = shlex.split(self.core.remainder)
         except ValueError:  # a quote that is still open
             raise Exit from None
-        hosts = completion.hosts(words)
+        hosts = completion.complete_hosts(words)
         if hosts:
             print("\n".join(hosts))
             raise Exit
 
     @contextlib.contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _explain_parse_errors(self) -> Iterator[None]:
+        """Turn the parser's errors in the block into usage errors with a suggestion."""
         try:
             yield
         except ParseError as e:
             tasks = getattr(self, "collection", None)
-            called = e.context.name if e.context is not None else None
-            if tasks and called and isinstance(task := tasks[called], Broken):
+            task_name = e.context.name if e.context is not None else None
+            if tasks and task_name and isinstance(task := tasks[task_name], BrokenRunbook):
                 # We don't know the options of a broken runbook, so any option would look wrong.
                 error = task.why
             else:
-                known = tasks.task_names if tasks else ()
-                error = typos.explain(e, self.binary, known, self.initial_context.flag_names())
+                task_names = tasks.task_names if tasks else ()
+                error = typos.explain_parse_error(
+                    e, self.binary, task_names, self.initial_context.flag_names()
+                )
         except ValueError as e:
-            error = typos.not_a_number(e, self.argv, self.binary)
+            error = typos.explain_invalid_number(e, self.argv, self.binary)
         else:
             return
-        raise _ended(error) from None
+        raise _make_usage_exit(error) from None
 
 
-def _command(argv: Sequence[str]) -> str:
-    """What follows ``--``, for a shell: several words mean themselves, and a single one may be a script.
-    Invoke's ``remainder`` has lost the quotes."""
+def _extract_shell_command(argv: Sequence[str]) -> str:
+    """Return what follows ``--`` as a shell command: several words are quoted, and a single one may be a
+    script. Invoke's ``remainder`` has lost the quotes."""
     words = argv[argv.index("--") + 1 :] if "--" in argv else ()
     return words[0] if len(words) == 1 else shlex.join(words)
 
 
 @contextlib.contextmanager
-def _readable() -> Iterator[None]:
+def _explain_config_errors() -> Iterator[None]:
+    """Turn a failure to read the configuration in the block into a usage error."""
     try:
         yield
     except (Exit, EOFError):
         # For example, nobody typed the password.
         raise
     except Exception as e:
-        raise _ended(typos.unreadable(e)) from None
+        raise _make_usage_exit(typos.explain_unreadable_config(e)) from None
 
 
 @contextlib.contextmanager
-def _passwords() -> Iterator[None]:
-    """Without a terminal, getpass reads a line of standard input, and warns of an echo that a pipe lacks."""
+def _guard_password_prompts() -> Iterator[None]:
+    """Silence getpass's warning in the block, and turn a missing password into a usage error.
+
+    Without a terminal, getpass reads a line of standard input, and warns of an echo that a pipe lacks.
+    """
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", getpass.GetPassWarning)
@@ -233,11 +245,11 @@ def _passwords() -> Iterator[None]:
             hint="run the command in a terminal; without one, set FABRIC_SUDO_PASSWORD in the environment "
             "for sudo, and load keys into ssh-agent",
         )
-        raise _ended(error) from None
+        raise _make_usage_exit(error) from None
 
 
-def _ended(error: UsageError) -> Exit:
-    return Exit(message=called_as.for_stderr(f"overweave: {error}"), code=error.exit_code)
+def _make_usage_exit(error: UsageError) -> Exit:
+    return Exit(message=called_as.format_for_stderr(f"overweave: {error}"), code=error.exit_code)
 
 
 def adopt(program: Fab, *, add_tasks: bool = False) -> None:
@@ -245,7 +257,7 @@ def adopt(program: Fab, *, add_tasks: bool = False) -> None:
 
     Fabric creates its program before it looks for a fabfile, and offers no other way in.
     """
-    program.__class__ = Program
+    program.__class__ = OverweaveProgram
     program.executor_class = FleetExecutor
     program.adds_tasks |= add_tasks
 
@@ -257,7 +269,7 @@ def main() -> None:
         namespace = collect(Path.cwd(), sys.argv[1:])
     except OverweaveError as e:
         sys.exit(f"overweave: {e}")
-    Program(
+    OverweaveProgram(
         name="overweave",
         binary=program,
         binary_names=["overweave"],

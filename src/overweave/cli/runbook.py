@@ -18,29 +18,27 @@ from overweave.core.errors import OverweaveError, UsageError
 from overweave.core.frozen import frozen
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 
-from . import catalogue
-from .executor import FleetContext, cluster_task
-from .options import CHECKING, GONE, HELP
+from .execution.executor import FleetContext, cluster_task
+from .execution.options import CHECKING, GONE, HELP
+from .shell import catalogue
 
 if TYPE_CHECKING:
-    from .backends import backends
-    from .bench import bench_overlay
-    from .check import check
-    from .destroy import destroy_overlay
-    from .doctor import doctor, repair
-    from .engines import one_by_one, outcome, restart_engines, show, upgrade_engines
-    from .flows import flows
-    from .hosts import add_host, remove_host, replace_host
-    from .migrate import leave_store, migrate
-    from .networks import apply_networks, networks
-    from .overlay import change_network, deploy_overlay, preflight, validate_overlay
-    from .runner import find_backend
-    from .services import prove_services
-    from .session import Progress, confirm, session
-    from .status import audit, status, wait_for_engines
-    from .store import store_backup, store_backups, store_rebuild, store_restore, store_status
-    from .store_secrets import rotate_agent_keys, rotate_certificates, rotate_gossip_key
-    from .store_servers import (
+    from .commands.backends import backends
+    from .commands.bench import bench_overlay
+    from .commands.check import check
+    from .commands.destroy import destroy_overlay
+    from .commands.doctor import doctor, repair
+    from .commands.engines import one_by_one, outcome, restart_engines, show, upgrade_engines
+    from .commands.flows import flows
+    from .commands.hosts import add_host, remove_host, replace_host
+    from .commands.migrate import leave_store, migrate
+    from .commands.networks import apply_networks, networks
+    from .commands.overlay import change_network, deploy_overlay, preflight, validate_overlay
+    from .commands.services import prove_services
+    from .commands.status import audit, status, wait_for_engines
+    from .commands.store import store_backup, store_backups, store_rebuild, store_restore, store_status
+    from .commands.store_secrets import rotate_agent_keys, rotate_certificates, rotate_gossip_key
+    from .commands.store_servers import (
         recover_quorum,
         store_add_server,
         store_recover_quorum,
@@ -48,7 +46,7 @@ if TYPE_CHECKING:
         store_replace_server,
         store_upgrade,
     )
-    from .swarm import (
+    from .commands.swarm import (
         recover_swarm,
         replace_address,
         rotate_join_tokens,
@@ -57,8 +55,10 @@ if TYPE_CHECKING:
         unlock_swarm,
         uses_swarm,
     )
-    from .trace import trace
-    from .tunnel import leave_tunnel, rotate_tunnel_keys
+    from .commands.trace import trace
+    from .commands.tunnel import leave_tunnel, rotate_tunnel_keys
+    from .execution.runner import find_backend
+    from .execution.session import Progress, confirm, session
 
 
 FROM_STEP = {"from-step": HELP["from-step"]}
@@ -66,8 +66,8 @@ _HELPERS = {
     "engines": ("one_by_one", "outcome", "restart_engines", "show", "upgrade_engines"),
     "migrate": ("leave_store",),
     "overlay": ("change_network",),
-    "runner": ("find_backend",),
-    "session": ("Progress", "confirm", "session"),
+    "execution.runner": ("find_backend",),
+    "execution.session": ("Progress", "confirm", "session"),
     "status": ("wait_for_engines",),
     "store_secrets": ("rotate_agent_keys",),
     "store_servers": ("recover_quorum",),
@@ -79,16 +79,20 @@ if not TYPE_CHECKING:  # mypy would accept any name
 
     def __getattr__(name: str) -> object:
         """Imports a task when a step uses it. Listing a runbook needs none, and running one only a few."""
-        for module, names in (*_HELPERS.items(), *catalogue.modules().items()):
+        for module, names in (*_HELPERS.items(), *catalogue.list_tasks_by_module().items()):
             if module != "lab" and (name in names or name.replace("_", "-") in names):
-                return getattr(import_module(f".{module}", __package__), name)
+                path = module if "." in module else f"commands.{module}"
+                return getattr(import_module(f".{path}", __package__), name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 @frozen
 class Step:
-    """``name`` is for ``--from-step``, ``does`` describes the step. ``run`` stops the runbook by raising
-    `Exit` if a proof is red or something is wrong, and `OverweaveError` if it can't do its work."""
+    """One step of a runbook.
+
+    ``name`` is for ``--from-step``, ``does`` describes the step. ``run`` stops the runbook by raising
+    `Exit` if a proof is red or something is wrong, and `OverweaveError` if it can't do its work.
+    """
 
     name: str
     does: str
@@ -101,8 +105,8 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
 
     Raises what the step raises, and `UsageError` for a step that is none of these.
     """
+    from .execution.session import Progress
     from .report import terminal
-    from .session import Progress
 
     names = [step.name for step in steps]
     if begin and begin not in names:
@@ -141,15 +145,15 @@ def prove(
     """
     from overweave.overlay import validate
 
-    from .overlay import end_with
+    from .commands.overlay import end_with
+    from .execution.runner import start_run
     from .report import text
-    from .runner import start
 
-    with start(c, replace(CHECKING, task=c.task_name, inventory=inventory), without=without) as run:
+    with start_run(c, replace(CHECKING, task=c.task_name, inventory=inventory), without=without) as run:
         session, progress = run.session, run.progress
         if len(session.fleet.names) < 2:
             progress(session.fleet.names[0], "this is the only host, so there are no connections to test")
             return
         matrix = validate.validate(session, choice)
-        run.print(text.proof(matrix))
+        run.print(text.render_proof(matrix))
         end_with(matrix, progress, f"{without} left out on purpose" if without else "")

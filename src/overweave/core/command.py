@@ -45,13 +45,13 @@ class Command:
     stdin: bytes | Secret = field(default=b"", repr=False)
     private: bool = False
 
-    def shell(self) -> str:
-        """The command as one line for a POSIX shell."""
+    def to_shell_line(self) -> str:
+        """Return the command as one quoted line for a POSIX shell."""
         return shlex.join(self.words)
 
     def __str__(self) -> str:
         """For messages: the first line, 100 characters at most."""
-        line, *rest = self.shell().split("\n")
+        line, *rest = self.to_shell_line().split("\n")
         return f"{line[:100]} …" if rest or len(line) > 100 else line
 
     def stdin_bytes(self) -> bytes:
@@ -76,32 +76,35 @@ class Change(Command):
 
 
 def query(*words: str) -> Query:
+    """Build a read-only command from its words."""
     return Query(words)
 
 
 def query_script(text: str, *arguments: str, private: bool = False) -> Query:
-    """A read-only POSIX shell script; ``arguments`` become ``$1``, ``$2``, … and need no quoting."""
+    """Build a read-only POSIX shell script. ``arguments`` become ``$1``, ``$2``, … and need no quoting."""
     return Query(("sh", "-c", text, "sh", *arguments), private=private)
 
 
 def query_file(text: str, path: str, *arguments: str, private: bool = False) -> Query:
-    """As `query_script`, and only if ``path`` exists, which is ``$1``."""
+    """Build a read-only script that runs only if ``path`` exists. The path is ``$1``, and ``arguments``
+    follow it."""
     return replace(
         query_script(f'test -e "$1" || exit 0; {text}', path, *arguments, private=private), needs=path
     )
 
 
 def change(*words: str, stdin: bytes | Secret = b"") -> Change:
+    """Build a command that may change the host."""
     return Change(words, stdin)
 
 
 def change_script(text: str, *arguments: str, stdin: bytes | Secret = b"") -> Change:
-    """A POSIX shell script that changes the host, with arguments as in `query_script`."""
+    """Build a POSIX shell script that changes the host, with arguments as in `query_script`."""
     return Change(("sh", "-c", text, "sh", *arguments), stdin)
 
 
 @frozen
-class Result:
+class CommandResult:
     """The exit code and both streams of a command, decoded as UTF-8 with replacement."""
 
     command: Command

@@ -8,11 +8,11 @@ from ipaddress import IPv4Address, IPv4Network
 
 from .frozen import frozen
 
-LABEL = "io.overweave.network"
+DECLARED_NETWORK_LABEL = "io.overweave.network"
 """Marks networks that Overweave created from an inventory's list. It never removes others."""
 
 OVERLAY, BRIDGE, MACVLAN, IPVLAN = "overlay", "bridge", "macvlan", "ipvlan"
-ON_PARENT = (MACVLAN, IPVLAN)
+PARENT_INTERFACE_DRIVERS = (MACVLAN, IPVLAN)
 """Drivers that put a network on an interface of each host, so that all hosts share one wire."""
 DEFAULT_MODES = {MACVLAN: "bridge", IPVLAN: "l2"}
 """The engine's default modes."""
@@ -20,9 +20,12 @@ DEFAULT_MODES = {MACVLAN: "bridge", IPVLAN: "l2"}
 
 @frozen
 class Subnet:
-    """``ranges``: the part of the subnet that each host gives to containers, by host name; without one it is
+    """One subnet of a declared network, and how its addresses are divided among the hosts.
+
+    ``ranges``: the part of the subnet that each host gives to containers, by host name; without one it is
     the whole subnet. ``reserved``: addresses that no host gives out, by name. ``shims``: addresses for the
-    hosts themselves, whether their shim exists yet or not."""
+    hosts themselves, whether their shim exists yet or not.
+    """
 
     subnet: IPv4Network
     gateway: IPv4Address
@@ -32,7 +35,7 @@ class Subnet:
 
 
 @frozen
-class Joining:
+class WantedAttachment:
     """A container that is to join a network; ``address`` is "" for any free one."""
 
     host: str
@@ -43,10 +46,13 @@ class Joining:
 
 @frozen
 class WantedNetwork:
-    """``hosts``: the names of the hosts that have it. ``mtu`` in bytes is the underlay's for an overlay and
+    """A network as the inventory declares it.
+
+    ``hosts``: the names of the hosts that have it. ``mtu`` in bytes is the underlay's for an overlay and
     the containers' for a bridge; None lets the deployment choose. ``attachable`` matters only for a swarm's
     overlay. ``parents``: each host's interface for the network, with the VLAN's number if there is one, as in
-    ``eth1.50``; ``mode`` is "" for the driver's default."""
+    ``eth1.50``; ``mode`` is "" for the driver's default.
+    """
 
     name: str
     driver: str
@@ -61,14 +67,14 @@ class WantedNetwork:
     parents: Mapping[str, str] = field(default_factory=dict)
     mode: str = ""
     shim: bool = False
-    containers: tuple[Joining, ...] = ()
+    containers: tuple[WantedAttachment, ...] = ()
 
     @property
-    def everywhere(self) -> bool:
+    def is_fleet_wide(self) -> bool:
         """Whether it is a single network for all hosts, which is created only once."""
         return self.driver == OVERLAY
 
     @property
-    def across(self) -> bool:
+    def connects_hosts(self) -> bool:
         """Whether containers on different hosts reach each other through it."""
         return self.driver != BRIDGE

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
-FIRST_FOR_ROUTED = (20, 10)
+MIN_VERSION_FOR_ROUTED = (20, 10)
 """The oldest engine that a routed network is tested with."""
 FIRST_WITHOUT_A_STORE = (22, 6)
-"""23.0, by the name of its betas."""
+"""The first Docker without support for a cluster store: 23.0, whose betas were numbered 22.06."""
 
 
-def version(text: str) -> tuple[int, ...]:
-    """``20.10.24+dfsg1`` as (20, 10, 24)."""
+def parse_docker_version(text: str) -> tuple[int, ...]:
+    """Return the numbers of a version: (20, 10, 24) for ``20.10.24+dfsg1``."""
     return tuple(int(part) for part in re.findall(r"\d+", text.split("+")[0].split("-")[0])[:3])

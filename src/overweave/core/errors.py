@@ -57,7 +57,10 @@ class UsageError(OverweaveError):
 
 
 class InventoryError(UsageError):
-    """``where`` is the path of the value inside the file, as in ``hosts.web2.address``."""
+    """A value in the inventory is invalid.
+
+    ``where`` is the path of the value inside the file, as in ``hosts.web2.address``.
+    """
 
     usual_hint = "see `fab inventory-example`"
 
@@ -67,6 +70,8 @@ class InventoryError(UsageError):
 
 
 class BadInventory(InventoryError):
+    """The inventory file is invalid as a whole, or at a line of its text."""
+
     def __init__(self, message: str, *, hint: str = "") -> None:
         super().__init__("", message, hint=hint)
 
@@ -88,10 +93,13 @@ class SudoProblem(ConnectionProblem):
 
 
 class NoWayToPorts(ConnectionProblem):
-    """Its sshd forwards no ports, and it has no program that would do that instead."""
+    """A host's ports can't be reached: its sshd forwards none, and it has no program that would do so
+    instead."""
 
 
 class Refused(OverweaveError):
+    """The state of the hosts does not allow the operation, and nothing was changed."""
+
     exit_code = 4
 
 
@@ -160,7 +168,7 @@ class FleetError(OverweaveError):
         self.exit_code = max(e.exit_code for e in self.failures)
 
 
-def refuse(refusals: Sequence[Refused]) -> None:
+def raise_refusals(refusals: Sequence[Refused]) -> None:
     """Raise all refusals as one error. Does nothing if there are none."""
     if len(refusals) == 1:
         raise refusals[0]

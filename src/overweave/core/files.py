@@ -10,31 +10,31 @@ from pathlib import Path
 def write_atomically(path: Path, content: str | bytes, mode: int = 0o644) -> None:
     """Replace a file in one step. Readers see either the old content or the new one, even after a crash."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    fresh = _temporary(path)
+    temporary = _make_temporary_path(path)
     try:
         data = content.encode() if isinstance(content, str) else content
-        with open(fresh, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        with open(temporary, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        fresh.rename(path)
+        temporary.rename(path)
     finally:
-        fresh.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
 
 
-def try_out(path: Path) -> None:
+def check_file_writable(path: Path) -> None:
     """Raise the `OSError` that `write_atomically` would raise in an existing folder. Leaves no file."""
-    fresh = _temporary(path)
-    fresh.touch()
-    fresh.unlink()
+    temporary = _make_temporary_path(path)
+    temporary.touch()
+    temporary.unlink()
 
 
-def _temporary(path: Path) -> Path:
+def _make_temporary_path(path: Path) -> Path:
     return path.with_name(f".{path.name}.{os.getpid()}")
 
 
-def state_folder(environment: Mapping[str, str] = os.environ) -> Path:
-    """By the XDG base directory specification. Raises `OSError` if there is no home folder."""
+def get_state_folder(environment: Mapping[str, str] = os.environ) -> Path:
+    """Return Overweave's XDG state folder on this machine. Raises `OSError` if there is no home folder."""
     state_home = environment.get("XDG_STATE_HOME", "")
     try:
         # The specification says to ignore relative paths.

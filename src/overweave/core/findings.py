@@ -11,7 +11,10 @@ from .frozen import frozen
 
 
 class Severity(StrEnum):
-    """Only an error stops the deployment. A note says what was seen, or could not be checked."""
+    """How serious a finding is.
+
+    Only an error stops the deployment. A note says what was seen, or could not be checked.
+    """
 
     ERROR = "error"
     WARNING = "warning"
@@ -20,6 +23,7 @@ class Severity(StrEnum):
     def finding(
         self, check: str, seen: str, *, matters: str = "", fix: str = "", host: str = "", peer: str = ""
     ) -> Finding:
+        """Create a finding of this severity."""
         return Finding(check, self, seen, matters, fix, host, peer)
 
 
@@ -27,7 +31,7 @@ class Outage(Flag):
     """What a fault can take away from a host."""
 
     HOST = auto()
-    """It does not answer at all."""
+    """The host does not answer at all."""
     PATH = auto()
     """No packet of the overlay passes, on any port."""
     CONTROL = auto()
@@ -37,18 +41,20 @@ class Outage(Flag):
     DATA = auto()
     """Packets of its containers don't pass."""
     RELAY = auto()
-    """The others hold only between hosts whose packets it forwards."""
+    """The other flags apply only between hosts whose packets this host forwards."""
     SIZE = auto()
     """Large packets don't pass."""
     MUTUAL = auto()
-    """The others are the fault of neither end, and hold for its peer as well."""
+    """The other flags are the fault of neither end, and apply to the host's peer as well."""
     START = auto()
     """Its engine can't start."""
 
 
 @frozen
 class Finding:
-    """``check`` is the name of the check, as in ``pairs.vxlan``. ``host`` is "" for the whole fleet; with
+    """One observation of a check, described by ``seen``, with its severity and its fix.
+
+    ``check`` is the name of the check, as in ``pairs.vxlan``. ``host`` is "" for the whole fleet; with
     ``peer`` the finding is about the direction from ``host`` to ``peer``. ``matters`` says what would break,
     with the number of the public issue if there is one; ``fix`` is the command or the change that helps.
 
@@ -69,19 +75,22 @@ class Finding:
     effects: tuple[Finding, ...] = field(default=(), compare=False)
 
     def about(self, others: Iterable[str]) -> Finding:
+        """Return a copy that also concerns the hosts ``others``."""
         return replace(self, others=tuple(others))
 
     @property
     def where(self) -> str:
+        """The host, or the direction between two hosts, that the finding is about."""
         return f"{self.host} -> {self.peer}" if self.peer else self.host
 
     @property
     def line(self) -> str:
-        """One line for the progress."""
+        """The finding as one line of progress output."""
         matters = f": {self.matters}" if self.matters else ""
         return f"{self.severity}: {self.seen}{matters}" + (f" -> {self.fix}" if self.fix else "")
 
     def refusal(self) -> Refused:
+        """Return the finding as a `Refused` error."""
         text = f"{self.seen}: {self.matters}" if self.matters else self.seen
         return Refused(text, host=self.where, hint=self.fix)
 
@@ -89,8 +98,8 @@ class Finding:
 error, warning, note = Severity.ERROR.finding, Severity.WARNING.finding, Severity.NOTE.finding
 
 
-def refusals(findings: Iterable[Finding]) -> list[Refused]:
-    """The findings that stop a deployment, as errors."""
+def findings_to_refusals(findings: Iterable[Finding]) -> list[Refused]:
+    """Return a `Refused` error for each finding that stops a deployment."""
     return [finding.refusal() for finding in findings if finding.severity is Severity.ERROR]
 
 
@@ -104,4 +113,4 @@ class Preflight:
 
     @property
     def passed(self) -> bool:
-        return not refusals(self.findings)
+        return not findings_to_refusals(self.findings)

@@ -11,38 +11,41 @@ from dataclasses import Field, dataclass, field
 from typing import Any, TypeVar, dataclass_transform
 
 T = TypeVar("T")
-_building = threading.RLock()
+_build_lock = threading.RLock()
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def frozen(cls: type[T]) -> type[T]:
-    """``dataclass(frozen=True)``, applied when the first instance is created or the fields are read."""
-    deferred = _Deferred(cls)
+    """Apply ``dataclass(frozen=True)`` lazily: when the first instance is created or the fields are read."""
+    deferred = _DeferredDataclass(cls)
     cls.__dataclass_fields__ = deferred  # type: ignore[attr-defined]
-    cls.__new__ = deferred.first_instance  # type: ignore[method-assign,assignment]
+    cls.__new__ = deferred.create_first_instance  # type: ignore[method-assign,assignment]
     return cls
 
 
-class _Deferred:
+class _DeferredDataclass:
+    """A placeholder for a class's dataclass fields, which builds the dataclass on first use."""
+
     def __init__(self, cls: Any) -> None:
         self._cls = cls
 
     def __get__(self, instance: object, owner: type) -> dict[str, Field[Any]]:
-        return self._build()
+        return self._build_dataclass()
 
-    def first_instance(self, cls: type[T], /, *args: object, **kwargs: object) -> T:
-        self._build()
-        return _new(cls)
+    def create_first_instance(self, cls: type[T], /, *args: object, **kwargs: object) -> T:
+        """Build the dataclass and allocate an instance. This is the class's ``__new__`` until it is built."""
+        self._build_dataclass()
+        return _allocate_instance(cls)
 
-    def _build(self) -> dict[str, Field[Any]]:
-        with _building:
+    def _build_dataclass(self) -> dict[str, Field[Any]]:
+        with _build_lock:
             if vars(self._cls)["__dataclass_fields__"] is self:
                 dataclass(self._cls, frozen=True)
                 # Last, so that other threads wait for the lock until here. CPython can't delete a __new__.
-                self._cls.__new__ = _new
+                self._cls.__new__ = _allocate_instance
         fields: dict[str, Field[Any]] = self._cls.__dataclass_fields__
         return fields
 
 
-def _new(cls: type[T], /, *args: object, **kwargs: object) -> T:
+def _allocate_instance(cls: type[T], /, *args: object, **kwargs: object) -> T:
     return object.__new__(cls)

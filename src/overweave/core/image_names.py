@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from .frozen import frozen
 
-HUB = ("docker.io", "index.docker.io")
-OFFICIAL = "library/"
+DOCKER_HUB_HOSTS = ("docker.io", "index.docker.io")
+OFFICIAL_IMAGE_PREFIX = "library/"
 
 
 @frozen
@@ -19,7 +19,7 @@ class ImageName:
 
     @property
     def version(self) -> str:
-        """What chooses an image of the repository. A tag counts only without a digest."""
+        """The digest or tag that selects an image in the repository. A tag counts only without a digest."""
         return self.digest or self.tag or "latest"
 
     def __str__(self) -> str:
@@ -29,16 +29,17 @@ class ImageName:
 def parse_image_name(name: str) -> ImageName:
     name, _, digest = name.partition("@")
     registry, _, path = name.partition("/")
-    if path and registry in HUB:
+    if path and registry in DOCKER_HUB_HOSTS:
         name = path
     tag = ""
     if ":" in name.rpartition("/")[2]:
         name, _, tag = name.rpartition(":")
-    if name.startswith(OFFICIAL) and name.count("/") == 1:
-        name = name.removeprefix(OFFICIAL)
+    if name.startswith(OFFICIAL_IMAGE_PREFIX) and name.count("/") == 1:
+        name = name.removeprefix(OFFICIAL_IMAGE_PREFIX)
     return ImageName(name, tag, digest)
 
 
-def listed_name(name: str) -> str:
-    """The name under which engines list an image: ``docker.io/library/busybox`` is ``busybox:latest``."""
+def normalise_image_name(name: str) -> str:
+    """Return the name under which engines list an image: ``docker.io/library/busybox`` is
+    ``busybox:latest``."""
     return str(parse_image_name(name))

@@ -16,23 +16,23 @@ def is_ipv6(address: str) -> bool:
     return ":" in address
 
 
-def with_port(address: str, port: int) -> str:
-    """``10.0.0.1:2377``, or ``[fd00::1]:2377``."""
+def join_address_port(address: str, port: int) -> str:
+    """Return an endpoint such as ``10.0.0.1:2377`` or ``[fd00::1]:2377``."""
     return f"[{address}]:{port}" if is_ipv6(address) else f"{address}:{port}"
 
 
-def without_port(endpoint: str) -> str:
-    """The address in what `with_port` returns."""
+def strip_port(endpoint: str) -> str:
+    """Return the address of an endpoint in the form of `join_address_port`."""
     return endpoint.rpartition(":")[0].strip("[]")
 
 
-def vxlan_overhead(address: str) -> int:
-    """Bytes that VXLAN adds to each packet of a container, if it goes to a host at this address."""
+def get_vxlan_overhead(address: str) -> int:
+    """Return the bytes that VXLAN adds to each container packet that goes to a host at this address."""
     return VXLAN_OVERHEAD + (IPV6_HEADER_EXTRA if is_ipv6(address) else 0)
 
 
-def ipv4_networks(subnets: Iterable[str]) -> list[IPv4Network]:
-    """Those of an engine's subnets that are IPv4."""
+def parse_ipv4_subnets(subnets: Iterable[str]) -> list[IPv4Network]:
+    """Parse an engine's subnets, and skip those that are not IPv4."""
     networks = []
     for subnet in subnets:
         with suppress(ValueError):

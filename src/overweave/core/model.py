@@ -11,16 +11,16 @@ from functools import cached_property
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from overweave.agent.policy import Rule
-from overweave.agent.records import PROBE_LABEL as PROBE_LABEL
-from overweave.agent.records import ROUTED_LABEL as ROUTED_LABEL
-from overweave.agent.records import Accept, Target
-from overweave.agent.routed_bgp import Bgp
+from overweave.agent.model.policy import Rule
+from overweave.agent.model.records import PROBE_LABEL as PROBE_LABEL
+from overweave.agent.model.records import ROUTED_LABEL as ROUTED_LABEL
+from overweave.agent.model.records import Accept, Target
+from overweave.agent.model.routed_bgp import BgpConfig
 
 from .command import Secret
 from .declared_networks import WantedNetwork
 from .frozen import frozen
-from .image_names import listed_name
+from .image_names import normalise_image_name
 
 MTU_OPTION = "com.docker.network.driver.mtu"
 ENCRYPTED = "encrypted"
@@ -32,12 +32,13 @@ ANCHOR_LABEL = "io.overweave.anchor"
 Names can't identify them, because the next inventory may call the host something else."""
 ANCHOR_PREFIX = "overweave-anchor-"
 OWN_PREFIXES = (ANCHOR_PREFIX, "overweave-probe-")
-"""They mark the endpoints of our own containers, since an endpoint has a name but no labels."""
+"""The name prefixes that mark endpoints of Overweave's containers, since an endpoint has a name but no
+labels."""
 OVERHEAD_LABEL = "io.overweave.overhead"
-"""Of a routed network: the bytes that its MTU leaves for VXLAN."""
+"""The label of a routed network that says how many bytes its MTU leaves for VXLAN."""
 OWN_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
 """Each of Overweave's containers has one of these."""
-OWN_LOG = {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}}
+OWN_LOG_CONFIG = {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}}
 """``LogConfig`` of Overweave's containers. With the engine's default, such as fluentd, they would not start
 while that log service is down (moby#15757)."""
 VXLAN_OVERHEAD = 50
@@ -81,7 +82,9 @@ class Access:
 
 @frozen
 class Host:
-    """``advertise`` is an interface or an IP address of the host; None: the one that routes to the peers.
+    """One host of the fleet, with its ssh access and its roles.
+
+    ``advertise`` is an interface or an IP address of the host; None: the one that routes to the peers.
 
     ``store``: the host has a server of the store; ``manager``: its engine is a manager of the swarm. Hosts in
     the same ``zone`` fail together; "" is a zone for this host alone. ``endpoint``: the HOST:PORT at which
@@ -99,9 +102,12 @@ class Host:
 
 @frozen
 class Network:
-    """``mtu`` is the underlay's, in bytes; None: the smallest of the hosts' interfaces and paths. ``ipv6``:
-    containers have IPv6 addresses, too; None leaves that as it is. Unless somebody has ``decided`` on the
-    name, hosts whose only network is a routed one keep theirs."""
+    """The wanted settings of the fleet's main container network.
+
+    ``mtu`` is the underlay's, in bytes; None takes the smallest of the hosts' interfaces and paths. ``ipv6``
+    gives containers IPv6 addresses, too; None leaves that as it is. ``decided`` means that the user chose the
+    name. Otherwise, hosts whose only network is a routed one keep that network's name.
+    """
 
     name: str = "overweave"
     subnet: IPv4Network = IPv4Network("10.211.0.0/16")
@@ -115,12 +121,12 @@ CONTAINER, SERVICE = "container", "service"
 """How a host runs its part of the store: as a container, or as a systemd service."""
 
 NEVER = "never"
-PERIODS = {"hourly": 3600, "daily": 86400, "weekly": 7 * 86400}
+BACKUP_PERIOD_SECONDS = {"hourly": 3600, "daily": 86400, "weekly": 7 * 86400}
 """Seconds between two backups, for systemd's own calendar words."""
 
 
 @frozen
-class Schedule:
+class BackupSchedule:
     """When the hosts with a server of the store back it up into their ``folder``, and how many backups they
     keep. ``every``: 30m, 6h, daily and the like, a systemd calendar expression, or `NEVER`."""
 
@@ -130,101 +136,110 @@ class Schedule:
 
     @property
     def on(self) -> bool:
+        """Whether scheduled backups are enabled."""
         return self.every != NEVER
 
     @property
-    def period(self) -> int | None:
-        """In seconds; None for a calendar expression."""
-        if self.every in PERIODS:
-            return PERIODS[self.every]
+    def period_seconds(self) -> int | None:
+        """The seconds between two backups, or None for a calendar expression."""
+        if self.every in BACKUP_PERIOD_SECONDS:
+            return BACKUP_PERIOD_SECONDS[self.every]
         match = re.fullmatch(r"(\d+)([mh])", self.every)
         return int(match[1]) * {"m": 60, "h": 3600}[match[2]] if match else None
 
     @property
     def calendar(self) -> str:
-        """For systemd. Backups run at fixed times of day, whenever the host was started."""
-        if self.every.endswith("m") and self.period:
-            return f"*:0/{self.period // 60}"
-        if self.every.endswith("h") and self.period:
-            return f"0/{self.period // 3600}:00"
+        """The schedule as a systemd calendar expression. Backups run at fixed times of day, whenever the host
+        was started."""
+        if self.every.endswith("m") and self.period_seconds:
+            return f"*:0/{self.period_seconds // 60}"
+        if self.every.endswith("h") and self.period_seconds:
+            return f"0/{self.period_seconds // 3600}:00"
         return self.every
 
 
 AUTO, CONSUL, ETCD, SWARM, ROUTED = "auto", "consul", "etcd", "swarm", "routed"
 """The backends of the overlay: chosen by what all engines can do, a cluster store in Consul or in etcd,
 the engines' own swarm, or routes between a bridge on each host."""
-TITLES = {CONSUL: "Consul", ETCD: "etcd"}
+STORE_TITLES = {CONSUL: "Consul", ETCD: "etcd"}
 """The kinds of store as people write them, best first."""
-IMAGES = {CONSUL: "hashicorp/consul:1.15.4", ETCD: "quay.io/coreos/etcd:v3.4.23"}
-PORTS = {CONSUL: 8500, ETCD: 2379}
+DEFAULT_STORE_IMAGES = {CONSUL: "hashicorp/consul:1.15.4", ETCD: "quay.io/coreos/etcd:v3.4.23"}
+DEFAULT_STORE_PORTS = {CONSUL: 8500, ETCD: 2379}
 """The default image and port of each kind of store."""
 
 
 @frozen
 class Store:
-    """``kind`` comes from the inventory if ``decided``, otherwise from the engines. ``options`` are merged
+    """The wanted settings of the cluster store.
+
+    ``kind`` comes from the inventory if ``decided``, otherwise from the engines. ``options`` are merged
     into the store's configuration file. ``servers``: how many hosts have a server; None: chosen by the
     fleet's size. ``external``: the address of a store that somebody else runs, which Overweave uses and never
     changes; "" for our own. ``tls``: engines use HTTPS even on their own host, and not only between hosts.
-    ``run_as``: `CONTAINER`, from ``image``, or `SERVICE`, with the hosts' own program."""
+    ``run_as``: `CONTAINER`, from ``image``, or `SERVICE`, with the hosts' own program.
+    """
 
     kind: str = CONSUL
-    image: str = IMAGES[CONSUL]
-    port: int = PORTS[CONSUL]
+    image: str = DEFAULT_STORE_IMAGES[CONSUL]
+    port: int = DEFAULT_STORE_PORTS[CONSUL]
     options: Mapping[str, object] = field(default_factory=dict)
     servers: int | None = None
-    backup: Schedule = Schedule()
+    backup: BackupSchedule = BackupSchedule()
     external: str = ""
     tls: bool = False
     run_as: str = CONTAINER
     decided: bool = False
 
-    def of_kind(self, kind: str) -> Store:
-        """The same store as another kind, unless the inventory has decided."""
+    def with_default_kind(self, kind: str) -> Store:
+        """Return the same store as another kind, with that kind's image and port, unless the inventory chose
+        the kind."""
         if kind == self.kind or self.decided:
             return self
-        return replace(self, kind=kind, image=IMAGES[kind], port=PORTS[kind])
+        return replace(self, kind=kind, image=DEFAULT_STORE_IMAGES[kind], port=DEFAULT_STORE_PORTS[kind])
 
     @property
-    def in_etcd(self) -> bool:
+    def is_etcd(self) -> bool:
         return self.kind == ETCD
 
     @property
     def title(self) -> str:
         """The kind as people write it."""
-        return TITLES[self.kind]
+        return STORE_TITLES[self.kind]
 
     @property
-    def https(self) -> int:
+    def https_port(self) -> int:
         """The port for HTTPS. Consul has HTTP on ``port`` and HTTPS on the next one."""
-        return self.port if self.in_etcd else self.port + 1
+        return self.port if self.is_etcd else self.port + 1
 
     @property
-    def in_engine(self) -> bool:
-        """Whether the store on a host stops with the engine."""
+    def runs_as_container(self) -> bool:
+        """Whether the store runs as a container, and so stops with its host's engine."""
         return self.run_as == CONTAINER
 
     @property
     def logs(self) -> str:
         """The command that shows the store's log on a host."""
-        return f"docker logs {self.kind}" if self.in_engine else "journalctl -u overweave-consul"
+        return f"docker logs {self.kind}" if self.runs_as_container else "journalctl -u overweave-consul"
 
     @property
     def start(self) -> str:
         """The command that starts the store on a host."""
-        return f"docker start {self.kind}" if self.in_engine else "systemctl start overweave-consul"
+        return f"docker start {self.kind}" if self.runs_as_container else "systemctl start overweave-consul"
 
     @property
-    def place(self) -> str:
+    def external_endpoint(self) -> str:
         """The address and port of an external store."""
         return f"{self.external}:{self.port}"
 
 
 @frozen
 class Swarm:
-    """``managers``: how many engines keep the swarm's state; None: chosen by the fleet's size. ``port``:
+    """The wanted settings of the swarm backend.
+
+    ``managers``: how many engines keep the swarm's state; None: chosen by the fleet's size. ``port``:
     VXLAN's UDP port. ``pool``: the range for networks that are created without a subnet; None: the engines'
-    default. ``autolock``: managers wait for a key when they start; None leaves it as it is."""
+    default. ``autolock``: managers wait for a key when they start; None leaves it as it is.
+    """
 
     managers: int | None = None
     port: int = 4789
@@ -232,13 +247,17 @@ class Swarm:
     autolock: bool | None = None
 
 
-MODES = ("vxlan", "direct", "flannel")
+ROUTED_MODES = ("vxlan", "direct", "flannel")
 
 
 @frozen
-class Routed:
-    """``mode`` is one of `MODES`, ``port`` VXLAN's, and ``slice`` the prefix length of a host's slice. What
-    is None stays as the hosts have it, or is chosen. The agents know each other by the ``key``."""
+class RoutedSettings:
+    """The wanted settings of the routed backend.
+
+    ``mode`` is one of `ROUTED_MODES`, ``port`` is VXLAN's, and ``slice`` is the prefix length of each host's
+    part of the subnet. A setting that is None stays as the hosts have it, or is chosen. The agents
+    authenticate each other with ``key``.
+    """
 
     mode: str | None = None
     port: int | None = None
@@ -258,7 +277,7 @@ class Tunnel:
 
 
 @frozen
-class Archive:
+class ImageArchive:
     """An image as a file, for hosts without a registry: the output of ``docker save``, an OCI archive, or a
     plain tar of a root file system.
 
@@ -279,26 +298,35 @@ BUSYBOX = "busybox:1.36"
 
 @frozen
 class Images:
-    """``probe`` is the image of anchors and probes. One that the user names must be a busybox."""
+    """The images that Overweave uses, and their archives for hosts without a registry.
+
+    ``probe`` is the image of anchors and probes. If the user names it, it must be a busybox.
+    """
 
     probe: str = OWN_IMAGE
-    archives: Mapping[str, Archive] = field(default_factory=dict)
+    archives: Mapping[str, ImageArchive] = field(default_factory=dict)
 
     @property
     def busybox(self) -> str:
         """An image with ``sh``, ``ping``, ``nslookup``, ``nc`` and ``awk``."""
         return BUSYBOX if self.probe == OWN_IMAGE else self.probe
 
-    def archive_of(self, image: str) -> Archive | None:
-        """The archive that has an image, in whatever way either name is written."""
-        wanted = listed_name(image)
-        return next((archive for name, archive in self.archives.items() if listed_name(name) == wanted), None)
+    def find_archive(self, image: str) -> ImageArchive | None:
+        """Return the archive that has an image, in whatever way either name is written."""
+        wanted = normalise_image_name(image)
+        return next(
+            (archive for name, archive in self.archives.items() if normalise_image_name(name) == wanted), None
+        )
 
 
 @frozen
 class Check:
-    """``egress``: what every container must reach outside, besides another host. Unless an inventory has
-    ``decided``, monitors keep what they check."""
+    """The settings of `fab check` and of the monitors' probes.
+
+    ``egress`` lists outside targets that every container must reach, besides another host. ``accept`` lists
+    what is tolerated. ``decided`` means that an inventory set these; otherwise monitors keep their current
+    settings.
+    """
 
     egress: tuple[Target, ...] = ()
     accept: tuple[Accept, ...] = ()
@@ -311,10 +339,13 @@ OWN_ADDRESS = "own"
 
 @frozen
 class Monitor:
-    """Each host serves its metrics at ``address`` and ``port``, and writes them into the folder ``textfile``
+    """The wanted settings of the monitor service on each host.
+
+    Each host serves its metrics at ``address`` and ``port``, and writes them into the folder ``textfile``
     unless that is "". The monitors ask each other at ``peer_port``, with their shared ``key``. These options
     come from the inventory if ``decided``, otherwise from the monitors that the hosts have. Unless it is
-    ``on``, those are removed."""
+    ``on``, those are removed.
+    """
 
     address: str = "127.0.0.1"
     port: int = 9789
@@ -346,20 +377,21 @@ class Fleet:
     monitor: Monitor | None = None
     install_docker: bool = False
     open_firewall: bool | None = None
-    routed: Routed = field(default_factory=Routed)
+    routed: RoutedSettings = field(default_factory=RoutedSettings)
     policy: tuple[Rule, ...] | None = None
-    bgp: Bgp | None = None
+    bgp: BgpConfig | None = None
     bgp_password: Secret | None = None
     skip_unreachable: bool = False
 
     @property
     def in_swarm(self) -> bool:
+        """Whether the backend is a swarm."""
         return self.backend == SWARM
 
     @property
     def has_store(self) -> bool:
-        """Until the hosts have been asked, ``auto`` counts as a store."""
-        return self.backend in (AUTO, *TITLES)
+        """Whether the backend uses a cluster store. Until facts are gathered, ``auto`` counts as a store."""
+        return self.backend in (AUTO, *STORE_TITLES)
 
     @cached_property
     def managers(self) -> tuple[str, ...]:
@@ -378,6 +410,7 @@ class Fleet:
 
     @property
     def store_host(self) -> Host:
+        """The first of the `store_hosts`."""
         return self.store_hosts[0]
 
     @cached_property
@@ -394,7 +427,7 @@ class Fleet:
     def agents(self) -> tuple[str, ...]:
         """The names of the hosts that run the store as a server or an agent. With several Consul servers that
         is every host, and each engine uses the agent on its own host, because it accepts only one address."""
-        return self.names if len(self.servers) > 1 and not self.store.in_etcd else self.servers
+        return self.names if len(self.servers) > 1 and not self.store.is_etcd else self.servers
 
     @property
     def https(self) -> bool:
@@ -402,7 +435,7 @@ class Fleet:
         engines' token would cross the network in clear. etcd has no tokens, and identifies engines by their
         certificates."""
         return (
-            (self.store.in_etcd and self.has_store)
+            (self.store.is_etcd and self.has_store)
             or len(self.servers) == 1
             or (self.store.tls and not self.store.external)
         )
@@ -412,17 +445,19 @@ class Fleet:
         return tuple(host.name for host in self.hosts)
 
     def only(self, names: Container[str]) -> Fleet:
+        """Return the same fleet with only the named hosts."""
         return replace(self, hosts=tuple(host for host in self.hosts if host.name in names))
 
     def with_network(self, name: str) -> Fleet:
-        """The same hosts, for work on another of their overlays."""
+        """Return the same fleet with another network name, for work on another of its overlays."""
         return replace(self, network=replace(self.network, name=name))
 
     def host(self, name: str) -> Host:
-        return self._by_name[name]
+        """Return the host with this name. Raises `KeyError` if there is none."""
+        return self._hosts_by_name[name]
 
     @cached_property
-    def _by_name(self) -> Mapping[str, Host]:
+    def _hosts_by_name(self) -> Mapping[str, Host]:
         return {host.name: host for host in reversed(self.hosts)}
 
 
@@ -434,7 +469,7 @@ class Batch:
     percent: int = 0
 
     def size(self, hosts: int) -> int:
-        """At least one, at most all of ``hosts``."""
+        """Return the batch size for a fleet of ``hosts`` hosts: at least one, and at most all."""
         if self.percent:
             return max(1, hosts * self.percent // 100)
         return min(self.count, hosts) or hosts
@@ -443,8 +478,8 @@ class Batch:
 ALL_AT_ONCE = Batch()
 
 
-def spec_digest(spec: Mapping[str, object]) -> str:
-    """The value of `SPEC_LABEL`. It changes with every setting of the container."""
+def compute_spec_digest(spec: Mapping[str, object]) -> str:
+    """Return the value of `SPEC_LABEL`, which changes with every setting of the container."""
     return hashlib.sha256(json.dumps(spec, sort_keys=True).encode()).hexdigest()[:16]
 
 

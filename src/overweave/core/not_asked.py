@@ -7,14 +7,17 @@ from dataclasses import field, replace
 
 from .errors import ConnectionProblem, EngineSilent, FleetError, OverweaveError, Unreachable
 from .frozen import frozen
-from .parallel import Outcome
+from .parallel import ParallelResults
 
 
 @frozen
-class NotAsked:
-    """``hosts`` are all hosts of the task, in order; ``errors`` says why some of them don't answer.
+class UnreachableHosts:
+    """The hosts that did not answer, and that a task continues without. It is false if there are none.
+
+    ``hosts`` are all hosts of the task, in order; ``errors`` says why some of them don't answer.
     ``addresses`` are those that the inventory has for them; ``store`` names those with a server of the
-    store."""
+    store.
+    """
 
     hosts: tuple[str, ...] = ()
     errors: Mapping[str, OverweaveError] = field(default_factory=dict)
@@ -26,42 +29,48 @@ class NotAsked:
 
     @property
     def names(self) -> tuple[str, ...]:
+        """The names of the hosts that did not answer, in the task's order."""
         return tuple(name for name in self.hosts if name in self.errors)
 
-    def without(
+    def with_more_hosts(
         self, errors: Mapping[str, OverweaveError], addresses: Mapping[str, Collection[str | None]]
-    ) -> NotAsked:
-        """The same with more hosts that don't answer."""
+    ) -> UnreachableHosts:
+        """Return a copy with more hosts that don't answer."""
         return replace(
             self, errors={**self.errors, **errors}, addresses={**self.addresses, **addresses}, store=()
         )
 
-    def with_store(self, away: Collection[str]) -> NotAsked:
-        """``away``: addresses of the store's servers that belong to none of the hosts that answer."""
-        servers = tuple(name for name in self.names if {*away} & {*self.addresses.get(name, ())})
-        # The address for ssh may be another one than the server's.
-        return replace(self, store=servers or (self.names if away and len(self.names) == 1 else ()))
+    def with_store_servers(self, server_addresses: Collection[str]) -> UnreachableHosts:
+        """Return a copy that marks which of the unreachable hosts run a server of the store.
 
-    def lines(self) -> Iterator[tuple[str, str, str]]:
-        """The host, the reason and the next step for each."""
+        ``server_addresses`` are the addresses of servers that belong to none of the hosts that answer.
+        """
+        servers = tuple(name for name in self.names if {*server_addresses} & {*self.addresses.get(name, ())})
+        # The address for ssh may be another one than the server's.
+        return replace(
+            self, store=servers or (self.names if server_addresses and len(self.names) == 1 else ())
+        )
+
+    def list_reasons(self) -> Iterator[tuple[str, str, str]]:
+        """Yield the name, the reason and the suggested fix for each unreachable host."""
         for name in self.names:
             has_server = "; it has a server of the store" if name in self.store else ""
             error = self.errors[name]
             # The cause may be at another host, such as a jump host.
-            where = f"{error.host}: " if error.host not in ("", name) else ""
-            yield name, f"{where}{error.message}{has_server}", error.hint
+            origin = f"{error.host}: " if error.host not in ("", name) else ""
+            yield name, f"{origin}{error.message}{has_server}", error.hint
 
 
-def were_not_asked(hosts: Sequence[str]) -> str:
-    """A phrase like "host2 and host4 were not asked", "" for none."""
+def format_not_asked(hosts: Sequence[str]) -> str:
+    """Return a phrase like "host2 and host4 were not asked", or "" for no hosts."""
     if not hosts:
         return ""
     *others, last = hosts
     return f"{', '.join(others)} and {last} were not asked" if others else f"{last} was not asked"
 
 
-def unanswered(error: OverweaveError) -> dict[str, OverweaveError]:
-    """The hosts that don't answer according to an error, each with its own error."""
+def find_unresponsive_hosts(error: OverweaveError) -> dict[str, OverweaveError]:
+    """Return the hosts that don't answer according to an error, each with its own error."""
     return {
         problem.host: problem
         for problem in (error.failures if isinstance(error, FleetError) else (error,))
@@ -69,26 +78,30 @@ def unanswered(error: OverweaveError) -> dict[str, OverweaveError]:
     }
 
 
-def unreached(outcome: Outcome[str, None]) -> Mapping[str, OverweaveError]:
-    """The hosts that could not be connected to. Raises their errors if no host is left, or if one has a
-    different kind of problem."""
+def collect_connection_errors(outcome: ParallelResults[str, None]) -> Mapping[str, OverweaveError]:
+    """Return the errors of hosts that could not be connected to.
+
+    Raises these errors instead if no host is left, or if a host has a different kind of problem.
+    """
     errors = outcome.errors.values()
     if not outcome.values or not all(isinstance(error, ConnectionProblem) for error in errors):
         outcome.all()
     return outcome.errors
 
 
-def all_needed(outcome: Outcome[str, None]) -> None:
-    """Raises the errors of hosts that could not be connected to. If they may stay off for long, the error
-    says how to continue without them."""
+def require_all_connected(outcome: ParallelResults[str, None]) -> None:
+    """Fail with the errors of any hosts that could not be connected to.
+
+    If these hosts may stay off for long, the error says how to continue without them.
+    """
     try:
         outcome.all()
     except OverweaveError as e:
         if outcome.values and all(isinstance(error, Unreachable) for error in outcome.errors.values()):
-            silent = outcome.errors
+            unreachable = outcome.errors
             e.also += [
                 "nothing was changed: this command needs all of its hosts",
-                f"-> to go on without {', '.join(silent)}, use -H {','.join(outcome.values)}",
-                *(f"-> if {name} is gone for good: `fab remove-host {name} --dead`" for name in silent),
+                f"-> to go on without {', '.join(unreachable)}, use -H {','.join(outcome.values)}",
+                *(f"-> if {name} is gone for good: `fab remove-host {name} --dead`" for name in unreachable),
             ]
         raise

@@ -16,16 +16,16 @@ from .errors import FleetError, Interrupted, OverweaveError
 K = TypeVar("K")
 V = TypeVar("V")
 
-WIDTH = 32
+MAX_PARALLEL_HOSTS = 32
 """How many hosts are worked on at once. ssh in Python is limited by one core, so more gain nothing."""
-PAIRS_AT_ONCE, MOST_TURNS = 650, 16
-SOON_SECONDS = 2.0
+MAX_PARALLEL_PAIRS, MAX_PROBE_ROUNDS = 650, 16
+QUIET_WAIT_SECONDS = 2.0
 """After Ctrl-C, work that takes longer than this to end is reported."""
-ENDING_SECONDS = 30.0
+MAX_SHUTDOWN_SECONDS = 30.0
 """The longest that work may take to end after Ctrl-C. Hosts undo unfinished changes by themselves."""
 
 
-class Cancel:
+class CancelFlag:
     """The stop flag of a run. Everything that blocks checks it several times a second."""
 
     def __init__(self, tell: Callable[[str], None] = lambda what: None) -> None:
@@ -34,28 +34,33 @@ class Cancel:
         self.tell = tell
 
     def set(self) -> None:
+        """Cancel the run, and call the callbacks that end blocking calls."""
         self._event.set()
         # Ending a call to a host that no longer answers takes a while.
-        _wait(_start(self._breakers, lambda breaker: breaker(), WIDTH).values(), SOON_SECONDS)
+        _wait_for_futures(
+            _submit_all(self._breakers, lambda breaker: breaker(), MAX_PARALLEL_HOSTS).values(),
+            QUIET_WAIT_SECONDS,
+        )
 
-    def break_with(self, breaker: Callable[[], None]) -> None:
+    def add_cancel_callback(self, breaker: Callable[[], None]) -> None:
         """Call ``breaker`` at cancellation, to end a call that can't check the flag."""
         self._breakers.append(breaker)
 
     def lift(self) -> bool:
         """Allow work again, to clean up after an interruption. Returns whether there was one."""
-        was = self._event.is_set()
+        was_cancelled = self._event.is_set()
         self._event.clear()
-        return was
+        return was_cancelled
 
     @contextlib.contextmanager
     def lifted(self) -> Iterator[bool]:
-        """`lift` for the length of a block. Yields whether there was an interruption."""
-        was = self.lift()
+        """Allow work for the length of a block, even if the run is cancelled. Yields whether it was
+        cancelled."""
+        was_cancelled = self.lift()
         try:
-            yield was
+            yield was_cancelled
         finally:
-            if was:
+            if was_cancelled:
                 self.set()
 
     def pause(self, seconds: float) -> None:
@@ -64,18 +69,20 @@ class Cancel:
             raise Interrupted("interrupted")
 
     def check(self) -> None:
+        """Stop the caller with `Interrupted` if the run is cancelled."""
         self.pause(0)
 
 
-class Outcome(Generic[K, V]):
-    """The results: each item is either in ``values`` or in ``errors``."""
+class ParallelResults(Generic[K, V]):
+    """The results of parallel work: each item is either in ``values`` or in ``errors``."""
 
     def __init__(self, values: dict[K, V], errors: dict[K, OverweaveError]) -> None:
         self.values = values
         self.errors = errors
 
     def all(self) -> dict[K, V]:
-        """All values. Raises the error if there is one, or `FleetError` with the errors of all hosts."""
+        """Return all values if nothing failed. Raises the only error, or `FleetError` with the errors of all
+        hosts."""
         for key, error in self.errors.items():
             error.host = error.host or str(key)
         if len(self.errors) == 1:
@@ -85,14 +92,14 @@ class Outcome(Generic[K, V]):
         return self.values
 
 
-def each(
+def run_parallel(
     items: Iterable[K],
     work: Callable[[K], V],
     *,
-    cancel: Cancel,
-    width: int = WIDTH,
-    ending_seconds: float = ENDING_SECONDS,
-) -> Outcome[K, V]:
+    cancel: CancelFlag,
+    width: int = MAX_PARALLEL_HOSTS,
+    ending_seconds: float = MAX_SHUTDOWN_SECONDS,
+) -> ParallelResults[K, V]:
     """Do ``work`` for all items, ``width`` at a time. The results have the order of the items.
 
     Ctrl-C cancels the run, waits at most ``ending_seconds`` for unfinished work, and raises `Interrupted`. A
@@ -100,14 +107,14 @@ def each(
     """
     futures: dict[K, Future[V]] = {item: Future() for item in items}
     try:
-        _fulfil(futures, work, width)
-        _wait(futures.values())
+        _start_workers(futures, work, width)
+        _wait_for_futures(futures.values())
     except KeyboardInterrupt:
         begun = {item: future for item, future in futures.items() if not future.cancel()}
         cancel.set()
-        _end(begun, cancel, ending_seconds)
+        _await_interrupted_work(begun, cancel, ending_seconds)
         raise Interrupted("interrupted") from None
-    outcome = Outcome[K, V]({}, {})
+    outcome = ParallelResults[K, V]({}, {})
     for key, future in futures.items():
         try:
             outcome.values[key] = future.result()
@@ -118,40 +125,48 @@ def each(
     return outcome
 
 
-def width_among(hosts: int) -> int:
-    """How many hosts may probe all others at once. If they share processors, more miss their deadlines."""
-    return min(WIDTH, max(PAIRS_AT_ONCE // max(hosts, 1), math.ceil(hosts / MOST_TURNS)))
+def compute_probe_concurrency(host_count: int) -> int:
+    """Return how many hosts may probe all others at once. If hosts share processors, more would miss their
+    deadlines."""
+    return min(
+        MAX_PARALLEL_HOSTS,
+        max(MAX_PARALLEL_PAIRS // max(host_count, 1), math.ceil(host_count / MAX_PROBE_ROUNDS)),
+    )
 
 
-def turns_among(hosts: int) -> int:
-    return math.ceil(hosts / width_among(hosts))
+def count_probe_rounds(host_count: int) -> int:
+    """Return how many batches it takes until every host has probed the others."""
+    return math.ceil(host_count / compute_probe_concurrency(host_count))
 
 
-def meanwhile(work: Callable[[], V]) -> Callable[[], V]:
-    """Begin ``work`` in another thread. The result waits for its value, or raises its error.
+def start_in_background(work: Callable[[], V]) -> Callable[[], V]:
+    """Begin ``work`` in another thread, and return a function that waits for its value or raises its error.
 
-    Only for work that changes nothing: if the caller fails, nobody waits for it.
+    Use it only for work that changes nothing: if the caller fails, nobody waits for the thread.
     """
-    return _start([work], lambda do: do(), 1)[work].result
+    return _submit_all([work], lambda do: do(), 1)[work].result
 
 
-def _start(items: Sequence[K], work: Callable[[K], V], width: int) -> dict[K, Future[V]]:
+def _submit_all(items: Sequence[K], work: Callable[[K], V], width: int) -> dict[K, Future[V]]:
     futures: dict[K, Future[V]] = {item: Future() for item in items}
-    _fulfil(futures, work, width)
+    _start_workers(futures, work, width)
     return futures
 
 
-def _fulfil(futures: dict[K, Future[V]], work: Callable[[K], V], width: int) -> None:
-    """Like `ThreadPoolExecutor`, but with daemon threads: Python waits for an executor's threads when it
-    exits, however long they take."""
-    left: queue.SimpleQueue[K] = queue.SimpleQueue()
-    for item in futures:
-        left.put(item)
+def _start_workers(futures: dict[K, Future[V]], work: Callable[[K], V], width: int) -> None:
+    """Start up to ``width`` daemon threads that complete the futures.
 
-    def run() -> None:
+    `ThreadPoolExecutor` won't do: Python waits for an executor's threads when it exits, however long they
+    take.
+    """
+    pending: queue.SimpleQueue[K] = queue.SimpleQueue()
+    for item in futures:
+        pending.put(item)
+
+    def process_queue() -> None:
         with contextlib.suppress(queue.Empty):
             while True:
-                item = left.get_nowait()
+                item = pending.get_nowait()
                 future = futures[item]
                 if not future.set_running_or_notify_cancel():
                     continue
@@ -161,22 +176,22 @@ def _fulfil(futures: dict[K, Future[V]], work: Callable[[K], V], width: int) -> 
                     future.set_exception(e)
 
     for number in range(min(width, len(futures))):
-        threading.Thread(target=run, name=f"overweave_{number}", daemon=True).start()
+        threading.Thread(target=process_queue, name=f"overweave_{number}", daemon=True).start()
 
 
-def _wait(futures: Iterable[Future[V]], seconds: float = float("inf")) -> bool:
+def _wait_for_futures(futures: Iterable[Future[V]], seconds: float = float("inf")) -> bool:
     """Wait until all have ended or the time is over. Returns whether all have ended."""
-    pending, end = set(futures), time.monotonic() + seconds
-    while pending and (left := end - time.monotonic()) > 0:
+    pending, deadline = set(futures), time.monotonic() + seconds
+    while pending and (seconds_left := deadline - time.monotonic()) > 0:
         # On some platforms Ctrl-C interrupts wait() only if it has a timeout.
-        _, pending = wait(pending, timeout=min(left, 0.5), return_when=FIRST_COMPLETED)
+        _, pending = wait(pending, timeout=min(seconds_left, 0.5), return_when=FIRST_COMPLETED)
     return not pending
 
 
-def _end(futures: dict[K, Future[V]], cancel: Cancel, seconds: float) -> None:
-    if _wait(futures.values(), min(seconds, SOON_SECONDS)) or seconds <= SOON_SECONDS:
+def _await_interrupted_work(futures: dict[K, Future[V]], cancel: CancelFlag, seconds: float) -> None:
+    if _wait_for_futures(futures.values(), min(seconds, QUIET_WAIT_SECONDS)) or seconds <= QUIET_WAIT_SECONDS:
         return
     late = ", ".join(str(item) for item, future in futures.items() if not future.done())
-    cancel.tell(f"interrupted; waiting at most {seconds - SOON_SECONDS:g} s for work on {late} to end")
-    if not _wait(futures.values(), seconds - SOON_SECONDS):
+    cancel.tell(f"interrupted; waiting at most {seconds - QUIET_WAIT_SECONDS:g} s for work on {late} to end")
+    if not _wait_for_futures(futures.values(), seconds - QUIET_WAIT_SECONDS):
         cancel.tell("the work has not ended; the hosts undo unfinished changes by themselves")

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 
-from overweave.agent.policy import (
+from overweave.agent.model.policy import (
     ANYBODY,
     CONTAINERS,
     EGRESS,
-    EVERY,
+    EVERY_CONTAINER,
     HOSTS,
     INGRESS,
     PROTOCOLS,
@@ -18,11 +18,11 @@ from overweave.agent.policy import (
     Allow,
     Ports,
     Rule,
-    describe,
+    describe_selector,
 )
 
-from .grouping import grouped
-from .printable import one_line
+from .grouping import group_by_key
+from .printable import to_safe_line
 
 Selector = tuple[str, ...]
 Peer = tuple[str, tuple[str, ...]]
@@ -38,12 +38,16 @@ class SelectorIndex:
 
     def __init__(self, selectors: Collection[Selector]) -> None:
         counts = Counter(term for selector in selectors for term in selector)
-        self._by_rarest_term = grouped((min(one, key=counts.__getitem__), one) for one in selectors)
+        self._by_rarest_term = group_by_key(
+            (min(indexed, key=counts.__getitem__), indexed) for indexed in selectors
+        )
 
     def find_matching(self, terms: Collection[str]) -> list[Selector]:
         # Whatever has the label role=db also has the label role.
-        implied = {EVERY, *terms, *(term.partition("=")[0] for term in terms)}
-        candidates = (one for term in sorted(implied) for one in self._by_rarest_term.get(term, ()))
+        implied = {EVERY_CONTAINER, *terms, *(term.partition("=")[0] for term in terms)}
+        candidates = (
+            candidate for term in sorted(implied) for candidate in self._by_rarest_term.get(term, ())
+        )
         return [selector for selector in candidates if implied.issuperset(selector)]
 
 
@@ -51,7 +55,7 @@ class _Grants:
     """The ports that some entries of ``allow`` open, by peer."""
 
     def __init__(self, allows: Iterable[Allow]) -> None:
-        self.ports = grouped(
+        self.ports = group_by_key(
             (peer, span)
             for allow in allows
             for peer in _split_peers(allow)
@@ -60,7 +64,7 @@ class _Grants:
         self._index = SelectorIndex([values for kind, values in self.ports if kind == CONTAINERS])
 
     def find_ports(self, peer: Peer) -> list[Ports]:
-        """Return the ports that are open to a peer, also as a part of a larger one."""
+        """Return the ports that are open to a peer, or to a wider peer that includes it."""
         kind, values = peer
         covering: list[Peer] = [(ANYBODY, ())]
         if kind == CONTAINERS:
@@ -70,14 +74,14 @@ class _Grants:
         elif kind == RANGES:
             network = ip_network(values[0])
             covering += [(kind, (str(network.supernet(bits)),)) for bits in range(network.prefixlen + 1)]
-        return [span for one in covering for span in self.ports.get(one, ())]
+        return [span for covering_peer in covering for span in self.ports.get(covering_peer, ())]
 
 
 class _DirectedRules:
     """The rules of one direction."""
 
     def __init__(self, rules: Iterable[Rule], direction: str) -> None:
-        by_selector = grouped((rule.selector, rule) for rule in rules if rule.direction == direction)
+        by_selector = group_by_key((rule.selector, rule) for rule in rules if rule.direction == direction)
         self.grants = {
             selector: _Grants(allow for rule in alike for allow in rule.allow)
             for selector, alike in by_selector.items()
@@ -87,19 +91,24 @@ class _DirectedRules:
     def find_gains(
         self, subject: Selector, before: _DirectedRules, added: Mapping[Selector, PortsByPeer]
     ) -> PortsByPeer:
-        """Return what these rules allow a subject beyond those ``before``. Only ``added`` entries can."""
-        had = [before.grants[selector] for selector in before.index.find_matching(subject)]
-        if not had:
+        """Return what these rules allow a subject beyond the rules ``before``. Of the entries, only the
+        ``added`` ones can allow more."""
+        old_grants = [before.grants[selector] for selector in before.index.find_matching(subject)]
+        if not old_grants:
             return {}
         candidates = [added[selector] for selector in self.index.find_matching(subject)] or [UNRESTRICTED]
-        allowed = grouped((peer, span) for one in candidates for peer, spans in one.items() for span in spans)
+        allowed = group_by_key(
+            (peer, span) for candidate in candidates for peer, spans in candidate.items() for span in spans
+        )
         gains = {
-            peer: _subtract_ports(spans, [span for grants in had for span in grants.find_ports(peer)])
+            peer: _subtract_ports(spans, [span for grants in old_grants for span in grants.find_ports(peer)])
             for peer, spans in allowed.items()
         }
         return {peer: spans for peer, spans in gains.items() if spans}
 
     def find_added(self, selector: Selector, before: _DirectedRules) -> PortsByPeer:
+        """Return the selector's entries that are new, or whose ports differ from those in the rules
+        ``before``."""
         old = before.grants[selector].ports if selector in before.grants else {}
         return {peer: spans for peer, spans in self.grants[selector].ports.items() if old.get(peer) != spans}
 
@@ -115,34 +124,34 @@ def list_new_access(
     lines = []
     for direction in (INGRESS, EGRESS):
         before, after = _DirectedRules(old, direction), _DirectedRules(new, direction)
-        named = SelectorIndex({*before.grants, *after.grants})
-        combined = {tuple(sorted(set().union(*named.find_matching(terms)))) for terms in containers}
+        selector_index = SelectorIndex({*before.grants, *after.grants})
+        combined = {tuple(sorted(set().union(*selector_index.find_matching(terms)))) for terms in containers}
         subjects = sorted({*before.grants, *after.grants, *combined} - {()})
         added = {selector: after.find_added(selector, before) for selector in after.grants}
         gains = {subject: after.find_gains(subject, before, added) for subject in subjects}
         for subject in subjects:
             # Two spellings of one selector match each other, and must not both be left out.
-            matching = named.find_matching(subject)
-            wider = [gains[other] for other in matching if subject not in named.find_matching(other)]
+            matching = selector_index.find_matching(subject)
+            wider = [gains[other] for other in matching if subject not in selector_index.find_matching(other)]
             for peer, ports in gains[subject].items():
                 if not any(other.get(peer) == ports for other in wider):
                     lines.append(_describe_access(direction, subject, peer, ports))
     return lines
 
 
-def _subtract_ports(spans: Sequence[Ports], taken: Sequence[Ports]) -> list[Ports]:
-    left = []
-    holes = sorted(set(taken))
-    for protocol, first, last in sorted(set(spans).difference(taken)):
+def _subtract_ports(spans: Sequence[Ports], removed: Sequence[Ports]) -> list[Ports]:
+    remaining = []
+    holes = sorted(set(removed))
+    for protocol, first, last in sorted(set(spans).difference(removed)):
         for hole in holes:
             if hole.protocol == protocol and hole.first <= last and hole.last >= first:
                 # No connection has the port 0.
                 if hole.first > max(first, 1):
-                    left.append(Ports(protocol, max(first, 1), hole.first - 1))
+                    remaining.append(Ports(protocol, max(first, 1), hole.first - 1))
                 first = hole.last + 1
         if first <= last:
-            left.append(Ports(protocol, first, last))
-    return left
+            remaining.append(Ports(protocol, first, last))
+    return remaining
 
 
 def _split_peers(allow: Allow) -> list[Peer]:
@@ -167,13 +176,13 @@ def _describe_access(direction: str, selector: Selector, peer: Peer, ports: Sequ
         listed = f"all ports except {closed}" if closed else "all ports"
     else:
         listed = ", ".join(map(str, ports))
-    return one_line(f"{client} -> {server} {listed}".strip(), 500)
+    return to_safe_line(f"{client} -> {server} {listed}".strip(), 500)
 
 
 def _describe_peer(peer: Peer) -> str:
     kind, values = peer
     if kind == CONTAINERS:
-        parts = (describe([term]) for term in values if term != EVERY or len(values) == 1)
+        parts = (describe_selector([term]) for term in values if term != EVERY_CONTAINER or len(values) == 1)
         return " and ".join(part.removeprefix("label ") if "=" in part else part for part in parts)
     if kind == HOSTS:
         return f"host {values[0]}" if values else "all hosts"

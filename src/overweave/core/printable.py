@@ -8,39 +8,45 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-NOTICE = 500
-"""The most characters of untrusted text inside one of our messages."""
+MAX_UNTRUSTED_LENGTH = 500
+"""The maximum number of characters of untrusted text inside one of our messages."""
 REPLACEMENT = "\ufffd"
 
 
-def one_line(text: object, limit: int = NOTICE) -> str:
-    """Without control characters, line breaks, direction marks and lone surrogates; cut to ``limit``."""
-    clean = _replaced(str(text)[: limit + 1], lambda c: " ").strip()
+def to_safe_line(text: object, limit: int = MAX_UNTRUSTED_LENGTH) -> str:
+    """Return the text without control characters, line breaks, direction marks and lone surrogates, cut to
+    ``limit``."""
+    clean = _replace_unprintable(str(text)[: limit + 1], lambda c: " ").strip()
     return clean if len(clean) <= limit else f"{clean[: limit - 2]} …"
 
 
-def visible(value: str, limit: int = NOTICE) -> str:
-    """An untrusted value. If it has invisible characters, such as a blank at its end, it is quoted with
-    escapes: ``'web\\n'``."""
-    plain = value.isprintable() and value == value.strip()
-    return one_line(value if plain else repr(value), limit)
+def quote_if_invisible(value: str, limit: int = MAX_UNTRUSTED_LENGTH) -> str:
+    """Return a value as one safe line in which every character can be seen.
+
+    An untrusted value. If it has invisible characters, such as a blank at its end, it is quoted with
+    escapes: ``'web\\n'``.
+    """
+    is_plain = value.isprintable() and value == value.strip()
+    return to_safe_line(value if is_plain else repr(value), limit)
 
 
-def lines(text: str) -> str:
-    """Safe for a terminal. Keeps line breaks and tabs, and replaces unsafe characters by `REPLACEMENT`.
+def to_safe_text(text: str) -> str:
+    """Make text safe for a terminal: keep line breaks and tabs, and replace unsafe characters by
+    `REPLACEMENT`.
 
     This is the last filter for everything that is printed. It can't tell our own line breaks from others, so
-    a value that must stay on its line goes through `one_line` first.
+    a value that must stay on its line goes through `to_safe_line` first.
     """
-    return _replaced(text, lambda c: REPLACEMENT, keep="\n\t")
+    return _replace_unprintable(text, lambda c: REPLACEMENT, keep="\n\t")
 
 
-def escaped(text: str) -> str:
-    """For logs, which must keep every byte: control characters become ``\\x1b``, and line breaks stay."""
-    return _replaced(text, lambda c: c.encode("unicode_escape").decode(), keep="\n\t")
+def escape_unprintable(text: str) -> str:
+    """Replace control characters by backslash escapes, for logs, which must keep every byte. Line breaks and
+    tabs stay."""
+    return _replace_unprintable(text, lambda c: c.encode("unicode_escape").decode(), keep="\n\t")
 
 
-def _replaced(text: str, replace: Callable[[str], str], keep: str = "") -> str:
+def _replace_unprintable(text: str, replace: Callable[[str], str], keep: str = "") -> str:
     if text.isprintable():
         return text
     # Each different character once: a loop over a megabyte takes 0.1 s.

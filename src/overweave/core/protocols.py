@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Any, ParamSpec, Protocol, TypeVar
 
-from .command import Change, Query, Result, Secret
+from .command import Change, CommandResult, Query, Secret
 from .errors import EngineError
 from .frozen import frozen
-from .model import MANAGER_PORT, Archive, Host
+from .model import MANAGER_PORT, Host, ImageArchive
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -25,7 +25,7 @@ Progress = Callable[[str, str], None]
 
 
 @frozen
-class Record:
+class CallRecord:
     """Something that was sent to a host, and its result, without the input and without secrets.
 
     ``output`` comes from the host unchanged: untrusted, and of any length.
@@ -39,17 +39,17 @@ class Record:
 
 
 STEP_DONE = "the step is done"
-"""The outcome of a `Record` for a whole step of a plan."""
-Recorder = Callable[[Record], None]
+"""The outcome of a `CallRecord` for a whole step of a plan."""
+Recorder = Callable[[CallRecord], None]
 """Called for everything that is sent to a host, by many threads. Must not raise."""
 
 
-def unrecorded(record: Record) -> None:
+def discard_record(record: CallRecord) -> None:
     """A `Recorder` that records nothing."""
 
 
-def unless_gone(call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
-    """The result of a call to an engine, None if the engine does not have the thing."""
+def call_ignoring_404(call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
+    """Return the result of an engine call, or None if the engine does not have the object."""
     try:
         return call(*args, **kwargs)
     except EngineError as e:
@@ -64,7 +64,7 @@ class Stream(Protocol):
     def sendall(self, data: bytes, /) -> None: ...
 
     def recv(self, size: int, /) -> bytes:
-        """At most ``size`` bytes; ``b""`` at the end."""
+        """Read at most ``size`` bytes. At the end of the stream, the result is empty."""
 
     def settimeout(self, seconds: float | None, /) -> None: ...
 
@@ -81,55 +81,60 @@ class EngineReader(Protocol):
     def networks(self) -> list[Json]: ...
 
     def network(self, name: str, *, verbose: bool = False) -> Json:
-        """One network with its containers, and if ``verbose`` with those of a swarm's other nodes. Raises
-        `EngineError` (404) if there is none."""
+        """Return a network with its containers, and if ``verbose`` with those of a swarm's other nodes.
+        Raises `EngineError` (404) if there is no such network."""
 
     def containers(self) -> list[Json]:
-        """All containers, running or stopped."""
+        """List all containers, running or stopped."""
 
     def container(self, name: str) -> Json:
-        """Raises `EngineError` (404) if there is none."""
+        """Inspect a container. Raises `EngineError` (404) if it does not exist."""
 
     def images(self) -> list[Json]: ...
 
     def find_in_registry(self, image: str) -> frozenset[str]:
-        """The architectures for which the image's registry has it; none if that is not known, as with engines
-        before 17.06. Raises `EngineError` if the engine can't get its manifest."""
+        """Return the architectures for which the registry has the image.
+
+        The set is empty if that is not known, as with engines before 17.06. Raises `EngineError` if the
+        engine can't get the manifest.
+        """
 
     def volumes(self) -> list[Json]: ...
 
     def nodes(self) -> list[Json]:
-        """The nodes of its swarm. Raises `EngineError` (503) if it is no manager, or there is no leader."""
+        """List the swarm's nodes. Raises `EngineError` (503) if the engine is no manager, or there is no
+        leader."""
 
     def cluster(self) -> Json:
-        """Its swarm's specification, version and CA, without the join tokens. Raises like `nodes`."""
+        """Return the swarm's specification, version and CA, without the join tokens. Raises like `nodes`."""
 
     def services(self) -> list[Json]:
-        """The services of its swarm. Raises as `nodes`."""
+        """List the swarm's services. Raises like `nodes`."""
 
     def service(self, id_: str) -> Json:
-        """Raises `EngineError` (404) if there is none."""
+        """Inspect a service of the swarm. Raises `EngineError` (404) if it does not exist."""
 
     def tasks(self, service: str = "") -> list[Json]:
-        """The tasks of a service, or of all, that are supposed to run, each on its node."""
+        """List the tasks that are supposed to run, each on its node: those of one service, or of all."""
 
     def secrets(self) -> list[Json]:
-        """The secrets of its swarm, without their values. Raises like `nodes`."""
+        """List the swarm's secrets, without their values. Raises like `nodes`."""
 
     def configs(self) -> list[Json]:
-        """The configs of its swarm; none on engines before 17.06. Raises like `nodes`."""
+        """List the swarm's configs; engines before 17.06 have none. Raises like `nodes`."""
 
     def joined(self) -> list[Json]:
-        """The tasks for plain containers of any node on networks of its swarm. Raises like `nodes`."""
+        """List the tasks that attach plain containers, on any node, to the swarm's networks. Raises like
+        `nodes`."""
 
 
 class Engine(EngineReader, Protocol):
-    """The engine API with what apply needs to change."""
+    """The engine API, including the calls that change something."""
 
     def hang_up(self) -> None:
         """Drop open connections, for example after a restart of the engine."""
 
-    def load_image(self, image: str, archive: Archive, sent: Callable[[int, int], None]) -> None:
+    def load_image(self, image: str, archive: ImageArchive, sent: Callable[[int, int], None]) -> None:
         """Upload an archive and check that ``image`` came out of it. ``sent`` is called with the bytes sent
         and the total.
 
@@ -176,7 +181,7 @@ class Engine(EngineReader, Protocol):
         (``docker swarm init --force-new-cluster``). An engine outside any swarm would create a new one."""
 
     def join_token(self, *, manager: bool) -> Secret:
-        """The token with which an engine joins this manager's swarm."""
+        """Return the token with which an engine joins this manager's swarm."""
 
     def join_swarm(
         self,
@@ -193,13 +198,13 @@ class Engine(EngineReader, Protocol):
         ``availability``, it is active."""
 
     def leave_swarm(self) -> None:
-        """Works even for the last manager. No error if the engine is in no swarm."""
+        """Leave the swarm, even as its last manager. It is no error if the engine is in no swarm."""
 
     def change_node(self, node: str, version: int, spec: Mapping[str, Json]) -> None:
         """Change a node's specification, if it still has that version."""
 
     def remove_node(self, node: str) -> None:
-        """No error if the node does not exist."""
+        """Remove a node from the swarm. It is no error if the node does not exist."""
 
     def change_cluster(
         self,
@@ -213,7 +218,7 @@ class Engine(EngineReader, Protocol):
         also replace these secrets."""
 
     def unlock_key(self) -> Secret:
-        """The key that unlocks the swarm's managers after a restart; empty without autolock."""
+        """Return the key that unlocks the swarm's managers after a restart. It is empty without autolock."""
 
     def unlock_swarm(self, key: Secret) -> None:
         """Unlock this manager. Raises `EngineError` if the key is wrong."""
@@ -222,7 +227,7 @@ class Engine(EngineReader, Protocol):
         """Create from a body of ``POST /services/create``, without asking a registry; returns the id."""
 
     def remove_service(self, id_: str) -> None:
-        """No error if the service is already gone."""
+        """Remove a service. It is no error if the service is already gone."""
 
 
 class Reader(Protocol):
@@ -235,11 +240,13 @@ class Reader(Protocol):
     def reached_at(self) -> str:
         """The address that ssh connects to. It is the host's own, unless there is NAT in between."""
 
-    def ask(self, *queries: Query) -> tuple[Result, ...]:
-        """Run all queries as root in one round trip. A query that fails is a `Result`, not an error."""
+    def ask(self, *queries: Query) -> tuple[CommandResult, ...]:
+        """Run all queries as root in one round trip. A query that fails is a `CommandResult`, not an
+        error."""
 
     def stream(self, address: str, port: int) -> Stream:
-        """A TCP connection from the host. Raises `ConnectionProblem` if nothing listens there."""
+        """Open a TCP connection from the host. Raises `ConnectionProblem` if nothing listens at the
+        address."""
 
     def start(self, command: Query) -> Stream:
         """Start a program as root and stay connected to its standard input and output.
@@ -255,12 +262,14 @@ class Reader(Protocol):
 class Writer(Reader, Protocol):
     """Access to one host that can change it."""
 
-    def do(self, change: Change) -> Result:
-        """Run as root. Raises `CommandFailed` unless it exits with 0."""
+    def do(self, change: Change) -> CommandResult:
+        """Run a command as root. Raises `CommandFailed` unless it exits with 0."""
 
-    def do_all(self, changes: Sequence[Change]) -> Generator[Result, None, None]:
-        """As `do` for one after the other, in one round trip. None runs after one that fails. They begin when
-        the first result is asked for; the caller closes the generator."""
+    def do_all(self, changes: Sequence[Change]) -> Generator[CommandResult, None, None]:
+        """Run commands as `do` does, one after the other in one round trip, and stop at the first failure.
+
+        They begin when the first result is requested. The caller closes the generator.
+        """
 
     def start(self, command: Query | Change) -> Stream: ...
 
@@ -270,7 +279,7 @@ class Writer(Reader, Protocol):
 
 class Clock(Protocol):
     def monotonic(self) -> float:
-        """Seconds since any fixed moment."""
+        """Return the seconds since an arbitrary fixed moment."""
 
     def pause(self, seconds: float) -> None:
         """Wait. Raises `Interrupted` as soon as the run is cancelled."""

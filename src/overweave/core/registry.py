@@ -11,31 +11,33 @@ from pathlib import Path
 
 from .model import AUTO, CONSUL, ETCD
 
-ENTRY_POINTS = "overweave.backends"
-FOLDERS = dict.fromkeys((AUTO, CONSUL, ETCD), "cluster_store")
+ENTRY_POINT_GROUP = "overweave.backends"
+FOLDER_BY_BACKEND = dict.fromkeys((AUTO, CONSUL, ETCD), "cluster_store")
 """Names that differ from their folder's. Until facts are gathered, ``auto`` counts as a cluster store."""
 
 
 @cache
-def built_in() -> dict[str, str]:
-    """The place of each backend of this package, as ``module:name``."""
+def list_built_in_backends() -> dict[str, str]:
+    """Return the import path of each backend of this package, as ``module:name``."""
     found = {path.parent.name for path in Path(__file__).parents[1].glob("backends/*/backend.py")}
-    folders = FOLDERS | {name: name for name in sorted(found - {*FOLDERS.values()})}
+    folders = FOLDER_BY_BACKEND | {name: name for name in sorted(found - {*FOLDER_BY_BACKEND.values()})}
     return {name: f"overweave.backends.{folder}.backend:BACKEND" for name, folder in folders.items()}
 
 
 @cache
-def installed() -> dict[str, str]:
-    """As `built_in`, and those of other packages."""
+def list_installed_backends() -> dict[str, str]:
+    """Return the import paths of the built-in backends and of those from other packages."""
     from importlib.metadata import entry_points
 
-    others = (point for point in entry_points(group=ENTRY_POINTS) if point.name not in built_in())
-    return built_in() | {point.name: point.value for point in others}
+    others = (
+        point for point in entry_points(group=ENTRY_POINT_GROUP) if point.name not in list_built_in_backends()
+    )
+    return list_built_in_backends() | {point.name: point.value for point in others}
 
 
-def find(name: str) -> str:
-    """The place of a backend; "" if there is none of this name."""
-    return built_in().get(name) or installed().get(name, "")
+def find_backend_path(name: str) -> str:
+    """Return the import path of a backend, or "" if there is none of this name."""
+    return list_built_in_backends().get(name) or list_installed_backends().get(name, "")
 
 
 def list_data_paths() -> list[str]:

@@ -16,11 +16,11 @@ from functools import cache
 from pathlib import Path
 
 from .errors import UsageError
-from .grouping import grouped
-from .printable import one_line
+from .grouping import group_by_key
+from .printable import to_safe_line
 
 NOT_GIVEN, NO_PORT = "overweave-not-given", "65535"
-DEFAULTS = f"""
+SENTINEL_CONFIG = f"""
 Match all
   User {NOT_GIVEN}
   Port {NO_PORT}
@@ -30,27 +30,31 @@ Match all
 """ssh takes the first value that it finds. These come last, and show what is left to the defaults."""
 NO_FILES = ("none", "/dev/null", f"/{NOT_GIVEN}")
 TOKEN, VARIABLE = re.compile("%(.)"), re.compile(r"\$\{([^}]*)\}")
-FOR_SHELLS = re.compile(r"""^-|[\s'`"$\\;&<>|(){}]""")
+SHELL_UNSAFE_PATTERN = re.compile(r"""^-|[\s'`"$\\;&<>|(){}]""")
 """New versions of ssh refuse these in a host's or user's name, which `Match exec` and ProxyCommands give to a
 shell."""
 
 
-def including(files: Sequence[Path]) -> str:
-    """A configuration that consists of files."""
+def build_include_config(files: Sequence[Path]) -> str:
+    """Return an ssh configuration that includes the files."""
     # ssh would take a star in a path for a pattern.
     return "".join('Include "{}"\n'.format(re.sub(r'([*?\[\\"])', r"\\\1", str(path))) for path in files)
 
 
 @cache
-def ask_ssh(name: str, configuration: str, options: tuple[str, ...] = ()) -> Mapping[str, list[str]]:
-    """The values of each keyword, in small letters. Raises `UsageError` if ssh refuses the configuration, and
-    `FileNotFoundError` if there is no ssh."""
-    refuse_for_shells(name)
+def resolve_ssh_config(
+    name: str, configuration: str, options: tuple[str, ...] = ()
+) -> Mapping[str, list[str]]:
+    """Return a host's settings as `ssh -G` prints them, by lower-case keyword.
+
+    Raises `UsageError` if ssh refuses the configuration, and `FileNotFoundError` if there is no ssh.
+    """
+    refuse_shell_unsafe_names(name)
     with tempfile.NamedTemporaryFile() as file:
         # ssh reads it twice for `Match final`. On macOS, /dev/stdin would be at its end the second time.
-        file.write(f"{configuration}{DEFAULTS}".encode(errors="surrogateescape"))
+        file.write(f"{configuration}{SENTINEL_CONFIG}".encode(errors="surrogateescape"))
         file.flush()
-        asked = subprocess.run(
+        process = subprocess.run(
             ("ssh", "-G", "-T", "-F", file.name, *options, "--", name),
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -58,33 +62,35 @@ def ask_ssh(name: str, configuration: str, options: tuple[str, ...] = ()) -> Map
             errors="surrogateescape",
             check=False,
         )
-    if "jumphost loop" in asked.stderr:
+    if "jumphost loop" in process.stderr:
         # With `Host *`, the configuration may send a jump host through itself.
-        return ask_ssh(name, configuration, (*options, "-o", "ProxyJump=none"))
-    if asked.returncode:
-        reasons = [one_line(line, 300) for line in asked.stderr.splitlines() if line.strip()]
+        return resolve_ssh_config(name, configuration, (*options, "-o", "ProxyJump=none"))
+    if process.returncode:
+        reasons = [to_safe_line(line, 300) for line in process.stderr.splitlines() if line.strip()]
         reason = re.sub(rf"^{re.escape(file.name)}:? ", "", reasons[0]) if reasons else "it does not say why"
         # This is the same for all hosts, so it is reported once.
         raise UsageError(f"refuses its configuration: {reason}", host="ssh", hint="correct that line")
-    lines = (line.partition(" ") for line in asked.stdout.splitlines())
-    return grouped((keyword, value) for keyword, _, value in lines)
+    lines = (line.partition(" ") for line in process.stdout.splitlines())
+    return group_by_key((keyword, value) for keyword, _, value in lines)
 
 
-def refuse_for_shells(*names: str) -> None:
-    """Raises `UsageError` for the name of a host or user that a shell would take for more."""
+def refuse_shell_unsafe_names(*names: str) -> None:
+    """Reject, with `UsageError`, a host or user name that a shell would interpret."""
     for name in names:
-        if FOR_SHELLS.search(name):
+        if SHELL_UNSAFE_PATTERN.search(name):
             raise UsageError(
-                f"{one_line(name, 100)!r} is no name of a host or user", hint="correct it in the inventory"
+                f"{to_safe_line(name, 100)!r} is no name of a host or user",
+                hint="correct it in the inventory",
             )
 
 
-def split_paths(line: str) -> list[str]:
-    """ssh prints files of known_hosts side by side, and blanks in them without quotation marks."""
+def split_known_hosts_paths(line: str) -> list[str]:
+    """Split ssh's list of known_hosts files. ssh prints them side by side, and does not quote spaces in
+    them."""
     return [path for path in re.split(r" (?=[/~]|none$)", line) if path not in NO_FILES]
 
 
-def fill(text: str, name: str, settings: Mapping[str, str]) -> str:
+def expand_ssh_tokens(text: str, name: str, settings: Mapping[str, str]) -> str:
     """Replace ssh's tokens (`man ssh_config`, TOKENS). Others stay as they are."""
     local = socket.gethostname()
     tokens = {
@@ -103,6 +109,8 @@ def fill(text: str, name: str, settings: Mapping[str, str]) -> str:
     return TOKEN.sub(lambda token: tokens.get(token[1], token[0]), text)
 
 
-def fill_path(text: str, name: str, settings: Mapping[str, str]) -> str:
+def expand_ssh_path(text: str, name: str, settings: Mapping[str, str]) -> str:
     """Replace ssh's tokens and the variables of the environment in a path, but not a ~ at its beginning."""
-    return fill(VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text), name, settings)
+    return expand_ssh_tokens(
+        VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text), name, settings
+    )

@@ -12,13 +12,13 @@ class KeyValue(Protocol):
     """The keys of a cluster store of either kind."""
 
     def leader(self) -> str:
-        """The address of the elected leader, "" if there is none or no server answers."""
+        """Return the address of the elected leader, or "" if there is none or no server answers."""
 
     def keys(self, prefix: str) -> list[str]:
-        """The names of all keys under a prefix."""
+        """List the names of all keys under a prefix."""
 
     def tree(self, prefix: str) -> dict[str, bytes]:
-        """All keys under a prefix with their values, in one round trip."""
+        """Read all keys under a prefix with their values, in one round trip."""
 
     def get(self, key: str) -> bytes | None: ...
 
@@ -36,36 +36,38 @@ class ClusterStore(KeyValue, Protocol):
     """
 
     def agent(self) -> Json:
-        """The configuration and the raft state of the agent that answers."""
+        """Return the configuration and the raft state of the agent that answers."""
 
     def members(self) -> list[Json]:
-        """All agents in the gossip of the agent that answers."""
+        """List all agents in the gossip of the agent that answers."""
 
     def servers(self) -> list[Json]:
-        """Raft's configuration: which servers vote, and which leads. Raises `StoreError` without a leader."""
+        """Return raft's configuration: which servers vote, and which leads. Raises `StoreError` without a
+        leader."""
 
     def servers_as_known(self) -> list[Json]:
-        """Like `servers`, but from one server's disk, which works without a leader."""
+        """Return raft's configuration from one server's disk. Unlike `servers`, this works without a
+        leader."""
 
     def leave(self) -> None:
         """Make the agent leave the store and exit. A server gives up its vote first."""
 
     def catalog(self) -> list[Json]:
-        """The nodes in the store's own state, which a restored snapshot replaces."""
+        """List the nodes in the store's own state, which a restored snapshot replaces."""
 
     def sessions(self) -> list[Json]: ...
 
     def holders(self, prefix: str) -> dict[str, str]:
-        """The locked keys under a prefix, each with the session that holds it."""
+        """Return the locked keys under a prefix, each with the session that holds it."""
 
     def save(self) -> bytes:
-        """A snapshot of the whole store. The caller must check that it is complete."""
+        """Return a snapshot of the whole store. The caller must check that it is complete."""
 
     def restore(self, snapshot: bytes) -> None:
         """Replace everything in the store. Its leader restarts, and accepts no writes meanwhile."""
 
     def admits(self, token: Secret) -> bool:
-        """Whether the store knows a token. Also False if it needs none."""
+        """Return whether the store knows a token. This is also False if the store needs no tokens."""
 
     def grant(self, name: str, rules: str, token: Secret) -> None:
         """Add a token that allows only what the rules say. It replaces all others of that name."""
@@ -83,7 +85,7 @@ class ClusterStore(KeyValue, Protocol):
         from the catalog. Raises `StoreError` for an unknown one."""
 
     def remove_server(self, id_: str) -> None:
-        """Raises `StoreError` if raft has no server of this id, or no leader."""
+        """Remove a server from raft. Raises `StoreError` if raft has no server of this id, or no leader."""
 
 
 class EtcdStore(KeyValue, Protocol):
@@ -91,11 +93,11 @@ class EtcdStore(KeyValue, Protocol):
     of etcd's API version 2."""
 
     def members(self) -> list[Json]:
-        """All servers that the answering one knows. Works without a leader."""
+        """List all servers that the answering server knows. This works without a leader."""
 
     def server(self) -> Json:
-        """What the answering server says about itself: ``/v2/stats/self``, and also its ``health``, its
-        ``version``, and raft's ``term`` and commit ``index``."""
+        """Return the answering server's own state: ``/v2/stats/self``, its ``health``, its ``version``, and
+        raft's ``term`` and commit ``index``."""
 
     def add_member(self, url: str) -> None:
         """Add a server without data, which the others reach at this URL. Raises `StoreError`, for example
@@ -108,5 +110,8 @@ class EtcdStore(KeyValue, Protocol):
         """Remove a server by its id. Raises `StoreError` like `add_member`."""
 
     def dump(self, prefix: str) -> Json:
-        """All keys under a prefix, as a quorum had them at one moment: ``node`` with its whole content, None
-        if there is nothing, and the store's ``index`` at that moment."""
+        """Read all keys under a prefix, as a quorum had them at one moment.
+
+        The result has ``node`` with the whole content, or None if there is nothing, and the store's ``index``
+        at that moment.
+        """

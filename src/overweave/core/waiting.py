@@ -7,12 +7,12 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from .errors import DeadlineExceeded
-from .parallel import Cancel
+from .parallel import CancelFlag
 from .protocols import Clock
 
 
 class SystemClock:
-    def __init__(self, cancel: Cancel) -> None:
+    def __init__(self, cancel: CancelFlag) -> None:
         self._cancel = cancel
 
     def monotonic(self) -> float:
@@ -44,19 +44,19 @@ def wait_until(
 
     Raises `DeadlineExceeded`, which says that ``what`` did not happen.
     """
-    end = clock.monotonic() + seconds
+    deadline = clock.monotonic() + seconds
     while True:
         if value := condition():
             return value
-        left = end - clock.monotonic()
-        if left <= 0:
+        seconds_left = deadline - clock.monotonic()
+        if seconds_left <= 0:
             raise DeadlineExceeded(f"{what}: not within {seconds:g} s", host=host, hint=hint)
-        clock.pause(min(interval, left))
+        clock.pause(min(interval, seconds_left))
         interval = min(interval * 1.5, longest)
 
 
 def holds_within(seconds: float, condition: Callable[[], bool], clock: Clock, interval: float = 0.05) -> bool:
-    """As `wait_until`, for a deadline that is no error."""
+    """Poll ``condition`` as `wait_until` does, and return whether it became true in time."""
     try:
         return wait_until(condition, what="", seconds=seconds, clock=clock, interval=interval)
     except DeadlineExceeded:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 
-def counted(count: int, noun: str) -> str:
-    """``1 host``, ``2 hosts``."""
+def format_count(count: int, noun: str) -> str:
+    """Return a count with its noun, as in ``1 host`` or ``2 hosts``."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def listed_first(words: Sequence[str], most: int, between: str = ", ") -> str:
-    """``a, b and 3 more``."""
-    return between.join(words[:most]) + (f" and {len(words) - most} more" if len(words) > most else "")
+def join_first_items(items: Sequence[str], limit: int, separator: str = ", ") -> str:
+    """Join the first ``limit`` items and count the rest, as in ``a, b and 3 more``."""
+    return separator.join(items[:limit]) + (f" and {len(items) - limit} more" if len(items) > limit else "")
 
 
-def comma_list(*texts: str) -> list[str]:
-    """The words between the commas of an option's values."""
+def split_comma_list(*texts: str) -> list[str]:
+    """Return the words between the commas of an option's values."""
     return [word.strip() for text in texts for word in text.split(",") if word.strip()]

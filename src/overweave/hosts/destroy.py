@@ -6,50 +6,57 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from overweave.core.command import query
-from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, refuse
-from overweave.core.findings import refusals
+from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, raise_refusals
+from overweave.core.findings import findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Host
-from overweave.core.not_asked import unanswered
-from overweave.networks.declared.plan import has_declared_networks, removal, without_listed
-from overweave.overlay import monitor, mtu_probing, python
-from overweave.overlay.addresses import own_addresses
+from overweave.core.not_asked import find_unresponsive_hosts
+from overweave.networks.declared.plan import (
+    has_declared_networks,
+    plan_declared_removal,
+    strip_listed_networks,
+)
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.converge import converge
+from overweave.overlay.engines import python
 from overweave.overlay.firewall import plans as firewall
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.leaving import answering
-from overweave.overlay.occupied import in_use
+from overweave.overlay.planning.leaving import list_reachable_addresses
+from overweave.overlay.planning.network_in_use import check_removed_network_unused
 from overweave.overlay.preflight import migration
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.phases import remove_unused
-from overweave.remote.facts.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
+from overweave.overlay.tunnel.phases import plan_unused_tunnel_removal
+from overweave.overlay.underlay.addresses import collect_fleet_addresses
+from overweave.overlay.units import monitor, mtu_probing
+from overweave.remote.facts.base.parsing import normalize_ip
+from overweave.remote.facts.docker.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
+from overweave.remote.facts.docker.networks import gather_networks
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.networks import gather_networks
-from overweave.remote.facts.parsing import ip
-from overweave.remote.steps import LeaveSwarm, Plan, RestartEngine, some
+from overweave.remote.steps import LeaveSwarm, Plan, RestartEngine, abbreviate_names
 
-from .membership import remove_traces
+from .membership import plan_remove_traces
 
-ON_ITS_OWN = f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
+DETACH_STORE_COMMAND = (
+    f"rm {DROP_IN_FOLDER}/*-overweave.conf; systemctl daemon-reload; systemctl restart docker"
+)
 """The command that lets an engine continue without a store that does not answer (measured with 20.10.5)."""
 
 
-def gather_overlay(session: Session) -> FleetFacts:
-    """As `gather_facts`. The error about an engine that hangs says how it can continue without its store."""
+def gather_teardown_facts(session: Session) -> FleetFacts:
+    """Gather the fleet's facts. If an engine hangs, the error says how it can continue without its store."""
     try:
         return gather_facts(session)
     except OverweaveError as e:
-        silent = [error for error in unanswered(e).values() if isinstance(error, EngineSilent)]
+        silent = [error for error in find_unresponsive_hosts(e).values() if isinstance(error, EngineSilent)]
         for error in silent:
-            (waits,) = session.hosts[error.host].ask(
+            (store_flag_search,) = session.hosts[error.host].ask(
                 query("grep", "-qs", "--", STORE_FLAG, FORMER_DROP_IN, DROP_IN)
             )
-            if waits.ok:
+            if store_flag_search.ok:
                 error.hint = (
                     "it waits for its store: start that, or let the engine continue without it: "
-                    f"`{ON_ITS_OWN}` there. Then run `fab destroy-overlay` again"
+                    f"`{DETACH_STORE_COMMAND}` there. Then run `fab destroy-overlay` again"
                 )
         if silent and isinstance(e, FleetError):
             raise FleetError(e.failures) from e
@@ -57,111 +64,143 @@ def gather_overlay(session: Session) -> FleetFacts:
 
 
 def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -> Plan:
-    """Everything that a teardown removes, in order. ``alone``: all that are `absent` are known to be dead.
+    """Plan everything that a teardown removes, in order.
 
-    Raises `Refused` if only some of the overlay's hosts were named, if a migration is under way, and if
-    users' containers are on the overlay.
+    ``alone`` means that all machines which `find_unnamed_members` returns are known to be dead. Raises
+    `Refused` if only some of the overlay's hosts were named, if a migration is under way, or if users'
+    containers are on the overlay.
     """
-    refuse(refusals(migration.under_way(facts)))
+    raise_refusals(findings_to_refusals(migration.check_no_migration_running(facts)))
     try:
-        return _make_teardown(session, facts, alone=alone)
+        return _build_teardown_plan(session, facts, alone=alone)
     except (Refused, FleetError) as e:
-        if not alone and (dead := absent(facts)):
-            e.also.append(if_gone(session.fleet.network.name, list(dead), session.fleet.names))
+        if not alone and (dead := find_unnamed_members(facts)):
+            e.also.append(format_dead_hosts_hint(session.fleet.network.name, list(dead), session.fleet.names))
         raise
 
 
-def absent(facts: FleetFacts) -> dict[str, int]:
-    """Addresses of the overlay's machines that were not named and may be dead, each with a port of its
-    engine."""
+def find_unnamed_members(facts: FleetFacts) -> dict[str, int]:
+    """Return the addresses of the overlay's machines that were not named and may be dead, each with a port of
+    its engine."""
     known = backend_of(facts.fleet).removal.absent(facts)
-    return {address: known[address] for address in sorted(known.keys() - own_addresses(facts)) if ip(address)}
+    return {
+        address: known[address]
+        for address in sorted(known.keys() - collect_fleet_addresses(facts))
+        if normalize_ip(address)
+    }
 
 
-def if_gone(network: str, dead: Sequence[str], left: Sequence[str]) -> str:
+def format_dead_hosts_hint(network: str, dead: Sequence[str], remaining: Sequence[str]) -> str:
     command = shlex.join(
-        ("fab", "destroy-overlay", "--network", network, "--dead", ",".join(dead), "-H", ",".join(left))
+        ("fab", "destroy-overlay", "--network", network, "--dead", ",".join(dead), "-H", ",".join(remaining))
     )
-    return f"-> if {some(dead)} {'are' if dead[1:] else 'is'} gone for good: `{command}`"
+    return f"-> if {abbreviate_names(dead)} {'are' if dead[1:] else 'is'} gone for good: `{command}`"
 
 
-def _make_teardown(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
-    of_backend = backend_of(session.fleet).removal
-    if first := of_backend.prepare_destroy(facts, alone=alone):
-        return first
-    listed, facts = _without_listed(session, facts)
-    plan = of_backend.plan_destroy(facts, alone=alone)
-    refuse(in_use(facts, plan))
-    refuse(of_backend.unseen_users(session, facts, plan))
-    last = python.remove(facts, facts.fleet.names, plan)
-    leaving = python.left_by(facts, facts.fleet.names, plan)
-    last = Plan(mtu_probing.remove(facts, leaving).stages + last.stages)
-    first = monitor.remove(facts, leaving, "the deployment created it")
-    parts = (first, listed, plan, remove_unused(facts, plan), _close_firewalls(facts, plan), last)
+def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
+    backend_removal = backend_of(session.fleet).removal
+    if first_plan := backend_removal.prepare_destroy(facts, alone=alone):
+        return first_plan
+    declared_removal, facts = _plan_declared_networks_removal(session, facts)
+    plan = backend_removal.plan_destroy(facts, alone=alone)
+    raise_refusals(check_removed_network_unused(facts, plan))
+    raise_refusals(backend_removal.unseen_users(session, facts, plan))
+    last_plan = python.plan_python_removal(facts, facts.fleet.names, plan)
+    leaving = python.list_vacated_hosts(facts, facts.fleet.names, plan)
+    last_plan = Plan(mtu_probing.plan_mtu_probing_removal(facts, leaving).stages + last_plan.stages)
+    first_plan = monitor.plan_monitor_removal(facts, leaving, "the deployment created it")
+    parts = (
+        first_plan,
+        declared_removal,
+        plan,
+        plan_unused_tunnel_removal(facts, plan),
+        _plan_firewall_removal(facts, plan),
+        last_plan,
+    )
     return Plan(tuple(stage for part in parts for stage in part.stages))
 
 
-def _close_firewalls(facts: FleetFacts, teardown: Plan) -> Plan:
-    """Engines that stay in the swarm or the store of the deployment, for other networks, keep the rules."""
+def _plan_firewall_removal(facts: FleetFacts, teardown: Plan) -> Plan:
+    """Plan the removal of the firewall rules that the deployment added.
+
+    Engines that stay in the swarm or the store of the deployment, for other networks, keep the rules.
+    """
     hosts = [facts.hosts[name] for name in facts.fleet.names]
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
     staying = any(host.name not in leaving and (host.uses_store or host.member.there) for host in hosts)
     if staying and not any(host.before and host.before.swarm for host in hosts):
         return Plan()
-    return firewall.removal(facts, python.left_by(facts, facts.fleet.names, teardown))
+    return firewall.plan_firewall_removal(
+        facts, python.list_vacated_hosts(facts, facts.fleet.names, teardown)
+    )
 
 
-def _without_listed(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:
-    """The plan that removes the inventory's networks, and the facts without them. The plan is empty while an
-    engine is down: the next plan has them.
+def _plan_declared_networks_removal(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:
+    """Return the plan that removes the inventory's networks, and the facts without them.
 
-    Raises `Refused` if containers are on these networks that Overweave did not connect.
+    The plan is empty while an engine is down; the next plan removes them. Raises `Refused` if these networks
+    have containers that Overweave did not connect.
     """
     deployed = any(map(has_declared_networks, facts.hosts.values()))
     if not deployed or not all(host.running for host in facts.hosts.values()):
         return Plan(), facts
     found = session.each(session.fleet.names, lambda n: gather_networks(session.hosts[n], devices=False))
     why = "it was made for the inventory, and goes with the overlay"
-    reconciliation = removal(facts, found.all(), why=why)
-    refuse(reconciliation.refused)
-    return reconciliation.plan, without_listed(facts)
+    reconciliation = plan_declared_removal(facts, found.all(), why=why)
+    raise_refusals(reconciliation.refused)
+    return reconciliation.plan, strip_listed_networks(facts)
 
 
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
     """Apply a teardown, and plan again until nothing is left: a stopped engine has to start first."""
     backend_of(session.fleet).removal.begin_destroy(session)
-    converge(plan, lambda one: apply_plan(session, one), lambda: make(session, gather_overlay(session)))
+    converge(
+        plan,
+        lambda next_plan: apply_plan(session, next_plan),
+        lambda: make(session, gather_teardown_facts(session)),
+    )
 
 
 def make_teardown_without(session: Session, facts: FleetFacts, dead: Sequence[Host]) -> Plan:
-    """As `make_teardown`, for the hosts that are left."""
+    """Plan the teardown on the hosts that are left when the ``dead`` ones are gone for good."""
     if not dead:
         return make_teardown(session, facts)
-    return backend_of(facts.fleet).removal.plan_destroy_without(session, facts, _Dead(session, dead))
+    return backend_of(facts.fleet).removal.plan_destroy_without(
+        session, facts, _DeadHostsTeardown(session, dead)
+    )
 
 
 @frozen
-class _Dead:
+class _DeadHostsTeardown:
+    """The hosts named with --dead, and the operations that a backend needs to plan a teardown without
+    them."""
+
     session: Session
     hosts: Sequence[Host]
 
     def teardown(self, facts: FleetFacts, *, alone: bool = False) -> Plan:
+        """Plan the teardown on the remaining hosts."""
         return make_teardown(self.session, facts, alone=alone)
 
     def forget(self) -> Plan:
-        plans = (remove_traces(self.session, host.name, host)[0] for host in self.hosts)
+        """Plan the removal of the dead hosts' traces from the remaining hosts."""
+        plans = (plan_remove_traces(self.session, host.name, host)[0] for host in self.hosts)
         return Plan(tuple(stage for plan in plans for stage in plan.stages))
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:
-        """ssh may know the dead by other addresses than the overlay does, so they are counted, and called."""
-        missing, named = absent(facts), len(self.hosts)
-        if len(missing) > named:
+        """Check that all of the overlay's unnamed machines are dead, and raise `Refused` otherwise.
+
+        ssh may know the dead hosts by other addresses than the overlay does, so they are counted and probed.
+        """
+        missing, dead_count = find_unnamed_members(facts), len(self.hosts)
+        if len(missing) > dead_count:
             raise Refused(
-                f"the overlay has {len(missing)} more hosts, at {some(missing)}, and --dead names {named}",
+                f"the overlay has {len(missing)} more hosts, at {abbreviate_names(missing)}, "
+                f"and --dead names {dead_count}",
                 hint="name each of them: with -H, or with --dead if it is gone for good",
             )
-        if alive := answering(self.session, facts.fleet.names[0], missing):
+        if alive := list_reachable_addresses(self.session, facts.fleet.names[0], missing):
             raise Refused(
-                f"not all other hosts are dead: an engine answers at {some(alive)}",
+                f"not all other hosts are dead: an engine answers at {abbreviate_names(alive)}",
                 hint="name its host with -H, or power it off first",
             )

@@ -10,40 +10,46 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Host
-from overweave.networks.declared.plan import departing, has_declared_networks
-from overweave.overlay import changes, deploy, monitor, mtu_probing, python
+from overweave.networks.declared.plan import has_declared_networks, plan_departing_host_cleanup
+from overweave.overlay import changes, deploy
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
+from overweave.overlay.engines import python
 from overweave.overlay.firewall import plans as firewall
-from overweave.overlay.firewall.run import with_rules
+from overweave.overlay.firewall.run import gather_firewall_rules
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.leaving import WHY, gather_live
+from overweave.overlay.planning.leaving import LEAVE_REASON, gather_live
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import is_proven
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel
-from overweave.overlay.tunnel.connections import lost_address
+from overweave.overlay.tunnel.connections import find_lost_host_address
+from overweave.overlay.units import monitor, mtu_probing
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.facts import networks
+from overweave.remote.facts.docker import networks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
 
-ROUNDS = 4
-"""Plans in a row until no host knows the removed one any more: a late packet can bring FDB entries back."""
+MAX_REMOVAL_ROUNDS = 4
+"""How many plans may follow each other until no host knows the removed one: a late packet can bring FDB
+entries back."""
 
-Before = Callable[[Plan], None]
+BeforeApply = Callable[[Plan], None]
 """Called with the plan before anything changes. It may raise to stop there."""
 
 
 @frozen
-class Change:
-    """``address`` is the removed host's, "" if nobody knew it. ``matrix`` is None if the hosts already have a
-    proof of this very state, or if the network does not exist."""
+class MembershipChange:
+    """The result of adding, removing or replacing hosts.
+
+    ``address`` is the removed host's, "" if nobody knew it. ``matrix`` is None if the hosts already have a
+    proof of this very state, or if the network does not exist.
+    """
 
     plan: Plan
     done: Done
@@ -51,28 +57,29 @@ class Change:
     matrix: Matrix | None = None
 
 
-def make_add(session: Session, names: Collection[str], after: Plan | None = None) -> Plan:
-    """The plan that adds these hosts, ``after`` the one that forgets a dead host."""
-    checked, facts = deploy.preflight(session)
+def plan_add_hosts(session: Session, names: Collection[str], after: Plan | None = None) -> Plan:
+    """Plan the deployment to these hosts. ``after`` is a plan that first removes a dead host."""
+    checked, facts = deploy.run_preflight(session)
     if after:
         facts = backend_of(facts.fleet).removal.facts_after(facts, after)
-    return deploy.make_deployment(session, facts, checked=checked, about=names)
+    return deploy.build_deployment_plan(session, facts, checked=checked, about=names)
 
 
-def add(session: Session, names: Collection[str], before: Before) -> Change:
+def add_hosts(session: Session, names: Collection[str], before_apply: BeforeApply) -> MembershipChange:
     """Deploy to these hosts only, and prove all pairs. A fault of another host is only a warning."""
-    deployment = deploy.deploy(session, about=names, before=before)
+    deployment = deploy.deploy(session, about=names, before=before_apply)
     if deployment.plan:
         # An engine writes no FDB entry for a new container if it still remembers an earlier one with the same
         # address and VTEP, even one on another machine (measured). The first packets hide that.
         repair.repair_entries(session, changes.step_context(session))
-    return Change(deployment.plan, deployment.done, "", deployment.matrix)
+    return MembershipChange(deployment.plan, deployment.done, "", deployment.matrix)
 
 
-def make_leave(
+def plan_remove_live_host(
     session: Session, name: str, *, disconnect: bool = False, address: str = ""
 ) -> tuple[Plan, str]:
-    """The plan that removes a host that answers, and the host's address unless it was given."""
+    """Return the plan that removes a reachable host, and the host's address, which is looked up unless
+    given."""
     if session.fleet.names == (name,):
         hint = "to remove the overlay from it, run `fab destroy-overlay`"
         raise Refused("it is the only host", host=name, hint=hint)
@@ -80,128 +87,163 @@ def make_leave(
     address = address or live.vteps.get(name, "")
     removal = backend_of(session.fleet).removal
     plan, address = removal.plan_leave(session, live, name, address, disconnect=disconnect)
-    out_of_tunnel = tunnel.leave(live.facts, name, address)
-    last = python.remove(live.facts, (name,), plan)
-    last = Plan(
-        mtu_probing.remove(live.facts, python.left_by(live.facts, (name,), plan)).stages + last.stages
+    out_of_tunnel = tunnel.plan_host_leaving_tunnel(live.facts, name, address)
+    cleanup = python.plan_python_removal(live.facts, (name,), plan)
+    cleanup = Plan(
+        mtu_probing.plan_mtu_probing_removal(
+            live.facts, python.list_vacated_hosts(live.facts, (name,), plan)
+        ).stages
+        + cleanup.stages
     )
-    first = monitor.forget(live.facts, name, address).stages + _remove_listed_networks(session, live, name)
-    plan = Plan(first + plan.stages + out_of_tunnel.stages + last.stages)
-    return _with_firewalls(session, live.facts, plan, name, address), address
+    first_stages = monitor.plan_monitor_host_removal(
+        live.facts, name, address
+    ).stages + _plan_declared_networks_removal(session, live, name)
+    plan = Plan(first_stages + plan.stages + out_of_tunnel.stages + cleanup.stages)
+    return _add_firewall_stages(session, live.facts, plan, name, address), address
 
 
-def _with_firewalls(session: Session, facts: FleetFacts, plan: Plan, name: str, *addresses: str) -> Plan:
-    """A host that takes over a role gets its rules first. In the end, no firewall knows the one that left."""
+def _add_firewall_stages(session: Session, facts: FleetFacts, plan: Plan, name: str, *addresses: str) -> Plan:
+    """Add the firewall changes to a plan that removes a host.
+
+    A host that takes over a role gets its rules first. In the end, no firewall knows the removed host.
+    """
     if facts.fleet.open_firewall:
         staying = {*facts.fleet.names} - {name}
         fleet = backend_of(facts.fleet).removal.roles_after(facts.fleet, plan).only(staying)
-        then = with_rules(session, facts.with_fleet(fleet))
-        opened = firewall.opening(then)
-        closed = firewall.closing(then, opened, gone=firewall.addresses_of(facts, name, addresses))
+        facts_after = gather_firewall_rules(session, facts.with_fleet(fleet))
+        opened = firewall.plan_firewall_opening(facts_after)
+        closed = firewall.plan_firewall_closing(
+            facts_after, opened, gone=firewall.collect_host_addresses(facts, name, addresses)
+        )
         plan = Plan(opened.stages + plan.stages + closed.stages)
-    return Plan(plan.stages + firewall.removal(facts, {name} & facts.hosts.keys()).stages)
+    return Plan(plan.stages + firewall.plan_firewall_removal(facts, {name} & facts.hosts.keys()).stages)
 
 
-def _remove_listed_networks(session: Session, live: Live, name: str) -> tuple[Stage, ...]:
-    """Those of the inventory. Raises `Refused` if containers are on them that Overweave did not connect."""
+def _plan_declared_networks_removal(session: Session, live: Live, name: str) -> tuple[Stage, ...]:
+    """Return the stages that remove the inventory's networks from a host.
+
+    Raises `Refused` if these networks have containers that Overweave did not connect.
+    """
     if not has_declared_networks(live.facts.hosts[name]):
         return ()
     host_networks = networks.gather_networks(session.hosts[name], devices=False)
-    reconciliation = departing(live.facts, host_networks, WHY)
-    refuse(reconciliation.refused)
+    reconciliation = plan_departing_host_cleanup(live.facts, host_networks, LEAVE_REASON)
+    raise_refusals(reconciliation.refused)
     return reconciliation.plan.stages
 
 
-def leave(session: Session, name: str, before: Before, *, disconnect: bool = False) -> Change:
+def remove_live_host(
+    session: Session, name: str, before_apply: BeforeApply, *, disconnect: bool = False
+) -> MembershipChange:
     """Remove a host until it is as it was before and no other host knows it; then prove the others."""
-    make = partial(make_leave, session, name, disconnect=disconnect)
-    plan, address = make()
-    before(plan)
-    change = _until_gone(session, plan, address, make)
-    return _prove_others(session, {*session.fleet.names} - {name}, change)
+    replan = partial(plan_remove_live_host, session, name, disconnect=disconnect)
+    plan, address = replan()
+    before_apply(plan)
+    change = _apply_until_removed(session, plan, address, replan)
+    return _prove_remaining_hosts(session, {*session.fleet.names} - {name}, change)
 
 
-def make_forget(session: Session, name: str, host: Host | None, *, address: str = "") -> tuple[Plan, str]:
-    """As `remove_traces`, and the monitors and the firewalls forget the host."""
-    plan, address = remove_traces(session, name, host, address=address)
-    plan = Plan(plan.stages + monitor.forget(session.found, name, address).stages)
-    return _with_firewalls(
+def plan_remove_dead_host(
+    session: Session, name: str, host: Host | None, *, address: str = ""
+) -> tuple[Plan, str]:
+    """Return the plan that removes a dead host from the overlay, the monitors and the firewalls, and its
+    address."""
+    plan, address = plan_remove_traces(session, name, host, address=address)
+    plan = Plan(plan.stages + monitor.plan_monitor_host_removal(session.found, name, address).stages)
+    return _add_firewall_stages(
         session, session.found, plan, name, address, host.access.address if host else name
     ), address
 
 
-def remove_traces(session: Session, name: str, host: Host | None, *, address: str = "") -> tuple[Plan, str]:
-    """The plan that removes a dead host from the overlay, and the address that it had.
+def plan_remove_traces(
+    session: Session, name: str, host: Host | None, *, address: str = ""
+) -> tuple[Plan, str]:
+    """Return the plan that removes a dead host from the overlay, and the address that the host had.
 
     If the session has a host of that name, it is a new machine, and only the old machine's traces are
     removed. ``host`` is the inventory's entry; ``address`` is the old address, if the user named it.
     """
     live = gather_live(session)
-    lost = lost_address(live.facts, {name, address, host.access.address if host else name} - {""})
-    plan, address = backend_of(session.fleet).removal.plan_forget(session, live, name, host, lost or address)
-    if not lost:
+    overlay_address = find_lost_host_address(
+        live.facts, {name, address, host.access.address if host else name} - {""}
+    )
+    plan, address = backend_of(session.fleet).removal.plan_forget(
+        session, live, name, host, overlay_address or address
+    )
+    if not overlay_address:
         return plan, address
     others = live.facts.with_fleet(live.fleet.only({*live.fleet.names} - {name}))
-    return Plan(plan.stages + tunnel.forget(others, lost).stages), address
+    return Plan(plan.stages + tunnel.plan_tunnel_peer_removal(others, overlay_address).stages), address
 
 
-def forget(session: Session, name: str, host: Host | None, before: Before, *, address: str = "") -> Change:
+def remove_dead_host(
+    session: Session, name: str, host: Host | None, before_apply: BeforeApply, *, address: str = ""
+) -> MembershipChange:
     """Remove a host that is gone for good, and prove the others."""
-    make = partial(make_forget, session, name, host)
-    plan, address = make(address=address)
-    before(plan)
-    return _prove_others(session, session.fleet.names, _until_gone(session, plan, address, make))
-
-
-def make_replace(session: Session, name: str, *, address: str = "") -> tuple[Plan, Plan, str]:
-    """The plans that remove the old machine's traces and add the new one, and the old machine's address."""
-    gone, address = remove_traces(session, name, session.fleet.host(name), address=address)
-    session.continue_with(backend_of(session.fleet).removal.with_successor(session.fleet, name, gone))
-    return gone, make_add(session, (name,), after=gone), address
-
-
-def swap(session: Session, name: str, before: Before, *, address: str = "") -> Change:
-    """Remove the traces of a dead machine, and add the one that has its name now."""
-    gone, added, address = make_replace(session, name, address=address)
-    before(Plan(gone.stages + added.stages))
-    first = _until_gone(
-        session, gone, address, partial(remove_traces, session, name, session.fleet.host(name))
+    replan = partial(plan_remove_dead_host, session, name, host)
+    plan, address = replan(address=address)
+    before_apply(plan)
+    return _prove_remaining_hosts(
+        session, session.fleet.names, _apply_until_removed(session, plan, address, replan)
     )
 
-    def again(plan: Plan) -> None:
+
+def plan_replace_host(session: Session, name: str, *, address: str = "") -> tuple[Plan, Plan, str]:
+    """Return the plans that remove the old machine's traces and add the new machine, and the old machine's
+    address."""
+    removal_plan, address = plan_remove_traces(session, name, session.fleet.host(name), address=address)
+    session.continue_with(backend_of(session.fleet).removal.with_successor(session.fleet, name, removal_plan))
+    return removal_plan, plan_add_hosts(session, (name,), after=removal_plan), address
+
+
+def replace_dead_host(
+    session: Session, name: str, before_apply: BeforeApply, *, address: str = ""
+) -> MembershipChange:
+    """Remove the traces of a dead machine, and add the one that has its name now."""
+    removal_plan, add_plan, address = plan_replace_host(session, name, address=address)
+    before_apply(Plan(removal_plan.stages + add_plan.stages))
+    removal = _apply_until_removed(
+        session, removal_plan, address, partial(plan_remove_traces, session, name, session.fleet.host(name))
+    )
+
+    def confirm_if_changed(plan: Plan) -> None:
         # The first plan was made while the old machine's traces were still there, so this one may differ.
-        if plan and plan != added:
-            before(plan)
+        if plan and plan != add_plan:
+            before_apply(plan)
 
-    then = add(session, (name,), again)
-    first.done.steps += then.done.steps
-    return replace(first, plan=Plan(first.plan.stages + then.plan.stages), matrix=then.matrix)
+    addition = add_hosts(session, (name,), confirm_if_changed)
+    removal.done.steps += addition.done.steps
+    return replace(removal, plan=Plan(removal.plan.stages + addition.plan.stages), matrix=addition.matrix)
 
 
-def _until_gone(session: Session, plan: Plan, address: str, make: Callable[..., tuple[Plan, str]]) -> Change:
-    """Apply a plan, and then what ``make`` still finds to do for this address."""
+def _apply_until_removed(
+    session: Session, plan: Plan, address: str, replan: Callable[..., tuple[Plan, str]]
+) -> MembershipChange:
+    """Apply a plan, and then what ``replan`` still finds to do for this address."""
     done = Done()
     applied = converge(
         plan,
-        lambda one: changes.apply_plan(session, one, done),
-        lambda: make(address=address)[0],
-        rounds=ROUNDS,
-        left="the host has left traces",
+        lambda next_plan: changes.apply_plan(session, next_plan, done),
+        lambda: replan(address=address)[0],
+        rounds=MAX_REMOVAL_ROUNDS,
+        failure_message="the host has left traces",
         hint="run the same command again; `fab doctor` shows what else is wrong",
     )
-    return Change(applied, done, address)
+    return MembershipChange(applied, done, address)
 
 
-def _prove_others(session: Session, names: Collection[str], change: Change) -> Change:
+def _prove_remaining_hosts(
+    session: Session, names: Collection[str], change: MembershipChange
+) -> MembershipChange:
     """Add a proof of the hosts that stay, unless the network is missing or this state is already proven."""
     backend, network = backend_of(session.fleet), session.fleet.network.name
-    rest = session.with_fleet(backend.removal.roles_after(session.fleet, change.plan).only(names))
-    facts = gather_facts(rest)
+    remaining = session.with_fleet(backend.removal.roles_after(session.fleet, change.plan).only(names))
+    facts = gather_facts(remaining)
     if backend.plan_deploy(facts, ALL_AT_ONCE):
         session.progress("", "`fab deploy-overlay` has work on the other hosts: see `fab plan-overlay`")
     if not all(host.network(network) for host in facts.hosts.values()):
         session.progress("", f"no proof: network {network} is missing on some of the other hosts")
         return change
-    if not change.plan and is_proven(rest, facts):
+    if not change.plan and is_proven(remaining, facts):
         return change
-    return replace(change, matrix=changes.proven(rest, facts))
+    return replace(change, matrix=changes.proven(remaining, facts))

@@ -10,40 +10,43 @@ from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 from itertools import pairwise
 
-SLOTS = (16, 64, 256, 1024)
+DEFAULT_SLOT_COUNTS = (16, 64, 256, 1024)
 """If the inventory gives no `slots`, the smallest of these that is enough for all hosts. So hosts can be
 added later without changing the other ranges."""
-SMALLEST = 4
+MIN_RANGE_SIZE = 4
 """The fewest addresses in a range that leave some for containers."""
 
 
-def slots_for(hosts: int) -> int:
-    """The smallest number of slots that is enough. Raises `ValueError` if there are too many hosts."""
-    for count in SLOTS:
-        if hosts <= count:
+def choose_slot_count(host_count: int) -> int:
+    """Return the smallest default number of slots that is enough. Raises `ValueError` if there are too many
+    hosts."""
+    for count in DEFAULT_SLOT_COUNTS:
+        if host_count <= count:
             return count
-    raise ValueError(f"{hosts} hosts are more than {SLOTS[-1]} ranges: give them yourself with `ranges`")
+    raise ValueError(
+        f"{host_count} hosts are more than {DEFAULT_SLOT_COUNTS[-1]} ranges: give them yourself with `ranges`"
+    )
 
 
-def cut_subnet(
+def divide_subnet(
     subnet: IPv4Network, hosts: Sequence[str], fixed: Mapping[str, IPv4Network], slots: int | None
 ) -> dict[str, IPv4Network]:
-    """A range of ``subnet`` for each host: its ``fixed`` one, or else one of ``slots`` equal parts, by its
-    place in ``hosts``. So a host that is added at the end changes no other range.
+    """Return a range of ``subnet`` for each host: its ``fixed`` range, or else one of ``slots`` equal parts.
 
-    Raises `ValueError` with a message that says what would be right.
+    The part follows from the host's place in ``hosts``, so a host that is added at the end changes no other
+    range. Raises `ValueError` with a message that says what would be right.
     """
     ranges = dict(fixed)
-    rest = [name for name in hosts if name not in fixed]
-    if rest:
-        count = slots or slots_for(len(hosts))
+    unassigned = [name for name in hosts if name not in fixed]
+    if unassigned:
+        count = slots or choose_slot_count(len(hosts))
         if count & (count - 1):
             raise ValueError(f"{count} slots are no power of two, as in 4, 8 or 16")
         if count < len(hosts):
             raise ValueError(f"{count} slots are not enough for {len(hosts)} hosts")
         length = subnet.prefixlen + count.bit_length() - 1
         size = subnet.num_addresses // count
-        if size < SMALLEST:
+        if size < MIN_RANGE_SIZE:
             raise ValueError(
                 f"{subnet} has {subnet.num_addresses} addresses, too few for {count} ranges: give fewer "
                 "`slots`, a larger subnet, or `ranges`"
@@ -55,8 +58,8 @@ def cut_subnet(
     for name, part in ranges.items():
         if not part.subnet_of(subnet):
             raise ValueError(f"{part} of {name} is not in {subnet}")
-    order = sorted(ranges.items(), key=lambda item: (int(item[1].network_address), item[1].prefixlen))
-    for (name, part), (other, next_) in pairwise(order):
+    sorted_ranges = sorted(ranges.items(), key=lambda item: (int(item[1].network_address), item[1].prefixlen))
+    for (name, part), (other, next_) in pairwise(sorted_ranges):
         if part.overlaps(next_):
             raise ValueError(
                 f"{part} of {name} and {next_} of {other} overlap: both would give out the same addresses"
@@ -64,10 +67,10 @@ def cut_subnet(
     return {name: ranges[name] for name in hosts if name in ranges}
 
 
-def with_room(
+def select_ranges_with_room(
     subnet: IPv4Network, parts: Mapping[str, IPv4Network], taken: Sequence[IPv4Address]
 ) -> dict[str, IPv4Network]:
-    """Only the ranges with room for an address of the host itself and for at least one container."""
+    """Return only the ranges with room for an address of the host itself and for at least one container."""
     unusable = {subnet.network_address, subnet.broadcast_address, *taken}
     return {
         host: part
@@ -76,9 +79,11 @@ def with_room(
     }
 
 
-def last_usable(subnet: IPv4Network, part: IPv4Network, taken: Sequence[IPv4Address]) -> IPv4Address:
-    """The last free address of a range: not ``taken``, and neither the subnet's own nor its broadcast
-    address.
+def find_last_usable_address(
+    subnet: IPv4Network, part: IPv4Network, taken: Sequence[IPv4Address]
+) -> IPv4Address:
+    """Return the last address of a range that is not ``taken``, and is neither the subnet's own nor its
+    broadcast address.
 
     Raises `ValueError` if there is none.
     """

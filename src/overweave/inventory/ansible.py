@@ -17,14 +17,14 @@ from shutil import which
 from typing import Any
 
 from overweave.core.errors import BadInventory, InventoryError
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 from .fields import read_number
-from .plain import Plain, Reading
-from .ssh_config import settings_of
+from .plain import PlainScalar, RawInventory
+from .ssh_config import resolve_ssh_settings
 
 PROGRAM = "ansible-inventory"
-SETTINGS = {
+VARIABLES_BY_KEY = {
     "address": ("ansible_host", "ansible_ssh_host"),
     "user": ("ansible_user", "ansible_ssh_user"),
     "port": ("ansible_port", "ansible_ssh_port"),
@@ -35,87 +35,97 @@ SETTINGS = {
     "zone": ("overweave_zone",),
 }
 """The variables for each key. If several are set, the last one wins, as in Ansible."""
-ARGUMENTS = ("ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args")
-VARIABLES = {name for names in SETTINGS.values() for name in names} | {*ARGUMENTS, "ansible_connection"}
-BY_SSH = ("ssh", "smart", "paramiko", "paramiko_ssh", "libssh")
-OURS = "overweave"
-MARKS = ("store", "manager")
-OF_GROUP = {"hosts", "children", "vars"}
-SECTION = re.compile(r"^[ \t]*\[[\w.-]+(?::(?:vars|children|hosts))?\][ \t]*(?:[#;].*)?$", re.MULTILINE)
-VARIABLE = re.compile(r"^[ \t]*[^\s#;=]+[ \t]+(?:\S+[ \t]+)*ansible_\w+[ \t]*=", re.MULTILINE)
-COMMENT = re.compile(r"\s[#;]")
-YAML = (".yaml", ".yml", ".json")
+SSH_ARGUMENT_VARIABLES = ("ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args")
+KNOWN_VARIABLES = {name for names in VARIABLES_BY_KEY.values() for name in names} | {
+    *SSH_ARGUMENT_VARIABLES,
+    "ansible_connection",
+}
+SSH_CONNECTION_TYPES = ("ssh", "smart", "paramiko", "paramiko_ssh", "libssh")
+OVERWEAVE_GROUP = "overweave"
+ROLE_KEYS = ("store", "manager")
+GROUP_KEYS = {"hosts", "children", "vars"}
+INI_SECTION = re.compile(r"^[ \t]*\[[\w.-]+(?::(?:vars|children|hosts))?\][ \t]*(?:[#;].*)?$", re.MULTILINE)
+INI_HOST_VARIABLE = re.compile(r"^[ \t]*[^\s#;=]+[ \t]+(?:\S+[ \t]+)*ansible_\w+[ \t]*=", re.MULTILINE)
+TRAILING_COMMENT = re.compile(r"\s[#;]")
+YAML_SUFFIXES = (".yaml", ".yml", ".json")
 """Endings of files that Ansible reads as YAML."""
-REASON = re.compile(r".*ailed to parse .*? plugin: (?:Failed to parse inventory: )?(.+)")
+PARSE_FAILURE_PATTERN = re.compile(r".*ailed to parse .*? plugin: (?:Failed to parse inventory: )?(.+)")
 """How Ansible begins to explain why it can't read an inventory."""
 
 
-def is_list(value: dict[str, object]) -> bool:
+def is_list_output(value: dict[str, object]) -> bool:
     """Whether a value is the output of `ansible-inventory --list` or of an inventory script."""
     return "_meta" in value or _are_groups(value, list)
 
 
-def is_source(value: dict[str, object]) -> bool:
+def is_yaml_inventory(value: dict[str, object]) -> bool:
     """Whether the value of a YAML file is an inventory for Ansible: groups, or the settings of a plugin."""
     return _are_groups(value, dict) or isinstance(value.get("plugin"), str)
 
 
-def is_ini(text: str) -> bool:
-    return bool(SECTION.search(text) or VARIABLE.search(text))
+def is_ini_inventory(text: str) -> bool:
+    return bool(INI_SECTION.search(text) or INI_HOST_VARIABLE.search(text))
 
 
-def _are_groups(value: Mapping[str, object], kind: type) -> bool:
-    """The hosts of a group are a list if a program printed them, and a mapping if a person wrote them."""
+def _are_groups(value: Mapping[str, object], members_type: type) -> bool:
+    """Return whether all values are Ansible groups whose members have the given type.
 
-    def fits(group: object) -> bool:
+    The hosts of a group are a list if a program printed them, and a mapping if a person wrote them.
+    """
+
+    def is_group(group: object) -> bool:
         if isinstance(group, dict):
             members = [group.get("hosts"), group.get("children")]
-            return group.keys() <= OF_GROUP and all(
-                part is None or isinstance(part, kind) for part in members
+            return group.keys() <= GROUP_KEYS and all(
+                part is None or isinstance(part, members_type) for part in members
             )
-        return group is None or (kind is list and isinstance(group, list))
+        return group is None or (members_type is list and isinstance(group, list))
 
-    return all(fits(group) for group in value.values()) and any(value.values())
+    return all(is_group(group) for group in value.values()) and any(value.values())
 
 
-def unreadable(path: Path | None) -> InventoryError:
-    """The error for an inventory that only Ansible's own program can read."""
-    typed = shlex.join((PROGRAM, "-i", str(path or "FILE"), "--list"))
+def make_needs_ansible_error(path: Path | None) -> InventoryError:
+    """Return the error for an inventory that only Ansible's own program can read."""
+    command = shlex.join((PROGRAM, "-i", str(path or "FILE"), "--list"))
     return BadInventory(
         f"is an inventory for Ansible, which its program {PROGRAM} reads",
-        hint=f"pipe in what that prints: {typed} | fab show-inventory --inventory -",
+        hint=f"pipe in what that prints: {command} | fab show-inventory --inventory -",
     )
 
 
-def list_inventory(path: Path) -> str:
-    """What Ansible makes of a file or folder. Raises `InventoryError` if it refuses, or is missing."""
+def run_ansible_inventory(path: Path) -> str:
+    """Return the JSON that Ansible makes of a file or folder. Raises `InventoryError` if Ansible refuses it,
+    or is missing."""
     if which(PROGRAM) is None:
-        raise unreadable(path)
+        raise make_needs_ansible_error(path)
     if path.is_file():
         _refuse_other_encodings(path)
-    done = subprocess.run(
+    process = subprocess.run(
         (PROGRAM, "-i", str(path), "--list"),
-        env=_environment(path),
+        env=_build_ansible_environment(path),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         encoding="utf-8",
         errors="replace",
         check=False,
     )
-    if done.returncode:
-        errors = [line for line in done.stderr.splitlines() if line.strip()]
-        reasons = [match[1] for line in errors if (match := REASON.fullmatch(line))]
+    if process.returncode:
+        errors = [line for line in process.stderr.splitlines() if line.strip()]
+        reasons = [match[1] for line in errors if (match := PARSE_FAILURE_PATTERN.fullmatch(line))]
         reasons += [line for line in errors if line.startswith(("ERROR", "[ERROR]"))]
         reason = (*reasons, *errors[-1:], "it says nothing")[0]
         raise BadInventory(
-            f"Ansible can't read it: {one_line(reason, 300)}",
+            f"Ansible can't read it: {to_safe_line(reason, 300)}",
             hint=f"try {PROGRAM} -i {shlex.quote(str(path))} --list",
         )
-    return done.stdout
+    return process.stdout
 
 
 def _refuse_other_encodings(path: Path) -> None:
-    """Ansible makes names of hosts out of what it can't decode."""
+    """Reject a file that Ansible would misread: UTF-16, a byte-order mark, or a Markdown code fence.
+
+    Ansible makes host names out of what it can't decode.
+    """
     with path.open("rb") as file:
         start = file.read(1000).lstrip()
     if start.startswith(b"```"):
@@ -123,17 +133,17 @@ def _refuse_other_encodings(path: Path) -> None:
             "is an inventory for Ansible between the marks of a code block",
             hint="remove its first and its last line",
         )
-    if b"\0" in start or (start.startswith(codecs.BOM_UTF8) and path.suffix.lower() not in YAML):
+    if b"\0" in start or (start.startswith(codecs.BOM_UTF8) and path.suffix.lower() not in YAML_SUFFIXES):
         encoding = "UTF-16" if b"\0" in start else "UTF-8 with a byte-order mark"
         raise BadInventory(
             f"is {encoding}, which Ansible does not read", hint="save it as UTF-8 without a byte-order mark"
         )
 
 
-def _environment(path: Path) -> dict[str, str]:
+def _build_ansible_environment(path: Path) -> dict[str, str]:
     # Without this, Ansible prints an empty inventory if it can't read any.
     environment = os.environ | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true"}
-    if path.suffix not in YAML and path.suffix.lower() in YAML:
+    if path.suffix not in YAML_SUFFIXES and path.suffix.lower() in YAML_SUFFIXES:
         environment["ANSIBLE_YAML_FILENAME_EXT"] = path.suffix
     if codecs.lookup(locale.getencoding()).name != "utf-8":
         # Ansible refuses to start with any other, even if the inventory has only ASCII.
@@ -141,8 +151,8 @@ def _environment(path: Path) -> dict[str, str]:
     return environment
 
 
-def hosts_of(data: Mapping[str, Any]) -> Reading:
-    """The hosts in the output of `ansible-inventory --list`, with the keys of an inventory."""
+def parse_ansible_hosts(data: Mapping[str, Any]) -> RawInventory:
+    """Convert the output of `ansible-inventory --list` to hosts with the keys of an Overweave inventory."""
     meta = _as_mapping(data.get("_meta"))
     # Scripts may print only the list of a group's hosts.
     groups = {
@@ -150,69 +160,77 @@ def hosts_of(data: Mapping[str, Any]) -> Reading:
         for name, value in data.items()
         if name != "_meta"
     }
-    of_hosts = _as_mapping(meta.get("hostvars"))
-    groups.setdefault("all", {"hosts": [*of_hosts], "children": [*groups]})
-    inherited = _group_variables(groups)
-    marked = {mark: set(_members(groups, f"{OURS}_{mark}")) for mark in MARKS}
+    host_variables = _as_mapping(meta.get("hostvars"))
+    groups.setdefault("all", {"hosts": [*host_variables], "children": [*groups]})
+    inherited = _inherit_group_variables(groups)
+    hosts_by_role = {role: set(_list_group_hosts(groups, f"{OVERWEAVE_GROUP}_{role}")) for role in ROLE_KEYS}
     hosts: dict[str, dict[str, Any]] = {}
     unusable: dict[str, InventoryError] = {}
     left_out: dict[str, InventoryError] = {}
-    for name in _members(groups, OURS if OURS in groups else "all"):
-        variables = {**inherited.get(name, {}), **_as_mapping(of_hosts.get(name))}
-        where = f"hosts.{name}"
+    for name in _list_group_hosts(groups, OVERWEAVE_GROUP if OVERWEAVE_GROUP in groups else "all"):
+        variables = {**inherited.get(name, {}), **_as_mapping(host_variables.get(name))}
+        key_path = f"hosts.{name}"
         try:
-            _refuse_capitals(where, variables)
-            if error := _not_by_ssh(where, variables):
+            _refuse_upper_case_variables(key_path, variables)
+            if error := _check_connection_is_ssh(key_path, variables):
                 # Many inventories list the machine that Ansible itself runs on. It is in no fleet.
                 local = str(variables.get("ansible_connection")).endswith("local")
                 (left_out if local else unusable)[name] = error
             else:
-                marks = {mark: True for mark, members in marked.items() if name in members}
-                hosts[name] = _ssh_settings(where, variables) | marks
+                roles = {role: True for role, members in hosts_by_role.items() if name in members}
+                hosts[name] = _variables_to_host_settings(key_path, variables) | roles
         except InventoryError as e:
             unusable[name] = e
-    members = _Members(groups, frozenset(hosts.keys() | unusable.keys()))
-    return Reading("an Ansible inventory", {"hosts": hosts}, members, unusable, left_out)
+    members = _LazyGroupMembers(groups, frozenset(hosts.keys() | unusable.keys()))
+    return RawInventory("an Ansible inventory", {"hosts": hosts}, members, unusable, left_out)
 
 
-def _not_by_ssh(where: str, variables: Mapping[str, Any]) -> InventoryError | None:
-    how = _unwrap(where, "ansible_connection", variables.get("ansible_connection")) or "ssh"
-    if str(how).rpartition(".")[2] in BY_SSH:
+def _check_connection_is_ssh(key_path: str, variables: Mapping[str, Any]) -> InventoryError | None:
+    connection = (
+        _unwrap_variable(key_path, "ansible_connection", variables.get("ansible_connection")) or "ssh"
+    )
+    if str(connection).rpartition(".")[2] in SSH_CONNECTION_TYPES:
         return None
     return InventoryError(
-        f"{where}.ansible_connection",
-        f"is '{one_line(how, 60)}', and hosts are reached by ssh",
-        hint=f"name the others with -H, or put them into a group `{OURS}`: only its hosts are taken then",
+        f"{key_path}.ansible_connection",
+        f"is '{to_safe_line(connection, 60)}', and hosts are reached by ssh",
+        hint=f"name the others with -H, or put them into a group `{OVERWEAVE_GROUP}`: "
+        "only its hosts are taken then",
     )
 
 
-def _refuse_capitals(where: str, variables: Mapping[str, Any]) -> None:
-    """Ansible itself ignores ``ANSIBLE_USER``, and so goes to other places than the author meant."""
+def _refuse_upper_case_variables(key_path: str, variables: Mapping[str, Any]) -> None:
+    """Reject variables such as ``ANSIBLE_USER``. Ansible ignores them, and so connects differently than the
+    author meant."""
     for name in variables:
-        if not name.islower() and (right := name.lower()) in VARIABLES and right not in variables:
+        if (
+            not name.islower()
+            and (lower_case := name.lower()) in KNOWN_VARIABLES
+            and lower_case not in variables
+        ):
             raise InventoryError(
-                f"{where}.{name}",
+                f"{key_path}.{name}",
                 "is ignored by Ansible, which knows it in small letters only",
-                hint=f"write {right}",
+                hint=f"write {lower_case}",
             )
 
 
-def _ssh_settings(where: str, variables: Mapping[str, Any]) -> dict[str, Any]:
+def _variables_to_host_settings(key_path: str, variables: Mapping[str, Any]) -> dict[str, Any]:
     settings: dict[str, Any] = {}
-    arguments = [_unwrap(where, name, variables.get(name)) for name in ARGUMENTS]
+    arguments = [_unwrap_variable(key_path, name, variables.get(name)) for name in SSH_ARGUMENT_VARIABLES]
     if ssh_arguments := " ".join(str(text) for text in arguments if text):
         try:
             settings |= _parse_ssh_arguments(ssh_arguments)
         except InventoryError as e:
-            raise InventoryError(f"{where}.{ARGUMENTS[1]}", e.message, hint=e.hint) from e
-    for key, names in SETTINGS.items():
+            raise InventoryError(f"{key_path}.{SSH_ARGUMENT_VARIABLES[1]}", e.message, hint=e.hint) from e
+    for key, names in VARIABLES_BY_KEY.items():
         for name in names:
-            if (value := _unwrap(where, name, variables.get(name))) not in (None, ""):
-                if isinstance(value, str) and COMMENT.search(value):
+            if (value := _unwrap_variable(key_path, name, variables.get(name))) not in (None, ""):
+                if isinstance(value, str) and TRAILING_COMMENT.search(value):
                     raise InventoryError(
-                        f"{where}.{name}",
-                        f"is '{one_line(value, 100)}': below [GROUP:vars], Ansible takes a comment after a "
-                        "value for a part of it",
+                        f"{key_path}.{name}",
+                        f"is '{to_safe_line(value, 100)}': below [GROUP:vars], "
+                        "Ansible takes a comment after a value for a part of it",
                         hint="write the comment on a line of its own",
                     )
                 settings[key] = value
@@ -221,41 +239,46 @@ def _ssh_settings(where: str, variables: Mapping[str, Any]) -> dict[str, Any]:
 
 @cache
 def _parse_ssh_arguments(text: str) -> dict[str, Any]:
-    """What options for ssh say about a host. Cached, because most hosts have the same options."""
+    """Return the host settings that ssh options imply. This is cached, because most hosts have the same
+    options."""
     if which("ssh") is None and not re.search(r"proxy|(?:^|\s)-\w*J", text, re.IGNORECASE):
         return {}
     try:
         words = shlex.split(text)
     except ValueError as e:
         raise BadInventory(
-            f"'{one_line(text, 100)}' can't be read: {e}", hint="close the quotation mark"
+            f"'{to_safe_line(text, 100)}' can't be read: {e}", hint="close the quotation mark"
         ) from None
-    return settings_of(["host"], options=words)["host"]
+    return resolve_ssh_settings(["host"], options=words)["host"]
 
 
-def _unwrap(where: str, name: str, value: object) -> object:
-    """The value without the wrapper that Ansible puts around text that it must not expand."""
+def _unwrap_variable(key_path: str, name: str, value: object) -> object:
+    """Return a value without the wrapper that Ansible puts around text that it must not expand.
+
+    Raises `InventoryError` for a template or a value from Ansible Vault.
+    """
     if isinstance(value, dict) and "__ansible_unsafe" in value:
         return value["__ansible_unsafe"]
     if isinstance(value, dict) and "__ansible_vault" in value:
-        why = "is encrypted by Ansible Vault"
+        problem = "is encrypted by Ansible Vault"
     elif isinstance(value, str) and "{{" in value:
-        why = f"is a template, which {PROGRAM} leaves as it is"
+        problem = f"is a template, which {PROGRAM} leaves as it is"
     else:
         return value
-    raise InventoryError(f"{where}.{name}", why, hint="give the host a plain value")
+    raise InventoryError(f"{key_path}.{name}", problem, hint="give the host a plain value")
 
 
 def _as_mapping(value: object) -> Mapping[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def _strings(value: object) -> list[str]:
+def _list_strings(value: object) -> list[str]:
     return [word for word in value if isinstance(word, str)] if isinstance(value, list | dict) else []
 
 
-def _members(groups: Mapping[str, Mapping[str, Any]], name: str) -> list[str]:
-    """The hosts of a group and of all groups in it, in order, each once. Visits every group only once."""
+def _list_group_hosts(groups: Mapping[str, Mapping[str, Any]], name: str) -> list[str]:
+    """Return the hosts of a group and of its subgroups, in order and each once. Every group is visited only
+    once."""
     hosts: dict[str, None] = {}
     visited = set[str]()
     to_do = [name]
@@ -263,12 +286,12 @@ def _members(groups: Mapping[str, Mapping[str, Any]], name: str) -> list[str]:
         if (current := to_do.pop()) not in visited:
             visited.add(current)
             group = groups.get(current, {})
-            hosts |= dict.fromkeys(_strings(group.get("hosts")))
-            to_do += reversed(_strings(group.get("children")))
+            hosts |= dict.fromkeys(_list_strings(group.get("hosts")))
+            to_do += reversed(_list_strings(group.get("children")))
     return list(hosts)
 
 
-class _Members(Mapping[str, Sequence[str]]):
+class _LazyGroupMembers(Mapping[str, Sequence[str]]):
     """The members of each group that are among ``hosts``. They are looked up on demand: a thousand nested
     groups can have a million."""
 
@@ -278,7 +301,7 @@ class _Members(Mapping[str, Sequence[str]]):
     def __getitem__(self, name: str) -> Sequence[str]:
         if name not in self._groups:
             raise KeyError(name)
-        return [host for host in _members(self._groups, name) if host in self._hosts]
+        return [host for host in _list_group_hosts(self._groups, name) if host in self._hosts]
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._groups)
@@ -287,44 +310,45 @@ class _Members(Mapping[str, Sequence[str]]):
         return len(self._groups)
 
 
-def _group_variables(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Variables by host, from its groups. Those of a group win over those of its parents."""
-    own = {
-        name: {key: value for key, value in variables.items() if key.lower() in VARIABLES}
+def _inherit_group_variables(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Return the variables that each host gets from its groups. Those of a group win over those of its
+    parents."""
+    by_group = {
+        name: {key: value for key, value in variables.items() if key.lower() in KNOWN_VARIABLES}
         for name, group in groups.items()
         if (variables := _as_mapping(group.get("vars")))
     }
     by_host: dict[str, dict[str, Any]] = {}
-    if not any(own.values()):
+    if not any(by_group.values()):
         return by_host
-    depths = _depths(groups)
+    depths = _compute_group_depths(groups)
 
-    def rank(name: str) -> tuple[int, int, str]:
+    def rank_group(name: str) -> tuple[int, int, str]:
         priority = read_number(
-            _as_mapping(groups[name].get("vars")).get("ansible_group_priority", Plain("1"))
+            _as_mapping(groups[name].get("vars")).get("ansible_group_priority", PlainScalar("1"))
         )
         return depths.get(name, 0), priority if isinstance(priority, int) else 1, name
 
-    for name in sorted(own, key=rank):
-        for host in _members(groups, name):
-            by_host.setdefault(host, {}).update(own[name])
+    for name in sorted(by_group, key=rank_group):
+        for host in _list_group_hosts(groups, name):
+            by_host.setdefault(host, {}).update(by_group[name])
     return by_host
 
 
-def _depths(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, int]:
-    """How many levels each group is below `all`, by the longest path."""
+def _compute_group_depths(groups: Mapping[str, Mapping[str, Any]]) -> dict[str, int]:
+    """Return how many levels each group is below `all`, by the longest path."""
     children = {
-        name: [child for child in _strings(group.get("children")) if child in groups]
+        name: [child for child in _list_strings(group.get("children")) if child in groups]
         for name, group in groups.items()
     }
-    parents = Counter(child for its in children.values() for child in its)
+    parent_counts = Counter(child for subgroups in children.values() for child in subgroups)
     depths = dict.fromkeys(groups, 0)
-    ready = [name for name in groups if not parents[name]]
+    ready = [name for name in groups if not parent_counts[name]]
     while ready:
         name = ready.pop()
         for child in children[name]:
             depths[child] = max(depths[child], depths[name] + 1)
-            parents[child] -= 1
-            if not parents[child]:
+            parent_counts[child] -= 1
+            if not parent_counts[child]:
                 ready.append(child)
     return depths

@@ -9,34 +9,34 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
-from overweave.agent.routed_bgp import Bgp, Router, of_family
+from overweave.agent.model.routed_bgp import BgpConfig, Router, filter_same_family
 from overweave.core.command import Secret
 from overweave.core.errors import InventoryError
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-from .fields import CautiousModel, Model, Number, Text, Word, read_flag, read_listed
-from .policy import valid_range
+from .fields import CautiousModel, Model, Number, Text, Word, read_flag, wrap_scalar_in_list
+from .policy import normalise_ip_range
 
-MOST_ITEMS, LONGEST_PASSWORD = 100, 80
+MAX_ITEMS, MAX_PASSWORD_LENGTH = 100, 80
 """The latter is the kernel's limit for TCP MD5."""
 
 
-def _valid_address(text: str) -> str:
+def _validate_router_address(text: str) -> str:
     try:
         address = ip_address(text.replace("%", "?"))
     except ValueError:
-        raise ValueError(f"'{one_line(text, 60)}' is no IP address such as 10.0.0.1") from None
+        raise ValueError(f"'{to_safe_line(text, 60)}' is no IP address such as 10.0.0.1") from None
     if address.is_link_local or address.is_loopback or address.is_multicast or address.is_unspecified:
         raise ValueError(f"'{text}' can't be a peer of all hosts; give a routable address of the router")
     return str(address)
 
 
 _Asn = Annotated[Number, Field(ge=1, le=(1 << 32) - 2)]
-_Some = Field(min_length=1, max_length=MOST_ITEMS)
+_NonEmptyList = Field(min_length=1, max_length=MAX_ITEMS)
 
 
 class GivenRouter(Model):
-    address: Annotated[Word, AfterValidator(_valid_address)]
+    address: Annotated[Word, AfterValidator(_validate_router_address)]
     as_: _Asn = Field(alias="as")
 
 
@@ -44,52 +44,68 @@ class GivenBgp(CautiousModel):
     if_omitted = {"password_file": "sessions without a password"}
 
     as_: _Asn = Field(alias="as")
-    routers: Annotated[list[GivenRouter], _Some]
-    admit: Annotated[list[Annotated[Word, AfterValidator(valid_range)]], _Some, BeforeValidator(read_listed)]
+    routers: Annotated[list[GivenRouter], _NonEmptyList]
+    admit: Annotated[
+        list[Annotated[Word, AfterValidator(normalise_ip_range)]],
+        _NonEmptyList,
+        BeforeValidator(wrap_scalar_in_list),
+    ]
     password_file: Text | None = None
 
 
-def _read_bgp(value: object) -> object:
+def _read_false_or_mapping(value: object) -> object:
     if isinstance(value, dict):
         return value
     if not isinstance(value, list) and read_flag(value) is False:
         return GivenBgp.model_construct(as_=0, routers=[], admit=[])
-    raise ValueError(f"must be false, or have `as`, `routers` and `admit`, not {one_line(repr(value), 100)}")
+    raise ValueError(
+        f"must be false, or have `as`, `routers` and `admit`, not {to_safe_line(repr(value), 100)}"
+    )
 
 
-NoOrBgp = Annotated[GivenBgp, BeforeValidator(_read_bgp, json_schema_input_type=Literal[False] | GivenBgp)]
+FalseOrBgp = Annotated[
+    GivenBgp, BeforeValidator(_read_false_or_mapping, json_schema_input_type=Literal[False] | GivenBgp)
+]
 
 
-def build_bgp(given: GivenBgp) -> Bgp:
-    """Raises `InventoryError`."""
+def build_bgp(given: GivenBgp) -> BgpConfig:
+    """Build the BGP settings from the inventory's section.
+
+    Raises `InventoryError` for a duplicate router, or an admitted range without a router of its IP family.
+    """
     addresses = [router.address for router in given.routers]
-    for at, address in enumerate(addresses):
-        if address in addresses[:at]:
-            raise InventoryError(f"bgp.routers.{at}.address", f"{address} is given twice", hint="remove one")
-    for at, network in enumerate(given.admit):
-        if not of_family(addresses, network):
+    for index, address in enumerate(addresses):
+        if address in addresses[:index]:
+            raise InventoryError(
+                f"bgp.routers.{index}.address", f"{address} is given twice", hint="remove one"
+            )
+    for index, network in enumerate(given.admit):
+        if not filter_same_family(addresses, network):
             version = ip_network(network).version
             hint = f"add a router's IPv{version} address: a session carries only the routes of its own family"
             raise InventoryError(
-                f"bgp.admit.{at}", f"no router would learn the IPv{version} slices", hint=hint
+                f"bgp.admit.{index}", f"no router would learn the IPv{version} slices", hint=hint
             )
-    families: list[list[Any]] = [list(map(ip_network, of_family(given.admit, like))) for like in ".:"]
-    admitted = (str(one) for family in families for one in collapse_addresses(family))
+    families: list[list[Any]] = [
+        list(map(ip_network, filter_same_family(given.admit, separator))) for separator in ".:"
+    ]
+    admitted = (str(merged) for family in families for merged in collapse_addresses(family))
     routers = sorted(Router(router.address, router.as_) for router in given.routers)
-    return Bgp(given.as_, tuple(routers), tuple(admitted))
+    return BgpConfig(given.as_, tuple(routers), tuple(admitted))
 
 
 def read_password(path: Path) -> Secret:
-    """Raises `InventoryError`, which never shows the content."""
-    where = "bgp.password_file"
+    """Read the password of the BGP sessions from a file. Raises `InventoryError`, which never shows the
+    content."""
+    key_path = "bgp.password_file"
     try:
         with path.open("rb") as file:
-            text = file.read(4 * LONGEST_PASSWORD).rstrip(b"\r\n")
+            text = file.read(4 * MAX_PASSWORD_LENGTH).rstrip(b"\r\n")
     except OSError as e:
         hint = "write the sessions' password into it, or remove the key"
-        raise InventoryError(where, f"{path}: {e.strerror}", hint=hint) from e
+        raise InventoryError(key_path, f"{path}: {e.strerror}", hint=hint) from e
     # BIRD has no way to escape a quote.
-    if not re.fullmatch(rb'[^"\\\x00-\x1f\x7f-\xff]+', text) or len(text) > LONGEST_PASSWORD:
-        hint = f'it needs one line of 1 to {LONGEST_PASSWORD} ASCII characters, without " and \\'
-        raise InventoryError(where, f"{path} has no usable password", hint=hint)
+    if not re.fullmatch(rb'[^"\\\x00-\x1f\x7f-\xff]+', text) or len(text) > MAX_PASSWORD_LENGTH:
+        hint = f'it needs one line of 1 to {MAX_PASSWORD_LENGTH} ASCII characters, without " and \\'
+        raise InventoryError(key_path, f"{path} has no usable password", hint=hint)
     return Secret(text.decode())

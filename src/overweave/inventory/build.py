@@ -9,14 +9,24 @@ from typing import Any
 
 from overweave.core import model
 from overweave.core.errors import InventoryError
-from overweave.core.model import CONSUL, ENCRYPTED, ETCD, IMAGES, MTU_OPTION, PORTS, ROUTED, SERVICE, SWARM
-from overweave.core.store_versions import of_tag, unfit
+from overweave.core.model import (
+    CONSUL,
+    DEFAULT_STORE_IMAGES,
+    DEFAULT_STORE_PORTS,
+    ENCRYPTED,
+    ETCD,
+    MTU_OPTION,
+    ROUTED,
+    SERVICE,
+    SWARM,
+)
+from overweave.core.store_versions import check_store_version, get_version_from_tag
 
 from .bgp import build_bgp, read_password
-from .check import build_check
-from .hosts_option import split_target
+from .check import build_check_settings
+from .hosts_option import split_ssh_target
 from .monitor import build_monitor
-from .networks import only_in_swarm, refuse_unknown, wanted_networks
+from .networks import build_wanted_networks, make_swarm_only_error, refuse_unknown_hosts
 from .policy import build_policy
 from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStore
 
@@ -27,62 +37,64 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         for name, given_host in wanted.hosts.items()
     ]
     for group, names in wanted.groups.items():
-        refuse_unknown(f"groups.{group}", names, tuple(wanted.hosts))
-    _refuse_other_backends(hosts, wanted)
-    _refuse_count("store.servers", wanted.store.servers, hosts, "store", "run the store")
-    _refuse_own_store_settings(hosts, wanted.store)
+        refuse_unknown_hosts(f"groups.{group}", names, tuple(wanted.hosts))
+    _refuse_other_backend_keys(hosts, wanted)
+    _check_role_count("store.servers", wanted.store.servers, hosts, "store", "run the store")
+    _refuse_misplaced_store_keys(hosts, wanted.store)
     archives = {}
     for image, spec in wanted.images.archives.items():
         archive = GivenArchive(path=spec) if isinstance(spec, str) else spec
-        archives[image] = model.Archive(
-            _resolve(folder, archive.path, f"images.archives.{image}"),
+        archives[image] = model.ImageArchive(
+            _resolve_path(folder, archive.path, f"images.archives.{image}"),
             tuple(archive.entrypoint),
             tuple(archive.command),
         )
     images = model.Images(archives=archives)
     # Earlier versions ran this image by default, so an inventory may have only its archive.
-    unnamed = model.BUSYBOX if images.archive_of(model.BUSYBOX) else images.probe
+    default_probe = model.BUSYBOX if images.find_archive(model.BUSYBOX) else images.probe
     fleet = model.Fleet(
         hosts=tuple(hosts),
         network=model.Network(**dict(wanted.network), decided="name" in wanted.network.model_fields_set),
         store=_build_store(wanted.store, wanted.backend),
-        images=replace(images, probe=wanted.images.probe or unnamed),
+        images=replace(images, probe=wanted.images.probe or default_probe),
         backend=wanted.backend,
         swarm=model.Swarm(**dict(wanted.swarm)),
-        routed=model.Routed(**dict(wanted.routed)),
+        routed=model.RoutedSettings(**dict(wanted.routed)),
         policy=None if wanted.policy is None else build_policy(wanted.policy, tuple(wanted.hosts)),
         tunnel=model.Tunnel(wanted.underlay.port, wanted.underlay.subnet) if wanted.underlay else None,
-        check=replace(build_check(wanted.check, tuple(wanted.hosts)), decided=True),
+        check=replace(build_check_settings(wanted.check, tuple(wanted.hosts)), decided=True),
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
         open_firewall=wanted.open_firewall,
     )
     if wanted.bgp:
         path = wanted.bgp.password_file
-        password = read_password(_resolve(folder, path, "bgp.password_file")) if path else None
+        password = read_password(_resolve_path(folder, path, "bgp.password_file")) if path else None
         fleet = replace(fleet, bgp=build_bgp(wanted.bgp), bgp_password=password)
     if wanted.networks is not None:
-        fleet = replace(fleet, networks=wanted_networks(wanted.networks, fleet))
+        fleet = replace(fleet, networks=build_wanted_networks(wanted.networks, fleet))
     if MTU_OPTION in fleet.network.options:
         raise InventoryError(
             f"network.options.{MTU_OPTION}", "is set by `network: mtu:`", hint="give it there"
         )
-    refuse_encrypted(fleet)
+    refuse_unsupported_encryption(fleet)
     return fleet
 
 
 def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> model.Host:
-    user, address, port = split_target(host.address or name)
-    for key, beside, own in (("user", user, host.user), ("port", port, host.port)):
-        if beside and own and beside != own:
+    user, address, port = split_ssh_target(host.address or name)
+    for key, in_address, explicit in (("user", user, host.user), ("port", port, host.port)):
+        if in_address and explicit and in_address != explicit:
             raise InventoryError(
-                f"hosts.{name}.{key}", f"is {own}, and `address` says {beside}", hint="give it in one place"
+                f"hosts.{name}.{key}",
+                f"is {explicit}, and `address` says {in_address}",
+                hint="give it in one place",
             )
     files = {}
     for key in ("key", "known_hosts"):
-        of_host = getattr(host, key)
-        where = f"hosts.{name}.{key}" if of_host else f"ssh.{key}"
+        host_paths = getattr(host, key)
+        key_path = f"hosts.{name}.{key}" if host_paths else f"ssh.{key}"
         files[key] = tuple(
-            _resolve(folder, text, where) for text in of_host or getattr(ssh, key) or () if text
+            _resolve_path(folder, text, key_path) for text in host_paths or getattr(ssh, key) or () if text
         )
     access = model.Access(
         address=address,
@@ -99,32 +111,34 @@ def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> mode
     return model.Host(name, access, host.advertise, host.store, zone, host.manager, endpoint)
 
 
-def refuse_encrypted(fleet: model.Fleet) -> None:
-    """Raises `InventoryError` if the network is to be encrypted, and its backend can't do that."""
+def refuse_unsupported_encryption(fleet: model.Fleet) -> None:
+    """Reject, with `InventoryError`, an encrypted network whose backend can't encrypt it."""
     if ENCRYPTED in fleet.network.options and not fleet.in_swarm:
-        raise only_in_swarm(f"network.options.{ENCRYPTED}")
+        raise make_swarm_only_error(f"network.options.{ENCRYPTED}")
 
 
 def _build_store(wanted: GivenStore, backend: str) -> model.Store:
     address, _, port = (wanted.external or "").partition(":")
     # Each of these keys makes sense for one kind of store only, so it decides the kind.
-    of_one_kind = {"kind", "image", "port", "options", "run_as", "tls", "backup"}
-    kind = wanted.kind or (backend if backend in IMAGES else CONSUL)
+    kind_specific_keys = {"kind", "image", "port", "options", "run_as", "tls", "backup"}
+    kind = wanted.kind or (backend if backend in DEFAULT_STORE_IMAGES else CONSUL)
     values: dict[str, Any] = {
         **dict(wanted),
-        "backup": model.Schedule(**dict(wanted.backup)),
+        "backup": model.BackupSchedule(**dict(wanted.backup)),
         "kind": kind,
-        "image": wanted.image or IMAGES[kind],
-        "port": int(port) if port else wanted.port or PORTS[kind],
+        "image": wanted.image or DEFAULT_STORE_IMAGES[kind],
+        "port": int(port) if port else wanted.port or DEFAULT_STORE_PORTS[kind],
         "external": address,
-        "decided": backend in IMAGES or bool(address) or bool(wanted.model_fields_set & of_one_kind),
+        "decided": backend in DEFAULT_STORE_IMAGES
+        or bool(address)
+        or bool(wanted.model_fields_set & kind_specific_keys),
     }
-    if refused := unfit(kind, of_tag(values["image"])):
+    if refused := check_store_version(kind, get_version_from_tag(values["image"])):
         raise InventoryError("store.image", refused.message, hint=refused.hint)
     return model.Store(**values)
 
 
-def _refuse_own_store_settings(hosts: Sequence[model.Host], wanted: GivenStore) -> None:
+def _refuse_misplaced_store_keys(hosts: Sequence[model.Host], wanted: GivenStore) -> None:
     """Refuses settings of our own store for an external one, and an image for a service."""
     if wanted.run_as == SERVICE and "image" in wanted.model_fields_set:
         raise InventoryError(
@@ -134,20 +148,20 @@ def _refuse_own_store_settings(hosts: Sequence[model.Host], wanted: GivenStore) 
         )
     if not wanted.external:
         return
-    ours = {"servers", "options", "backup", "image", "port", "tls", "run_as"}
-    misplaced = {f"store.{name}": name for name in sorted(wanted.model_fields_set & ours)}
+    managed_store_keys = {"servers", "options", "backup", "image", "port", "tls", "run_as"}
+    misplaced = {f"store.{name}": name for name in sorted(wanted.model_fields_set & managed_store_keys)}
     misplaced |= {f"hosts.{host.name}.store": "store: true" for host in hosts if host.store}
     hints = {"port": "write the port after the address: HOST:PORT"}
-    for where, key in misplaced.items():
+    for key_path, key in misplaced.items():
         hint = hints.get(key, f"remove `{key}`, or `external`")
-        raise InventoryError(where, "is not for a store that somebody else runs", hint=hint)
+        raise InventoryError(key_path, "is not for a store that somebody else runs", hint=hint)
 
 
-def _refuse_other_backends(hosts: Sequence[model.Host], wanted: GivenInventory) -> None:
+def _refuse_other_backend_keys(hosts: Sequence[model.Host], wanted: GivenInventory) -> None:
     """Refuses settings for another backend than the one that was asked for by name."""
     if wanted.backend == SWARM:
         marked = [f"hosts.{host.name}.store" for host in hosts if host.store]
-        if misplaced := marked or ["store"] * bool(wanted.store.model_fields_set):
+        if misplaced := marked or (["store"] if wanted.store.model_fields_set else []):
             raise InventoryError(misplaced[0], "a swarm has no store", hint="remove it, or `backend: swarm`")
     if wanted.backend == ROUTED:
         marked = [f"hosts.{h.name}.{key}" for h in hosts for key in ("store", "manager") if getattr(h, key)]
@@ -156,42 +170,45 @@ def _refuse_other_backends(hosts: Sequence[model.Host], wanted: GivenInventory) 
         ]:
             raise InventoryError(misplaced[0], "is not for a routed network", hint="remove it")
     kind = wanted.store.kind
-    if kind and wanted.backend in IMAGES and wanted.backend != kind:
+    if kind and wanted.backend in DEFAULT_STORE_IMAGES and wanted.backend != kind:
         raise InventoryError("store.kind", f"is {kind}, and `backend` is {wanted.backend}", hint="remove one")
     if kind == ETCD or wanted.backend == ETCD:
-        only = {"external", "run_as", "tls", "backup"}
-        for name in sorted(wanted.store.model_fields_set & only):
+        consul_keys = {"external", "run_as", "tls", "backup"}
+        for name in sorted(wanted.store.model_fields_set & consul_keys):
             raise InventoryError(f"store.{name}", "is for a store in Consul", hint=f"remove `{name}`")
-    if wanted.backend in IMAGES:
+    if wanted.backend in DEFAULT_STORE_IMAGES:
         marked = [f"hosts.{host.name}.manager" for host in hosts if host.manager]
-        if misplaced := marked or ["swarm"] * bool(wanted.swarm.model_fields_set):
+        if misplaced := marked or (["swarm"] if wanted.swarm.model_fields_set else []):
             raise InventoryError(misplaced[0], "is for a swarm", hint="remove it, or say `backend: swarm`")
-    number = wanted.swarm.managers
-    _refuse_count("swarm.managers", number, hosts, "manager", "are the managers")
-    if number and number % 2 == 0:
+    manager_count = wanted.swarm.managers
+    _check_role_count("swarm.managers", manager_count, hosts, "manager", "are the managers")
+    if manager_count and manager_count % 2 == 0:
         raise InventoryError(
             "swarm.managers",
-            f"is {number}: an even number tolerates no more failures than one less",
-            hint=f"take {number - 1} or {number + 1}",
+            f"is {manager_count}: an even number tolerates no more failures than one less",
+            hint=f"take {manager_count - 1} or {manager_count + 1}",
         )
 
 
-def _refuse_count(where: str, count: int | None, hosts: Sequence[model.Host], key: str, do: str) -> None:
+def _check_role_count(
+    key_path: str, count: int | None, hosts: Sequence[model.Host], key: str, role_phrase: str
+) -> None:
     """Refuses more hosts marked with ``key`` than ``count``, and a ``count`` above the number of hosts."""
     names = [host.name for host in hosts if getattr(host, key)]
     if count and len(names) > count:
         raise InventoryError(
-            where,
+            key_path,
             f"is {count}, and {len(names)} hosts are marked with `{key}: true`: {', '.join(names)}",
-            hint=f"mark fewer hosts, or leave `{where.rpartition('.')[2]}` out: the marked hosts {do} then",
+            hint=f"mark fewer hosts, or leave `{key_path.rpartition('.')[2]}` out: "
+            f"the marked hosts {role_phrase} then",
         )
     if count and count > len(hosts):
-        raise InventoryError(where, f"is {count}, and there are {len(hosts)} hosts")
+        raise InventoryError(key_path, f"is {count}, and there are {len(hosts)} hosts")
 
 
-def _resolve(folder: Path, text: str, where: str) -> Path:
+def _resolve_path(folder: Path, text: str, key_path: str) -> Path:
     try:
         return folder / Path(text).expanduser()
     except RuntimeError as e:
         user = text.split("/")[0].removeprefix("~")
-        raise InventoryError(where, f"there is no user '{user}'") from e
+        raise InventoryError(key_path, f"there is no user '{user}'") from e

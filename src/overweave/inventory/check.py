@@ -9,20 +9,20 @@ from typing import Annotated
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
-from overweave.agent.records import MOST_ITEMS, Accept, Target
+from overweave.agent.model.records import MAX_FIELD_ITEMS, Accept, Target
 from overweave.core.model import Check
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-from .fields import CautiousModel, HostName, Model, Text, Word, read_choice, read_listed
-from .networks import refuse_unknown
+from .fields import CautiousModel, HostName, Model, Text, Word, read_choice, wrap_scalar_in_list
+from .networks import refuse_unknown_hosts
 
-MOST_TARGETS, MOST_RULES, MOST_CHARACTERS = 20, 200, 300
+MAX_TARGETS, MAX_ACCEPT_RULES, MAX_TEXT_LENGTH = 20, 200, 300
 
 
 def parse_target(text: str) -> Target:
-    """``HOST:PORT``, or ``HOST`` for a ping. Raises `ValueError`."""
+    """Parse an egress target: ``HOST:PORT``, or ``HOST`` for a ping. Raises `ValueError`."""
     host, colon, port = text.lower().partition(":")
-    shown = one_line(text, 100)
+    shown = to_safe_line(text, 100)
     if "://" in text:
         raise ValueError(f"'{shown}' is a URL; write HOST:PORT, as in db.example.com:5432")
     if ":" in port:
@@ -39,38 +39,41 @@ def parse_target(text: str) -> Target:
     return Target(host, int(port or 0))
 
 
-def _valid_target(text: str) -> str:
+def _normalise_target(text: str) -> str:
     return str(parse_target(text))
 
 
-def _valid_finding(text: str) -> str:
+def _validate_finding_name(text: str) -> str:
     if not re.fullmatch(r"[a-z][a-z0-9-]{0,40}(\.[a-z0-9-]{1,40})?", text):
-        raise ValueError(f"'{one_line(text, 100)}' is not the name of a finding, such as egress.fleet")
+        raise ValueError(f"'{to_safe_line(text, 100)}' is not the name of a finding, such as egress.fleet")
     return text
 
 
-_Short = Field(max_length=MOST_CHARACTERS)
-_Many = Field(min_length=1, max_length=MOST_ITEMS)
-_Target = Annotated[Word, AfterValidator(_valid_target)]
+_ShortText = Field(max_length=MAX_TEXT_LENGTH)
+_NonEmptyList = Field(min_length=1, max_length=MAX_FIELD_ITEMS)
+_Target = Annotated[Word, AfterValidator(_normalise_target)]
 
 
 class GivenAccept(CautiousModel):
     if_omitted = {"hosts": "all hosts", "containers": "all containers"}
 
-    finding: Annotated[str, BeforeValidator(read_choice), AfterValidator(_valid_finding)]
-    hosts: Annotated[list[HostName], _Many, BeforeValidator(read_listed)] | None = None
-    containers: Annotated[list[Annotated[Word, _Short]], _Many, BeforeValidator(read_listed)] | None = None
-    reason: Annotated[Text, _Short] = ""
+    finding: Annotated[str, BeforeValidator(read_choice), AfterValidator(_validate_finding_name)]
+    hosts: Annotated[list[HostName], _NonEmptyList, BeforeValidator(wrap_scalar_in_list)] | None = None
+    containers: (
+        Annotated[list[Annotated[Word, _ShortText]], _NonEmptyList, BeforeValidator(wrap_scalar_in_list)]
+        | None
+    ) = None
+    reason: Annotated[Text, _ShortText] = ""
 
 
 class GivenCheck(Model):
-    egress: Annotated[list[_Target], Field(max_length=MOST_TARGETS), BeforeValidator(read_listed)] = []
-    accept: Annotated[list[GivenAccept], Field(max_length=MOST_RULES)] = []
+    egress: Annotated[list[_Target], Field(max_length=MAX_TARGETS), BeforeValidator(wrap_scalar_in_list)] = []
+    accept: Annotated[list[GivenAccept], Field(max_length=MAX_ACCEPT_RULES)] = []
 
 
-def build_check(given: GivenCheck, hosts: Sequence[str]) -> Check:
+def build_check_settings(given: GivenCheck, hosts: Sequence[str]) -> Check:
     rules = []
     for number, rule in enumerate(given.accept):
-        refuse_unknown(f"check.accept.{number}.hosts", rule.hosts or [], hosts)
+        refuse_unknown_hosts(f"check.accept.{number}.hosts", rule.hosts or [], hosts)
         rules.append(Accept(rule.finding, tuple(rule.hosts or ()), tuple(rule.containers or ()), rule.reason))
     return Check(tuple(dict.fromkeys(map(parse_target, given.egress))), tuple(rules))

@@ -11,14 +11,15 @@ from pathlib import Path
 from overweave.core.errors import BadInventory, InventoryError
 
 SIZE_LIMIT = 64 << 20
-"""The most bytes of an inventory. `ansible-inventory --list` repeats a group's variables for each host: 150
-variables make 12 kB a host."""
-QUOTES = "\u201c\u201d\u201e\u201f\u2018\u2019\u201a\u201b"
+"""The maximum size of an inventory, in bytes. `ansible-inventory --list` repeats a group's variables for each
+host: 150 variables make 12 kB a host."""
+TYPOGRAPHIC_QUOTES = "\u201c\u201d\u201e\u201f\u2018\u2019\u201a\u201b"
 """What word processors turn plain quotation marks into."""
 
 
 def decode_text(data: bytes) -> str:
-    """Makes all line ends alike. Raises `InventoryError` with the line and character that can't be read."""
+    """Decode an inventory and normalise its line ends. Raises `InventoryError` with the line and character
+    that can't be read."""
     if len(data) > SIZE_LIMIT:
         raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} MB, which no inventory is")
     # This recognises byte-order marks, and UTF-16 without one by its zeros.
@@ -26,7 +27,7 @@ def decode_text(data: bytes) -> str:
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as e:
-        raise _undecodable(data, encoding, e.start) from e
+        raise _make_decode_error(data, encoding, e.start) from e
     text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
@@ -34,21 +35,21 @@ def decode_text(data: bytes) -> str:
     return text
 
 
-def _undecodable(data: bytes, encoding: str, at: int) -> InventoryError:
+def _make_decode_error(data: bytes, encoding: str, offset: int) -> InventoryError:
     if not encoding.startswith("utf-8"):
-        return BadInventory(f"byte {at + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
-    before = data[:at].decode(encoding)
+        return BadInventory(f"byte {offset + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
+    before = data[:offset].decode(encoding)
     line, column = before.count("\n") + 1, len(before) - before.rfind("\n")
-    byte = data[at : at + 1]
+    byte = data[offset : offset + 1]
     shown = byte.decode("cp1252", errors="replace")
-    known = f"'{shown}' in Windows-1252" if shown.isprintable() and shown != "\ufffd" else "no text"
+    meaning = f"'{shown}' in Windows-1252" if shown.isprintable() and shown != "\ufffd" else "no text"
     return BadInventory(
-        f"line {line}, character {column}: byte 0x{byte.hex()} is {known}, and not UTF-8",
+        f"line {line}, character {column}: byte 0x{byte.hex()} is {meaning}, and not UTF-8",
         hint="save the file as UTF-8, as `iconv -f WINDOWS-1252 -t UTF-8 FILE` prints it",
     )
 
 
-def bytes_of(path: Path) -> bytes:
+def read_inventory_bytes(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
             # One byte more than allowed shows that it is too large. The size of /dev/zero would not.
@@ -61,24 +62,25 @@ def bytes_of(path: Path) -> bytes:
         raise BadInventory(f"can't be read: {e.strerror}") from e
 
 
-def odd_characters(text: str) -> Iterator[tuple[int, str]]:
-    """Index and name, with an article, of each character that is invisible or only looks plain."""
+def find_odd_characters(text: str) -> Iterator[tuple[int, str]]:
+    """Yield the index and the name, with an article, of each character that is invisible or only looks
+    plain."""
     if text.isascii() and text.isprintable():
         return
-    for at, character in enumerate(text):
-        if character in QUOTES or (character != " " and _odd(character)):
-            name = character_name(character)
-            yield at, f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
+    for index, character in enumerate(text):
+        if character in TYPOGRAPHIC_QUOTES or (character != " " and _is_invisible_or_lookalike(character)):
+            name = describe_character(character)
+            yield index, f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
 
 
-def character_name(character: str) -> str:
-    """For example ``no-break space (U+00A0)``."""
+def describe_character(character: str) -> str:
+    """Return a character's name and code point, as in ``no-break space (U+00A0)``."""
     named = {"\t": "tab", "\n": "line end", "\r": "carriage return", "\x1b": "escape character"}
     name = named.get(character) or unicodedata.name(character, "control character").lower()
     return f"{name} (U+{ord(character):04X})"
 
 
-def _odd(character: str) -> bool:
+def _is_invisible_or_lookalike(character: str) -> bool:
     if unicodedata.category(character)[0] in "CZ":
         return True
     # Full-width letters, ligatures and the like are variants of plain ones; letters with accents are not.

@@ -9,14 +9,14 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from overweave.core.errors import BadInventory, InventoryError
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-TABLE = re.compile(r"NAME\s.*\bDOCKER ENDPOINT\b")
+TABLE_HEADER = re.compile(r"NAME\s.*\bDOCKER ENDPOINT\b")
 
 
-def refuse_table(text: str) -> None:
-    """Raises `InventoryError` for what `docker context ls` prints without an option."""
-    if TABLE.match(text.lstrip()):
+def refuse_table_output(text: str) -> None:
+    """Reject, with `InventoryError`, the table that `docker context ls` prints without an option."""
+    if TABLE_HEADER.match(text.lstrip()):
         raise BadInventory(
             "is the table that `docker context ls` prints for people",
             hint="take what it prints for programs: docker context ls --format '{{json .}}'",
@@ -30,24 +30,24 @@ def are_contexts(value: object) -> bool:
     )
 
 
-def hosts_of(value: Any) -> dict[str, dict[str, Any]]:
-    """The hosts, with the keys of an inventory. Raises `InventoryError`."""
+def parse_context_hosts(value: Any) -> dict[str, dict[str, Any]]:
+    """Return the contexts that use ssh as hosts with the keys of an inventory. Raises `InventoryError`."""
     contexts: Sequence[Mapping[str, Any]] = value if isinstance(value, list) else [value]
     hosts = {}
     for number, context in enumerate(contexts, 1):
-        name, endpoint = context.get("Name"), _engine_address(context)
+        name, endpoint = context.get("Name"), _get_engine_endpoint(context)
         if not isinstance(name, str) or not name:
             raise BadInventory(f"context {number} has no name")
         if endpoint is None:
             raise InventoryError(f"hosts.{name}", "has neither `DockerEndpoint` nor `Endpoints`")
         try:
-            place = urlsplit(endpoint)
-            port = place.port and str(place.port)
+            url = urlsplit(endpoint)
+            port = url.port and str(url.port)
         except ValueError as e:
-            shown = one_line(endpoint, 100)
+            shown = to_safe_line(endpoint, 100)
             raise InventoryError(f"hosts.{name}", f"'{shown}' is no address of an engine: {e}") from e
-        if place.scheme == "ssh":
-            access = {"address": place.hostname, "user": place.username, "port": port}
+        if url.scheme == "ssh":
+            access = {"address": url.hostname, "user": url.username, "port": port}
             hosts[name] = {key: value for key, value in access.items() if value}
     if not hosts:
         raise BadInventory(
@@ -57,7 +57,7 @@ def hosts_of(value: Any) -> dict[str, dict[str, Any]]:
     return hosts
 
 
-def _engine_address(context: Mapping[str, Any]) -> str | None:
+def _get_engine_endpoint(context: Mapping[str, Any]) -> str | None:
     if "DockerEndpoint" in context:
         return str(context["DockerEndpoint"] or "")
     if "Endpoints" not in context:

@@ -20,22 +20,24 @@ from pydantic import (
     model_validator,
 )
 
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-from .decode import character_name, odd_characters
-from .plain import FOUR_NUMBERS, NUMBER, PLAIN_HOST, Plain
+from .decode import describe_character, find_odd_characters
+from .plain import FOUR_NUMBERS, INTEGER_PATTERN, PLAIN_HOST, PlainScalar
 
-NAME = r"^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62})$"
-LONGEST_HOST = 253
-"""The most characters of a host's name, as in DNS."""
-YES, NO = {"true", "yes", "on", "1", "y", "t"}, {"false", "no", "off", "0", "n", "f"}
+NAME_PATTERN = r"^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62})$"
+MAX_HOST_NAME_LENGTH = 253
+"""The maximum length of a host's name, as in DNS."""
+TRUE_WORDS, FALSE_WORDS = {"true", "yes", "on", "1", "y", "t"}, {"false", "no", "off", "0", "n", "f"}
 """The words that people and tools write for yes and no."""
-NOTHING = {"", "~", "null"}
+NULL_WORDS = {"", "~", "null"}
 PLAIN_WORD = re.compile(r"[!-~]+")
 
 
-def is_nothing(value: object) -> bool:
-    return value is None or (isinstance(value, Plain) and len(value) < 5 and value.lower() in NOTHING)
+def is_null(value: object) -> bool:
+    return value is None or (
+        isinstance(value, PlainScalar) and len(value) < 5 and value.lower() in NULL_WORDS
+    )
 
 
 class Model(BaseModel):
@@ -48,10 +50,10 @@ class Model(BaseModel):
 
     @model_validator(mode="before")
     @classmethod
-    def _given(cls, data: Any) -> Any:
+    def _drop_null_keys(cls, data: Any) -> Any:
         if not isinstance(data, dict):
             return data
-        empty = {key for key, value in data.items() if is_nothing(value) and key in cls.model_fields}
+        empty = {key for key, value in data.items() if is_null(value) and key in cls.model_fields}
         empty -= cls.if_omitted.keys()
         return {key: value for key, value in data.items() if key not in empty} if empty else data
 
@@ -62,68 +64,73 @@ class CautiousModel(Model):
     @field_validator("*", mode="before")
     @classmethod
     def _refuse_empty_value(cls, value: Any, info: ValidationInfo) -> Any:
-        if is_nothing(value) and (meaning := cls.if_omitted.get(info.field_name or "")):
+        if is_null(value) and (meaning := cls.if_omitted.get(info.field_name or "")):
             raise ValueError(f"has no value; give it one, or remove the key for {meaning}")
         return value
 
 
 def read_number(value: object) -> object:
-    """A decimal number, also with leading zeros or as text: ``0022`` is 22. Other values stay as they are."""
-    number = NUMBER.fullmatch(value.strip()) if isinstance(value, str) else None
+    """Convert decimal text to a number, also with leading zeros: ``0022`` is 22. Other values stay as they
+    are."""
+    number = INTEGER_PATTERN.fullmatch(value.strip()) if isinstance(value, str) else None
     return int(number[1]) if number else value
 
 
 def read_flag(value: object) -> object:
+    """Convert a word for yes or no to a bool. Other values stay as they are."""
     word = value.strip().lower() if isinstance(value, str) else value
-    return True if word in YES else False if word in NO else value
+    return True if word in TRUE_WORDS else False if word in FALSE_WORDS else value
 
 
 def read_text(value: object) -> object:
-    """Free text, as it was typed."""
+    """Return free text as it was typed. Raises `ValueError` for a NUL character or a lone surrogate."""
     if value is None:
         return ""
     if isinstance(value, bool | int | float):
         return str(value).lower()
     if isinstance(value, str) and not value.isprintable():
-        for at, character in enumerate(value):
+        for index, character in enumerate(value):
             if character == "\0" or "\ud800" <= character <= "\udfff":
-                raise ValueError(f"character {at + 1} is no text: {character_name(character)}")
+                raise ValueError(f"character {index + 1} is no text: {describe_character(character)}")
     return value
 
 
 def read_word(value: object) -> object:
-    """A single word without the blanks around it, which often come with copied text. Raises `ValueError` for
-    a character inside it that is invisible, or only looks like a plain one."""
+    """Return a single word without the spaces around it, which often come with copied text.
+
+    Raises `ValueError` for a character inside it that is invisible, or only looks like a plain one.
+    """
     if isinstance(value, bool | int | float):
         value = str(value).lower()
     if not isinstance(value, str) or PLAIN_WORD.fullmatch(value):
         return value
     word = value.strip()
-    for at, name in odd_characters(word):
-        raise ValueError(f"'{one_line(word, 100)}': character {at + 1} is {name}; type a plain one")
+    for index, name in find_odd_characters(word):
+        raise ValueError(f"'{to_safe_line(word, 100)}': character {index + 1} is {name}; type a plain one")
     return str(word)
 
 
-def read_listed(value: object) -> object:
-    """One value stands for a list of it."""
+def wrap_scalar_in_list(value: object) -> object:
     return [value] if isinstance(value, str | int) else value
 
 
 def read_choice(value: object) -> object:
-    """One of a few words, in any letter case."""
+    """Return a word in lower case, so that a choice among a few words may be typed in any case."""
     word = read_word(value)
     return word.lower() if isinstance(word, str) else word
 
 
 def read_host_name(value: object) -> object:
-    """A valid name of a host, in an inventory or with ``-H``. Raises `ValueError` with the reason."""
+    """Validate and return a host's name, from an inventory or from ``-H``. Raises `ValueError` with the
+    reason."""
     word = read_word(value)
     if not isinstance(word, str) or PLAIN_HOST.fullmatch(word):
         return word
-    shown = one_line(word, 100)
-    if len(word) > LONGEST_HOST:
+    shown = to_safe_line(word, 100)
+    if len(word) > MAX_HOST_NAME_LENGTH:
         raise ValueError(
-            f"'{one_line(word, 40)}' has {len(word)} characters; a host's name has {LONGEST_HOST} at most"
+            f"'{to_safe_line(word, 40)}' has {len(word)} characters; "
+            f"a host's name has {MAX_HOST_NAME_LENGTH} at most"
         )
     if re.fullmatch(FOUR_NUMBERS, word):
         # To ssh, 10.0.0.011 is 10.0.0.9.
@@ -133,11 +140,13 @@ def read_host_name(value: object) -> object:
     if ":" in word:
         with suppress(AddressValueError):
             return str(IPv6Address(word)) and word
-    for at, character in enumerate(word):
-        if unicodedata.category(character)[0] not in ("L", "N", "M") and (character not in "._-" or not at):
-            where = "begins with" if not at else "has"
+    for index, character in enumerate(word):
+        if unicodedata.category(character)[0] not in ("L", "N", "M") and (
+            character not in "._-" or not index
+        ):
+            verb = "begins with" if not index else "has"
             raise ValueError(
-                f"'{shown}' {where} '{character}'; a host's name has letters, digits, '.', '_' and '-', "
+                f"'{shown}' {verb} '{character}'; a host's name has letters, digits, '.', '_' and '-', "
                 "and begins with a letter or a digit"
             )
     if not word:
@@ -145,22 +154,23 @@ def read_host_name(value: object) -> object:
     return word
 
 
-def read_value(value: object) -> object:
-    """A value for a program that knows numbers and flags, with the types that YAML and JSON would give it."""
+def infer_value_types(value: object) -> object:
+    """Give a value the types that YAML and JSON would give it, for a program that expects numbers and
+    flags."""
     match value:
         case dict():
-            return {key: read_value(item) for key, item in value.items()}
+            return {key: infer_value_types(item) for key, item in value.items()}
         case list():
-            return [read_value(item) for item in value]
-        case Plain() if is_nothing(value):
+            return [infer_value_types(item) for item in value]
+        case PlainScalar() if is_null(value):
             return None
-        case Plain() if value.lower() in {"true", "yes", "on"}:
+        case PlainScalar() if value.lower() in {"true", "yes", "on"}:
             return True
-        case Plain() if value.lower() in {"false", "no", "off"}:
+        case PlainScalar() if value.lower() in {"false", "no", "off"}:
             return False
-        case Plain() if re.fullmatch(r"[+-]?(0|[1-9]\d{0,300})", value):
+        case PlainScalar() if re.fullmatch(r"[+-]?(0|[1-9]\d{0,300})", value):
             return int(value)
-        case Plain() if re.fullmatch(r"[+-]?\d{1,300}\.\d{0,300}([eE][+-]?\d{1,3})?", value):
+        case PlainScalar() if re.fullmatch(r"[+-]?\d{1,300}\.\d{0,300}([eE][+-]?\d{1,3})?", value):
             return float(value)
         case str():
             return str(value)
@@ -176,15 +186,15 @@ Choice = BeforeValidator(read_choice)
 HostName = Annotated[
     str, BeforeValidator(read_host_name), WithJsonSchema({"type": "string", "pattern": r"^[^\s,@/\[\]]+$"})
 ]
-Name = Annotated[str, Field(pattern=NAME), BeforeValidator(read_word)]
-Value = Annotated[JsonValue, BeforeValidator(read_value)]
+Name = Annotated[str, Field(pattern=NAME_PATTERN), BeforeValidator(read_word)]
+Value = Annotated[JsonValue, BeforeValidator(infer_value_types)]
 
 
 def parse_subnet(value: object) -> IPv4Network:
-    """An IPv4 subnet in CIDR form, with room for containers; host bits must be zero.
+    """Parse an IPv4 subnet in CIDR form, which must have room for containers and no host bits set.
 
-    Raises `ValueError` with a message that says what would be right. IPv6 is refused because
-    overlay containers are IPv4 only through Docker 29.
+    Raises `ValueError` with a message that says what would be right. IPv6 is refused because overlay
+    containers are IPv4 only through Docker 29.
     """
     text = str(value).strip()
     try:
@@ -192,8 +202,8 @@ def parse_subnet(value: object) -> IPv4Network:
     except (AddressValueError, NetmaskValueError):
         raise ValueError(f"'{text}' is not an IPv4 subnet such as 10.211.0.0/16") from None
     except ValueError:
-        right = IPv4Network(text, strict=False)
-        raise ValueError(f"'{text}' has host bits set; the subnet is {right}") from None
+        corrected = IPv4Network(text, strict=False)
+        raise ValueError(f"'{text}' has host bits set; the subnet is {corrected}") from None
     if "/" not in text or subnet.prefixlen > 29 or subnet.prefixlen < 8:
         raise ValueError(f"'{text}' leaves no room for containers: take a prefix from /8 to /29")
     return subnet

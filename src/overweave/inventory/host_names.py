@@ -6,14 +6,17 @@ from pathlib import Path
 
 from overweave.core.errors import InventoryError
 
-from .decode import bytes_of, decode_text
+from .decode import decode_text, read_inventory_bytes
 from .plain import PLAIN_HOST
-from .yaml_text import compose_yaml, values_of
+from .yaml_text import compose_yaml, node_to_value
 
 
-def host_names(path: Path) -> list[str]:
-    """Raises like `load.load_fleet`, but does not check the rest of an inventory that has plain names."""
-    if names := _plain_names(path):
+def read_host_names(path: Path) -> list[str]:
+    """Return the names of the hosts in an inventory file.
+
+    Raises like `load.load_fleet`, but does not check the rest of an inventory that has plain names.
+    """
+    if names := _read_literal_names(path):
         return names
     # Here, and not above: building the schema takes longer than all the rest.
     from .load import load_fleet
@@ -21,10 +24,13 @@ def host_names(path: Path) -> list[str]:
     return list(load_fleet(path).names)
 
 
-def _plain_names(path: Path) -> list[str]:
-    """Nothing for the lists of other tools, and if a name may stand for something else, as a range does."""
+def _read_literal_names(path: Path) -> list[str]:
+    """Return literal host names, or [] if the file needs the full parser.
+
+    That is so for the lists of other tools, and if a name may stand for something else, as a range does.
+    """
     try:
-        data = values_of(compose_yaml(decode_text(bytes_of(path))))
+        data = node_to_value(compose_yaml(decode_text(read_inventory_bytes(path))))
     except InventoryError:
         return []
     hosts = data.get("hosts") if isinstance(data, dict) and "_meta" not in data else None

@@ -17,22 +17,25 @@ from overweave.core.model import Fleet
 
 from . import ansible
 from .build import build_fleet
-from .decode import bytes_of, decode_text
+from .decode import decode_text, read_inventory_bytes
 from .fields import read_host_name
 from .hosts_option import choose_hosts
-from .plain import Reading
+from .plain import RawInventory
 from .recognise import read_inventory
-from .schema import GivenHost, GivenInventory, first_error
-from .yaml_text import line_of
+from .schema import GivenHost, GivenInventory, explain_validation_error
+from .yaml_text import find_key_line
 
 Hosts = Mapping[str, Mapping[str, Any]]
 
 
 @frozen
 class Inventory:
-    """What was read. ``format`` is the name of its format, ``given`` its content, and ``groups`` has names
-    for several hosts. ``unusable`` says why some hosts can't be used, which matters only if they are chosen.
-    Hosts in ``left_out`` belong to the fleet only if somebody names them."""
+    """A parsed and validated inventory, with its fleet.
+
+    ``format`` is the name of its format, ``given`` its content, and ``groups`` has names for several hosts.
+    ``unusable`` says why some hosts can't be used, which matters only if they are chosen. Hosts in
+    ``left_out`` belong to the fleet only if somebody names them.
+    """
 
     fleet: Fleet | None
     format: str = ""
@@ -42,55 +45,61 @@ class Inventory:
     left_out: Mapping[str, InventoryError] = field(default_factory=dict)
 
     def choose(self, names: Sequence[str]) -> Fleet:
-        """The hosts that ``-H`` names, or all. Raises `UsageError`."""
+        """Return the fleet of the hosts that ``-H`` names, or of all hosts. Raises `UsageError`."""
         unusable = {**self.unusable, **(self.left_out if names else {})}
         return choose_hosts(names, self.fleet, self.groups, unusable)
 
 
-def read_file(path: Path, known: Hosts | None = None) -> Inventory:
+def load_inventory_file(path: Path, known: Hosts | None = None) -> Inventory:
     """Read an inventory. Relative paths in it start at its own folder. Raises `InventoryError`.
 
     ``known`` says how ssh reaches the hosts. The file then has everything else that is wanted, of all of them
     or some, and needs no list of hosts.
     """
-    with _errors_from(str(path)):
+    with _prefix_errors(str(path)):
         if path.is_dir():
-            reading, text = read_inventory(ansible.list_inventory(path)), ""
+            reading, text = read_inventory(ansible.run_ansible_inventory(path)), ""
         else:
-            text = decode_text(bytes_of(path))
+            text = decode_text(read_inventory_bytes(path))
             reading = read_inventory(text, path)
         try:
-            return _inventory(reading, path.parent, known)
+            return _build_inventory(reading, path.parent, known)
         except InventoryError as e:
-            if e.where and reading.is_own and (line := line_of(text, e.where)):
+            if e.where and reading.is_native_format and (line := find_key_line(text, e.where)):
                 raise BadInventory(f"line {line}: {e.message}", hint=e.hint) from e
             raise
 
 
 def load_fleet(path: Path) -> Fleet:
-    """All hosts. Raises like `read_file`, and `UsageError` if two hosts are the same machine."""
-    inventory = read_file(path)
-    with _errors_from(str(path)):
+    """Read an inventory file and return the fleet of all its hosts.
+
+    Raises like `load_inventory_file`, and `UsageError` if two hosts are the same machine.
+    """
+    inventory = load_inventory_file(path)
+    with _prefix_errors(str(path)):
         return inventory.choose(())
 
 
-def of_hosts(hosts: Hosts) -> Fleet:
-    """A fleet of hosts that we already know how to reach, with nothing else that is wanted."""
-    return build_fleet(_validated({"hosts": hosts}), Path())
+def build_fleet_from_hosts(hosts: Hosts) -> Fleet:
+    """Return a fleet with default settings for hosts whose ssh access is already known."""
+    return build_fleet(_validate_inventory({"hosts": hosts}), Path())
 
 
-def read_text(data: bytes) -> Inventory:
-    """Like `read_file`, for the content of standard input. Raises `InventoryError`."""
-    with _errors_from("standard input"):
-        return _inventory(read_inventory(decode_text(data)), Path())
+def load_piped_inventory(data: bytes) -> Inventory:
+    """Read an inventory from the content of standard input. Raises `InventoryError`."""
+    with _prefix_errors("standard input"):
+        return _build_inventory(read_inventory(decode_text(data)), Path())
 
 
 def parse_fleet(text: str, folder: Path = Path()) -> Fleet:
-    """Like `load_fleet`, for the text of an inventory in any format that `recognise` knows."""
-    return _inventory(read_inventory(text), folder).choose(())
+    """Return the fleet of an inventory's text, in any format that `recognise` knows. Raises like
+    `load_fleet`."""
+    return _build_inventory(read_inventory(text), folder).choose(())
 
 
-def _with_known_hosts(data: Mapping[str, Any], hosts: Hosts) -> Mapping[str, Any]:
+def _merge_known_access(data: Mapping[str, Any], hosts: Hosts) -> Mapping[str, Any]:
+    """Merge the ssh settings of the running ``hosts`` into an inventory's data, which may name no other
+    hosts."""
     described_hosts = data.get("hosts") or {}
     if isinstance(described_hosts, list) and all(isinstance(name, str) for name in described_hosts):
         described_hosts = dict.fromkeys(described_hosts)
@@ -109,9 +118,10 @@ def _with_known_hosts(data: Mapping[str, Any], hosts: Hosts) -> Mapping[str, Any
 
 
 @contextmanager
-def _errors_from(source: str) -> Iterator[None]:
-    """Errors in this block begin with the name of the source."""
-    collects = gc.isenabled()
+def _prefix_errors(source: str) -> Iterator[None]:
+    """Prefix inventory errors in this block with the source's name, and pause garbage collection
+    meanwhile."""
+    gc_was_enabled = gc.isenabled()
     # Reading leaves no garbage behind, and looking for some would take most of the time.
     gc.disable()
     try:
@@ -119,18 +129,18 @@ def _errors_from(source: str) -> Iterator[None]:
     except InventoryError as e:
         raise BadInventory(f"{source}: {e.message}", hint=e.hint) from e
     finally:
-        if collects:
+        if gc_was_enabled:
             gc.enable()
 
 
-def _inventory(reading: Reading, folder: Path, known: Hosts | None = None) -> Inventory:
+def _build_inventory(reading: RawInventory, folder: Path, known: Hosts | None = None) -> Inventory:
     data, unusable = reading.data, dict(reading.unusable)
-    if not reading.is_own and isinstance(hosts := data["hosts"], dict):
+    if not reading.is_native_format and isinstance(hosts := data["hosts"], dict):
         data = {"hosts": _validate_hosts(hosts, unusable)}
         if not data["hosts"]:
             for error in (*unusable.values(), *reading.left_out.values()):
                 raise error
-    content = _validated(data if known is None else _with_known_hosts(data, known))
+    content = _validate_inventory(data if known is None else _merge_known_access(data, known))
     fleet = build_fleet(content, folder)
     if reading.ssh_config:
         hosts = (
@@ -143,20 +153,21 @@ def _inventory(reading: Reading, folder: Path, known: Hosts | None = None) -> In
 
 
 def _validate_hosts(hosts: Mapping[str, Any], unusable: dict[str, InventoryError]) -> dict[str, GivenHost]:
+    """Return the valid hosts, and add an error to ``unusable`` for each of the others."""
     usable = {}
     for name, values in hosts.items():
         try:
             read_host_name(name)
             usable[name] = GivenHost.model_validate(values)
         except ValidationError as e:
-            unusable[name] = first_error(e, "hosts", name)
+            unusable[name] = explain_validation_error(e, "hosts", name)
         except ValueError as e:
             unusable[name] = InventoryError("hosts", str(e))
     return usable
 
 
-def _validated(data: Mapping[str, Any]) -> GivenInventory:
+def _validate_inventory(data: Mapping[str, Any]) -> GivenInventory:
     try:
         return GivenInventory.model_validate(data)
     except ValidationError as e:
-        raise first_error(e) from e
+        raise explain_validation_error(e) from e

@@ -10,24 +10,24 @@ from pydantic import AfterValidator, BeforeValidator, Field
 
 from overweave.core.errors import InventoryError
 from overweave.core.model import FOLDER_PATTERN, OWN_ADDRESS, Monitor
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 from .fields import Model, Number, Word, read_flag
 
-LOWEST_PORT = 1024
-"""The monitor lacks the capability for lower ones."""
+MIN_PORT = 1024
+"""The lowest port that the monitor can bind: it lacks the capability for privileged ports."""
 
 
 def parse_listen(text: str) -> tuple[str, int]:
-    """An address, a port, or both. Raises `ValueError`."""
+    """Parse an address, a port, or both, and fill in the defaults. Raises `ValueError`."""
     parts = re.fullmatch(r"()([0-9]+)|\[(.+)\](?::([0-9]+))?|([^:]*):([0-9]+)|(.+)()", text.lower())
     address, port = [*(part for part in (parts.groups() if parts else ()) if part is not None), "", ""][:2]
-    shown = one_line(text, 100)
+    shown = to_safe_line(text, 100)
     if text.startswith(":") and not address:
         # To Prometheus and its exporters it means all addresses, and a port alone must not open them.
         raise ValueError(f"'{shown}' has no address; write 0.0.0.0{shown} for all, or the port alone")
-    if port and not (len(port) < 6 and LOWEST_PORT <= int(port) < 65536):
-        raise ValueError(f"'{shown}' has no port from {LOWEST_PORT} to 65535")
+    if port and not (len(port) < 6 and MIN_PORT <= int(port) < 65536):
+        raise ValueError(f"'{shown}' has no port from {MIN_PORT} to 65535")
     try:
         if not parts or "%" in address:
             raise ValueError
@@ -41,40 +41,40 @@ def parse_listen(text: str) -> tuple[str, int]:
     return address, int(port or Monitor.port)
 
 
-def _valid_listen(text: str) -> str:
+def _validate_listen(text: str) -> str:
     parse_listen(text)
     return text
 
 
 class GivenMonitor(Model):
-    listen: Annotated[Word, AfterValidator(_valid_listen)] = Monitor.address
+    listen: Annotated[Word, AfterValidator(_validate_listen)] = Monitor.address
     textfile: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] | None = None
-    peer_port: Annotated[Number, Field(ge=LOWEST_PORT, le=65535)] = Monitor.peer_port
+    peer_port: Annotated[Number, Field(ge=MIN_PORT, le=65535)] = Monitor.peer_port
 
 
 class NoMonitor(GivenMonitor):
     """What ``monitor: false`` is read as."""
 
 
-def _read_monitor(value: object) -> object:
+def _read_flag_or_mapping(value: object) -> object:
     flag = value if isinstance(value, dict | list) else read_flag(value)
     if isinstance(flag, bool):
         return GivenMonitor() if flag else NoMonitor()
     if not isinstance(value, dict):
-        raise ValueError(f"must be true, false or a mapping, not {one_line(repr(value), 100)}")
+        raise ValueError(f"must be true, false or a mapping, not {to_safe_line(repr(value), 100)}")
     return value
 
 
 FlagOrMonitor = Annotated[
-    GivenMonitor, BeforeValidator(_read_monitor, json_schema_input_type=bool | GivenMonitor)
+    GivenMonitor, BeforeValidator(_read_flag_or_mapping, json_schema_input_type=bool | GivenMonitor)
 ]
 
 
 def build_monitor(given: GivenMonitor) -> Monitor:
     address, port = parse_listen(given.listen)
     if port == given.peer_port:
-        where = "monitor.peer_port" if "peer_port" in given.model_fields_set else "monitor.listen"
-        what = f"port {port} can't serve both the metrics and the other monitors"
-        raise InventoryError(where, what, hint="give `listen` and `peer_port` different ports")
-    on = not isinstance(given, NoMonitor)
-    return Monitor(address, port, given.textfile or "", given.peer_port, on=on, decided=True)
+        key_path = "monitor.peer_port" if "peer_port" in given.model_fields_set else "monitor.listen"
+        problem = f"port {port} can't serve both the metrics and the other monitors"
+        raise InventoryError(key_path, problem, hint="give `listen` and `peer_port` different ports")
+    is_enabled = not isinstance(given, NoMonitor)
+    return Monitor(address, port, given.textfile or "", given.peer_port, on=is_enabled, decided=True)

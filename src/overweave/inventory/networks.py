@@ -10,53 +10,53 @@ from pydantic import BeforeValidator, Field
 
 from overweave.core.declared_networks import (
     BRIDGE,
+    DECLARED_NETWORK_LABEL,
     IPVLAN,
-    LABEL,
     MACVLAN,
-    ON_PARENT,
     OVERLAY,
-    Joining,
+    PARENT_INTERFACE_DRIVERS,
     Subnet,
+    WantedAttachment,
     WantedNetwork,
 )
 from overweave.core.errors import InventoryError
 from overweave.core.model import ENCRYPTED, MTU_OPTION, Fleet
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 from . import address_ranges
 from .fields import CautiousModel, Choice, Flag, HostName, Model, Mtu, Name, Net, Number, Text, read_word
 
-INTERFACE = r"^[A-Za-z0-9][A-Za-z0-9_-]{0,14}$"
-MODES = {MACVLAN: ("bridge", "private", "vepa", "passthru"), IPVLAN: ("l2", "l3", "l3s")}
-PREDEFINED = ("bridge", "host", "none", "docker_gwbridge", "ingress")
-OURS = "io.overweave."
-LONGEST = 15
+INTERFACE_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9_-]{0,14}$"
+MODES_BY_DRIVER = {MACVLAN: ("bridge", "private", "vepa", "passthru"), IPVLAN: ("l2", "l3", "l3s")}
+PREDEFINED_NETWORKS = ("bridge", "host", "none", "docker_gwbridge", "ingress")
+RESERVED_LABEL_PREFIX = "io.overweave."
+MAX_INTERFACE_LENGTH = 15
 """The longest name of an interface: the kernel's IFNAMSIZ without the zero at its end."""
 
 
 def parse_range(value: object) -> IPv4Network:
-    """A part of a subnet in CIDR form; host bits must be zero. Raises `ValueError`."""
+    """Parse a part of a subnet in CIDR form, whose host bits must be zero. Raises `ValueError`."""
     text = str(value).strip()
-    wrong = f"'{one_line(text, 60)}' is not a range such as 10.0.0.64/26"
+    message = f"'{to_safe_line(text, 60)}' is not a range such as 10.0.0.64/26"
     if "/" not in text:
-        raise ValueError(wrong)
+        raise ValueError(message)
     try:
         return IPv4Network(text)
     except ValueError as e:
-        raise ValueError(wrong if isinstance(e, AddressValueError) else f"{wrong}: {e}") from None
+        raise ValueError(message if isinstance(e, AddressValueError) else f"{message}: {e}") from None
 
 
-def parse_address(value: object) -> IPv4Address:
-    """Raises `ValueError`."""
+def parse_ipv4_address(value: object) -> IPv4Address:
+    """Parse an IPv4 address. Raises `ValueError` with a message for the user."""
     try:
         return IPv4Address(str(value).strip())
     except AddressValueError:
-        raise ValueError(f"'{one_line(str(value), 60)}' is not an IPv4 address") from None
+        raise ValueError(f"'{to_safe_line(str(value), 60)}' is not an IPv4 address") from None
 
 
 _Range = Annotated[IPv4Network, BeforeValidator(parse_range)]
-_Address = Annotated[IPv4Address, BeforeValidator(parse_address)]
-_Interface = Annotated[str, Field(pattern=INTERFACE), BeforeValidator(read_word)]
+_Address = Annotated[IPv4Address, BeforeValidator(parse_ipv4_address)]
+_Interface = Annotated[str, Field(pattern=INTERFACE_PATTERN), BeforeValidator(read_word)]
 
 
 class GivenSubnet(Model):
@@ -75,12 +75,14 @@ class GivenContainer(Model):
     address: _Address | None = None
 
 
-def _as_given_subnet(value: object) -> object:
-    """A subnet on its own is short for a mapping with ``subnet`` alone."""
+def _expand_subnet_shorthand(value: object) -> object:
+    """Turn a subnet on its own into a mapping whose only key is ``subnet``."""
     return {"subnet": value} if isinstance(value, str) else value
 
 
-_Subnet = Annotated[GivenSubnet, BeforeValidator(_as_given_subnet, json_schema_input_type=GivenSubnet | Net)]
+_Subnet = Annotated[
+    GivenSubnet, BeforeValidator(_expand_subnet_shorthand, json_schema_input_type=GivenSubnet | Net)
+]
 
 
 class GivenNetwork(CautiousModel):
@@ -103,38 +105,46 @@ class GivenNetwork(CautiousModel):
     containers: list[GivenContainer] = []
 
 
-def wanted_networks(given_networks: Mapping[str, GivenNetwork], fleet: Fleet) -> tuple[WantedNetwork, ...]:
-    """Raises `InventoryError` if a network contradicts itself, another one or the hosts."""
-    networks = tuple(_wanted_network(name, network, fleet) for name, network in given_networks.items())
+def build_wanted_networks(
+    given_networks: Mapping[str, GivenNetwork], fleet: Fleet
+) -> tuple[WantedNetwork, ...]:
+    """Build the networks that the inventory declares.
+
+    Raises `InventoryError` if a network contradicts itself, another one or the hosts.
+    """
+    networks = tuple(_build_wanted_network(name, network, fleet) for name, network in given_networks.items())
     _refuse_overlaps(networks, fleet)
     _refuse_shared_parents(networks)
     return networks
 
 
-def _wanted_network(name: str, network: GivenNetwork, fleet: Fleet) -> WantedNetwork:
-    at = f"networks.{name}"
-    if name in (*PREDEFINED, fleet.network.name):
-        what = "the overlay of `network:`" if name == fleet.network.name else "a network of the engine's own"
-        raise InventoryError(at, f"is the name of {what}", hint="choose another name")
-    _refuse_other_drivers(at, network, fleet)
+def _build_wanted_network(name: str, network: GivenNetwork, fleet: Fleet) -> WantedNetwork:
+    key_path = f"networks.{name}"
+    if name in (*PREDEFINED_NETWORKS, fleet.network.name):
+        owner = "the overlay of `network:`" if name == fleet.network.name else "a network of the engine's own"
+        raise InventoryError(key_path, f"is the name of {owner}", hint="choose another name")
+    _check_driver_settings(key_path, network, fleet)
     hosts = tuple(network.hosts or fleet.names)
-    for where, names in ((f"{at}.hosts", hosts), (f"{at}.parents", network.parents)):
-        refuse_unknown(where, names, fleet.names)
+    for child_path, names in ((f"{key_path}.hosts", hosts), (f"{key_path}.parents", network.parents)):
+        refuse_unknown_hosts(child_path, names, fleet.names)
     parents = {}
-    if network.driver in ON_PARENT:
+    if network.driver in PARENT_INTERFACE_DRIVERS:
         for host in hosts:
             base = network.parents.get(host) or network.parent
             if base is None:
                 raise InventoryError(
-                    f"{at}.parent", f"is missing for {host}", hint="name the interface that the network is on"
+                    f"{key_path}.parent",
+                    f"is missing for {host}",
+                    hint="name the interface that the network is on",
                 )
             parents[host] = f"{base}.{network.vlan}" if network.vlan else base
-            if len(parents[host]) > LONGEST:
+            if len(parents[host]) > MAX_INTERFACE_LENGTH:
                 raise InventoryError(
-                    f"{at}.vlan", f"{parents[host]} is longer than the {LONGEST} characters of an interface"
+                    f"{key_path}.vlan",
+                    f"{parents[host]} is longer than the {MAX_INTERFACE_LENGTH} characters of an interface",
                 )
     subnets = tuple(
-        _cut_subnet(f"{at}.subnets.{number}", subnet, network, hosts)
+        _build_subnet(f"{key_path}.subnets.{number}", subnet, network, hosts)
         for number, subnet in enumerate(network.subnets)
     )
     values: dict[str, Any] = {
@@ -143,12 +153,12 @@ def _wanted_network(name: str, network: GivenNetwork, fleet: Fleet) -> WantedNet
         "subnets": subnets,
         "parents": parents,
         "mode": network.mode or "",
-        "containers": tuple(_wanted_containers(f"{at}.containers", network, hosts, subnets)),
+        "containers": tuple(_build_attachments(f"{key_path}.containers", network, hosts, subnets)),
     }
     return WantedNetwork(name, **values)
 
 
-def only_in_swarm(path: str) -> InventoryError:
+def make_swarm_only_error(path: str) -> InventoryError:
     return InventoryError(
         path,
         "works in Swarm mode only: with a cluster store containers fail to join",
@@ -156,139 +166,169 @@ def only_in_swarm(path: str) -> InventoryError:
     )
 
 
-def _refuse_other_drivers(at: str, network: GivenNetwork, fleet: Fleet) -> None:
+def _check_driver_settings(key_path: str, network: GivenNetwork, fleet: Fleet) -> None:
     """Refuses keys that do not apply to the driver, and options that have a key of their own."""
-    only: dict[str, tuple[tuple[str, ...], str]] = {
-        **dict.fromkeys(("parent", "parents", "vlan", "mode", "shim"), (ON_PARENT, "macvlan and ipvlan")),
+    drivers_by_key: dict[str, tuple[tuple[str, ...], str]] = {
+        **dict.fromkeys(
+            ("parent", "parents", "vlan", "mode", "shim"), (PARENT_INTERFACE_DRIVERS, "macvlan and ipvlan")
+        ),
         "mtu": ((OVERLAY, BRIDGE), "overlay and bridge: others have their parent's"),
         "attachable": ((OVERLAY,), "overlay"),
         "encrypted": ((OVERLAY,), "overlay"),
     }
-    for key, (drivers, meant) in only.items():
+    for key, (drivers, description) in drivers_by_key.items():
         if key in network.model_fields_set and network.driver not in drivers:
             raise InventoryError(
-                f"{at}.{key}", f"is for {meant}", hint=f"remove it, or change `driver: {network.driver}`"
+                f"{key_path}.{key}",
+                f"is for {description}",
+                hint=f"remove it, or change `driver: {network.driver}`",
             )
     if network.encrypted and not fleet.in_swarm:
-        raise only_in_swarm(f"{at}.encrypted")
-    if network.mode is not None and network.mode not in MODES[network.driver]:
+        raise make_swarm_only_error(f"{key_path}.encrypted")
+    if network.mode is not None and network.mode not in MODES_BY_DRIVER[network.driver]:
         raise InventoryError(
-            f"{at}.mode",
-            f"'{one_line(network.mode, 60)}' is none of {network.driver}",
-            hint=f"take one of {', '.join(MODES[network.driver])}",
+            f"{key_path}.mode",
+            f"'{to_safe_line(network.mode, 60)}' is none of {network.driver}",
+            hint=f"take one of {', '.join(MODES_BY_DRIVER[network.driver])}",
         )
-    keys = {MTU_OPTION: "mtu", ENCRYPTED: "encrypted", "parent": "parent"}
-    keys |= {f"{driver}_mode": "mode" for driver in ON_PARENT}
+    key_by_option = {MTU_OPTION: "mtu", ENCRYPTED: "encrypted", "parent": "parent"}
+    key_by_option |= {f"{driver}_mode": "mode" for driver in PARENT_INTERFACE_DRIVERS}
     for option in network.options:
-        if option in keys:
+        if option in key_by_option:
             raise InventoryError(
-                f"{at}.options.{option}", f"is set by `{keys[option]}:`", hint="give it there"
+                f"{key_path}.options.{option}", f"is set by `{key_by_option[option]}:`", hint="give it there"
             )
     for label in network.labels:
-        if label.startswith(OURS):
-            raise InventoryError(f"{at}.labels.{label}", f"{OURS}* are Overweave's own", hint=f"as {LABEL}")
-    if network.driver in ON_PARENT and not network.subnets:
+        if label.startswith(RESERVED_LABEL_PREFIX):
+            raise InventoryError(
+                f"{key_path}.labels.{label}",
+                f"{RESERVED_LABEL_PREFIX}* are Overweave's own",
+                hint=f"as {DECLARED_NETWORK_LABEL}",
+            )
+    if network.driver in PARENT_INTERFACE_DRIVERS and not network.subnets:
         raise InventoryError(
-            f"{at}.subnets",
+            f"{key_path}.subnets",
             "is missing: each engine would choose another one, on one wire",
             hint="give the subnet that the hosts share, as in [10.0.50.0/24]",
         )
     if network.shim and network.internal:
-        raise InventoryError(f"{at}.shim", "would give an internal network egress", hint="remove one of them")
+        raise InventoryError(
+            f"{key_path}.shim", "would give an internal network egress", hint="remove one of them"
+        )
     if network.shim and network.driver == MACVLAN and network.mode not in (None, "bridge"):
         raise InventoryError(
-            f"{at}.shim", f"reaches nobody in mode {network.mode}", hint="remove it, or `mode: bridge`"
+            f"{key_path}.shim", f"reaches nobody in mode {network.mode}", hint="remove it, or `mode: bridge`"
         )
 
 
-def refuse_unknown(where: str, names: Sequence[str] | Mapping[str, object], known: Sequence[str]) -> None:
+def refuse_unknown_hosts(
+    key_path: str, names: Sequence[str] | Mapping[str, object], known: Sequence[str]
+) -> None:
+    """Reject, with `InventoryError`, host names that are not ``known`` or occur twice."""
     for name in names:
         if name not in known:
             raise InventoryError(
-                where, f"'{one_line(name, 60)}' is no host", hint=f"hosts: {', '.join(known)}"
+                key_path, f"'{to_safe_line(name, 60)}' is no host", hint=f"hosts: {', '.join(known)}"
             )
     if len(set(names)) < len(names):
-        raise InventoryError(where, "has a host twice", hint="name each host once")
+        raise InventoryError(key_path, "has a host twice", hint="name each host once")
 
 
-def _cut_subnet(at: str, wanted: GivenSubnet, network: GivenNetwork, hosts: Sequence[str]) -> Subnet:
+def _build_subnet(key_path: str, wanted: GivenSubnet, network: GivenNetwork, hosts: Sequence[str]) -> Subnet:
+    """Validate a subnet, and for macvlan and ipvlan divide it among the hosts."""
     gateway = wanted.gateway or next(iter(wanted.subnet.hosts()))
-    inside = {f"{at}.gateway": gateway, **{f"{at}.reserved.{n}": a for n, a in wanted.reserved.items()}}
-    for where, address in inside.items():
+    addresses_by_path = {
+        f"{key_path}.gateway": gateway,
+        **{f"{key_path}.reserved.{n}": a for n, a in wanted.reserved.items()},
+    }
+    for child_path, address in addresses_by_path.items():
         if not wanted.subnet.network_address < address < wanted.subnet.broadcast_address:
-            raise InventoryError(where, f"{address} is no address of a host in {wanted.subnet}")
+            raise InventoryError(child_path, f"{address} is no address of a host in {wanted.subnet}")
     for name, address in wanted.reserved.items():
         if address == gateway:
-            raise InventoryError(f"{at}.reserved.{name}", "is the gateway, which nobody gives out anyway")
+            raise InventoryError(
+                f"{key_path}.reserved.{name}", "is the gateway, which nobody gives out anyway"
+            )
     if wanted.range and not wanted.range.subnet_of(wanted.subnet):
-        raise InventoryError(f"{at}.range", f"{wanted.range} is not in {wanted.subnet}")
-    if network.driver not in ON_PARENT:
+        raise InventoryError(f"{key_path}.range", f"{wanted.range} is not in {wanted.subnet}")
+    if network.driver not in PARENT_INTERFACE_DRIVERS:
         for key in ("slots", "ranges"):
             if key in wanted.model_fields_set:
                 raise InventoryError(
-                    f"{at}.{key}", "is for macvlan and ipvlan, whose engines share a subnet", hint="remove it"
+                    f"{key_path}.{key}",
+                    "is for macvlan and ipvlan, whose engines share a subnet",
+                    hint="remove it",
                 )
-        same = dict.fromkeys(hosts, wanted.range) if wanted.range else {}
-        return Subnet(wanted.subnet, gateway, same, wanted.reserved)
-    refuse_unknown(f"{at}.ranges", wanted.ranges, hosts)
-    whole = wanted.range or wanted.subnet
+        same_ranges = dict.fromkeys(hosts, wanted.range) if wanted.range else {}
+        return Subnet(wanted.subnet, gateway, same_ranges, wanted.reserved)
+    refuse_unknown_hosts(f"{key_path}.ranges", wanted.ranges, hosts)
+    full_range = wanted.range or wanted.subnet
     try:
         if len(hosts) == 1 and not wanted.slots and not wanted.ranges:
-            parts = {hosts[0]: whole}
+            parts = {hosts[0]: full_range}
         else:
-            parts = address_ranges.cut_subnet(whole, hosts, wanted.ranges, wanted.slots)
+            parts = address_ranges.divide_subnet(full_range, hosts, wanted.ranges, wanted.slots)
         if network.shim and wanted.subnet in parts.values():
             raise ValueError("a shim needs a part of the subnet: give `range` or `slots`")
         taken = (gateway, *wanted.reserved.values())
         # Reserved even if nobody asks for a shim yet: an existing network can't reserve an address later.
-        kept = parts if network.shim else address_ranges.with_room(wanted.subnet, parts, taken)
-        shims = {h: address_ranges.last_usable(wanted.subnet, p, taken) for h, p in kept.items()}
+        shim_ranges = (
+            parts if network.shim else address_ranges.select_ranges_with_room(wanted.subnet, parts, taken)
+        )
+        shims = {
+            h: address_ranges.find_last_usable_address(wanted.subnet, p, taken)
+            for h, p in shim_ranges.items()
+        }
     except ValueError as e:
-        raise InventoryError(at, str(e)) from e
+        raise InventoryError(key_path, str(e)) from e
     return Subnet(wanted.subnet, gateway, parts, wanted.reserved, shims)
 
 
-def _wanted_containers(
-    at: str, network: GivenNetwork, hosts: Sequence[str], subnets: Sequence[Subnet]
-) -> Iterator[Joining]:
+def _build_attachments(
+    key_path: str, network: GivenNetwork, hosts: Sequence[str], subnets: Sequence[Subnet]
+) -> Iterator[WantedAttachment]:
     listed: set[tuple[str, str]] = set()
     fixed: dict[tuple[str, IPv4Address], str] = {}
     for number, container in enumerate(network.containers):
-        where = f"{at}.{number}"
-        refuse_unknown(f"{where}.host", (container.host,), hosts)
+        entry_path = f"{key_path}.{number}"
+        refuse_unknown_hosts(f"{entry_path}.host", (container.host,), hosts)
         if (container.host, container.name) in listed:
             raise InventoryError(
-                where, f"{container.name} of {container.host} is given twice", hint="keep one of them"
+                entry_path, f"{container.name} of {container.host} is given twice", hint="keep one of them"
             )
         listed.add((container.host, container.name))
         if container.address is not None:
-            _refuse_address(f"{where}.address", container.host, container.address, subnets, network)
+            _check_container_address(
+                f"{entry_path}.address", container.host, container.address, subnets, network
+            )
             # Bridges on different hosts may use the same addresses.
             key = (container.host if network.driver == BRIDGE else "", container.address)
             if key in fixed:
-                raise InventoryError(f"{where}.address", f"{container.address} is {fixed[key]}'s already")
+                raise InventoryError(
+                    f"{entry_path}.address", f"{container.address} is {fixed[key]}'s already"
+                )
             fixed[key] = container.name
         address = str(container.address) if container.address is not None else ""
-        yield Joining(container.host, container.name, tuple(container.aliases), address)
+        yield WantedAttachment(container.host, container.name, tuple(container.aliases), address)
 
 
-def _refuse_address(
-    where: str, host: str, address: IPv4Address, subnets: Sequence[Subnet], network: GivenNetwork
+def _check_container_address(
+    key_path: str, host: str, address: IPv4Address, subnets: Sequence[Subnet], network: GivenNetwork
 ) -> None:
     subnet = next((s for s in subnets if address in s.subnet), None)
     if subnet is None:
         known = ", ".join(str(s.subnet) for s in subnets) or "a subnet that is given"
-        raise InventoryError(where, f"{address} is not in {known}")
+        raise InventoryError(key_path, f"{address} is not in {known}")
     if address in (subnet.subnet.network_address, subnet.subnet.broadcast_address, subnet.gateway):
-        raise InventoryError(where, f"{address} is no container's in {subnet.subnet}")
-    kept = {**subnet.reserved, **{f"{name} itself": shim for name, shim in subnet.shims.items()}}
-    for name, other in kept.items():
+        raise InventoryError(key_path, f"{address} is no container's in {subnet.subnet}")
+    reserved = {**subnet.reserved, **{f"{name} itself": shim for name, shim in subnet.shims.items()}}
+    for name, other in reserved.items():
         if address == other:
-            raise InventoryError(where, f"{address} is reserved for {name}")
+            raise InventoryError(key_path, f"{address} is reserved for {name}")
     for other_host, part in subnet.ranges.items():
-        if network.driver in ON_PARENT and other_host != host and address in part:
+        if network.driver in PARENT_INTERFACE_DRIVERS and other_host != host and address in part:
             raise InventoryError(
-                where,
+                key_path,
                 f"{address} is in the range of {other_host}, which may give it to another container",
                 hint=f"take one of {subnet.ranges[host]}, or one that is in no host's range",
             )
@@ -310,15 +350,18 @@ def _refuse_overlaps(networks: Sequence[WantedNetwork], fleet: Fleet) -> None:
 
 
 def _refuse_shared_parents(networks: Sequence[WantedNetwork]) -> None:
-    """Engines refuse a second network on an interface: ``is already using parent interface``."""
+    """Reject two networks on the same parent interface of a host.
+
+    Engines refuse a second network on an interface: ``is already using parent interface``.
+    """
     seen: dict[tuple[str, str], str] = {}
     for network in networks:
-        for place in network.parents.items():
-            host, parent = place
-            if place in seen:
+        for host_parent in network.parents.items():
+            host, parent = host_parent
+            if host_parent in seen:
                 raise InventoryError(
                     f"networks.{network.name}.parent",
-                    f"{parent} of {host} is {seen[place]}'s already: an engine has one network on each",
+                    f"{parent} of {host} is {seen[host_parent]}'s already: an engine has one network on each",
                     hint="give it a VLAN of its own with `vlan:`, or more subnets to one network",
                 )
-            seen[place] = network.name
+            seen[host_parent] = network.name

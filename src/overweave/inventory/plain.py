@@ -9,7 +9,7 @@ from typing import Any
 
 from overweave.core.errors import BadInventory, InventoryError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 DEPTH_LIMIT = 100
 """The deepest that values may be nested."""
@@ -17,33 +17,36 @@ OCTET = r"(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 FOUR_NUMBERS = r"\d+(?:\.\d+){3}"
 PLAIN_HOST = re.compile(rf"{OCTET}(?:\.{OCTET}){{3}}|(?!{FOUR_NUMBERS}\Z)[A-Za-z0-9][A-Za-z0-9_.-]{{0,252}}")
 """Matches nearly all names of hosts, so that checking ten thousand takes no time."""
-OWN = "an Overweave inventory"
-NUMBER = re.compile(r"([+-]?\d{1,300})(?:\.0*)?")
+NATIVE_FORMAT = "an Overweave inventory"
+INTEGER_PATTERN = re.compile(r"([+-]?\d{1,300})(?:\.0*)?")
 
 
-def too_deep() -> InventoryError:
+def make_too_deep_error() -> InventoryError:
     return BadInventory(f"has values in one another more than {DEPTH_LIMIT} levels deep")
 
 
-def given_twice(key: str, place: str = "") -> InventoryError:
-    return BadInventory(f"{place}'{one_line(key, 60)}' is given twice", hint="keep one of them")
+def make_duplicate_key_error(key: str, prefix: str = "") -> InventoryError:
+    return BadInventory(f"{prefix}'{to_safe_line(key, 60)}' is given twice", hint="keep one of them")
 
 
-class Plain(str):
+class PlainScalar(str):
     """An unquoted value as it was typed: ``1.10``, ``no``, ``22``."""
 
     __slots__ = ()
 
     def __repr__(self) -> str:
         """For messages, which show numbers without quotation marks."""
-        return str(self) if NUMBER.fullmatch(self) else super().__repr__()
+        return str(self) if INTEGER_PATTERN.fullmatch(self) else super().__repr__()
 
 
 @frozen
-class Reading:
-    """``data`` is the mapping of an inventory, and ``format`` the name of the format. The hosts of another
+class RawInventory:
+    """An inventory as it was parsed from its format, before validation.
+
+    ``data`` is the mapping of an inventory, and ``format`` the name of the format. The hosts of another
     tool's list are judged one by one: ``unusable`` says why some can't be used, ``left_out`` why some don't
-    belong to the fleet."""
+    belong to the fleet.
+    """
 
     format: str
     data: Mapping[str, Any]
@@ -53,5 +56,6 @@ class Reading:
     ssh_config: str = ""
 
     @property
-    def is_own(self) -> bool:
-        return self.format == OWN
+    def is_native_format(self) -> bool:
+        """Whether the inventory is in Overweave's format, and not in another tool's."""
+        return self.format == NATIVE_FORMAT

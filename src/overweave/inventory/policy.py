@@ -17,23 +17,23 @@ from pydantic import (
     field_validator,
 )
 
-from overweave.agent import policy
-from overweave.agent.policy import Allow, Ports, Rule, label_term, name_term
+from overweave.agent.model import policy
+from overweave.agent.model.policy import Allow, Ports, Rule, make_label_term, make_name_term
 from overweave.core.errors import InventoryError
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-from .fields import Text, Word, is_nothing, read_choice, read_listed
-from .networks import refuse_unknown
+from .fields import Text, Word, is_null, read_choice, wrap_scalar_in_list
+from .networks import refuse_unknown_hosts
 
 ALL_HOSTS = "*"
-MOST_ITEMS, MOST_CHARACTERS = 1000, 1000
+MAX_ITEMS, MAX_TEXT_LENGTH = 1000, 1000
 
 
 def parse_ports(text: str) -> Ports:
-    """Raises `ValueError`."""
-    shown = one_line(text, 60)
-    if dockers := re.fullmatch(r"([0-9-]+)/(tcp|udp)", text):
-        text = f"{dockers[2]}/{dockers[1]}"
+    """Parse ports such as tcp/5432, udp/8000-8100, 53/udp, tcp or icmp. Raises `ValueError`."""
+    shown = to_safe_line(text, 60)
+    if docker_style := re.fullmatch(r"([0-9-]+)/(tcp|udp)", text):
+        text = f"{docker_style[2]}/{docker_style[1]}"
     elif re.fullmatch(r"[0-9-]+", text):
         raise ValueError(f"'{shown}' has to begin with its protocol: write tcp/{shown}")
     match = re.fullmatch(r"icmp|(tcp|udp)(?:/([0-9]{1,9})(?:-([0-9]{1,9}))?)?", text)
@@ -47,53 +47,62 @@ def parse_ports(text: str) -> Ports:
     return Ports(match[1], first, last)
 
 
-def valid_range(text: str) -> str:
+def normalise_ip_range(text: str) -> str:
     try:
-        whole = ip_network(text.replace("%", "?"), strict=False)
+        network = ip_network(text.replace("%", "?"), strict=False)
     except ValueError:
-        raise ValueError(f"'{one_line(text, 60)}' is no address or range such as 10.0.0.0/24") from None
-    if whole.network_address != ip_network(text.partition("/")[0]).network_address:
-        raise ValueError(f"'{text}' has host bits set; the range is {whole}")
-    return str(whole)
+        raise ValueError(f"'{to_safe_line(text, 60)}' is no address or range such as 10.0.0.0/24") from None
+    if network.network_address != ip_network(text.partition("/")[0]).network_address:
+        raise ValueError(f"'{text}' has host bits set; the range is {network}")
+    return str(network)
 
 
 def _read_labels(value: object) -> object:
-    """Also a mapping, as Compose and Kubernetes have them."""
-    if isinstance(value, dict) and all(isinstance(one, str | int | float) for one in value.values()):
-        return [f"{key}={str(one).lower() if isinstance(one, bool) else one}" for key, one in value.items()]
-    return read_listed(value)
+    """Return labels as a list. They may also be one label, or a mapping as in Compose and Kubernetes."""
+    if isinstance(value, dict) and all(
+        isinstance(label_value, str | int | float) for label_value in value.values()
+    ):
+        return [
+            f"{key}={str(label_value).lower() if isinstance(label_value, bool) else label_value}"
+            for key, label_value in value.items()
+        ]
+    return wrap_scalar_in_list(value)
 
 
-def _valid_label(text: str) -> str:
+def _validate_label(text: str) -> str:
     key = text.partition("=")[0]
     if not key or key != key.strip() or key.endswith("!"):
-        raise ValueError(f"'{one_line(text, 60)}' is no label such as role=db, or role for any value")
+        raise ValueError(f"'{to_safe_line(text, 60)}' is no label such as role=db, or role for any value")
     return text
 
 
-def _exact(text: str) -> str:
+def _validate_exact_name(text: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]*", text):
-        raise ValueError(f"'{one_line(text, 60)}' is no whole name; a label selects several containers")
+        raise ValueError(f"'{to_safe_line(text, 60)}' is no whole name; a label selects several containers")
     return text
 
 
-_Some = Field(min_length=1, max_length=MOST_ITEMS)
-_Short = Field(max_length=MOST_CHARACTERS)
-_Name = Annotated[Word, _Short, AfterValidator(_exact)]
-_Label = Annotated[Text, _Short, AfterValidator(_valid_label)]
-_Ranges = Annotated[list[Annotated[Word, AfterValidator(valid_range)]], _Some, BeforeValidator(read_listed)]
+_NonEmptyList = Field(min_length=1, max_length=MAX_ITEMS)
+_ShortText = Field(max_length=MAX_TEXT_LENGTH)
+_Name = Annotated[Word, _ShortText, AfterValidator(_validate_exact_name)]
+_Label = Annotated[Text, _ShortText, AfterValidator(_validate_label)]
+_Ranges = Annotated[
+    list[Annotated[Word, AfterValidator(normalise_ip_range)]],
+    _NonEmptyList,
+    BeforeValidator(wrap_scalar_in_list),
+]
 _Port = Annotated[str, BeforeValidator(read_choice), AfterValidator(lambda text: str(parse_ports(text)))]
 
 
-class _Strict(BaseModel):
+class _StrictModel(BaseModel):
     """Unlike in other sections, a key without a value is refused: to leave it out would allow more."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
     @field_validator("*", mode="before")
     @classmethod
-    def _has_value(cls, value: Any, info: ValidationInfo) -> Any:
-        if is_nothing(value):
+    def _refuse_null_or_peer_list(cls, value: Any, info: ValidationInfo) -> Any:
+        if is_null(value):
             advice = "; `allow: []` allows nothing" if info.field_name == "allow" else ""
             raise ValueError(f"has no value{advice}")
         if isinstance(value, list) and info.field_name in ("to", "from_"):
@@ -103,29 +112,29 @@ class _Strict(BaseModel):
         return value
 
 
-class GivenSelector(_Strict):
-    label: Annotated[list[_Label], _Some, BeforeValidator(_read_labels)] | None = None
+class GivenSelector(_StrictModel):
+    label: Annotated[list[_Label], _NonEmptyList, BeforeValidator(_read_labels)] | None = None
     project: _Name | None = None
     service: _Name | None = None
     name: _Name | None = None
 
 
 class GivenPeer(GivenSelector):
-    host: Annotated[list[Word], _Some, BeforeValidator(read_listed)] | None = None
+    host: Annotated[list[Word], _NonEmptyList, BeforeValidator(wrap_scalar_in_list)] | None = None
     range: _Ranges | None = None
     except_: _Ranges | None = Field(None, alias="except")
 
 
-class GivenAllow(_Strict):
+class GivenAllow(_StrictModel):
     from_: GivenPeer | None = Field(None, alias="from")
     to: GivenPeer | None = None
-    ports: Annotated[list[_Port], _Some, BeforeValidator(read_listed)] | None = None
+    ports: Annotated[list[_Port], _NonEmptyList, BeforeValidator(wrap_scalar_in_list)] | None = None
 
 
-class GivenRule(_Strict):
+class GivenRule(_StrictModel):
     to: GivenSelector | None = None
     from_: GivenSelector | None = Field(None, alias="from")
-    allow: Annotated[list[GivenAllow], Field(max_length=policy.MOST_RULES)]
+    allow: Annotated[list[GivenAllow], Field(max_length=policy.MAX_POLICY_RULES)]
 
 
 def require_rule_list(value: object) -> object:
@@ -135,69 +144,86 @@ def require_rule_list(value: object) -> object:
 
 
 def build_policy(given: Sequence[GivenRule], hosts: Sequence[str]) -> tuple[Rule, ...]:
-    """Raises `InventoryError`."""
-    rules = tuple(_rule(f"policy.{number}", rule, hosts) for number, rule in enumerate(given))
-    if len(policy.policy_text(rules)) > policy.MOST_BYTES:
+    """Build the policy's rules from the inventory's section. Raises `InventoryError` if they are invalid or
+    too large."""
+    rules = tuple(_build_rule(f"policy.{number}", rule, hosts) for number, rule in enumerate(given))
+    if len(policy.format_policy_file(rules)) > policy.MAX_POLICY_BYTES:
         hint = "select containers by a label that they share"
-        raise InventoryError("policy", f"takes more than {policy.MOST_BYTES >> 20} MiB", hint=hint)
+        raise InventoryError("policy", f"takes more than {policy.MAX_POLICY_BYTES >> 20} MiB", hint=hint)
     return rules
 
 
-def _rule(at: str, given: GivenRule, hosts: Sequence[str]) -> Rule:
+def _build_rule(key_path: str, given: GivenRule, hosts: Sequence[str]) -> Rule:
     selector = given.to or given.from_
     if not selector or (given.to and given.from_):
         hint = (
             "`to:` limits who reaches some containers, and `from:` what they reach; each needs its own rule"
         )
-        raise InventoryError(at, "needs either `to` or `from`", hint=hint)
-    own, other = ("to", "from") if given.to else ("from", "to")
+        raise InventoryError(key_path, "needs either `to` or `from`", hint=hint)
+    subject_key, peer_key = ("to", "from") if given.to else ("from", "to")
     allows = []
     for number, allow in enumerate(given.allow):
         peers = {"to": allow.to, "from": allow.from_}
-        if peers[own]:
-            where = f"{at}.allow.{number}.{own}"
-            raise InventoryError(where, f"the rule has its `{own}` already", hint=f"write `{other}:` here")
+        if peers[subject_key]:
+            entry_path = f"{key_path}.allow.{number}.{subject_key}"
+            raise InventoryError(
+                entry_path, f"the rule has its `{subject_key}` already", hint=f"write `{peer_key}:` here"
+            )
         ports = tuple(map(parse_ports, allow.ports or ()))
-        allows.append(_peer(f"{at}.allow.{number}.{other}", peers[other], hosts)._replace(ports=ports))
-    return Rule(policy.INGRESS if given.to else policy.EGRESS, _selector(selector), tuple(allows))
+        allows.append(
+            _build_peer(f"{key_path}.allow.{number}.{peer_key}", peers[peer_key], hosts)._replace(ports=ports)
+        )
+    return Rule(policy.INGRESS if given.to else policy.EGRESS, _build_selector(selector), tuple(allows))
 
 
-def _selector(given: GivenSelector) -> tuple[str, ...]:
+def _build_selector(given: GivenSelector) -> tuple[str, ...]:
     compose = {policy.PROJECT_LABEL: given.project, policy.SERVICE_LABEL: given.service}
     labels = (*(given.label or ()), *(f"{key}={value}" for key, value in compose.items() if value))
-    terms = (*map(label_term, labels), *([name_term(given.name)] if given.name else []))
-    return tuple(sorted({*terms})) or (policy.EVERY,)
+    terms = (*map(make_label_term, labels), *([make_name_term(given.name)] if given.name else []))
+    return tuple(sorted({*terms})) or (policy.EVERY_CONTAINER,)
 
 
-def _peer(at: str, given: GivenPeer | None, hosts: Sequence[str]) -> Allow:
+def _build_peer(key_path: str, given: GivenPeer | None, hosts: Sequence[str]) -> Allow:
     if given is None:
         return Allow()
-    selects = bool(given.model_fields_set & GivenSelector.model_fields.keys())
-    if selects + bool(given.host) + bool(given.range) > 1:
+    selects_containers = bool(given.model_fields_set & GivenSelector.model_fields.keys())
+    if selects_containers + bool(given.host) + bool(given.range) > 1:
         raise InventoryError(
-            at, "mixes containers, hosts and ranges", hint="give each its own entry of `allow`"
+            key_path, "mixes containers, hosts and ranges", hint="give each its own entry of `allow`"
         )
     if given.except_ and not given.range:
-        raise InventoryError(f"{at}.except", "belongs to a `range`", hint="add one, such as 0.0.0.0/0")
+        raise InventoryError(f"{key_path}.except", "belongs to a `range`", hint="add one, such as 0.0.0.0/0")
     if given.range:
-        return Allow(policy.RANGES, tuple(_without(f"{at}.except", given.range, given.except_ or ())))
+        return Allow(
+            policy.RANGES, tuple(_subtract_ranges(f"{key_path}.except", given.range, given.except_ or ()))
+        )
     if given.host == [ALL_HOSTS]:
         return Allow(policy.HOSTS)
     if given.host:
-        refuse_unknown(f"{at}.host", given.host, hosts)
+        refuse_unknown_hosts(f"{key_path}.host", given.host, hosts)
         return Allow(policy.HOSTS, tuple(given.host))
-    return Allow(policy.CONTAINERS, _selector(given))
+    return Allow(policy.CONTAINERS, _build_selector(given))
 
 
-def _without(at: str, ranges: Sequence[str], holes: Sequence[str]) -> Iterator[str]:
-    whole: list[Any] = [ip_network(one) for one in ranges]
-    left = whole
+def _subtract_ranges(key_path: str, ranges: Sequence[str], holes: Sequence[str]) -> Iterator[str]:
+    networks: list[Any] = [ip_network(network) for network in ranges]
+    remaining = networks
     for hole in map(ip_network, holes):
-        if not any(hole.version == one.version and hole != one and one.supernet_of(hole) for one in whole):
-            raise InventoryError(at, f"{hole} is not a part of the `range`", hint="remove it, or widen that")
-        touched = [one for one in left if one.version == hole.version and one.overlaps(hole)]
-        parts = [
-            part for one in touched if one.prefixlen < hole.prefixlen for part in one.address_exclude(hole)
+        if not any(
+            hole.version == network.version and hole != network and network.supernet_of(hole)
+            for network in networks
+        ):
+            raise InventoryError(
+                key_path, f"{hole} is not a part of the `range`", hint="remove it, or widen that"
+            )
+        touched = [
+            network for network in remaining if network.version == hole.version and network.overlaps(hole)
         ]
-        left = [one for one in left if one not in touched] + parts
-    return map(str, left)
+        parts = [
+            part
+            for network in touched
+            if network.prefixlen < hole.prefixlen
+            for part in network.address_exclude(hole)
+        ]
+        remaining = [network for network in remaining if network not in touched] + parts
+    return map(str, remaining)

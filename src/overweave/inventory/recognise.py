@@ -14,80 +14,85 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core.errors import BadInventory, UsageError
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 from . import ansible, docker_contexts, ssh_config
-from .hosts_option import expand
+from .hosts_option import expand_host_ranges
 from .json_text import NotJson, may_be_json, read_json
-from .plain import OWN, Reading
-from .schema import parse_address
-from .yaml_text import NotYaml, compose_yaml, values_of
+from .plain import NATIVE_FORMAT, RawInventory
+from .schema import parse_ssh_address
+from .yaml_text import NotYaml, compose_yaml, node_to_value
 
-KEY = re.compile(r"^[ \t-]*+[\w.\"'-]+:(?:\s|$)", re.MULTILINE)
+YAML_KEY_LINE = re.compile(r"^[ \t-]*+[\w.\"'-]+:(?:\s|$)", re.MULTILINE)
 """A line with a key, which no list of hosts has."""
-JSON = re.compile(r'\s*(?:\{\s*"|\[\s*[{"])')
+JSON_START = re.compile(r'\s*(?:\{\s*"|\[\s*[{"])')
 
 
-def read_inventory(text: str, path: Path | None = None) -> Reading:
-    """``path`` is the text's file, for programs that read it themselves. Raises `InventoryError`."""
-    text = _without_fence(text)
+def read_inventory(text: str, path: Path | None = None) -> RawInventory:
+    """Recognise the format of an inventory's text, and parse it.
+
+    ``path`` is the text's file, for programs that read it themselves. Raises `InventoryError`.
+    """
+    text = _strip_code_fence(text)
     if not text.strip():
         raise BadInventory("is empty", hint="an inventory has at least `hosts:`; see `fab inventory-example`")
     broken_json = None
     if may_be_json(text):
         try:
-            return _read_value(read_json(text), path)
+            return _read_structured_inventory(read_json(text), path)
         except NotJson as e:
             broken_json = e
     try:
-        value = values_of(compose_yaml(text))
+        value = node_to_value(compose_yaml(text))
     except NotYaml as e:
-        if broken_json and JSON.match(text):
+        if broken_json and JSON_START.match(text):
             raise BadInventory(
                 f"line {broken_json.line}: not JSON: {broken_json}",
                 hint="correct that line, or the one above",
             ) from e
-        if reading := _read_lines(text, path):
+        if reading := _read_line_based_inventory(text, path):
             return reading
         raise
     if isinstance(value, dict | list):
-        return _read_value(value, path)
-    return _read_lines(text, path) or _read_value(value, path)
+        return _read_structured_inventory(value, path)
+    return _read_line_based_inventory(text, path) or _read_structured_inventory(value, path)
 
 
-def _read_value(value: Any, path: Path | None) -> Reading:
+def _read_structured_inventory(value: Any, path: Path | None) -> RawInventory:
     if docker_contexts.are_contexts(value):
-        return Reading("Docker contexts", {"hosts": docker_contexts.hosts_of(value)})
+        return RawInventory("Docker contexts", {"hosts": docker_contexts.parse_context_hosts(value)})
     if isinstance(value, list) and value and all(isinstance(word, str) for word in value):
-        return Reading("a list of hosts", {"hosts": value})
+        return RawInventory("a list of hosts", {"hosts": value})
     if isinstance(value, dict) and ("hosts" not in value or "_meta" in value):
-        if ansible.is_list(value):
-            return ansible.hosts_of(value)
-        if ansible.is_source(value):
-            return _ask_ansible(path)
+        if ansible.is_list_output(value):
+            return ansible.parse_ansible_hosts(value)
+        if ansible.is_yaml_inventory(value):
+            return _read_through_ansible(path)
     if not isinstance(value, dict):
         raise BadInventory("an inventory is a mapping with the key 'hosts'")
-    return Reading(OWN, value)
+    return RawInventory(NATIVE_FORMAT, value)
 
 
-def _read_lines(text: str, path: Path | None) -> Reading | None:
-    """Reads a text that is neither JSON nor YAML with keys. None if it is nothing that we know."""
-    if ssh_config.BEGIN.search(text):
-        return Reading("an ssh configuration", {"hosts": ssh_config.hosts_of(text)}, ssh_config=text)
-    if ansible.is_ini(text) or (text.startswith("#!") and path is not None):
-        return _ask_ansible(path)
-    docker_contexts.refuse_table(text)
+def _read_line_based_inventory(text: str, path: Path | None) -> RawInventory | None:
+    """Read a text that is neither JSON nor YAML with keys. Return None if its format is unknown."""
+    if ssh_config.SSH_CONFIG_DIRECTIVE.search(text):
+        return RawInventory(
+            "an ssh configuration", {"hosts": ssh_config.parse_ssh_config_hosts(text)}, ssh_config=text
+        )
+    if ansible.is_ini_inventory(text) or (text.startswith("#!") and path is not None):
+        return _read_through_ansible(path)
+    docker_contexts.refuse_table_output(text)
     return _read_host_list(text)
 
 
-def _ask_ansible(path: Path | None) -> Reading:
+def _read_through_ansible(path: Path | None) -> RawInventory:
     if path is None:
-        raise ansible.unreadable(path)
-    return read_inventory(ansible.list_inventory(path))
+        raise ansible.make_needs_ansible_error(path)
+    return read_inventory(ansible.run_ansible_inventory(path))
 
 
-def _read_host_list(text: str) -> Reading | None:
-    if KEY.search(text):
+def _read_host_list(text: str) -> RawInventory | None:
+    if YAML_KEY_LINE.search(text):
         return None
     hosts: list[str] = []
     lines = {
@@ -99,23 +104,23 @@ def _read_host_list(text: str) -> Reading | None:
         # Commas in a single line are as after -H. In several lines they would be columns of a spreadsheet.
         words = [word.strip() for word in line.split(",")] if len(lines) == 1 else [line]
         try:
-            for word in expand(words):
+            for word in expand_host_ranges(words):
                 if len(word.split()) > 1:
                     raise BadInventory(
-                        f"'{one_line(word, 60)}' is neither a host nor a key with its value",
+                        f"'{to_safe_line(word, 60)}' is neither a host nor a key with its value",
                         hint="write one host in each line, or an inventory with `hosts:`; see "
                         "`fab inventory-example`",
                     )
-                parse_address(word)
+                parse_ssh_address(word)
                 hosts.append(word)
         except UsageError as e:
             raise BadInventory(f"line {number}: {e.message}", hint=e.hint) from e
         except ValueError as e:
             raise BadInventory(f"line {number}: {e}") from e
-    return Reading("a list of hosts", {"hosts": hosts}) if hosts else None
+    return RawInventory("a list of hosts", {"hosts": hosts}) if hosts else None
 
 
-def _without_fence(text: str) -> str:
+def _strip_code_fence(text: str) -> str:
     """Removes the marks of a Markdown code block around copied text. Lines keep their numbers."""
     lines = text.strip().split("\n")
     if len(lines) < 3 or not lines[0].startswith("```") or lines[-1].strip() != "```":

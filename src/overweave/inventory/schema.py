@@ -9,25 +9,16 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, Field, ValidationError, WithJsonSchema
 
-from overweave.agent.policy import MOST_RULES
+from overweave.agent.model.policy import MAX_POLICY_RULES
 from overweave.core import registry
 from overweave.core.errors import InventoryError
-from overweave.core.model import (
-    AUTO,
-    FOLDER_PATTERN,
-    NO_JUMP,
-    Network,
-    Schedule,
-    Store,
-    Swarm,
-    Tunnel,
-)
-from overweave.core.printable import one_line
+from overweave.core.model import AUTO, FOLDER_PATTERN, NO_JUMP, BackupSchedule, Network, Store, Swarm, Tunnel
+from overweave.core.printable import to_safe_line
 
-from .bgp import GivenBgp, GivenRouter, NoOrBgp
+from .bgp import FalseOrBgp, GivenBgp, GivenRouter
 from .check import GivenAccept, GivenCheck
 from .fields import (
-    NAME,
+    NAME_PATTERN,
     Choice,
     Flag,
     HostName,
@@ -39,29 +30,32 @@ from .fields import (
     Text,
     Value,
     Word,
-    is_nothing,
+    is_null,
     read_choice,
     read_number,
     read_word,
 )
-from .hosts_option import split_target
+from .hosts_option import split_ssh_target
 from .monitor import FlagOrMonitor, GivenMonitor
-from .networks import INTERFACE, GivenContainer, GivenNetwork, GivenSubnet
+from .networks import INTERFACE_PATTERN, GivenContainer, GivenNetwork, GivenSubnet
 from .plain import PLAIN_HOST
 from .policy import GivenAllow, GivenPeer, GivenRule, GivenSelector, require_rule_list
 
-IMAGE = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
-CALENDAR = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"
-MINUTES, HOURS = (5, 6, 10, 12, 15, 20, 30), (1, 2, 3, 4, 6, 8, 12)
-ADVERTISE = (
+IMAGE_PATTERN = r"^[a-z0-9][a-zA-Z0-9_./:@-]{0,254}$"
+CALENDAR_PATTERN = r"[A-Za-z0-9*][A-Za-z0-9*.,:/~_ +-]{1,79}"
+ALLOWED_MINUTES, ALLOWED_HOURS = (5, 6, 10, 12, 15, 20, 30), (1, 2, 3, 4, 6, 8, 12)
+ADVERTISE_PATTERN = (
     r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,14}$|^\d{1,3}(\.\d{1,3}){3}$|^[0-9A-Fa-f]{0,4}(:[0-9A-Fa-f]{0,4}){2,7}$"
 )
 
 
-def parse_kind(value: object) -> object:
-    """Refuses ZooKeeper: engines offer it as a store, but no overlay works with it. They take its list of
+def parse_store_kind(value: object) -> object:
+    """Return the kind of store in lower case.
+
+    Refuses ZooKeeper: engines offer it as a store, but no overlay works with it. They take its list of
     names for a list of keys. Measured with Debian's 20.10.5 and 20.10.24; Docker's own packages are built
-    from the same code. Raises `ValueError`."""
+    from the same code. Raises `ValueError`.
+    """
     word = read_choice(value)
     if word == "zookeeper":
         raise ValueError(
@@ -71,15 +65,22 @@ def parse_kind(value: object) -> object:
     return word
 
 
-def parse_every(value: object) -> str:
-    """How often something is done: minutes that divide an hour, hours that divide a day, a word such as
-    ``daily``, or a calendar expression, which only systemd on the hosts can check. Raises `ValueError`."""
+def parse_backup_interval(value: object) -> str:
+    """Validate how often a backup is made. Raises `ValueError`.
+
+    Allowed are minutes that divide an hour, hours that divide a day, a word such as ``daily``, or a calendar
+    expression, which only systemd on the hosts can check.
+    """
     text = str(value)
     number, unit = (int(text[:-1]), text[-1]) if re.fullmatch(r"\d{1,6}[a-zA-Z]", text) else (0, "")
-    if unit and not (unit == "m" and number in MINUTES) and not (unit == "h" and number in HOURS):
+    if (
+        unit
+        and not (unit == "m" and number in ALLOWED_MINUTES)
+        and not (unit == "h" and number in ALLOWED_HOURS)
+    ):
         raise ValueError(f"'{text}' divides no day: take 5m, 15m, 30m, 1h, 6h, 12h, daily or weekly")
-    if not re.fullmatch(CALENDAR, text):
-        raise ValueError(f"'{one_line(text, 100)}' is no calendar expression such as Mon..Fri 03:00")
+    if not re.fullmatch(CALENDAR_PATTERN, text):
+        raise ValueError(f"'{to_safe_line(text, 100)}' is no calendar expression such as Mon..Fri 03:00")
     return text
 
 
@@ -87,68 +88,75 @@ def _is_port(text: str) -> bool:
     return bool(re.fullmatch(r"[0-9]{1,5}", text)) and 0 < int(text) < 65536
 
 
-def parse_external(value: object) -> str:
-    """``ADDRESS`` or ``ADDRESS:PORT`` where every host reaches the same Consul: its own address, or loopback
-    if each host runs an agent. Raises `ValueError`."""
+def parse_external_store(value: object) -> str:
+    """Validate the ``ADDRESS`` or ``ADDRESS:PORT`` at which every host reaches the same Consul.
+
+    That is Consul's own address, or loopback if each host runs an agent. Raises `ValueError`.
+    """
     text = str(value)
     address, colon, port = text.partition(":")
     try:
         ip = IPv4Address(address)
     except AddressValueError:
-        raise ValueError(f"'{one_line(text, 100)}' is no IPv4 address, with or without a port") from None
+        raise ValueError(f"'{to_safe_line(text, 100)}' is no IPv4 address, with or without a port") from None
     if ip.is_unspecified:
         raise ValueError(f"'{text}' is no address to connect to: give the Consul's own, or 127.0.0.1")
     if colon and not _is_port(port):
-        raise ValueError(f"'{one_line(text, 100)}' has no port from 1 to 65535")
+        raise ValueError(f"'{to_safe_line(text, 100)}' has no port from 1 to 65535")
     return text
 
 
 def parse_endpoint(value: object) -> object:
-    """``HOST:PORT``, with a name or an IPv4 address. Raises `ValueError`."""
+    """Validate a tunnel's ``HOST:PORT``, with a name or an IPv4 address. Raises `ValueError`."""
     word = read_word(value)
     if isinstance(word, str):
         host, _, port = word.rpartition(":")
         if not PLAIN_HOST.fullmatch(host) or not _is_port(port):
-            raise ValueError(f"'{one_line(word, 100)}' is no host and port such as office.example.org:51820")
+            raise ValueError(
+                f"'{to_safe_line(word, 100)}' is no host and port such as office.example.org:51820"
+            )
     return word
 
 
 def parse_underlay(value: object) -> object:
-    """``wireguard`` alone stands for a tunnel with the default settings."""
+    """Expand the word ``wireguard`` to a tunnel with the default settings."""
     word = read_word(value)
     return {"kind": word} if isinstance(word, str) else value
 
 
-def parse_address(value: Any) -> Any:
-    """An address as after ``-H``, with or without a user and a port. Raises `ValueError`."""
+def parse_ssh_address(value: Any) -> Any:
+    """Validate an address as typed after ``-H``, with or without a user and a port. Raises `ValueError`."""
     word = read_word(value)
     if isinstance(word, str):
         try:
-            split_target(word)
+            split_ssh_target(word)
         except ValueError as e:
-            usual = f"'{one_line(value, 100)}' is no address such as 10.0.0.11 or web1.example.org:2222"
-            raise ValueError(str(e) or usual) from None
+            default_message = (
+                f"'{to_safe_line(value, 100)}' is no address such as 10.0.0.11 or web1.example.org:2222"
+            )
+            raise ValueError(str(e) or default_message) from None
     return word
 
 
 def parse_jump(value: object) -> object:
-    """Jump hosts as ``ssh -J`` takes them, or ``none``. Raises `ValueError`."""
+    """Validate jump hosts as ``ssh -J`` takes them, or ``none``. Raises `ValueError`."""
     word = read_word(value)
     if isinstance(word, str) and word != NO_JUMP:
         for hop in word.split(","):
-            parse_address(hop)
+            parse_ssh_address(hop)
     return word
 
 
 def parse_hosts(value: object) -> object:
-    """Hosts may be a plain list, written as after ``-H``. Raises `ValueError` for an invalid one."""
+    """Return the hosts as a mapping. They may be a plain list, written as after ``-H``. Raises `ValueError`
+    for an invalid host."""
     if isinstance(value, dict):
-        return {name: None if is_nothing(host) else host for name, host in value.items()}
+        return {name: None if is_null(host) else host for name, host in value.items()}
     if not isinstance(value, list) or not all(isinstance(word, str) for word in value):
         return value
     hosts = {}
     for word in value:
-        name = split_target(parse_address(word))[1]
+        name = split_ssh_target(parse_ssh_address(word))[1]
         if name in hosts:
             raise ValueError(f"'{name}' is given twice")
         hosts[name] = {"address": word}
@@ -156,18 +164,22 @@ def parse_hosts(value: object) -> object:
 
 
 def parse_backend(value: object) -> object:
-    """Raises `ValueError` unless a backend of this name is installed."""
+    """Return a backend's name in lower case. Raises `ValueError` unless that backend is installed."""
     word = read_choice(value)
-    if not (isinstance(word, str) and registry.find(word)):
-        *others, last = map(repr, registry.installed())
-        raise ValueError(f"input should be {', '.join(others)} or {last}, not {one_line(repr(word), 100)}")
+    if not (isinstance(word, str) and registry.find_backend_path(word)):
+        *others, last = map(repr, registry.list_installed_backends())
+        raise ValueError(
+            f"input should be {', '.join(others)} or {last}, not {to_safe_line(repr(word), 100)}"
+        )
     return word
 
 
 _Backend = Annotated[
-    str, BeforeValidator(parse_backend), WithJsonSchema({"enum": [*registry.built_in()], "type": "string"})
+    str,
+    BeforeValidator(parse_backend),
+    WithJsonSchema({"enum": [*registry.list_built_in_backends()], "type": "string"}),
 ]
-_Image = Annotated[str, Field(pattern=IMAGE), BeforeValidator(read_word)]
+_Image = Annotated[str, Field(pattern=IMAGE_PATTERN), BeforeValidator(read_word)]
 _Port = Annotated[Number, Field(ge=1, le=65535)]
 _Paths = Annotated[list[Text], BeforeValidator(lambda v: v if isinstance(v, list) else [v], str | list[str])]
 
@@ -182,8 +194,8 @@ class GivenSsh(Model):
 
 
 class GivenHost(GivenSsh):
-    address: Annotated[str, BeforeValidator(parse_address)] | None = None
-    advertise: Annotated[str, Field(pattern=ADVERTISE), BeforeValidator(read_word)] | None = None
+    address: Annotated[str, BeforeValidator(parse_ssh_address)] | None = None
+    advertise: Annotated[str, Field(pattern=ADVERTISE_PATTERN), BeforeValidator(read_word)] | None = None
     store: Flag = False
     manager: Flag = False
     zone: Name | None = None
@@ -199,19 +211,19 @@ class GivenOverlay(Model):
 
 
 class GivenSchedule(Model):
-    every: Annotated[str, BeforeValidator(parse_every)] = Schedule.every
-    keep: Annotated[Number, Field(ge=1, le=1000)] = Schedule.keep
-    folder: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] = Schedule.folder
+    every: Annotated[str, BeforeValidator(parse_backup_interval)] = BackupSchedule.every
+    keep: Annotated[Number, Field(ge=1, le=1000)] = BackupSchedule.keep
+    folder: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] = BackupSchedule.folder
 
 
 class GivenStore(Model):
-    kind: Annotated[Literal["consul", "etcd"], BeforeValidator(parse_kind)] | None = None
+    kind: Annotated[Literal["consul", "etcd"], BeforeValidator(parse_store_kind)] | None = None
     image: _Image | None = None
     port: _Port | None = None
     servers: Annotated[Literal[1, 3, 5], BeforeValidator(read_number)] | None = None
     options: dict[str, Value] = {}
     backup: GivenSchedule = GivenSchedule()
-    external: Annotated[str, BeforeValidator(parse_external)] | None = None
+    external: Annotated[str, BeforeValidator(parse_external_store)] | None = None
     tls: Flag = Store.tls
     run_as: Annotated[Literal["container", "service"], Choice] = "container"
 
@@ -263,9 +275,10 @@ class GivenInventory(Model):
     swarm: GivenSwarm = GivenSwarm()
     routed: GivenRouted = GivenRouted()
     policy: (
-        Annotated[list[GivenRule], Field(max_length=MOST_RULES), BeforeValidator(require_rule_list)] | None
+        Annotated[list[GivenRule], Field(max_length=MAX_POLICY_RULES), BeforeValidator(require_rule_list)]
+        | None
     ) = None
-    bgp: NoOrBgp | None = None
+    bgp: FalseOrBgp | None = None
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
@@ -274,21 +287,21 @@ class GivenInventory(Model):
     open_firewall: Flag | None = None
 
 
-def schema() -> dict[str, Any]:
-    """The JSON Schema of an inventory, for editors."""
+def build_json_schema() -> dict[str, Any]:
+    """Return the JSON Schema of an inventory, for editors."""
     draft = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
     return draft | GivenInventory.model_json_schema() | {"title": "Overweave inventory"}
 
 
-ALLOWED = {
-    NAME: "a name of up to 63 letters, digits, '.', '_' and '-' that begins with a letter or a digit",
-    IMAGE: "an image's name and tag, as in busybox:1.36",
+PATTERN_DESCRIPTIONS = {
+    NAME_PATTERN: "a name of up to 63 letters, digits, '.', '_' and '-' that begins with a letter or a digit",
+    IMAGE_PATTERN: "an image's name and tag, as in busybox:1.36",
     FOLDER_PATTERN: "a path such as /var/backups/overweave, without a / at its end",
-    ADVERTISE: "an interface such as eth1, or an IP address",
-    INTERFACE: "an interface such as eth1",
+    ADVERTISE_PATTERN: "an interface such as eth1, or an IP address",
+    INTERFACE_PATTERN: "an interface such as eth1",
 }
 """What the patterns accept, in words."""
-SECTIONS: dict[str, type[BaseModel]] = {
+MODEL_BY_SECTION: dict[str, type[BaseModel]] = {
     "hosts": GivenHost,
     "ssh": GivenSsh,
     "network": GivenOverlay,
@@ -314,49 +327,55 @@ SECTIONS: dict[str, type[BaseModel]] = {
 }
 
 
-def first_error(error: ValidationError, *at: str) -> InventoryError:
-    """In the reader's words instead of the library's. ``at`` is the path of the validated part."""
-    errors: list[dict[str, Any]] = [{**e, "loc": (*at, *e["loc"])} for e in error.errors()]
+def explain_validation_error(error: ValidationError, *parent_path: str) -> InventoryError:
+    """Reword pydantic's first relevant error for the inventory's author. ``parent_path`` is the path of the
+    validated part."""
+    errors: list[dict[str, Any]] = [{**e, "loc": (*parent_path, *e["loc"])} for e in error.errors()]
     # For a union, the library reports every branch. Somebody who gave a mapping did not mean a plain path.
-    fitting = [e for e in errors if not ("str" in e["loc"] and isinstance(e["input"], dict))]
-    first = next((e for e in fitting if e["type"] == "extra_forbidden"), (fitting or errors)[0])
+    relevant = [e for e in errors if not ("str" in e["loc"] and isinstance(e["input"], dict))]
+    first = next((e for e in relevant if e["type"] == "extra_forbidden"), (relevant or errors)[0])
     # For a union, the library adds the branch to the path, as in archives.x.str. Only real keys belong there.
-    where = ".".join(str(part) for part in first["loc"] if str(part) not in {"str", "GivenArchive", "[key]"})
+    key_path = ".".join(
+        str(part) for part in first["loc"] if str(part) not in {"str", "GivenArchive", "[key]"}
+    )
     kind, value = first["type"], first["input"]
-    shown = one_line(repr(value), 100)
+    shown = to_safe_line(repr(value), 100)
     key = str(first["loc"][-1]) if first["loc"] else ""
     if kind == "extra_forbidden":
-        return InventoryError(where, "unknown key", hint=_nearest(key, first["loc"]))
+        return InventoryError(key_path, "unknown key", hint=_suggest_known_key(key, first["loc"]))
     if kind in ("model_type", "dict_type"):
         hint = ""
-        if where.startswith("hosts.") and isinstance(value, str):
-            hint = _hint_for_blank(value, GivenHost) or f"write it as {{address: {one_line(value, 60)}}}"
-        return InventoryError(where, f"must be a mapping, not {shown}", hint=hint)
-    if words := {"too_short": "is empty", "missing": "is missing"}.get(kind):
-        return InventoryError(where, words)
+        if key_path.startswith("hosts.") and isinstance(value, str):
+            hint = (
+                _format_missing_space_hint(value, GivenHost)
+                or f"write it as {{address: {to_safe_line(value, 60)}}}"
+            )
+        return InventoryError(key_path, f"must be a mapping, not {shown}", hint=hint)
+    if message := {"too_short": "is empty", "missing": "is missing"}.get(kind):
+        return InventoryError(key_path, message)
     if kind == "value_error":
-        return InventoryError(where, str(first["ctx"]["error"]))
+        return InventoryError(key_path, str(first["ctx"]["error"]))
     if kind == "string_pattern_mismatch":
-        allowed = ALLOWED[first["ctx"]["pattern"]]
-        return InventoryError(where, f"'{one_line(value, 100)}' is not {allowed}")
-    return InventoryError(where, f"{first['msg'][0].lower()}{first['msg'][1:]}, not {shown}")
+        allowed = PATTERN_DESCRIPTIONS[first["ctx"]["pattern"]]
+        return InventoryError(key_path, f"'{to_safe_line(value, 100)}' is not {allowed}")
+    return InventoryError(key_path, f"{first['msg'][0].lower()}{first['msg'][1:]}, not {shown}")
 
 
-def _hint_for_blank(text: str, model: type[BaseModel]) -> str:
-    """The hint for ``port:22``, in which YAML sees no key."""
+def _format_missing_space_hint(text: str, model: type[BaseModel]) -> str:
+    """Return a hint for text such as ``port:22``, in which YAML sees no key, or else ""."""
     match = re.match(r"(\w+)[:=](.+)", text)
     if match is None or match[1] not in model.model_fields:
         return ""
-    return f"put a colon and a space after the key: `{match[1]}: {one_line(match[2], 60)}`"
+    return f"put a colon and a space after the key: `{match[1]}: {to_safe_line(match[2], 60)}`"
 
 
-def _nearest(key: str, location: tuple[int | str, ...]) -> str:
+def _suggest_known_key(key: str, location: tuple[int | str, ...]) -> str:
     parents = [part for part in location[:-1] if isinstance(part, str)]
     if parents[:1] == ["networks"]:
         del parents[1:2]  # the network's name
     paths = (".".join(parents[:depth]) for depth in (3, 2, 1))
-    model = next((SECTIONS[path] for path in paths if path in SECTIONS), GivenInventory)
-    if hint := _hint_for_blank(key, model):
+    model = next((MODEL_BY_SECTION[path] for path in paths if path in MODEL_BY_SECTION), GivenInventory)
+    if hint := _format_missing_space_hint(key, model):
         return hint
     known = [field.alias or name for name, field in model.model_fields.items()]
     close = difflib.get_close_matches(key, known, n=1)

@@ -15,21 +15,31 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core.errors import BadInventory, UsageError
-from overweave.core.ssh_settings import NO_FILES, NO_PORT, NOT_GIVEN, ask_ssh, fill_path, split_paths
+from overweave.core.ssh_settings import (
+    NO_FILES,
+    NO_PORT,
+    NOT_GIVEN,
+    expand_ssh_path,
+    resolve_ssh_config,
+    split_known_hosts_paths,
+)
 
 from .decode import decode_text
 
 HOSTS_LIMIT = 1000
-"""The most hosts: ssh reads the whole file for each of them, which takes some milliseconds."""
-BEGIN = re.compile(r"^[ \t]*(?:Host|Match|Include)[ \t=]+[^\s:=]", re.IGNORECASE | re.MULTILINE)
+"""The maximum number of hosts: ssh reads the whole file for each of them, which takes some milliseconds."""
+SSH_CONFIG_DIRECTIVE = re.compile(
+    r"^[ \t]*(?:Host|Match|Include)[ \t=]+[^\s:=]", re.IGNORECASE | re.MULTILINE
+)
 HOST_OR_INCLUDE = re.compile(r"[ \t]*(Host|Include)(?:[ \t]*=[ \t]*|[ \t]+)(.+)", re.IGNORECASE)
-DEEPEST = 16
+MAX_INCLUDE_DEPTH = 16
 """How deep files may include each other, as in ssh."""
 
 
-def hosts_of(text: str) -> dict[str, dict[str, Any]]:
-    """The hosts that are named without a pattern, with the keys of an inventory. Raises `InventoryError`."""
-    lines = [*_host_lines(text, 0)]
+def parse_ssh_config_hosts(text: str) -> dict[str, dict[str, Any]]:
+    """Return the hosts that are named without a pattern, with the keys of an inventory. Raises
+    `InventoryError`."""
+    lines = [*_read_host_lines(text, 0)]
     names = list(dict.fromkeys(name for line in lines for name in line))
     if len(names) > HOSTS_LIMIT:
         raise BadInventory(
@@ -41,7 +51,7 @@ def hosts_of(text: str) -> dict[str, dict[str, Any]]:
             "no `Host` line names a host without a pattern",
             hint="name the hosts with -H, and the file with -S",
         )
-    settings = settings_of(names, text)
+    settings = resolve_ssh_settings(names, text)
     for first, *others in lines:
         for name in others:
             # Two names on one line with equal settings are one machine.
@@ -50,7 +60,8 @@ def hosts_of(text: str) -> dict[str, dict[str, Any]]:
     return settings
 
 
-def _host_lines(text: str, depth: int) -> Iterator[list[str]]:
+def _read_host_lines(text: str, depth: int) -> Iterator[list[str]]:
+    """Yield the literal names on each Host line, also in included files."""
     for line in text.splitlines():
         if not (match := HOST_OR_INCLUDE.match(line)):
             continue
@@ -60,27 +71,29 @@ def _host_lines(text: str, depth: int) -> Iterator[list[str]]:
             # ssh itself reports what is wrong there.
             continue
         if match[1].lower() == "include":
-            yield from _included(words, depth + 1)
+            yield from _read_included_host_lines(words, depth + 1)
         elif names := [word for word in words if not re.search(r"[*?!]", word)]:
             yield names
 
 
-def _included(patterns: list[str], depth: int) -> Iterator[list[str]]:
-    if depth > DEEPEST:
+def _read_included_host_lines(patterns: list[str], depth: int) -> Iterator[list[str]]:
+    if depth > MAX_INCLUDE_DEPTH:
         return
     for pattern in patterns:
         for path in sorted(glob(str(Path("~/.ssh").expanduser() / Path(pattern).expanduser()))):
             if Path(path).is_file():
-                yield from _host_lines(decode_text(Path(path).read_bytes()), depth)
+                yield from _read_host_lines(decode_text(Path(path).read_bytes()), depth)
 
 
-def settings_of(
+def resolve_ssh_settings(
     names: Sequence[str], configuration: str = "", options: Sequence[str] = ()
 ) -> dict[str, dict[str, Any]]:
-    """By name: what an ssh configuration and options say about a host, without defaults. Raises
-    `InventoryError` with ssh's own words if ssh refuses them, and if there is no ssh."""
+    """Return what an ssh configuration and options set for each host, without ssh's defaults.
 
-    ask = partial(_settings_of_host, configuration=configuration, options=tuple(options))
+    Raises `InventoryError` with ssh's own words if ssh refuses them, and if there is no ssh.
+    """
+
+    ask = partial(_resolve_host_settings, configuration=configuration, options=tuple(options))
     try:
         with ThreadPoolExecutor(2 * (os.cpu_count() or 1)) as pool:
             return dict(zip(names, pool.map(ask, names), strict=True))
@@ -93,34 +106,40 @@ def settings_of(
         raise BadInventory(f"ssh {e.message}", hint=e.hint) from e
 
 
-def _settings_of_host(name: str, configuration: str, options: tuple[str, ...]) -> dict[str, Any]:
-    values = ask_ssh(name, configuration, options)
-    first = {keyword: of_keyword[0] for keyword, of_keyword in values.items()}
+def _resolve_host_settings(name: str, configuration: str, options: tuple[str, ...]) -> dict[str, Any]:
+    values = resolve_ssh_config(name, configuration, options)
+    first_values = {keyword: keyword_values[0] for keyword, keyword_values in values.items()}
     settings: dict[str, Any] = {}
-    if first["hostname"] != name:
-        settings["address"] = first["hostname"]
-    if first["user"] != NOT_GIVEN:
-        settings["user"] = first["user"]
-    if first["port"] != NO_PORT:
-        settings["port"] = int(first["port"])
-    usual = {"user": getpass.getuser(), "port": "22"}
-    tokens = first | {key: value for key, value in usual.items() if key not in settings}
-    keys = [fill_path(path, name, tokens) for path in values["identityfile"] if path not in NO_FILES]
-    for key, paths in (("key", keys), ("known_hosts", split_paths(first["userknownhostsfile"]))):
+    if first_values["hostname"] != name:
+        settings["address"] = first_values["hostname"]
+    if first_values["user"] != NOT_GIVEN:
+        settings["user"] = first_values["user"]
+    if first_values["port"] != NO_PORT:
+        settings["port"] = int(first_values["port"])
+    defaults = {"user": getpass.getuser(), "port": "22"}
+    tokens = first_values | {key: value for key, value in defaults.items() if key not in settings}
+    keys = [expand_ssh_path(path, name, tokens) for path in values["identityfile"] if path not in NO_FILES]
+    for key, paths in (
+        ("key", keys),
+        ("known_hosts", split_known_hosts_paths(first_values["userknownhostsfile"])),
+    ):
         if paths:
             settings[key] = paths if paths[1:] else paths[0]
-    if first.get("proxyjump", "none") != "none":
+    if first_values.get("proxyjump", "none") != "none":
         # ssh puts brackets around every address, and only IPv6 needs them.
-        settings["jump"] = re.sub(r"\[([^\]:]+)\]", r"\1", first["proxyjump"])
-    if (command := first.get("proxycommand", "none")) != "none":
-        jump = _jump_of(command)
+        settings["jump"] = re.sub(r"\[([^\]:]+)\]", r"\1", first_values["proxyjump"])
+    if (command := first_values.get("proxycommand", "none")) != "none":
+        jump = _proxy_command_to_jump(command)
         settings |= {"jump": jump} if jump else {"proxy_command": command}
     return settings
 
 
-def _jump_of(command: str) -> str | None:
-    """The jump host of ``ssh -W %h:%p HOST``, as people wrote it before ProxyJump existed. None for any other
-    command: each host needs a connection of its own there, while a jump host needs one for all."""
+def _proxy_command_to_jump(command: str) -> str | None:
+    """Return the jump host of ``ssh -W %h:%p HOST``, as people wrote it before ProxyJump, or None for any
+    other command.
+
+    With a proxy command each host needs a connection of its own, while a jump host needs one for all.
+    """
     try:
         program, *words = shlex.split(command)
         options, hosts = gnu_getopt(words, "W:p:l:qT")

@@ -18,38 +18,42 @@ from overweave.core.frozen import frozen
 
 from . import ssh_config
 
-INSTALL = "apt-get install vagrant vagrant-libvirt"
+INSTALL_COMMAND = "apt-get install vagrant vagrant-libvirt"
 RUNNING = "running"
 ABSENT = "not_created"
 
 
 @frozen
-class Machine:
-    """``provider`` is the name of the program that runs the machine. ``state`` is the provider's word for its
-    state, except for `RUNNING` and `ABSENT`, which are Vagrant's."""
+class VagrantMachine:
+    """One machine of a Vagrantfile.
+
+    ``provider`` is the name of the program that runs the machine. ``state`` is the provider's word for its
+    state, except for `RUNNING` and `ABSENT`, which are Vagrant's.
+    """
 
     name: str
     provider: str
     state: str
 
 
-def machines(output: str) -> tuple[Machine, ...]:
-    """All machines in the output of ``vagrant status --machine-readable``."""
+def parse_machines(output: str) -> tuple[VagrantMachine, ...]:
+    """Return all machines in the output of ``vagrant status --machine-readable``."""
     by_name: dict[str, dict[str, str]] = {}
-    for name, kind, value in _parse_lines(output):
+    for name, kind, value in _parse_machine_readable(output):
         if name and kind in ("provider-name", "state"):
             by_name.setdefault(name, {})[kind] = value
     return tuple(
-        Machine(name, values["provider-name"], values["state"])
+        VagrantMachine(name, values["provider-name"], values["state"])
         for name, values in by_name.items()
         if {"provider-name", "state"} <= values.keys()
     )
 
 
-def boxes(output: str) -> frozenset[tuple[str, str, str]]:
-    """Name, provider and version of each box in the output of ``vagrant box list --machine-readable``."""
+def parse_boxes(output: str) -> frozenset[tuple[str, str, str]]:
+    """Return the name, provider and version of each box in the output of ``vagrant box list
+    --machine-readable``."""
     rows: list[list[str]] = []
-    for _, kind, value in _parse_lines(output):
+    for _, kind, value in _parse_machine_readable(output):
         if kind == "box-name":
             rows.append([value])
         elif kind in ("box-provider", "box-version") and rows:
@@ -57,8 +61,10 @@ def boxes(output: str) -> frozenset[tuple[str, str, str]]:
     return frozenset((box[0], box[1], box[2]) for box in rows if len(box) == 3)
 
 
-def choose_machines(machines: Sequence[Machine], wanted: Iterable[str], folder: Path) -> tuple[Machine, ...]:
-    """The machines for a command: those ``wanted`` by name, or else all that exist.
+def choose_machines(
+    machines: Sequence[VagrantMachine], wanted: Iterable[str], folder: Path
+) -> tuple[VagrantMachine, ...]:
+    """Return the machines that are ``wanted`` by name, or else all that exist.
 
     Raises `UsageError` for an unknown name, and `LabUnavailable` if no machine exists, or one of them does
     not run.
@@ -74,30 +80,33 @@ def choose_machines(machines: Sequence[Machine], wanted: Iterable[str], folder: 
         raise LabUnavailable(
             f"no machine of {folder} was made", hint=f"make them: (cd {folder} && vagrant up)"
         )
-    if off := [f"{machine.name} ({machine.state})" for machine in chosen if machine.state != RUNNING]:
+    if not_running := [f"{machine.name} ({machine.state})" for machine in chosen if machine.state != RUNNING]:
         raise LabUnavailable(
-            f"not all machines of {folder} run: {', '.join(off)}",
+            f"not all machines of {folder} run: {', '.join(not_running)}",
             hint=f"boot them: (cd {folder} && vagrant up); or name those that run with -H",
         )
     return tuple(chosen)
 
 
-def reach(
+def read_ssh_access(
     folder: Path, wanted: Sequence[str] = (), environment: Mapping[str, str] = os.environ
 ) -> dict[str, dict[str, object]]:
-    """How ssh reaches the machines of a folder with a Vagrantfile, or those ``wanted`` by name, with the keys
-    of an inventory. The known_hosts of each is in Vagrant's own folder, and goes with the machine.
+    """Return the ssh settings, as inventory keys, of a Vagrant folder's machines, or of those ``wanted`` by
+    name.
 
-    Raises like `choose_machines`, `LabUnavailable` if there is no Vagrant, and `CommandFailed`.
+    Each machine's known_hosts is in Vagrant's own folder, and is removed with the machine. Raises like
+    `choose_machines`, `LabUnavailable` if there is no Vagrant, and `CommandFailed`.
     """
-    chosen = choose_machines(machines(_run("status", "--machine-readable", folder=folder)), wanted, folder)
-    kept = folder.absolute() / environment.get("VAGRANT_DOTFILE_PATH", ".vagrant") / "machines"
-    config = _run("ssh-config", *(machine.name for machine in chosen), folder=folder)
+    chosen = choose_machines(
+        parse_machines(_run_vagrant("status", "--machine-readable", folder=folder)), wanted, folder
+    )
+    machines_folder = folder.absolute() / environment.get("VAGRANT_DOTFILE_PATH", ".vagrant") / "machines"
+    config = _run_vagrant("ssh-config", *(machine.name for machine in chosen), folder=folder)
     # The Vagrantfile may print something before it.
-    first = re.search(r"^Host ", config, re.MULTILINE)
-    hosts = ssh_config.hosts_of(config[first.start() :]) if first else {}
+    first_host_line = re.search(r"^Host ", config, re.MULTILINE)
+    hosts = ssh_config.parse_ssh_config_hosts(config[first_host_line.start() :]) if first_host_line else {}
     return {
-        m.name: hosts[m.name] | {"known_hosts": str(kept / m.name / m.provider / "known_hosts")}
+        m.name: hosts[m.name] | {"known_hosts": str(machines_folder / m.name / m.provider / "known_hosts")}
         for m in chosen
     }
 
@@ -108,16 +117,16 @@ def add_box(name: str, version: str, catalog: Path) -> bool:
 
     Raises `LabUnavailable` if there is no Vagrant, and `CommandFailed`.
     """
-    if (name, "libvirt", version) in boxes(_run("box", "list", "--machine-readable")):
+    if (name, "libvirt", version) in parse_boxes(_run_vagrant("box", "list", "--machine-readable")):
         return False
-    _run("box", "add", "--provider", "libvirt", str(catalog))
+    _run_vagrant("box", "add", "--provider", "libvirt", str(catalog))
     return True
 
 
-def _run(*words: str, folder: Path | None = None) -> str:
+def _run_vagrant(*words: str, folder: Path | None = None) -> str:
     command = Command(("vagrant", *words))
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             command.words,
             cwd=folder,
             # Otherwise it asks HashiCorp for newer versions.
@@ -129,14 +138,16 @@ def _run(*words: str, folder: Path | None = None) -> str:
             check=False,
         )
     except FileNotFoundError:
-        raise LabUnavailable("there is no program 'vagrant' on this machine", hint=INSTALL) from None
-    if done.returncode:
-        hint = f"try it by hand: (cd {folder} && {command.shell()})" if folder else "try it by hand"
-        raise CommandFailed(command.shell(), done.returncode, done.stderr or done.stdout, hint=hint)
-    return done.stdout
+        raise LabUnavailable("there is no program 'vagrant' on this machine", hint=INSTALL_COMMAND) from None
+    if process.returncode:
+        hint = f"try it by hand: (cd {folder} && {command.to_shell_line()})" if folder else "try it by hand"
+        raise CommandFailed(
+            command.to_shell_line(), process.returncode, process.stderr or process.stdout, hint=hint
+        )
+    return process.stdout
 
 
-def _parse_lines(output: str) -> Iterator[tuple[str, str, str]]:
+def _parse_machine_readable(output: str) -> Iterator[tuple[str, str, str]]:
     for line in output.splitlines():
         _, name, kind, value, *_ = (*line.split(","), "", "", "", "")
         yield name, kind, value

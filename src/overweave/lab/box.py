@@ -25,13 +25,13 @@ from overweave.core.frozen import frozen
 
 from . import inventory as lab_inventory
 from . import requirements
-from .box_recipe import LABEL, box_recipe
-from .image import Image, key, of, repository
+from .box_recipe import LABEL, get_box_recipe
+from .image import Image, compute_image_key, ensure_recipe_image, repository
 from .locking import locked
 from .shell import must
-from .spec import box_root
+from .spec import get_box_root
 
-PROGRAMS: Mapping[str, str] = {
+BUILD_PROGRAMS: Mapping[str, str] = {
     "setpriv": "util-linux",
     "unshare": "util-linux",
     "mmdebstrap": "mmdebstrap",
@@ -68,7 +68,7 @@ end
 
 
 @frozen
-class Box:
+class VagrantBox:
     """A finished box. ``catalog`` is the file for ``vagrant box add``; ``inventory`` lists the container
     images that come with it, for machines without the Internet."""
 
@@ -80,7 +80,7 @@ class Box:
 
     @property
     def folder(self) -> Path:
-        return box_root() / self.suite
+        return get_box_root() / self.suite
 
     @property
     def catalog(self) -> Path:
@@ -97,29 +97,30 @@ class Box:
         return version
 
 
-def ensure(suite: str, progress: Callable[[str], None], mirror: str = "") -> tuple[Box, bool]:
-    """The box of a suite, and whether it was built now. It is built if there is none of today's recipe.
+def ensure_box(suite: str, progress: Callable[[str], None], mirror: str = "") -> tuple[VagrantBox, bool]:
+    """Build a suite's box unless one of the current recipe exists, and return it with whether it was built
+    now.
 
-    ``mirror`` is the address of a Debian mirror, "" for mmdebstrap's default. Only one build runs at a time,
-    and it removes what a killed build has left.
+    ``mirror`` is the address of a Debian mirror, or "" for mmdebstrap's default. Only one build runs at a
+    time, and it removes what a killed build has left.
 
     Raises `UsageError` for an unknown suite, and `LabUnavailable` with everything that this machine lacks.
     """
-    wanted, box = box_recipe(suite), Box(suite)
-    decided = total(key(wanted))
-    if _built(box) == decided:
+    wanted, box = get_box_recipe(suite), VagrantBox(suite)
+    checksum = compute_box_checksum(compute_image_key(wanted))
+    if _read_built_checksum(box) == checksum:
         return box, False
-    _check()
-    box_root().mkdir(parents=True, exist_ok=True)
-    with locked(box_root() / f"{suite}.lock"):
-        if _built(box) == decided:
+    _check_build_requirements()
+    get_box_root().mkdir(parents=True, exist_ok=True)
+    with locked(get_box_root() / f"{suite}.lock"):
+        if _read_built_checksum(box) == checksum:
             return box, False
         partial = box.folder.with_name(f".{suite}.partial")
         shutil.rmtree(partial, ignore_errors=True)
         partial.mkdir()
         try:
-            _build(box, of(wanted, progress, mirror), partial, progress)
-            write_atomically(partial / "sum", decided)
+            _build(box, ensure_recipe_image(wanted, progress, mirror), partial, progress)
+            write_atomically(partial / "sum", checksum)
             shutil.rmtree(box.folder, ignore_errors=True)
             partial.rename(box.folder)
         finally:
@@ -127,38 +128,42 @@ def ensure(suite: str, progress: Callable[[str], None], mirror: str = "") -> tup
     return box, True
 
 
-def total(image: str) -> str:
-    """A checksum of everything that determines a box's content: the key of its ``image``, and the code that
+def compute_box_checksum(image_key: str) -> str:
+    """Return a checksum of everything that determines a box's content: its image's key, and the code that
     writes the disk."""
     code = "".join(inspect.getsource(function) for function in (_build, write_disk, metadata, catalog))
-    decisive = f"{image}{code}{VAGRANTFILE}{FEATURES}{MODULES}{DISK_GB}"
-    return hashlib.sha256(decisive.encode()).hexdigest()
+    inputs = f"{image_key}{code}{VAGRANTFILE}{FEATURES}{MODULES}{DISK_GB}"
+    return hashlib.sha256(inputs.encode()).hexdigest()
 
 
-def _built(box: Box) -> str:
+def _read_built_checksum(box: VagrantBox) -> str:
     try:
         return (box.folder / "sum").read_text()
     except FileNotFoundError:
         return ""
 
 
-def _check() -> None:
+def _check_build_requirements() -> None:
     if platform.machine() != "x86_64":
         raise LabUnavailable(
             f"boxes are for amd64, and this machine is {platform.machine()}",
             hint="build the box on an amd64 machine, or use a public box",
         )
-    packages = requirements.missing_packages(PROGRAMS, lambda program: shutil.which(program) is not None)
+    packages = requirements.list_missing_packages(
+        BUILD_PROGRAMS, lambda program: shutil.which(program) is not None
+    )
     if not (GRUB / "boot.img").exists():
         packages.append("grub-pc-bin")
     if not requirements.DEBIAN_KEYS.exists():
         packages.append("debian-archive-keyring")
     root = os.geteuid() == 0
     if packages or not root:
-        raise requirements.explain(root=root, packages=sorted(packages), purpose="build a box")
+        raise requirements.make_requirements_error(
+            root=root, packages=sorted(packages), purpose="build a box"
+        )
 
 
-def _build(box: Box, image: Image, folder: Path, progress: Callable[[str], None]) -> None:
+def _build(box: VagrantBox, image: Image, folder: Path, progress: Callable[[str], None]) -> None:
     progress("writing the disk")
     write_disk(image.rootfs, folder)
     progress("packing the box")

@@ -14,7 +14,7 @@ from .recipe import PACKAGES, Recipe
 LABEL = "overweave"
 """The label of the root file system."""
 
-KEY = (
+VAGRANT_PUBLIC_KEY = (
     "ssh-rsa "
     "AAAAB3NzaC1yc2EAAAABIwAAAQEA6NF8iallvQVp22WDkTkyrtvp9eWW6A8YVr+kz4TjGYe7gHzIw+ni"
     "NltGEFHzD8+v1I2YJ6oXevct1YeS0o9HZyN1Q9qgCgzUFtdOKLv6IedplqoPkcmF0aYet2PkEDo3MlTB"
@@ -25,20 +25,20 @@ KEY = (
 """Vagrant's insecure public key, keys/vagrant.pub in its source. Every Vagrant has the private half, and
 replaces the key when a machine first boots."""
 
-MACHINE = (
+VM_PACKAGES = (
     *("linux-image-cloud-amd64", "initramfs-tools", "e2fsprogs", "udev", "netbase"),
     # Where the kernel has AppArmor, Docker needs this program to start containers.
     "apparmor",
 )
 
-BOOT = f"""\
+GRUB_CONFIG = f"""\
 set timeout=0
 linux /vmlinuz root=LABEL={LABEL} ro net.ifnames=0 biosdevname=0 console=tty0 console=ttyS0,115200 quiet
 initrd /initrd.img
 boot
 """
 
-MANAGED = """\
+ETH0_NETWORK_CONFIG = """\
 [Match]
 Name=eth0
 
@@ -51,13 +51,13 @@ UseDomains=yes
 """
 
 # networkd must leave the engine's routes and rules alone.
-FOREIGN = """\
+FOREIGN_ROUTES_CONFIG = """\
 [Network]
 ManageForeignRoutes=no
 """
 
 # One interface with a link is enough: Vagrant configures the others through it.
-ONLINE = """\
+WAIT_ONLINE_DROP_IN = """\
 [Service]
 ExecStart=
 ExecStart=/lib/systemd/systemd-networkd-wait-online --any --timeout=60
@@ -65,24 +65,24 @@ ExecStart=/lib/systemd/systemd-networkd-wait-online --any --timeout=60
 
 # Created at the first boot, so that machines from one box have different keys. RSA keys take seconds without
 # KVM.
-HOST_KEYS = """\
+HOST_KEYS_DROP_IN = """\
 [Service]
 ExecStartPre=
 ExecStartPre=/bin/sh -c 'f=/etc/ssh/ssh_host_ed25519_key; [ -s $$f ] || ssh-keygen -q -N "" -t ed25519 -f $$f'
 ExecStartPre=/usr/sbin/sshd -t
 """
 
-SSHD = """\
+SSHD_CONFIG = """\
 HostKey /etc/ssh/ssh_host_ed25519_key
 PasswordAuthentication no
 UseDNS no
 """
 
-CUSTOMIZE = f"""\
+CUSTOMIZE_SCRIPT = f"""\
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 useradd --create-home --shell /bin/bash --groups sudo,docker vagrant
 install -d -m 700 -o vagrant -g vagrant /home/vagrant/.ssh
-echo '{KEY} vagrant' > /home/vagrant/.ssh/authorized_keys
+echo '{VAGRANT_PUBLIC_KEY} vagrant' > /home/vagrant/.ssh/authorized_keys
 chown vagrant:vagrant /home/vagrant/.ssh/authorized_keys
 chmod 600 /home/vagrant/.ssh/authorized_keys
 systemctl enable systemd-networkd.service systemd-resolved.service ssh.service docker.service
@@ -99,31 +99,34 @@ rm -rf /usr/share/doc/* /usr/share/man/* /usr/share/locale/* /var/cache/apt/* /v
 """
 
 FILES: Mapping[str, tuple[int, str]] = {
-    "/boot/grub/grub.cfg": (0o644, BOOT),
+    "/boot/grub/grub.cfg": (0o644, GRUB_CONFIG),
     "/etc/fstab": (0o644, f"LABEL={LABEL} / ext4 noatime 0 1\n"),
-    "/etc/systemd/network/10-eth0.network": (0o644, MANAGED),
-    "/etc/systemd/networkd.conf.d/foreign.conf": (0o644, FOREIGN),
-    "/etc/systemd/system/systemd-networkd-wait-online.service.d/any.conf": (0o644, ONLINE),
-    "/etc/systemd/system/ssh.service.d/hostkeys.conf": (0o644, HOST_KEYS),
-    "/etc/ssh/sshd_config.d/vagrant.conf": (0o644, SSHD),
+    "/etc/systemd/network/10-eth0.network": (0o644, ETH0_NETWORK_CONFIG),
+    "/etc/systemd/networkd.conf.d/foreign.conf": (0o644, FOREIGN_ROUTES_CONFIG),
+    "/etc/systemd/system/systemd-networkd-wait-online.service.d/any.conf": (0o644, WAIT_ONLINE_DROP_IN),
+    "/etc/systemd/system/ssh.service.d/hostkeys.conf": (0o644, HOST_KEYS_DROP_IN),
+    "/etc/ssh/sshd_config.d/vagrant.conf": (0o644, SSHD_CONFIG),
     "/etc/sudoers.d/vagrant": (0o440, "vagrant ALL=(ALL:ALL) NOPASSWD: ALL\n"),
 }
 
 # The programs of the best store that each Docker can use. Since bookworm the resolver is a separate package.
-_MORE: Mapping[str, tuple[str, ...]] = {
+_EXTRA_PACKAGES: Mapping[str, tuple[str, ...]] = {
     "bullseye": ("consul",),
     "bookworm": ("systemd-resolved", "etcd-server", "etcd-client"),
     "trixie": ("systemd-resolved", "docker-cli", "wireguard-tools"),
 }
 
-BOXES: Mapping[str, Recipe] = {
-    suite: Recipe(suite, (*PACKAGES, *MACHINE, *more), CUSTOMIZE, FILES) for suite, more in _MORE.items()
+BOX_RECIPES: Mapping[str, Recipe] = {
+    suite: Recipe(suite, (*PACKAGES, *VM_PACKAGES, *more), CUSTOMIZE_SCRIPT, FILES)
+    for suite, more in _EXTRA_PACKAGES.items()
 }
 """The boxes that can be built, by Debian suite."""
 
 
-def box_recipe(suite: str) -> Recipe:
-    """Raises `UsageError` for a suite without a recipe."""
-    if suite not in BOXES:
-        raise UsageError(f"there is no box for the suite '{suite}'", hint=f"take one of {', '.join(BOXES)}")
-    return BOXES[suite]
+def get_box_recipe(suite: str) -> Recipe:
+    """Return the recipe of a Debian suite's box. Raises `UsageError` for a suite without one."""
+    if suite not in BOX_RECIPES:
+        raise UsageError(
+            f"there is no box for the suite '{suite}'", hint=f"take one of {', '.join(BOX_RECIPES)}"
+        )
+    return BOX_RECIPES[suite]

@@ -14,36 +14,43 @@ from pathlib import Path
 
 from .waiting import wait_for
 
-ROOT = Path("/sys/fs/cgroup")
+CGROUP_ROOT = Path("/sys/fs/cgroup")
 
 
-def unified() -> bool:
+def is_unified_hierarchy() -> bool:
     """Whether this machine has control groups of version 2 alone."""
-    return (ROOT / "cgroup.controllers").exists()
+    return (CGROUP_ROOT / "cgroup.controllers").exists()
 
 
-def lab_folders(lab: str) -> tuple[str, ...]:
-    """The folders of a lab's control groups, one in each hierarchy.
+def list_lab_cgroups(lab: str) -> tuple[str, ...]:
+    """Return the folders of a lab's control groups, one in each hierarchy.
 
     In version 1 they are below the caller's own groups, so that its limits hold for the lab too. In version 2
     they are at the top, because a group that has processes can't give controllers to its children.
     """
-    if unified():
-        return (str(ROOT / f"overweave-{lab}"),)
-    own = {}
+    if is_unified_hierarchy():
+        return (str(CGROUP_ROOT / f"overweave-{lab}"),)
+    caller_groups = {}
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
-        own[controllers] = path
+        caller_groups[controllers] = path
     folders = []
     for line in Path("/proc/self/mounts").read_text().splitlines():
-        _, mounted, kind, options, *_ = line.split()
-        if not mounted.startswith(str(ROOT)) or kind not in ("cgroup", "cgroup2"):
+        _, mount_point, kind, options, *_ = line.split()
+        if not mount_point.startswith(str(CGROUP_ROOT)) or kind not in ("cgroup", "cgroup2"):
             continue
         if kind == "cgroup":
-            path = next((own[c] for c in own if c and set(c.split(",")) <= set(options.split(","))), "/")
+            path = next(
+                (
+                    caller_groups[c]
+                    for c in caller_groups
+                    if c and set(c.split(",")) <= set(options.split(","))
+                ),
+                "/",
+            )
         else:
-            path = own.get("", "/")
-        folders.append(str(Path(mounted + path) / f"overweave-{lab}"))
+            path = caller_groups.get("", "/")
+        folders.append(str(Path(mount_point + path) / f"overweave-{lab}"))
     return tuple(folders)
 
 
@@ -61,22 +68,25 @@ def make_group(folder: Path) -> None:
             (folder.parent / "cgroup.subtree_control").write_text(f"+{controller}")
 
 
-def thaw(folders: Iterable[Path]) -> None:
+def thaw_groups(folders: Iterable[Path]) -> None:
     """Let paused containers go on: in version 1 a frozen process does not die when it is killed."""
-    for file in _files(folders, "freezer.state"):
+    for file in _find_control_files(folders, "freezer.state"):
         with suppress(OSError):
             file.write_text("THAWED")
 
 
-def _files(folders: Iterable[Path], name: str) -> list[Path]:
-    """Each may be gone when it is opened: a group can go away with its last process."""
+def _find_control_files(folders: Iterable[Path], name: str) -> list[Path]:
+    """Return the files of this name in the groups and below them.
+
+    Each may be gone when it is opened: a group can go away with its last process.
+    """
     return [Path(path, name) for folder in folders for path, _, files in os.walk(folder) if name in files]
 
 
-def processes(folders: Iterable[Path]) -> set[int]:
-    """Ids of all visible processes in these control groups and the groups below them."""
+def list_processes(folders: Iterable[Path]) -> set[int]:
+    """Return the ids of all visible processes in these control groups and the groups below them."""
     ids: set[int] = set()
-    for file in _files(folders, "cgroup.procs"):
+    for file in _find_control_files(folders, "cgroup.procs"):
         with suppress(OSError):
             ids.update(map(int, file.read_text().split()))
     # 0 stands for all processes in pid namespaces that are hidden from this one.
@@ -86,10 +96,10 @@ def processes(folders: Iterable[Path]) -> set[int]:
 def remove_groups(folders: Iterable[Path]) -> None:
     """Remove control groups and the groups below them. Waits for processes that are just ending."""
     for folder in folders:
-        wait_for(partial(_removed, folder), 30, f"control group {folder} is free")
+        wait_for(partial(_try_remove_tree, folder), 30, f"control group {folder} is free")
 
 
-def _removed(top: Path) -> bool:
+def _try_remove_tree(top: Path) -> bool:
     try:
         for path, _, _ in os.walk(top, topdown=False):
             os.rmdir(path)

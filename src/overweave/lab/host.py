@@ -10,27 +10,27 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from overweave.core.command import Command, Result
+from overweave.core.command import Command, CommandResult
 from overweave.core.errors import ConnectionProblem, OverweaveError
 from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
 from . import cgroups, eth0, network, packages, process
 from .image import Image
-from .recipe import recipe
+from .recipe import get_recipe
 from .shell import ENVIRONMENT, must, run
-from .spec import Spec
+from .spec import LabSpec
 from .waiting import wait_for
 
 STOP_SECONDS = 30
-NSPAWN = Path("/run/systemd/nspawn")
-CROWDED_ABOVE = 50
-THRIFTY = "[Manager]\nDefaultEnvironment=GOGC=400 GOMAXPROCS=1\n"
-"""An engine allocates 64 KB for each packet of gossip. So many of them must save processor time, not
-memory."""
+NSPAWN_RUNTIME_FOLDER = Path("/run/systemd/nspawn")
+LARGE_LAB_THRESHOLD = 50
+LOW_CPU_CONFIG = "[Manager]\nDefaultEnvironment=GOGC=400 GOMAXPROCS=1\n"
+"""Go settings for the hosts of a large lab. An engine allocates 64 KB for each gossip packet, and that many
+engines must save processor time, not memory."""
 
 # The mounts are private: they end with the last process, and this machine's mount table never shows them.
-BOOT = """\
+BOOT_SCRIPT = """\
 set -eu
 while [ "$1" != -- ]; do
     echo $$ > "$1/cgroup.procs"
@@ -50,7 +50,7 @@ exec unshare --mount --propagation slave sh -c '
 class LabHost:
     """A host of a lab, running or not."""
 
-    spec: Spec
+    spec: LabSpec
     number: int
 
     @property
@@ -64,47 +64,47 @@ class LabHost:
 
     @property
     def behind_nat(self) -> bool:
-        """Whether it is behind a router of its own, which lets only ssh in."""
+        """Whether the host is behind a router of its own, which lets only ssh in."""
         return self.number in self.spec.behind_nat
 
     @property
     def engine(self) -> str:
-        """The name of its recipe."""
+        """The name of the recipe that the host's image, with its Docker engine, is built from."""
         return self.spec.engine(self.number)
 
     @property
-    def like(self) -> frozenset[str]:
-        """Its profiles."""
-        return self.spec.like(self.number)
+    def profiles(self) -> frozenset[str]:
+        """The profiles that make the host resemble another system, such as ubuntu or rhel."""
+        return self.spec.get_profiles(self.number)
 
     @property
     def running(self) -> bool:
-        return bool(self._first())
+        return bool(self._find_init_pid())
 
     @property
     def failed(self) -> bool:
-        """Whether it was started and ended by itself."""
-        return self._record.exists() and not process.living(self._record)
+        """Whether the host was started and then ended by itself."""
+        return self._process_record.exists() and not process.read_live_pid(self._process_record)
 
     @property
     def pid(self) -> int:
         """The id of the host's process 1 on this machine. Raises `ConnectionProblem` if the host is off."""
-        if first := self._first():
-            return first
+        if init_pid := self._find_init_pid():
+            return init_pid
         raise ConnectionProblem("is powered off", host=self.name, hint="`fab lab.up` boots it")
 
-    def run(self, words: tuple[str, ...], *, stdin: bytes = b"", timeout: float = 60) -> Result:
+    def run(self, words: tuple[str, ...], *, stdin: bytes = b"", timeout: float = 60) -> CommandResult:
         """Run a program as root in all of the host's namespaces, without ssh.
 
         The caller judges the exit code. Raises `ConnectionProblem` if the host is off, and `DeadlineExceeded`
         after ``timeout`` seconds.
         """
-        inside = ("nsenter", "--all", "--target", str(self.pid), "--")
-        result = run(*inside, *words, stdin=stdin, timeout=timeout, host=self.name)
-        return Result(Command(words, stdin), result.status, result.stdout, result.stderr)
+        nsenter = ("nsenter", "--all", "--target", str(self.pid), "--")
+        result = run(*nsenter, *words, stdin=stdin, timeout=timeout, host=self.name)
+        return CommandResult(Command(words, stdin), result.status, result.stdout, result.stderr)
 
     def log(self, lines: int = 15) -> str:
-        """The end of the host's journal, or of its console if the journal can't be read."""
+        """Return the end of the host's journal, or of its console if the journal can't be read."""
         with suppress(OverweaveError):
             journal = self.run(("journalctl", "--no-pager", "--output=short-monotonic", f"--lines={lines}"))
             if journal.ok and journal.stdout:
@@ -120,7 +120,7 @@ class LabHost:
 
     @property
     def console(self) -> Path:
-        """Everything that the host has ever printed to its console."""
+        """The file with everything that the host has ever printed to its console."""
         return self.folder / "console.log"
 
     @property
@@ -150,34 +150,37 @@ class LabHost:
             # Nothing answers there. But without a name server, an engine asks nobody for names it lacks.
             write_atomically(etc / "resolv.conf", "nameserver 127.0.0.1\n")
         write_atomically(etc / "ssh/lab_authorized_keys", authorized_key)
-        if self.spec.count > CROWDED_ABOVE:
+        if self.spec.count > LARGE_LAB_THRESHOLD:
             (etc / "systemd/system.conf.d").mkdir(parents=True)
-            write_atomically(etc / "systemd/system.conf.d/lab.conf", THRIFTY)
-        write_atomically(self._layers, "".join(f"{layer}\n" for layer in layers))
+            write_atomically(etc / "systemd/system.conf.d/lab.conf", LOW_CPU_CONFIG)
+        write_atomically(self._layers_file, "".join(f"{layer}\n" for layer in layers))
         packages.offer(etc.parent)
-        if "rhel" in self.like:
+        if "rhel" in self.profiles:
             shutil.rmtree(etc / "apt")
-        if "fresh" in self.like:
+        if "fresh" in self.profiles:
             # The image of a new machine has no package lists.
             shutil.rmtree(etc.parent / "var/lib/apt")
-        fresh = etc / "ssh/fresh"
-        must("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"root@{self.name}", "-f", str(fresh))
-        fresh.rename(etc / "ssh/ssh_host_ed25519_key")
-        fresh.with_name("fresh.pub").rename(etc / "ssh/ssh_host_ed25519_key.pub")
+        new_key = etc / "ssh/fresh"
+        must("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"root@{self.name}", "-f", str(new_key))
+        new_key.rename(etc / "ssh/ssh_host_ed25519_key")
+        new_key.with_name("fresh.pub").rename(etc / "ssh/ssh_host_ed25519_key.pub")
 
     def start(self, lock: int) -> None:
-        """Connect a new cable and boot. Returns at once. ``lock`` is the descriptor of the lab's lock."""
-        network.plug_in(self.spec, self.number)
-        eth0.hand_over(self.spec.namespace(self.number), self.like, self.folder / "upper/etc")
-        for group in self._groups:
+        """Connect the host to the lab's network and boot it, without waiting. ``lock`` is the descriptor of
+        the lab's lock."""
+        network.create_host_network(self.spec, self.number)
+        eth0.write_network_config(
+            self.spec.get_host_namespace(self.number), self.profiles, self.folder / "upper/etc"
+        )
+        for group in self._cgroup_folders:
             cgroups.make_group(group)
-        root, namespace = self.folder / "root", self.spec.namespace(self.number)
+        root, namespace = self.folder / "root", self.spec.get_host_namespace(self.number)
         # The hosts of an earlier Overweave have no such file.
-        between = self._layers.read_text().split() if self._layers.exists() else []
-        lower = ":".join([*between, str(Image(self.spec.image(self.number)).rootfs)])
-        installable = packages.for_suite(recipe(self.engine).suite)
-        unified = cgroups.unified() or recipe(self.engine).unified
-        layers = f"lowerdir={lower},upperdir={self.folder / 'upper'},workdir={self.folder / 'work'}"
+        middle_layers = self._layers_file.read_text().split() if self._layers_file.exists() else []
+        lower = ":".join([*middle_layers, str(Image(self.spec.image(self.number)).rootfs)])
+        installable = packages.for_suite(get_recipe(self.engine).suite)
+        unified = cgroups.is_unified_hierarchy() or get_recipe(self.engine).unified
+        mount_options = f"lowerdir={lower},upperdir={self.folder / 'upper'},workdir={self.folder / 'work'}"
         nspawn = (
             *("systemd-nspawn", "--quiet", "--boot", f"--directory={root}"),
             *(f"--machine={namespace}", f"--hostname={self.name}", "--register=no", "--keep-unit"),
@@ -189,9 +192,19 @@ class LabHost:
             f"--bind={self.folder / 'docker'}:/var/lib/docker",
             *([f"--bind-ro={installable}:{packages.MOUNT}"] if installable.is_dir() else []),
         )
-        process.start(
-            self._record,
-            ("sh", "-c", BOOT, "sh", *map(str, self._groups), "--", layers, str(root), *nspawn),
+        process.start_detached(
+            self._process_record,
+            (
+                "sh",
+                "-c",
+                BOOT_SCRIPT,
+                "sh",
+                *map(str, self._cgroup_folders),
+                "--",
+                mount_options,
+                str(root),
+                *nspawn,
+            ),
             log=self.console,
             lock=lock,
             environment={
@@ -204,20 +217,22 @@ class LabHost:
 
     def shut_down(self) -> None:
         """Shut the host down properly, and wait for it. No error if it is off."""
-        if first := self._first():
-            os.kill(first, signal.SIGRTMIN + 4)
+        if init_pid := self._find_init_pid():
+            os.kill(init_pid, signal.SIGRTMIN + 4)
             wait_for(lambda: not self.running, STOP_SECONDS, "powering off", host=self.name)
         self.kill()
 
     def kill(self) -> None:
         """Kill every process at once, like a pulled plug. No error if the host is off."""
-        wait_for(self._killed, STOP_SECONDS, "the end of its last process", host=self.name)
-        network.unplug(self.spec, self.number)
-        cgroups.remove_groups(self._groups)
-        self._record.unlink(missing_ok=True)
+        wait_for(self._try_kill_all, STOP_SECONDS, "the end of its last process", host=self.name)
+        network.remove_host_network(self.spec, self.number)
+        cgroups.remove_groups(self._cgroup_folders)
+        self._process_record.unlink(missing_ok=True)
         # A systemd-nspawn that is killed leaves these folders behind.
         for kind in ("propagate", "unix-export"):
-            shutil.rmtree(NSPAWN / kind / self.spec.namespace(self.number), ignore_errors=True)
+            shutil.rmtree(
+                NSPAWN_RUNTIME_FOLDER / kind / self.spec.get_host_namespace(self.number), ignore_errors=True
+            )
 
     def erase(self) -> None:
         """Kill the host and delete everything of it."""
@@ -227,32 +242,33 @@ class LabHost:
     @property
     def processes(self) -> set[int]:
         """The ids on this machine of all the host's processes, whoever started them."""
-        supervisor = process.living(self._record)
-        return cgroups.processes(self._groups) | ({supervisor} if supervisor else set())
+        supervisor = process.read_live_pid(self._process_record)
+        return cgroups.list_processes(self._cgroup_folders) | ({supervisor} if supervisor else set())
 
     @property
-    def _record(self) -> Path:
+    def _process_record(self) -> Path:
         return self.folder / "process"
 
     @property
-    def _layers(self) -> Path:
+    def _layers_file(self) -> Path:
         return self.folder / "layers"
 
     @property
-    def _groups(self) -> list[Path]:
+    def _cgroup_folders(self) -> list[Path]:
         return [Path(folder, self.name) for folder in self.spec.cgroups]
 
-    def _killed(self) -> bool:
+    def _try_kill_all(self) -> bool:
+        """Kill the host's processes, and return whether none is left."""
         # The kernel ends a pid namespace with its process 1, and nothing can start new processes in it.
-        first = self._first()
-        for pid in [first] if first else self.processes:
+        init_pid = self._find_init_pid()
+        for pid in [init_pid] if init_pid else self.processes:
             process.kill(pid)
-        cgroups.thaw(self._groups)
+        cgroups.thaw_groups(self._cgroup_folders)
         return not self.processes
 
-    def _first(self) -> int:
-        """The id of the host's process 1 on this machine, 0 if the host is off."""
-        supervisor = process.living(self._record)
+    def _find_init_pid(self) -> int:
+        """Return the id of the host's process 1 on this machine, or 0 if the host is off."""
+        supervisor = process.read_live_pid(self._process_record)
         if not supervisor:
             return 0
         with suppress(FileNotFoundError, ProcessLookupError):

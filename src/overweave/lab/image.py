@@ -20,11 +20,12 @@ from .shell import run
 from .spec import cache_root
 
 BUILD_SECONDS = 900
-DATES = ("Acquire::Check-Valid-Until", "Acquire::Check-Date")
+APT_DATE_SETTINGS = ("Acquire::Check-Valid-Until", "Acquire::Check-Date")
 """Apt settings for a frozen mirror, whose package lists have expired."""
-NO_UPDATES = "Failed to fetch http://security.debian.org/"
-RELEASES = "http://deb.debian.org/debian"
-"""With a mirror, mmdebstrap takes the suite alone. Debian removes a suite's security updates before that."""
+SECURITY_FETCH_ERROR = "Failed to fetch http://security.debian.org/"
+FALLBACK_MIRROR = "http://deb.debian.org/debian"
+"""The mirror to use when a suite's security updates are gone. Given a mirror, mmdebstrap fetches only the
+suite itself, which Debian keeps for longer than its security updates."""
 
 
 @frozen
@@ -40,12 +41,12 @@ class Image:
     @property
     def archives(self) -> Mapping[str, Path]:
         """Container images by name, as files that ``docker load`` takes."""
-        self.require()
+        self.check_exists()
         names: dict[str, str] = json.loads((self.folder / "images.json").read_text())
         return {name: self.folder / file for name, file in names.items()}
 
-    def require(self) -> None:
-        """Raises `LabUnavailable` if somebody removed the image from the cache."""
+    def check_exists(self) -> None:
+        """Check that the image is still in the cache, and raise `LabUnavailable` if it was removed."""
         if not self.rootfs.is_dir():
             raise LabUnavailable(
                 f"{self.folder} is gone, and the lab needs it",
@@ -53,9 +54,9 @@ class Image:
             )
 
 
-def container_images(images: Iterable[Image]) -> Mapping[str, Path]:
-    """Container images by name, like `Image.archives`, with one version of each repository: the first
-    found."""
+def merge_container_images(images: Iterable[Image]) -> Mapping[str, Path]:
+    """Return the archives of all ``images`` by container image name, keeping the first version found of each
+    repository."""
     by_repository: dict[str, tuple[str, Path]] = {}
     for image in images:
         for name, path in image.archives.items():
@@ -64,83 +65,88 @@ def container_images(images: Iterable[Image]) -> Mapping[str, Path]:
 
 
 def repository(name: str) -> str:
-    """The repository of a container image: ``consul`` for ``consul:1.8.7``."""
+    """Return the repository of a container image: ``consul`` for ``consul:1.8.7``."""
     return name.partition(":")[0]
 
 
-def key(wanted: recipe.Recipe) -> str:
-    """The name of an image in the cache: the suite, and 12 hex digits of a checksum over everything that
-    determines its content. That includes the code that turns a recipe into files.
-    """
-    total = hashlib.sha256(json.dumps(asdict(wanted), sort_keys=True).encode())
+def compute_image_key(image_recipe: recipe.Recipe) -> str:
+    """Return an image's name in the cache: the suite, and 12 hex digits of a checksum over everything that
+    determines its content. That includes the code that turns a recipe into files."""
+    digest = hashlib.sha256(json.dumps(asdict(image_recipe), sort_keys=True).encode())
     for code in (_build, archives):
-        total.update(inspect.getsource(code).encode())
-    return f"{wanted.suite}-{total.hexdigest()[:12]}"
+        digest.update(inspect.getsource(code).encode())
+    return f"{image_recipe.suite}-{digest.hexdigest()[:12]}"
 
 
-def cached(engine: str) -> Image | None:
-    """The image of an engine if it is already built. Raises `UsageError` for an unknown engine."""
-    image = Image(cache_root() / key(recipe.recipe(engine)))
+def find_cached_image(engine: str) -> Image | None:
+    """Return an engine's image if it is already built. Raises `UsageError` for an unknown engine."""
+    image = Image(cache_root() / compute_image_key(recipe.get_recipe(engine)))
     return image if image.folder.is_dir() else None
 
 
-def ensure(engine: str, progress: Callable[[str], None]) -> Image:
-    """The image of an engine, from `of`.
+def ensure_engine_image(engine: str, progress: Callable[[str], None]) -> Image:
+    """Return an engine's image, building it if it is not cached.
 
     Raises `LabUnavailable`, which names the other engines: a mirror may still have their Debian suites.
     """
-    wanted = recipe.recipe(engine)
+    image_recipe = recipe.get_recipe(engine)
     try:
-        return of(wanted, progress)
+        return ensure_recipe_image(image_recipe, progress)
     except LabUnavailable as error:
-        others = ", ".join(name for name in recipe.RECIPES if name != engine)
+        other_engines = ", ".join(name for name in recipe.RECIPES if name != engine)
         raise LabUnavailable(
             f"there is no image for the engine {engine}: {error.message}",
-            hint=f"{error.hint}; or choose another engine: {others}",
+            hint=f"{error.hint}; or choose another engine: {other_engines}",
         ) from error
 
 
-def of(wanted: recipe.Recipe, progress: Callable[[str], None], mirror: str = "") -> Image:
-    """The image of a recipe, built now if it is not cached. ``mirror`` is the address of a Debian mirror, ""
-    for mmdebstrap's default.
+def ensure_recipe_image(
+    image_recipe: recipe.Recipe, progress: Callable[[str], None], mirror: str = ""
+) -> Image:
+    """Return a recipe's image, building it if it is not cached. ``mirror`` is the address of a Debian mirror,
+    or "" for mmdebstrap's default.
 
-    Only one build runs at a time. The next one removes the folder that a killed build has left.
+    Only one build runs at a time. The next build removes the folder that a killed one has left.
     """
-    image = Image(cache_root() / key(wanted))
+    image = Image(cache_root() / compute_image_key(image_recipe))
     # The images have old programs on purpose, and some are setuid: no other user of this machine may run
     # them.
     cache_root().mkdir(parents=True, exist_ok=True)
     cache_root().chmod(0o700)
     if image.folder.is_dir():
         return image
-    with locked(cache_root() / f"{wanted.suite}.lock"):
-        for stale in cache_root().glob(f".{wanted.suite}-*.partial"):
+    with locked(cache_root() / f"{image_recipe.suite}.lock"):
+        for stale in cache_root().glob(f".{image_recipe.suite}-*.partial"):
             shutil.rmtree(stale)
         if image.folder.is_dir():
             return image
         try:
-            _build_whole(wanted, image, progress, mirror)
+            _build_atomically(image_recipe, image, progress, mirror)
         except LabUnavailable as error:
-            if mirror or NO_UPDATES not in error.message:
+            if mirror or SECURITY_FETCH_ERROR not in error.message:
                 raise
-            progress(f"the security updates of {wanted.suite} can't be fetched: going on without them")
-            _build_whole(wanted, image, progress, RELEASES)
+            progress(f"the security updates of {image_recipe.suite} can't be fetched: going on without them")
+            _build_atomically(image_recipe, image, progress, FALLBACK_MIRROR)
     return image
 
 
-def _build_whole(wanted: recipe.Recipe, image: Image, progress: Callable[[str], None], mirror: str) -> None:
+def _build_atomically(
+    image_recipe: recipe.Recipe, image: Image, progress: Callable[[str], None], mirror: str
+) -> None:
+    """Build an image in a temporary folder, and move it into the cache once it is complete."""
     partial = image.folder.with_name(f".{image.folder.name}.partial")
     partial.mkdir(parents=True)
     try:
-        _build(wanted, Image(partial), progress, mirror)
+        _build(image_recipe, Image(partial), progress, mirror)
         partial.rename(image.folder)
     finally:
         shutil.rmtree(partial, ignore_errors=True)
 
 
 def apt_options() -> Iterator[str]:
-    """This machine's apt settings about dates. mmdebstrap runs its own apt, which does not read them."""
-    for name in DATES:
+    """Yield this machine's apt settings about date checks. mmdebstrap runs its own apt, which does not read
+    them."""
+    for name in APT_DATE_SETTINGS:
         output = run("apt-config", "shell", "VALUE", name).stdout
         if value := output.strip().removeprefix("VALUE=").strip("'"):
             yield f'{name} "{value}"'

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 
-def inventory(
+def render_inventory(
     *,
     hosts: Mapping[str, str],
     key: Path,
@@ -16,12 +16,15 @@ def inventory(
     probe: str,
     archives: Mapping[str, Path],
 ) -> str:
-    """The inventory as YAML. ``hosts`` maps names to addresses, ``archives`` image names to files.
+    """Return a lab's inventory as YAML. ``hosts`` maps names to addresses, and ``archives`` maps image names
+    to files.
 
     ``store`` and ``probe`` are names in ``archives``; ``store`` is "" if the lab has none. Without
-    ``archives`` it names no image."""
+    ``archives`` the inventory names no image.
+    """
     lines = [
-        f"ssh: {{user: root, key: {_yaml_string(key)}, known_hosts: {_yaml_string(known_hosts)}}}",
+        f"ssh: {{user: root, key: {_quote_yaml_string(key)}, "
+        f"known_hosts: {_quote_yaml_string(known_hosts)}}}",
         "hosts:",
         *(f"  {name}: {{address: {address}}}" for name, address in hosts.items()),
     ]
@@ -29,29 +32,33 @@ def inventory(
 
 
 def images(*, store: str, probe: str, archives: Mapping[str, Path]) -> str:
-    """The part of the inventory about images."""
+    """Return the part of the inventory that names the store and the images, as YAML."""
     lines = [
-        *([f"store: {{kind: {store.partition(':')[0]}, image: {_yaml_string(store)}}}"] if store else []),
+        *(
+            [f"store: {{kind: {store.partition(':')[0]}, image: {_quote_yaml_string(store)}}}"]
+            if store
+            else []
+        ),
         "images:",
-        f"  probe: {_yaml_string(probe)}",
+        f"  probe: {_quote_yaml_string(probe)}",
         "  archives:",
-        *(f"    {_yaml_string(name)}: {_yaml_string(path)}" for name, path in archives.items()),
+        *(f"    {_quote_yaml_string(name)}: {_quote_yaml_string(path)}" for name, path in archives.items()),
     ]
     return "\n".join(lines) + "\n"
 
 
-def known_hosts(hosts: Mapping[str, tuple[str, str]]) -> str:
-    """The text of known_hosts, with each host's key under its address and name. ``hosts``: name to (address,
-    key)."""
+def render_known_hosts(hosts: Mapping[str, tuple[str, str]]) -> str:
+    """Return the text of known_hosts, with each host's key under its address and name. ``hosts`` maps a name
+    to (address, key)."""
     return "".join(f"{address},{name} {key}\n" for name, (address, key) in hosts.items())
 
 
-def etc_hosts(hosts: Mapping[str, str]) -> str:
-    """The text of every host's /etc/hosts. ``hosts``: name to address."""
+def render_etc_hosts(hosts: Mapping[str, str]) -> str:
+    """Return the text of a host's /etc/hosts. ``hosts`` maps names to addresses."""
     lines = ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback"]
     return "\n".join([*lines, *(f"{address} {name}" for name, address in hosts.items())]) + "\n"
 
 
-def _yaml_string(value: object) -> str:
-    """Every JSON string is also a YAML string."""
+def _quote_yaml_string(value: object) -> str:
+    """Quote a value for YAML. Every JSON string is also a YAML string."""
     return json.dumps(str(value), ensure_ascii=False)

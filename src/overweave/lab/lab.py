@@ -22,22 +22,22 @@ from .locking import locked
 from .machine import Machine
 from .readiness import wait_until_up
 from .shell import must
-from .spec import SPEC, Spec, check_name, lock_file, parse_subnet, state_root
+from .spec import SPEC_FILE, LabSpec, check_lab_name, get_lock_path, get_state_root, parse_subnet
 
 Progress = Callable[[str], None]
-WIDTH = 8
+MAX_PARALLEL_HOSTS = 8
 """How many hosts are started or removed at the same time."""
 
 
-def _silent(_: str) -> None:
+def _ignore_progress(_: str) -> None:
     pass
 
 
 @frozen
 class Lab:
-    """A lab. Its hosts may be off."""
+    """A set of throw-away Docker hosts on this machine. The hosts may be powered off."""
 
-    spec: Spec
+    spec: LabSpec
 
     @property
     def name(self) -> str:
@@ -45,10 +45,10 @@ class Lab:
 
     @property
     def hosts(self) -> tuple[LabHost, ...]:
-        return tuple(LabHost(self.spec, number) for number in self.spec.numbers)
+        return tuple(LabHost(self.spec, number) for number in self.spec.host_numbers)
 
     def host(self, name: str) -> LabHost:
-        """Raises `UsageError` if the lab has no host of that name."""
+        """Return the host with this name. Raises `UsageError` if the lab has none."""
         for host in self.hosts:
             if host.name == name:
                 return host
@@ -69,21 +69,21 @@ class Lab:
     def load(cls, name: str = "lab") -> Lab:
         """Find an existing lab, even one whose `up` was killed.
 
-        Raises `UsageError` if there is none, and `LabUnavailable` unless root asks.
+        Raises `UsageError` if there is none, and `LabUnavailable` unless the caller is root.
         """
-        check_name(name)
+        check_lab_name(name)
         labs = {lab.name: lab for lab in cls.all()}
         if name not in labs:
-            raise no_lab(name, labs)
+            raise make_unknown_lab_error(name, labs)
         return labs[name]
 
     @classmethod
     def all(cls) -> list[Lab]:
-        """Every existing lab, by name. Raises `LabUnavailable` unless root asks."""
-        if state_root().exists() and not os.access(state_root(), os.R_OK, effective_ids=True):
-            raise requirements.explain(root=False)
-        names = sorted(path.parent.name for path in state_root().glob(f"*/{SPEC}"))
-        return [cls(spec) for name in names if (spec := Spec.read(name))]
+        """Return every existing lab, sorted by name. Raises `LabUnavailable` unless the caller is root."""
+        if get_state_root().exists() and not os.access(get_state_root(), os.R_OK, effective_ids=True):
+            raise requirements.make_requirements_error(root=False)
+        names = sorted(path.parent.name for path in get_state_root().glob(f"*/{SPEC_FILE}"))
+        return [cls(spec) for name in names if (spec := LabSpec.read(name))]
 
     @classmethod
     def up(
@@ -92,7 +92,7 @@ class Lab:
         hosts: int | None = None,
         subnet: str | None = None,
         engines: Sequence[str] = (),
-        progress: Progress = _silent,
+        progress: Progress = _ignore_progress,
         behind_nat: int | None = None,
         like: Sequence[str] = (),
     ) -> Lab:
@@ -100,56 +100,64 @@ class Lab:
 
         ``hosts`` is their number, ``subnet`` an IPv4 range in CIDR form, and ``engines`` are names from
         `recipe.RECIPES` that the hosts take in turn. ``behind_nat`` is how many hosts, the last ones, have a
-        router of their own. The hosts take the profiles in ``like`` in turn, each as `profiles.parse` reads
-        it. Without these arguments an existing lab stays as it is. A new lab has 3 hosts, or one for each
-        engine or profile, in the next free /24 of 10.96.0.0/16, with `recipe.DEFAULT`, or with
-        `profiles.ENGINE` if it has profiles.
-        Returns when every host answers ssh and has an active engine, unless it is fresh. If it fails or is
-        interrupted, it removes what it made.
+        router of their own. The hosts take the profiles in ``like`` in turn, each as
+        `profiles.parse_profiles` reads it. Without these arguments an existing lab stays as it is. A new lab
+        has 3 hosts, or one for each engine or profile, in the next free /24 of 10.96.0.0/16, with
+        `recipe.DEFAULT_ENGINE`, or with `profiles.PROFILE_ENGINE` if it has profiles. Returns when every host
+        answers ssh and has an active engine, unless it is fresh. If it fails or is interrupted, it removes
+        what it made.
 
         Raises `LabUnavailable` if this machine can't run a lab, `UsageError` for impossible arguments or ones
         that contradict the existing lab, and `DeadlineExceeded` if a host does not come up.
         """
-        check_name(name)
-        wanted = None if subnet is None else parse_subnet(subnet)
-        turns = tuple(profiles.spell(profiles.parse(text)) for text in like)
-        named = tuple(engines) or (profiles.ENGINE if turns else recipe.DEFAULT,)
-        building = None in [image.cached(engine) for engine in named]
-        profiles.check_engines(turns, named)
-        requirements.check(building=building)
-        with _held(name) as lock:
-            before = Spec.read(name)
-            if before is None:
-                count = max(3, len(named), len(turns)) if hosts is None else hosts
-                routed = last_hosts(behind_nat or 0, count)
-                lab = cls._begin(name, count, named, wanted, routed, turns, progress)
+        check_lab_name(name)
+        requested_subnet = None if subnet is None else parse_subnet(subnet)
+        host_profiles = tuple(profiles.format_profiles(profiles.parse_profiles(text)) for text in like)
+        engine_names = tuple(engines) or (
+            profiles.PROFILE_ENGINE if host_profiles else recipe.DEFAULT_ENGINE,
+        )
+        building = None in [image.find_cached_image(engine) for engine in engine_names]
+        profiles.check_engines(host_profiles, engine_names)
+        requirements.check_lab_requirements(building=building)
+        with _hold_lab_lock(name) as lock:
+            existing_spec = LabSpec.read(name)
+            if existing_spec is None:
+                count = max(3, len(engine_names), len(host_profiles)) if hosts is None else hosts
+                nat_hosts = select_nat_hosts(behind_nat or 0, count)
+                lab = cls._register_new_lab(
+                    name, count, engine_names, requested_subnet, nat_hosts, host_profiles, progress
+                )
             else:
-                lab = cls(grown(before, hosts, tuple(engines), wanted, behind_nat, turns))
-            with lab._undone_on_failure(before):
-                lab._make(lock, progress)
+                lab = cls(
+                    grow_spec(
+                        existing_spec, hosts, tuple(engines), requested_subnet, behind_nat, host_profiles
+                    )
+                )
+            with lab._roll_back_on_failure(existing_spec):
+                lab._create_and_boot_hosts(lock, progress)
         return lab
 
-    def down(self, progress: Progress = _silent) -> None:
+    def down(self, progress: Progress = _ignore_progress) -> None:
         """Remove the lab and everything that it made, whatever state it is in."""
-        with _held(self.name):
-            current = Spec.read(self.name)
+        with _hold_lab_lock(self.name):
+            current = LabSpec.read(self.name)
             if current is not None:
-                Lab(current)._remove()
+                Lab(current)._remove_all_resources()
                 progress(f"lab '{self.name}' is gone")
 
     def inventory(self) -> str:
-        """The text of an inventory for this lab."""
+        """Return an inventory for this lab as YAML text."""
         folders = dict(zip(self.spec.engines, self.spec.images, strict=True))
         # The oldest first: an old engine's seccomp filter may block system calls of new programs.
-        oldest = [image.Image(Path(folders[engine])) for engine in recipe.RECIPES if engine in folders]
-        fresh = any("fresh" in host.like for host in self.hosts)
-        images = {} if fresh else image.container_images(oldest)
+        oldest_first = [image.Image(Path(folders[engine])) for engine in recipe.RECIPES if engine in folders]
+        has_fresh_host = any("fresh" in host.profiles for host in self.hosts)
+        images = {} if has_fresh_host else image.merge_container_images(oldest_first)
         names = {image.repository(name): name for name in images}
-        return lab_inventory.inventory(
+        return lab_inventory.render_inventory(
             hosts={host.name: host.address for host in self.hosts},
             key=self.key,
             known_hosts=self.known_hosts,
-            store=names.get(recipe.store(self.spec.engines), ""),
+            store=names.get(recipe.choose_store_kind(self.spec.engines), ""),
             probe=names.get("busybox", ""),
             archives=images,
         )
@@ -158,7 +166,7 @@ class Lab:
         write_atomically(path, self.inventory())
 
     @classmethod
-    def _begin(
+    def _register_new_lab(
         cls,
         name: str,
         hosts: int,
@@ -168,95 +176,111 @@ class Lab:
         like: tuple[str, ...],
         progress: Progress,
     ) -> Lab:
-        images = tuple(str(image.ensure(engine, progress).folder) for engine in engines)
-        with locked(state_root() / "subnets.lock"):
-            free = network.free_subnet(subnet, [lab.spec.network for lab in cls.all()])
-            spec = Spec(name, engines, str(free), hosts, images, cgroups.lab_folders(name), behind_nat, like)
-            if strangers := network.foreign_names(spec):
+        """Build a new lab's images, reserve its subnet and save its spec. No host is created yet."""
+        images = tuple(str(image.ensure_engine_image(engine, progress).folder) for engine in engines)
+        with locked(get_state_root() / "subnets.lock"):
+            chosen_subnet = network.choose_free_subnet(subnet, [lab.spec.network for lab in cls.all()])
+            spec = LabSpec(
+                name,
+                engines,
+                str(chosen_subnet),
+                hosts,
+                images,
+                cgroups.list_lab_cgroups(name),
+                behind_nat,
+                like,
+            )
+            if taken_names := network.find_name_conflicts(spec):
                 raise LabUnavailable(
-                    f"lab '{name}' needs names that are already in use: {', '.join(strangers)}",
+                    f"lab '{name}' needs names that are already in use: {', '.join(taken_names)}",
                     hint="remove these, or give the lab another name",
                 )
             spec.save()
         return cls(spec)
 
-    def _make(self, lock: int, progress: Progress) -> None:
+    def _create_and_boot_hosts(self, lock: int, progress: Progress) -> None:
         # Saved before anything is made, so that everything can be found and removed.
         self.spec.save()
-        Machine().enter(self.spec.folder)
+        Machine().register_lab(self.spec.folder)
         if not self.key.with_suffix(".pub").exists():
             self.key.unlink(missing_ok=True)
             must("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"lab {self.name}", "-f", str(self.key))
-        public = self.key.with_suffix(".pub").read_text()
+        public_key = self.key.with_suffix(".pub").read_text()
         network.make_bridge(self.spec)
-        off = [host for host in self.hosts if not host.running]
-        if off:
+        stopped_hosts = [host for host in self.hosts if not host.running]
+        if stopped_hosts:
             packages.ensure(progress)
-        new = [host for host in off if not host.has_disk]
-        layers = {host.like: stand_ins.ensure(host.like, progress) for host in new}
-        _each(new, lambda host: host.prepare(public, layers[host.like]))
-        self._write_names()
-        if off:
-            progress(f"starting {len(off)} of {self.spec.count} hosts in {self.spec.subnet}")
-        _each(off, lambda host: _power_cycle(host, lock))
-        wait_until_up(self.hosts, progress if off else _silent)
+        new_hosts = [host for host in stopped_hosts if not host.has_disk]
+        layers = {
+            host.profiles: stand_ins.ensure_profile_layers(host.profiles, progress) for host in new_hosts
+        }
+        _run_for_each_host(new_hosts, lambda host: host.prepare(public_key, layers[host.profiles]))
+        self._write_hosts_files()
+        if stopped_hosts:
+            progress(f"starting {len(stopped_hosts)} of {self.spec.count} hosts in {self.spec.subnet}")
+        _run_for_each_host(stopped_hosts, lambda host: _power_cycle(host, lock))
+        wait_until_up(self.hosts, progress if stopped_hosts else _ignore_progress)
 
-    def _write_names(self) -> None:
+    def _write_hosts_files(self) -> None:
+        """Write each host's /etc/hosts and the lab's known_hosts."""
         addresses = {host.name: host.address for host in self.hosts}
         for host in self.hosts:
-            own = {host.name: str(self.spec.own_address(host.number))}
-            (host.etc / "hosts").write_text(lab_inventory.etc_hosts(addresses | own))
+            own_entry = {host.name: str(self.spec.get_eth0_address(host.number))}
+            (host.etc / "hosts").write_text(lab_inventory.render_etc_hosts(addresses | own_entry))
         keys = {host.name: (host.address, host.public_key) for host in self.hosts}
-        write_atomically(self.known_hosts, lab_inventory.known_hosts(keys))
+        write_atomically(self.known_hosts, lab_inventory.render_known_hosts(keys))
 
     @contextmanager
-    def _undone_on_failure(self, before: Spec | None) -> Iterator[None]:
+    def _roll_back_on_failure(self, previous_spec: LabSpec | None) -> Iterator[None]:
+        """Remove the added hosts if the block fails, or the whole lab if ``previous_spec`` is None."""
         try:
             yield
         except BaseException:
-            if before is None:
-                self._remove()
+            if previous_spec is None:
+                self._remove_all_resources()
             else:
-                _each(self.hosts[before.count :], LabHost.erase)
-                rest = Lab(replace(self.spec, count=before.count, behind_nat=before.behind_nat))
-                rest.spec.save()
+                _run_for_each_host(self.hosts[previous_spec.count :], LabHost.erase)
+                remaining_lab = Lab(
+                    replace(self.spec, count=previous_spec.count, behind_nat=previous_spec.behind_nat)
+                )
+                remaining_lab.spec.save()
                 # Hosts that were never created have no file to write to.
                 with suppress(OSError):
-                    rest._write_names()
+                    remaining_lab._write_hosts_files()
             raise
 
-    def _remove(self) -> None:
-        _each(self.hosts, LabHost.erase)
+    def _remove_all_resources(self) -> None:
+        _run_for_each_host(self.hosts, LabHost.erase)
         network.remove_bridge(self.spec)
         cgroups.remove_groups(map(Path, self.spec.cgroups))
         # The spec goes last: while it exists, everything that is left can be found and removed.
         for path in self.spec.folder.iterdir():
             if path.is_dir():
                 shutil.rmtree(path)
-            elif path.name != SPEC:
+            elif path.name != SPEC_FILE:
                 path.unlink()
         Machine().leave(self.spec.folder)
         shutil.rmtree(self.spec.folder)
 
 
 @contextmanager
-def _held(name: str) -> Iterator[int]:
+def _hold_lab_lock(name: str) -> Iterator[int]:
     """Hold a lab's lock. Creates the folder of all labs, and removes it with the last one.
 
     No other user of this machine may look into that folder, because the hosts' disks have keys and setuid
     programs. The hosts' own users must be able to read their files, whatever the operator's umask is.
     """
     umask = os.umask(0o022)
-    root = state_root()
+    root = get_state_root()
     root.mkdir(parents=True, exist_ok=True)
     root.chmod(0o700)
     try:
-        with locked(lock_file(name), keep=True) as lock:
+        with locked(get_lock_path(name), keep=True) as lock:
             try:
                 yield lock
             finally:
-                if Spec.read(name) is None:
-                    lock_file(name).unlink()
+                if LabSpec.read(name) is None:
+                    get_lock_path(name).unlink()
     finally:
         os.umask(umask)
         with suppress(OSError):
@@ -268,50 +292,61 @@ def _power_cycle(host: LabHost, lock: int) -> None:
     host.start(lock)
 
 
-def last_hosts(behind_nat: int, hosts: int) -> tuple[int, ...]:
-    """The numbers of the last ``behind_nat`` of the ``hosts``."""
-    if not 0 <= behind_nat <= hosts:
+def select_nat_hosts(behind_nat: int, host_count: int) -> tuple[int, ...]:
+    """Return the numbers of the hosts that get a NAT router: the last ``behind_nat`` of ``host_count``."""
+    if not 0 <= behind_nat <= host_count:
         raise UsageError(
-            f"{behind_nat} of {hosts} hosts can't be behind routers",
-            hint=f"choose --behind-nat from 0 to {hosts}",
+            f"{behind_nat} of {host_count} hosts can't be behind routers",
+            hint=f"choose --behind-nat from 0 to {host_count}",
         )
-    return tuple(range(hosts - behind_nat + 1, hosts + 1))
+    return tuple(range(host_count - behind_nat + 1, host_count + 1))
 
 
-def grown(
-    before: Spec,
+def grow_spec(
+    existing: LabSpec,
     hosts: int | None,
     engines: tuple[str, ...],
     subnet: IPv4Network | None,
     behind_nat: int | None,
     like: tuple[str, ...] = (),
-) -> Spec:
-    """``before`` with the wanted number of hosts. Only new hosts can get routers. Refuses other changes."""
-    count = before.count if hosts is None else hosts
-    routers = len(before.behind_nat)
+) -> LabSpec:
+    """Return an existing spec with the requested number of hosts. Only new hosts can get routers. Any other
+    change raises `UsageError`."""
+    count = existing.count if hosts is None else hosts
+    routers = len(existing.behind_nat)
     new_routers = 0 if behind_nat is None else behind_nat - routers
-    as_it_is = (engines or before.engines, subnet or before.network) == (before.engines, before.network)
-    if not as_it_is or like not in ((), before.profiles) or not 0 <= new_routers <= count - before.count:
-        kinds = f" like {','.join(before.profiles)}" if before.profiles else ""
+    is_unchanged = (engines or existing.engines, subnet or existing.network) == (
+        existing.engines,
+        existing.network,
+    )
+    if (
+        not is_unchanged
+        or like not in ((), existing.profiles)
+        or not 0 <= new_routers <= count - existing.count
+    ):
+        kinds = f" like {','.join(existing.profiles)}" if existing.profiles else ""
         raise UsageError(
-            f"lab '{before.name}' already exists: {before.count} hosts{kinds}, {','.join(before.engines)}, "
-            f"{before.subnet}{f', {routers} behind routers' if routers or new_routers else ''}",
+            f"lab '{existing.name}' already exists: {existing.count} hosts{kinds}, "
+            f"{','.join(existing.engines)}, "
+            f"{existing.subnet}{f', {routers} behind routers' if routers or new_routers else ''}",
             hint="it can only grow; for other changes run `fab lab.down` first, or choose another name",
         )
-    for folder in before.images:
-        image.Image(Path(folder)).require()
-    grown = replace(before, count=count, behind_nat=(*before.behind_nat, *last_hosts(new_routers, count)))
+    for folder in existing.images:
+        image.Image(Path(folder)).check_exists()
+    grown_spec = replace(
+        existing, count=count, behind_nat=(*existing.behind_nat, *select_nat_hosts(new_routers, count))
+    )
     # A host that a killed `up` has just started is in its control groups before it runs.
-    if any(host.processes for host in Lab(before).hosts):
-        return grown
+    if any(host.processes for host in Lab(existing).hosts):
+        return grown_spec
     # After a reboot the control groups are gone, and perhaps their parents, too.
-    cgroups.remove_groups(map(Path, before.cgroups))
-    return replace(grown, cgroups=cgroups.lab_folders(before.name))
+    cgroups.remove_groups(map(Path, existing.cgroups))
+    return replace(grown_spec, cgroups=cgroups.list_lab_cgroups(existing.name))
 
 
-def _each(hosts: Iterable[LabHost], work: Callable[[LabHost], None]) -> None:
+def _run_for_each_host(hosts: Iterable[LabHost], work: Callable[[LabHost], None]) -> None:
     """Do ``work`` for every host, a few at a time. Raises the first error after all have ended."""
-    pool = ThreadPoolExecutor(WIDTH)
+    pool = ThreadPoolExecutor(MAX_PARALLEL_HOSTS)
     try:
         futures = [pool.submit(work, host) for host in hosts]
         wait(futures)
@@ -321,8 +356,8 @@ def _each(hosts: Iterable[LabHost], work: Callable[[LabHost], None]) -> None:
         future.result()
 
 
-def no_lab(name: str, existing: Iterable[str]) -> UsageError:
-    """The error for a lab that does not exist, with the names of those that do."""
+def make_unknown_lab_error(name: str, existing: Iterable[str]) -> UsageError:
+    """Return the error for a lab that does not exist, with the names of the labs that do."""
     names = ", ".join(existing)
     hint = f"choose one with --name: {names}" if names else "`fab lab.up` makes one"
     return UsageError(f"there is no lab '{name}'", hint=hint)

@@ -56,8 +56,12 @@ umount /etc/resolv.conf /etc/hosts
 
 @frozen
 class Layer:
-    """``fetch`` and then ``script`` run in the image, and only the first has a network. In both, `apt` is
-    apt-get with Debian's mirror. ``files`` map a path to (mode, text), and are written before."""
+    """The recipe for an overlayfs layer on top of an image.
+
+    ``files`` maps a path to (mode, text), and is written first. The shell scripts ``fetch`` and ``script``
+    then run in the image in this order, and only ``fetch`` has a network. In both, `apt` is apt-get with
+    Debian's mirror.
+    """
 
     name: str
     fetch: str
@@ -65,14 +69,14 @@ class Layer:
     files: Mapping[str, tuple[int, str]]
 
 
-def ensure(rootfs: Path, layers: Sequence[Layer], progress: Callable[[str], None]) -> list[Path]:
-    """The folders of ``layers`` on top of ``rootfs``, the topmost first.
+def ensure_layers(rootfs: Path, layers: Sequence[Layer], progress: Callable[[str], None]) -> list[Path]:
+    """Return the folders of ``layers`` on top of ``rootfs``, the topmost first.
 
-    Builds those that are not cached. Raises `LabUnavailable` if that fails.
+    Builds the layers that are not cached, and raises `LabUnavailable` if that fails.
     """
     stack = [rootfs]
     for layer in layers:
-        folder = cache_root() / key(layer, stack[0].parent.name)
+        folder = cache_root() / compute_layer_key(layer, stack[0].parent.name)
         if not folder.is_dir():
             with locked(cache_root() / f"{layer.name}.lock"):
                 for stale in cache_root().glob(f".{layer.name}-*.partial"):
@@ -84,10 +88,11 @@ def ensure(rootfs: Path, layers: Sequence[Layer], progress: Callable[[str], None
     return stack[:-1]
 
 
-def key(layer: Layer, below: str) -> str:
-    """The name of a layer in the cache. As an image's, it follows all that determines its content."""
+def compute_layer_key(layer: Layer, parent_key: str) -> str:
+    """Return a layer's name in the cache. Like an image's name, it has a checksum of everything that
+    determines the content."""
     content = json.dumps(
-        [asdict(layer), below, BUILD, APT, ONLINE, inspect.getsource(_build)], sort_keys=True
+        [asdict(layer), parent_key, BUILD, APT, ONLINE, inspect.getsource(_build)], sort_keys=True
     )
     return f"{layer.name}-{hashlib.sha256(content.encode()).hexdigest()[:12]}"
 

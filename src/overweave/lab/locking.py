@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from .shell import HELD
+from .shell import INHERITED_LOCKS
 
 
 @contextmanager
@@ -21,23 +21,23 @@ def locked(path: Path, *, keep: bool = False) -> Iterator[int]:
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         fcntl.flock(descriptor, fcntl.LOCK_EX)
-        if _still_names(path, descriptor):
+        if _is_same_file(path, descriptor):
             break
         os.close(descriptor)
     if keep:
-        HELD.add(descriptor)
+        INHERITED_LOCKS.add(descriptor)
     try:
         yield descriptor
     finally:
-        HELD.discard(descriptor)
+        INHERITED_LOCKS.discard(descriptor)
         # A kept file may still be held by a program, and nobody could wait for a deleted file.
         if not keep:
             path.unlink(missing_ok=True)
         os.close(descriptor)
 
 
-def _still_names(path: Path, descriptor: int) -> bool:
-    """Whether the path still leads to the locked file: its last holder may have removed it."""
+def _is_same_file(path: Path, descriptor: int) -> bool:
+    """Return whether the path still leads to the locked file: its last holder may have removed it."""
     try:
         return os.path.samestat(path.stat(), os.fstat(descriptor))
     except FileNotFoundError:

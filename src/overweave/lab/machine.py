@@ -17,11 +17,11 @@ from overweave.core.frozen import frozen
 
 from .locking import locked
 from .shell import run
-from .spec import SPEC
+from .spec import SPEC_FILE
 
 # With the defaults, 25 hosts overflow the neighbour table (random pairs fail) and use up the inotify
 # instances (services fail silently). The order matters: a threshold may not exceed the one above it.
-WANTED: Mapping[str, int] = {
+MIN_KERNEL_LIMITS: Mapping[str, int] = {
     "fs/inotify/max_user_instances": 8192,
     "fs/inotify/max_user_watches": 524288,
     "net/ipv4/neigh/default/gc_thresh3": 65536,
@@ -33,7 +33,10 @@ WANTED: Mapping[str, int] = {
 }
 
 
-class _Record(TypedDict):
+class _MachineRecord(TypedDict):
+    """The state that all labs share: their folders, the old and new value of each raised limit, and whether
+    /run/netns existed before the first lab."""
+
     labs: list[str]
     limits: dict[str, dict[str, int]]
     netns: bool
@@ -41,22 +44,25 @@ class _Record(TypedDict):
 
 @frozen
 class Machine:
-    """``limits`` and ``netns`` are the kernel's folders. ``shared`` is for labs of all state folders, and is
-    gone after a reboot, like the changed limits."""
+    """The machine-wide settings that labs change and restore.
+
+    ``limits`` and ``netns`` are the kernel's folders. ``shared`` holds the record for the labs of all state
+    folders, and is gone after a reboot, like the changed limits.
+    """
 
     limits: Path = Path("/proc/sys")
     netns: Path = Path("/run/netns")
     shared: Path = Path("/run/overweave-lab")
 
-    def enter(self, lab: Path) -> None:
+    def register_lab(self, lab: Path) -> None:
         """Prepare the machine for the lab in the folder ``lab``.
 
         Raises limits that are too low for a lab, and records the old values first.
         """
         with locked(self.shared / "lock"):
-            record = self._read()
-            record["labs"] = sorted({*_living(record), str(lab)})
-            for name, wanted in WANTED.items():
+            record = self._read_record()
+            record["labs"] = sorted({*_list_existing_labs(record), str(lab)})
+            for name, wanted in MIN_KERNEL_LIMITS.items():
                 path = self.limits / name
                 if path.exists() and int(path.read_text()) < wanted:
                     record["limits"][name] = {"was": int(path.read_text()), "set": wanted}
@@ -66,10 +72,11 @@ class Machine:
                     (self.limits / name).write_text(str(values["set"]))
 
     def leave(self, lab: Path) -> None:
-        """Restore everything if ``lab`` was the last one, except what somebody else has changed since."""
+        """Unregister a lab. If it was the last, restore the machine's settings, except those that somebody
+        else has changed since."""
         with locked(self.shared / "lock"):
-            record = self._read()
-            record["labs"] = [other for other in _living(record) if other != str(lab)]
+            record = self._read_record()
+            record["labs"] = [other for other in _list_existing_labs(record) if other != str(lab)]
             if record["labs"]:
                 write_atomically(self.shared / "record.json", json.dumps(record, indent=2) + "\n")
                 return
@@ -84,13 +91,13 @@ class Machine:
         with suppress(OSError):
             self.shared.rmdir()
 
-    def _read(self) -> _Record:
+    def _read_record(self) -> _MachineRecord:
         try:
-            record: _Record = json.loads((self.shared / "record.json").read_text())
+            record: _MachineRecord = json.loads((self.shared / "record.json").read_text())
         except FileNotFoundError:
             return {"labs": [], "limits": {}, "netns": self.netns.exists()}
         return record
 
 
-def _living(record: _Record) -> list[str]:
-    return [lab for lab in record["labs"] if Path(lab, SPEC).exists()]
+def _list_existing_labs(record: _MachineRecord) -> list[str]:
+    return [lab for lab in record["labs"] if Path(lab, SPEC_FILE).exists()]

@@ -13,7 +13,7 @@ from .shell import ENVIRONMENT
 from .waiting import wait_for
 
 # Standard input is the lab's lock: `lab.down` waits for it until this process is recorded.
-START = """\
+START_SCRIPT = """\
 set -eu
 record=$1
 shift
@@ -24,9 +24,9 @@ exec "$@"
 """
 
 
-def start(
+def start_detached(
     record: Path,
-    words: tuple[str, ...],
+    argv: tuple[str, ...],
     *,
     log: Path,
     lock: int,
@@ -40,7 +40,7 @@ def start(
     record.unlink(missing_ok=True)
     with log.open("ab") as output:
         subprocess.run(
-            ("setsid", "--fork", "sh", "-c", START, "sh", str(record), *words),
+            ("setsid", "--fork", "sh", "-c", START_SCRIPT, "sh", str(record), *argv),
             stdin=lock,
             stdout=output,
             stderr=output,
@@ -51,16 +51,16 @@ def start(
     wait_for(record.exists, 30, f"the record {record} of a new process")
 
 
-def living(record: Path) -> int:
-    """The pid in ``record`` if that very process still runs, else 0. The start time tells it from a later
-    process with the same pid."""
+def read_live_pid(record: Path) -> int:
+    """Return the pid in ``record`` if that process still runs, else 0. The start time distinguishes it from a
+    later process with the same pid."""
     try:
-        pid, begun = record.read_text().split()
+        pid, start_time = record.read_text().split()
         # The name in parentheses may contain any characters.
         state, *fields = Path("/proc", pid, "stat").read_text().rpartition(")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
         return 0
-    return int(pid) if fields[18] == begun and state not in "ZX" else 0
+    return int(pid) if fields[18] == start_time and state not in "ZX" else 0
 
 
 def kill(pid: int) -> None:

@@ -8,24 +8,26 @@ from math import lcm
 from overweave.core.errors import UsageError
 
 SYSTEMS = ("debian", "ubuntu", "rhel")
-"""A host has one of these. Without a profile it is like the first."""
+"""The distribution profiles, of which a host has one. The first is the default."""
 
-NAMES = (*SYSTEMS, "cloud", "fresh")
+PROFILE_NAMES = (*SYSTEMS, "cloud", "fresh")
 
-ENGINE = "28"
-"""Only this engine's suite of Debian packages all the programs of the profiles."""
+PROFILE_ENGINE = "28"
+"""The only engine whose Debian suite has packages for all the programs that the profiles need."""
 
-ON_DISK = frozenset({"ubuntu", "rhel", "fresh"})
-"""The profiles that change a host's programs, and so need `ENGINE`."""
+DISK_PROFILES = frozenset({"ubuntu", "rhel", "fresh"})
+"""The profiles that change a host's programs, and so need `PROFILE_ENGINE`."""
 
 
-def parse(text: str) -> frozenset[str]:
-    """The profiles of one host, from ``ubuntu+cloud``. Raises `UsageError` unless a host can have them."""
+def parse_profiles(text: str) -> frozenset[str]:
+    """Parse one host's profiles from text such as ``ubuntu+cloud``. Raises `UsageError` for unknown or
+    conflicting profiles."""
     names = frozenset(name.strip() for name in text.split("+"))
-    if unknown := sorted(names - {*NAMES}):
+    if unknown := sorted(names - {*PROFILE_NAMES}):
         raise UsageError(
             f"there is no profile '{unknown[0]}' for lab hosts",
-            hint=f"choose from {', '.join(NAMES)}; join those of one host with +, as in ubuntu+cloud,rhel",
+            hint=f"choose from {', '.join(PROFILE_NAMES)}; join those of one host with +, "
+            "as in ubuntu+cloud,rhel",
         )
     if len(systems := [name for name in SYSTEMS if name in names]) > 1:
         raise UsageError(
@@ -35,17 +37,21 @@ def parse(text: str) -> frozenset[str]:
     return names - {"debian"}
 
 
-def spell(profiles: frozenset[str]) -> str:
-    """The one spelling that `parse` reads as these profiles."""
-    return "+".join(name for name in NAMES if name in profiles) or "debian"
+def format_profiles(profiles: frozenset[str]) -> str:
+    """Return the canonical text for these profiles, which `parse_profiles` reads back."""
+    return "+".join(name for name in PROFILE_NAMES if name in profiles) or "debian"
 
 
 def check_engines(like: Sequence[str], engines: Sequence[str]) -> None:
-    """Raises `UsageError` if any host that the lab may get would have a profile that its engine lacks."""
-    for turn in range(lcm(len(like), len(engines))):
-        needs, engine = parse(like[turn % len(like)]) & ON_DISK, engines[turn % len(engines)]
-        if needs and engine != ENGINE:
+    """Check that every host that the lab may get has an engine that supports its profiles. Raises
+    `UsageError` otherwise."""
+    for index in range(lcm(len(like), len(engines))):
+        disk_profiles, engine = (
+            parse_profiles(like[index % len(like)]) & DISK_PROFILES,
+            engines[index % len(engines)],
+        )
+        if disk_profiles and engine != PROFILE_ENGINE:
             raise UsageError(
-                f"host{turn + 1} can't be like {spell(needs)} with the engine {engine}",
-                hint=f"leave --engine out, or give that host the engine {ENGINE}",
+                f"host{index + 1} can't be like {format_profiles(disk_profiles)} with the engine {engine}",
+                hint=f"leave --engine out, or give that host the engine {PROFILE_ENGINE}",
             )

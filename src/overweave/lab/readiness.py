@@ -12,14 +12,14 @@ from overweave.core.errors import DeadlineExceeded, LabUnavailable, OverweaveErr
 
 from . import profiles
 from .host import LabHost
-from .waiting import ANEW, wait_for
+from .waiting import RECREATE_LAB_HINT, wait_for
 
 BOOT_SECONDS = 120
-"""How long one host may take. Every host adds two seconds, because they share the processors."""
+"""The boot timeout for a single host. Every host adds two seconds, because they share the processors."""
 
 
 @dataclass
-class Banner:
+class BannerProbe:
     """Checks whether a server answers, over a single connection that stays open until it does.
 
     Abandoned connections would slow down a slow host even more.
@@ -31,11 +31,11 @@ class Banner:
     expects: bytes
     _socket: socket.socket | None = None
 
-    def answered(self) -> bool:
-        """Check without waiting."""
+    def has_answered(self) -> bool:
+        """Return whether the server has sent the expected answer, without blocking."""
         try:
             if self._socket is None:
-                self._socket = self._open()
+                self._socket = self._connect()
             answer = self._socket.recv(256)
         except BlockingIOError:
             return False
@@ -49,16 +49,16 @@ class Banner:
             self._socket.close()
         self._socket = None
 
-    def _open(self) -> socket.socket:
-        fresh = socket.socket(self.family)
-        fresh.setblocking(False)
-        outcome = fresh.connect_ex(self.address())
-        if outcome not in (0, errno.EINPROGRESS):
-            fresh.close()
-            raise OSError(outcome, "no connection")
+    def _connect(self) -> socket.socket:
+        connection = socket.socket(self.family)
+        connection.setblocking(False)
+        error_number = connection.connect_ex(self.address())
+        if error_number not in (0, errno.EINPROGRESS):
+            connection.close()
+            raise OSError(error_number, "no connection")
         if self.request:
-            fresh.send(self.request)
-        return fresh
+            connection.send(self.request)
+        return connection
 
 
 class BootingHost:
@@ -68,8 +68,8 @@ class BootingHost:
         self.host = host
         self.greeted = False
         self.has_engine: bool | None = None
-        self._sshd = Banner(socket.AF_INET, lambda: (host.address, 22), b"", b"SSH-")
-        self._engine = Banner(
+        self._sshd = BannerProbe(socket.AF_INET, lambda: (host.address, 22), b"", b"SSH-")
+        self._engine = BannerProbe(
             socket.AF_UNIX,
             lambda: f"/proc/{host.pid}/root/run/docker.sock",
             b"GET /_ping HTTP/1.0\r\n\r\n",
@@ -77,24 +77,25 @@ class BootingHost:
         )
 
     def up(self) -> bool:
-        """Check without waiting. Raises `LabUnavailable` if the host has ended."""
+        """Return whether sshd answers and the engine, if the host has one, is active. Does not wait. Raises
+        `LabUnavailable` if the host has exited."""
         if self.host.failed:
             raise LabUnavailable(
                 f"the host ended while it was booting; the end of its log:\n{self.host.log()}",
                 host=self.host.name,
-                hint=ANEW,
+                hint=RECREATE_LAB_HINT,
             )
-        self.greeted = self.greeted or self._sshd.answered()
+        self.greeted = self.greeted or self._sshd.has_answered()
         if not self.greeted:
             return False
         try:
             if self.has_engine is None:
-                self.has_engine = "fresh" not in self.host.like or self._engine_is("enabled")
-            return not self.has_engine or (self._engine.answered() and self._engine_is("active"))
+                self.has_engine = "fresh" not in self.host.profiles or self._is_engine_in_state("enabled")
+            return not self.has_engine or (self._engine.has_answered() and self._is_engine_in_state("active"))
         except OverweaveError:
             return False
 
-    def _engine_is(self, state: str) -> bool:
+    def _is_engine_in_state(self, state: str) -> bool:
         return self.host.run(("systemctl", f"is-{state}", "--quiet", "docker.service")).ok
 
     def close(self) -> None:
@@ -108,37 +109,42 @@ def wait_until_up(hosts: Sequence[LabHost], progress: Callable[[str], None]) -> 
     Raises `DeadlineExceeded` with the first host that isn't ready and the end of its journal, and
     `LabUnavailable` as soon as a host fails to boot.
     """
-    begin = monotonic()
+    started_at = monotonic()
     seconds = BOOT_SECONDS + 2 * len(hosts)
     booting = [BootingHost(host) for host in hosts]
-    missing = list(booting)
-    greeted: dict[str, float] = {}
+    pending = list(booting)
+    ssh_seconds: dict[str, float] = {}
 
-    def all_up() -> bool:
-        for one in list(missing):
-            up, host = one.up(), one.host
-            if one.greeted:
-                greeted.setdefault(host.name, monotonic() - begin)
+    def poll_pending_hosts() -> bool:
+        """Report the hosts that have just come up, and return whether all are up."""
+        for booting_host in list(pending):
+            up, host = booting_host.up(), booting_host.host
+            if booting_host.greeted:
+                ssh_seconds.setdefault(host.name, monotonic() - started_at)
             if up:
-                missing.remove(one)
-                engine = f"engine after {monotonic() - begin:.1f} s" if one.has_engine else "no engine"
-                kind = profiles.spell(host.like) if host.like else host.engine
+                pending.remove(booting_host)
+                engine = (
+                    f"engine after {monotonic() - started_at:.1f} s"
+                    if booting_host.has_engine
+                    else "no engine"
+                )
+                kind = profiles.format_profiles(host.profiles) if host.profiles else host.engine
                 progress(
                     f"{host.name} ({host.address}, {kind}) is up: "
-                    f"ssh after {greeted[host.name]:.1f} s, {engine}"
+                    f"ssh after {ssh_seconds[host.name]:.1f} s, {engine}"
                 )
-        return not missing
+        return not pending
 
     try:
-        wait_for(all_up, seconds, "ssh and an active engine")
+        wait_for(poll_pending_hosts, seconds, "ssh and an active engine")
     except DeadlineExceeded as error:
-        first = missing[0]
-        what = "the engine is not active" if first.greeted else "the host does not answer ssh"
+        first = pending[0]
+        problem = "the engine is not active" if first.greeted else "the host does not answer ssh"
         raise DeadlineExceeded(
-            f"{what} after {seconds:g} s; the end of its log:\n{first.host.log()}",
+            f"{problem} after {seconds:g} s; the end of its log:\n{first.host.log()}",
             host=first.host.name,
-            hint=ANEW,
+            hint=RECREATE_LAB_HINT,
         ) from error
     finally:
-        for one in booting:
-            one.close()
+        for booting_host in booting:
+            booting_host.close()

@@ -18,13 +18,13 @@ PACKAGES = (
 )
 
 # Older suites have only the first Compose, in Python.
-COMPOSE = ("docker-cli", "docker-compose")
+COMPOSE_PACKAGES = ("docker-cli", "docker-compose")
 
 # One suite is enough to test them.
-FIREWALLS = ("ufw", "firewalld")
+FIREWALL_PACKAGES = ("ufw", "firewalld")
 
 # Lab hosts need no console logins and no updates, and every unit costs boot time on every host.
-MASKED = (
+MASKED_UNITS = (
     *("apt-daily.timer", "apt-daily-upgrade.timer", "e2scrub_all.timer", "e2scrub_reap.service"),
     *(
         "fstrim.timer",
@@ -43,7 +43,7 @@ MASKED = (
 )
 
 # systemd runs all of these whenever it reads its units, and here they find nothing.
-GENERATORS = (
+MASKED_GENERATORS = (
     *("bless-boot", "cryptsetup", "debug", "fstab", "getty", "gpt-auto", "hibernate-resume", "rc-local"),
     *("run", "system-update", "sysv", "veritysetup"),
 )
@@ -73,7 +73,7 @@ for controller in /sys/fs/cgroup/*/; do
 done
 """
 
-SSHD = """\
+SSHD_CONFIG = """\
 HostKey /etc/ssh/ssh_host_ed25519_key
 AuthorizedKeysFile .ssh/authorized_keys /etc/ssh/lab_authorized_keys
 PasswordAuthentication no
@@ -81,7 +81,7 @@ PrintMotd no
 """
 
 # A host has only Docker's firewall rules until a test starts one of these. etcd runs in a container.
-CUSTOMIZE = f"""\
+CUSTOMIZE_SCRIPT = f"""\
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 for user in ops nosudo pwops; do
     useradd --create-home --shell /bin/bash "$user"
@@ -99,9 +99,9 @@ systemctl enable docker.service containerd.service ssh.service
 for service in nftables ufw firewalld etcd; do
     [ ! -e "/lib/systemd/system/$service.service" ] || systemctl disable "$service"
 done
-systemctl mask {" ".join(MASKED)}
+systemctl mask {" ".join(MASKED_UNITS)}
 mkdir -p /etc/systemd/system-generators
-for name in {" ".join(GENERATORS)}; do
+for name in {" ".join(MASKED_GENERATORS)}; do
     ln -s /dev/null "/etc/systemd/system-generators/systemd-$name-generator"
 done
 rm -f /etc/update-motd.d/*
@@ -111,9 +111,12 @@ ln -s ../lab-cgroups.service /etc/systemd/system/multi-user.target.wants/lab-cgr
 
 @frozen
 class Recipe:
-    """``suite`` and ``packages`` are Debian's. ``customize`` is a shell script that runs in the image, and
+    """The content of a lab host's image.
+
+    ``suite`` and ``packages`` are Debian's. ``customize`` is a shell script that runs in the image, and
     ``files`` maps a path in the image to (mode, text). ``unified``: its systemd supports only version 2 of
-    control groups."""
+    control groups.
+    """
 
     suite: str
     packages: tuple[str, ...]
@@ -125,32 +128,36 @@ class Recipe:
 _FILES: Mapping[str, tuple[int, str]] = {
     "/etc/systemd/system/lab-cgroups.service": (0o644, CGROUPS_UNIT),
     "/usr/local/lib/lab-cgroups": (0o755, CGROUPS_SCRIPT),
-    "/etc/ssh/sshd_config.d/lab.conf": (0o644, SSHD),
+    "/etc/ssh/sshd_config.d/lab.conf": (0o644, SSHD_CONFIG),
     "/etc/sudoers.d/ops": (0o440, "ops ALL=(ALL:ALL) NOPASSWD: ALL\n"),
     "/etc/systemd/journald.conf.d/lab.conf": (0o644, "[Journal]\nSystemMaxUse=32M\n"),
 }
 
 RECIPES: Mapping[str, Recipe] = {
     # The client's package includes the server program, but no service that would start.
-    "20.10-consul": Recipe("bullseye", (*PACKAGES, *FIREWALLS, "consul", "redis-tools"), CUSTOMIZE, _FILES),
-    "20.10-etcd": Recipe("bookworm", (*PACKAGES, "etcd-server", "etcd-client"), CUSTOMIZE, _FILES),
-    "26": Recipe("trixie", (*PACKAGES, *COMPOSE), CUSTOMIZE, _FILES, unified=True),
+    "20.10-consul": Recipe(
+        "bullseye", (*PACKAGES, *FIREWALL_PACKAGES, "consul", "redis-tools"), CUSTOMIZE_SCRIPT, _FILES
+    ),
+    "20.10-etcd": Recipe("bookworm", (*PACKAGES, "etcd-server", "etcd-client"), CUSTOMIZE_SCRIPT, _FILES),
+    "26": Recipe("trixie", (*PACKAGES, *COMPOSE_PACKAGES), CUSTOMIZE_SCRIPT, _FILES, unified=True),
     # From a Debian that is not released yet, so its Docker version will change.
-    "28": Recipe("forky", (*PACKAGES, "docker.io=28.*", *COMPOSE), CUSTOMIZE, _FILES, unified=True),
+    "28": Recipe(
+        "forky", (*PACKAGES, "docker.io=28.*", *COMPOSE_PACKAGES), CUSTOMIZE_SCRIPT, _FILES, unified=True
+    ),
 }
 """The kinds of lab hosts, by engine: its version, and the best store that it can use."""
 
-DEFAULT = "20.10-consul"
+DEFAULT_ENGINE = "20.10-consul"
 
 
-def store(engines: Sequence[str]) -> str:
-    """The kind of store that all these engines can use, preferably Consul. If there is none, the inventory
-    names one that some of them can use."""
+def choose_store_kind(engines: Sequence[str]) -> str:
+    """Return the kind of store that all these engines can use, preferably Consul. If there is none, return a
+    kind that some of them can use."""
     return "etcd" if "20.10-etcd" in engines and not {"26", "28"} & {*engines} else "consul"
 
 
-def recipe(engine: str) -> Recipe:
-    """Raises `UsageError` for an engine without a recipe."""
+def get_recipe(engine: str) -> Recipe:
+    """Return an engine's recipe. Raises `UsageError` for an unknown engine."""
     if engine not in RECIPES:
         raise UsageError(
             f"there is no engine '{engine}' for lab hosts",

@@ -26,11 +26,11 @@ PACKAGES: Mapping[str, str] = {
 """Programs, and the Debian packages that have them."""
 
 BUILD_PACKAGES: Mapping[str, str] = {"mmdebstrap": "mmdebstrap", "chroot": "coreutils"}
-"""Needed only until the image is in the cache."""
+"""The programs, with their packages, that are needed only until the image is in the cache."""
 
 DEBIAN_KEYS = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
 
-FEATURES: Mapping[str, str] = {
+KERNEL_FEATURE_TESTS: Mapping[str, str] = {
     "network namespaces": "true",
     "bridge": "ip link add t0 type bridge",
     "veth": "ip link add t0 type veth peer name t1",
@@ -45,8 +45,8 @@ behind."""
 
 
 CAPABILITIES: Mapping[str, int] = {"CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
-"""Those that root usually lacks in a container, with their bits."""
-LEAVE_CONTAINER = "run the command on a real or virtual machine, or in a container with --privileged"
+"""The capabilities that root usually lacks in a container, with their bit numbers."""
+LEAVE_CONTAINER_HINT = "run the command on a real or virtual machine, or in a container with --privileged"
 
 
 class Privilege(NamedTuple):
@@ -64,47 +64,47 @@ def find_missing_privilege() -> Privilege | None:
         return Privilege("root's rights", "run the command as root")
     effective = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
     if missing := [name for name, bit in CAPABILITIES.items() if not effective >> bit & 1]:
-        return Privilege(" and ".join(missing), LEAVE_CONTAINER)
+        return Privilege(" and ".join(missing), LEAVE_CONTAINER_HINT)
     # seccomp or AppArmor may forbid what the capabilities allow.
-    if shutil.which("unshare") and not _works("true"):
-        return Privilege("the permission to create namespaces", LEAVE_CONTAINER)
+    if shutil.which("unshare") and not _succeeds_in_namespace("true"):
+        return Privilege("the permission to create namespaces", LEAVE_CONTAINER_HINT)
     return None
 
 
 def list_missing_features() -> list[str]:
-    return [name for name, test in FEATURES.items() if not _works(test)]
+    return [name for name, test in KERNEL_FEATURE_TESTS.items() if not _succeeds_in_namespace(test)]
 
 
-def check(*, building: bool) -> None:
-    """Raises `LabUnavailable` with everything that this machine lacks.
+def check_lab_requirements(*, building: bool) -> None:
+    """Check that this machine can run a lab, and raise `LabUnavailable` with everything that it lacks.
 
-    ``building``: an image has to be built, which needs more programs.
+    ``building`` says that an image has to be built, which needs more programs.
     """
     programs = {**PACKAGES, **(BUILD_PACKAGES if building else {})}
-    packages = missing_packages(programs, lambda program: shutil.which(program) is not None)
+    packages = list_missing_packages(programs, lambda program: shutil.which(program) is not None)
     if building and not DEBIAN_KEYS.exists():
         packages.append("debian-archive-keyring")
-    root = os.geteuid() == 0
-    if root and (missing := find_missing_privilege()):
+    is_root = os.geteuid() == 0
+    if is_root and (missing := find_missing_privilege()):
         raise LabUnavailable(f"this machine can't run a lab: it lacks {missing.name}", hint=missing.remedy)
-    features = [] if packages or not root else list_missing_features()
-    if not root or packages or features:
-        raise explain(root=root, packages=packages, features=features)
+    features = [] if packages or not is_root else list_missing_features()
+    if not is_root or packages or features:
+        raise make_requirements_error(root=is_root, packages=packages, features=features)
 
 
-def missing_packages(programs: Mapping[str, str], installed: Callable[[str], bool]) -> list[str]:
-    """The packages of all ``programs`` that are not installed, sorted by name."""
-    return sorted({package for program, package in programs.items() if not installed(program)})
+def list_missing_packages(programs: Mapping[str, str], is_installed: Callable[[str], bool]) -> list[str]:
+    """Return the packages of all ``programs`` that are not installed, sorted by name."""
+    return sorted({package for program, package in programs.items() if not is_installed(program)})
 
 
-def explain(
+def make_requirements_error(
     *,
     root: bool,
     packages: Iterable[str] = (),
     features: Iterable[str] = (),
     purpose: str = "run a lab",
 ) -> LabUnavailable:
-    """The error for a machine that lacks something for a ``purpose``."""
+    """Return the error that lists what this machine lacks for a ``purpose``."""
     lacks = []
     hints = []
     if packages := list(packages):
@@ -121,5 +121,5 @@ def explain(
     )
 
 
-def _works(test: str) -> bool:
-    return run("unshare", "--net", "--mount", "sh", "-c", test).ok
+def _succeeds_in_namespace(script: str) -> bool:
+    return run("unshare", "--net", "--mount", "sh", "-c", script).ok

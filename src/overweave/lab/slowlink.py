@@ -23,7 +23,7 @@ ETH_P_ALL = 3
 PACKET_OUTGOING = 4
 TUNSETIFF = 0x400454CA
 IFF_TAP_NO_HEADER = 0x0002 | 0x1000
-FRAME = 65536
+MAX_FRAME_BYTES = 65536
 
 
 def main(cable_name: str, plug_name: str, loss_percent: float, delay_ms: float) -> None:
@@ -38,13 +38,13 @@ def main(cable_name: str, plug_name: str, loss_percent: float, delay_ms: float) 
         wait = max(held[0][0] - monotonic(), 0) if held else None
         readable, _, _ = select.select([cable.fileno(), plug], [], [], wait)
         if cable.fileno() in readable:
-            frame, origin = cable.recvfrom(FRAME)
+            frame, origin = cable.recvfrom(MAX_FRAME_BYTES)
             lost = random.random() * 100 < loss_percent  # noqa: S311 - dice, not secrets
             if origin[2] != PACKET_OUTGOING and not lost:
                 held.append((monotonic() + delay_ms / 1000, frame))
         # A frame that can't be sent is lost, as on any cable.
         if plug in readable:
-            frame = os.read(plug, FRAME)
+            frame = os.read(plug, MAX_FRAME_BYTES)
             with suppress(OSError):
                 cable.send(frame)
         while held and held[0][0] <= monotonic():

@@ -14,42 +14,42 @@ from overweave.core.files import write_atomically
 from overweave.core.frozen import frozen
 
 from . import profiles
-from .recipe import DEFAULT
+from .recipe import DEFAULT_ENGINE
 
-SPEC = "lab.json"
+SPEC_FILE = "lab.json"
 """The file that makes a folder a lab."""
 
-VERSION = 4
-"""The format of that file. Version 1 had no number, and a single image for all hosts, with Debian 11. Version
-2 had no hosts behind routers, and version 3 no profiles: each is still written for the labs that it can
-describe."""
+SPEC_VERSION = 4
+"""The format version of lab.json. Version 1 had no number, and a single image for all hosts, with Debian 11.
+Version 2 had no hosts behind routers, and version 3 no profiles: each of these two is still written for the
+labs that it can describe."""
 
-FIRST_ADDRESS = 11
+FIRST_HOST_OFFSET = 11
 """The offset of host1 in the subnet. This machine has offset 1."""
 
-HOMES = (IPv4Network("192.168.1.0/24"), IPv4Network("172.31.1.0/24"))
+HOME_SUBNETS = (IPv4Network("192.168.1.0/24"), IPv4Network("172.31.1.0/24"))
 """The subnets for the inner side of routers. All routers of a lab have the same one, as in many homes."""
 
-CLOUDS = (IPv4Network("10.128.0.0/14"), IPv4Network("172.24.0.0/14"))
+CLOUD_RANGES = (IPv4Network("10.128.0.0/14"), IPv4Network("172.24.0.0/14"))
 """The ranges for the private addresses of cloud hosts, with a /24 for each."""
 
 
-def state_root() -> Path:
-    """Where labs are kept: ``OVERWEAVE_LAB_STATE``, else /var/lib/overweave/lab."""
-    return _root("OVERWEAVE_LAB_STATE", "/var/lib/overweave/lab")
+def get_state_root() -> Path:
+    """Return the folder of all labs: ``OVERWEAVE_LAB_STATE``, else /var/lib/overweave/lab."""
+    return _read_path_variable("OVERWEAVE_LAB_STATE", "/var/lib/overweave/lab")
 
 
 def cache_root() -> Path:
-    """Where images are kept: ``OVERWEAVE_LAB_CACHE``, else /var/cache/overweave/lab."""
-    return _root("OVERWEAVE_LAB_CACHE", "/var/cache/overweave/lab")
+    """Return the folder of all images: ``OVERWEAVE_LAB_CACHE``, else /var/cache/overweave/lab."""
+    return _read_path_variable("OVERWEAVE_LAB_CACHE", "/var/cache/overweave/lab")
 
 
-def box_root() -> Path:
-    """Where Vagrant boxes are kept: ``OVERWEAVE_BOX_CACHE``, else /var/cache/overweave/boxes."""
-    return _root("OVERWEAVE_BOX_CACHE", "/var/cache/overweave/boxes")
+def get_box_root() -> Path:
+    """Return the folder of all Vagrant boxes: ``OVERWEAVE_BOX_CACHE``, else /var/cache/overweave/boxes."""
+    return _read_path_variable("OVERWEAVE_BOX_CACHE", "/var/cache/overweave/boxes")
 
 
-def _root(variable: str, default: str) -> Path:
+def _read_path_variable(variable: str, default: str) -> Path:
     path = os.environ.get(variable) or default
     if not re.fullmatch(r"/[A-Za-z0-9/._-]+", path):
         raise UsageError(
@@ -59,8 +59,9 @@ def _root(variable: str, default: str) -> Path:
     return Path(path)
 
 
-def check_name(name: str) -> str:
-    """Raises `UsageError` unless ``name`` fits into a network interface's 15 characters."""
+def check_lab_name(name: str) -> str:
+    """Return ``name`` if it is valid for a lab, else raise `UsageError`. It must fit into a network
+    interface's 15 characters."""
     if not re.fullmatch(r"[a-z][a-z0-9]{0,7}", name):
         raise UsageError(
             f"'{name}' can't be the name of a lab",
@@ -70,12 +71,12 @@ def check_name(name: str) -> str:
     return name
 
 
-def lock_file(name: str) -> Path:
-    return state_root() / f"{name}.lock"
+def get_lock_path(name: str) -> Path:
+    return get_state_root() / f"{name}.lock"
 
 
 def parse_subnet(text: str) -> IPv4Network:
-    """Raises `UsageError` unless ``text`` is an IPv4 range in CIDR form."""
+    """Parse an IPv4 range in CIDR form. Raises `UsageError` for any other text."""
     try:
         return IPv4Network(text)
     except ValueError as error:
@@ -85,10 +86,13 @@ def parse_subnet(text: str) -> IPv4Network:
 
 
 @frozen
-class Spec:
-    """The hosts take the ``engines`` in turn. ``images`` are the folders of their images in the cache, and
+class LabSpec:
+    """The saved description of a lab, from which all its names and addresses are derived.
+
+    The hosts take the ``engines`` in turn. ``images`` are the folders of their images in the cache, and
     ``cgroups`` the lab's folders in this machine's control groups. ``behind_nat``: the numbers of the hosts
-    that have a router of their own. The hosts take the ``profiles`` in turn, too; see `like`."""
+    that have a router of their own. The hosts take the ``profiles`` in turn, too; see `get_profiles`.
+    """
 
     name: str
     engines: tuple[str, ...]
@@ -113,20 +117,21 @@ class Spec:
 
     @property
     def room(self) -> int:
-        """The most hosts that the lab can have."""
-        return min(self.network.num_addresses - FIRST_ADDRESS - 1, 999)
+        """The maximum number of hosts that the lab can have."""
+        return min(self.network.num_addresses - FIRST_HOST_OFFSET - 1, 999)
 
     @property
     def folder(self) -> Path:
-        return state_root() / self.name
+        return get_state_root() / self.name
 
     @property
     def lock(self) -> Path:
         """The lock file for changes to the lab. It exists as long as the lab."""
-        return lock_file(self.name)
+        return get_lock_path(self.name)
 
     @property
     def bridge(self) -> str:
+        """The name of the lab's bridge interface."""
         return f"owbr-{self.name}"
 
     @property
@@ -135,87 +140,95 @@ class Spec:
         return self.network[1]
 
     @property
-    def numbers(self) -> range:
+    def host_numbers(self) -> range:
+        """The numbers of the hosts, starting at 1."""
         return range(1, self.count + 1)
 
     def address(self, number: int) -> IPv4Address:
-        """The address at which this machine and the other hosts reach a host: its own, or its router's."""
-        return self.network[FIRST_ADDRESS + number - 1]
+        """Return the address at which this machine and the other hosts reach a host: its own, or its
+        router's."""
+        return self.network[FIRST_HOST_OFFSET + number - 1]
 
     @property
     def home(self) -> IPv4Network:
         """The subnet between a router and its host. The router has the first address, the host the second."""
-        return next(home for home in HOMES if not home.overlaps(self.network))
+        return next(home for home in HOME_SUBNETS if not home.overlaps(self.network))
 
     @property
-    def cloud(self) -> IPv4Network:
-        return next(cloud for cloud in CLOUDS if not cloud.overlaps(self.network))
+    def cloud_range(self) -> IPv4Network:
+        """The range for the private addresses of cloud hosts."""
+        return next(cloud for cloud in CLOUD_RANGES if not cloud.overlaps(self.network))
 
-    def in_cloud(self, number: int) -> bool:
-        """Whether a host has the network of the profile ``cloud``. ``behind_nat`` goes first."""
-        return "cloud" in self.like(number) and number not in self.behind_nat
+    def is_cloud_host(self, number: int) -> bool:
+        """Return whether a host has the network of the profile ``cloud``. ``behind_nat`` takes precedence."""
+        return "cloud" in self.get_profiles(number) and number not in self.behind_nat
 
-    def own_address(self, number: int) -> IPv4Address:
-        """The address of a host's eth0."""
-        if self.in_cloud(number):
-            return self.cloud[256 * number + 2]
+    def get_eth0_address(self, number: int) -> IPv4Address:
+        """Return the address of a host's eth0."""
+        if self.is_cloud_host(number):
+            return self.cloud_range[256 * number + 2]
         return self.home[2] if number in self.behind_nat else self.address(number)
 
     def engine(self, number: int) -> str:
+        """Return the name of a host's engine."""
         return self.engines[(number - 1) % len(self.engines)]
 
-    def like(self, number: int) -> frozenset[str]:
-        """The profiles of a host, such as ``ubuntu`` and ``cloud``. A plain Debian host has none."""
-        turns = self.profiles or ("debian",)
-        return profiles.parse(turns[(number - 1) % len(turns)])
+    def get_profiles(self, number: int) -> frozenset[str]:
+        """Return a host's profiles, such as ``ubuntu`` and ``cloud``. A plain Debian host has none."""
+        rotation = self.profiles or ("debian",)
+        return profiles.parse_profiles(rotation[(number - 1) % len(rotation)])
 
     def image(self, number: int) -> Path:
-        """The folder of a host's image."""
+        """Return the folder of a host's image."""
         return Path(self.images[(number - 1) % len(self.images)])
 
-    def veth(self, number: int) -> str:
-        """This machine's end of a host's cable."""
+    def get_veth_name(self, number: int) -> str:
+        """Return the name of this machine's end of a host's veth pair."""
         return f"ow-{self.name}-{number}"
 
     def plug(self, number: int) -> str:
-        """The interface that replaces the cable at the bridge while it is slow."""
+        """Return the name of the TAP interface that replaces a host's veth on the bridge while its link is
+        slowed down."""
         return f"os-{self.name}-{number}"
 
-    def namespace(self, number: int) -> str:
+    def get_host_namespace(self, number: int) -> str:
+        """Return the name of a host's network namespace."""
         return f"overweave-{self.name}-host{number}"
 
-    def router(self, number: int) -> str:
-        """The network namespace of the router in front of a host."""
+    def get_router_namespace(self, number: int) -> str:
+        """Return the name of the network namespace of the router in front of a host."""
         return f"overweave-{self.name}-router{number}"
 
     def save(self) -> None:
-        fields = {"version": VERSION, **asdict(self)}
+        """Write lab.json, leaving out the newer fields that the lab does not use."""
+        fields = {"version": SPEC_VERSION, **asdict(self)}
         for newest in ("profiles", "behind_nat"):
             if fields[newest]:
                 break
             del fields[newest]
             fields["version"] -= 1
         text = json.dumps(fields, indent=2)
-        write_atomically(self.folder / SPEC, text + "\n")
+        write_atomically(self.folder / SPEC_FILE, text + "\n")
 
     @classmethod
-    def read(cls, name: str) -> Spec | None:
-        """The spec of the lab with this name, None if there is none.
+    def read(cls, name: str) -> LabSpec | None:
+        """Read the spec of the lab with this name, or return None if there is no such lab.
 
         Raises `LabUnavailable` if a later Overweave wrote it.
         """
         try:
-            fields = json.loads((state_root() / name / SPEC).read_text())
+            fields = json.loads((get_state_root() / name / SPEC_FILE).read_text())
         except FileNotFoundError:
             return None
         version = fields.pop("version", 1)
-        if version > VERSION:
+        if version > SPEC_VERSION:
             raise LabUnavailable(
-                f"lab '{name}' was made by a later Overweave: {SPEC} has version {version}, not {VERSION}",
+                f"lab '{name}' was made by a later Overweave: {SPEC_FILE} has version {version}, "
+                f"not {SPEC_VERSION}",
                 hint="use that version of Overweave, also to take the lab down",
             )
         if version == 1:
             del fields["suite"]
-            fields |= {"engines": [DEFAULT], "images": [fields.pop("image")]}
+            fields |= {"engines": [DEFAULT_ENGINE], "images": [fields.pop("image")]}
         lists = {key: tuple(value) for key, value in fields.items() if isinstance(value, list)}
         return cls(**{**fields, **lists})

@@ -7,14 +7,14 @@ from pathlib import Path
 
 from . import image, layers
 from .layers import Layer
-from .profiles import ENGINE
+from .profiles import PROFILE_ENGINE
 
 
-def _installs(name: str, packages: str) -> Layer:
+def _make_package_layer(name: str, packages: str) -> Layer:
     return Layer(name, f"apt install --download-only {packages}", f"apt install {packages}\napt clean\n", {})
 
 
-def _os_release(name: str, like: str, version: str) -> tuple[int, str]:
+def _make_os_release_file(name: str, like: str, version: str) -> tuple[int, str]:
     return 0o644, (
         f'NAME="Stand-in for {name}"\nPRETTY_NAME="Stand-in for {name} {version}, made from Debian"\n'
         f'ID={name.lower()}-stand-in\nID_LIKE="{like}"\nVERSION_ID="{version}"\n'
@@ -22,16 +22,16 @@ def _os_release(name: str, like: str, version: str) -> tuple[int, str]:
 
 
 # A host that answers ssh has finished with its eth0.
-AFTER_ETH0 = (0o644, "[Unit]\nWants=network-online.target\nAfter=network-online.target\n")
+AFTER_NETWORK_DROP_IN = (0o644, "[Unit]\nWants=network-online.target\nAfter=network-online.target\n")
 
 # netplan would also wait for a name server, which the lab does not have.
-WAIT_ONLINE = (
+WAIT_ONLINE_DROP_IN = (
     "[Service]\nExecStart=\nExecStart=/usr/lib/systemd/systemd-networkd-wait-online --interface=eth0\n"
 )
 
 UPGRADE_SECONDS = 15
 
-UPGRADE = f"""\
+UPGRADE_SCRIPT = f"""\
 #!/usr/bin/python3
 # On a new Ubuntu, unattended-upgrades holds apt's lock for minutes.
 import fcntl, subprocess, time
@@ -58,10 +58,12 @@ ExecStart=/usr/local/lib/unattended-upgrade
 WantedBy=multi-user.target
 """
 
-UBUNTU_PROGRAMS = _installs("ubuntu-programs", "ufw netplan.io systemd-resolved sudo-rs rust-coreutils")
+UBUNTU_PROGRAMS = _make_package_layer(
+    "ubuntu-programs", "ufw netplan.io systemd-resolved sudo-rs rust-coreutils"
+)
 
 # Ubuntu, too, keeps GNU's cp, mv and rm.
-UBUNTU = Layer(
+UBUNTU_LAYER = Layer(
     "ubuntu",
     "",
     """\
@@ -79,27 +81,28 @@ for program in /usr/lib/cargo/bin/coreutils/*; do
 done
 """,
     {
-        "/etc/os-release": _os_release("Ubuntu", "ubuntu debian", "26.04"),
+        "/etc/os-release": _make_os_release_file("Ubuntu", "ubuntu debian", "26.04"),
         "/etc/systemd/resolved.conf.d/lab.conf": (
             0o644,
             "[Resolve]\nFallbackDNS=\nLLMNR=no\nMulticastDNS=no\n",
         ),
-        "/etc/systemd/system/ssh.service.d/lab.conf": AFTER_ETH0,
-        "/etc/systemd/system/systemd-networkd-wait-online.service.d/lab.conf": (0o644, WAIT_ONLINE),
+        "/etc/systemd/system/ssh.service.d/lab.conf": AFTER_NETWORK_DROP_IN,
+        "/etc/systemd/system/systemd-networkd-wait-online.service.d/lab.conf": (0o644, WAIT_ONLINE_DROP_IN),
         # It would tell udev, which a lab host does not have.
         "/etc/systemd/system/netplan-configure.service.d/lab.conf": (0o644, "[Service]\nExecStartPost=\n"),
         "/etc/systemd/system/unattended-upgrades.service": (0o644, UPGRADE_UNIT),
-        "/usr/local/lib/unattended-upgrade": (0o755, UPGRADE),
+        "/usr/local/lib/unattended-upgrade": (0o755, UPGRADE_SCRIPT),
     },
 )
 
 # The packages are packed again, so that a host unpacks them in a second. Ubuntu's docker.io has the client.
-FRESH = Layer(
+FRESH_LAYER = Layer(
     "fresh",
     f"""\
 gone=$(apt --simulate purge --autoremove docker.io docker-cli docker-compose | awk '/^Purg/ {{ print $2 }}')
 echo $gone > /run/gone
-apt install --reinstall --download-only 'docker.io={ENGINE}.*' $(echo "$gone" | grep -vx docker-compose)
+apt install --reinstall --download-only 'docker.io={PROFILE_ENGINE}.*' \
+$(echo "$gone" | grep -vx docker-compose)
 """,
     """\
 dpkg --purge $(cat /run/gone)
@@ -129,9 +132,9 @@ echo 'deb [trusted=yes lang=none] file:/srv/engine ./' > /etc/apt/sources.list.d
     {},
 )
 
-RHEL_PROGRAMS = _installs("rhel-programs", "firewalld network-manager dnf rpm createrepo-c gawk")
+RHEL_PROGRAMS = _make_package_layer("rhel-programs", "firewalld network-manager dnf rpm createrepo-c gawk")
 
-WRAP = """\
+DEB_TO_RPM_SCRIPT = """\
 #!/bin/sh
 # Makes an rpm of the files of Debian's packages. Arguments: its name, what it requires, the packages.
 set -eu
@@ -161,7 +164,7 @@ rm -r "$tree"
 """
 
 # udev would keep NetworkManager off the cables of containers, but a lab host has none.
-NETWORK_MANAGER = """\
+NETWORK_MANAGER_CONFIG = """\
 [main]
 plugins=keyfile
 no-auto-default=*
@@ -174,7 +177,7 @@ unmanaged-devices=driver:veth,except:interface-name:eth0
 """
 
 # As on RHEL, Docker's packages neither enable nor start the engine.
-RHEL = Layer(
+RHEL_LAYER = Layer(
     "rhel",
     "(cd /tmp && apt download wireguard-tools wireguard-go)",
     """\
@@ -212,27 +215,34 @@ rm -rf /srv/engine /usr/local/bin/wrap-debs /etc/debian_version /etc/apt
 rm -f /usr/bin/apt /usr/bin/apt-* /usr/bin/dpkg* /usr/sbin/dpkg* /usr/bin/perl* /usr/bin/busybox
 """,
     {
-        "/etc/os-release": _os_release("RHEL", "rhel centos fedora", "9"),
-        "/etc/NetworkManager/conf.d/lab.conf": (0o644, NETWORK_MANAGER),
+        "/etc/os-release": _make_os_release_file("RHEL", "rhel centos fedora", "9"),
+        "/etc/NetworkManager/conf.d/lab.conf": (0o644, NETWORK_MANAGER_CONFIG),
         "/etc/dnf/vars/releasever": (0o644, "9\n"),
         # Debian's rpm would keep its database in the user's home.
         "/etc/rpm/macros": (0o644, "%_dbpath /var/lib/rpm\n"),
-        "/etc/systemd/system/sshd.service.d/lab.conf": AFTER_ETH0,
-        "/usr/local/bin/wrap-debs": (0o755, WRAP),
+        "/etc/systemd/system/sshd.service.d/lab.conf": AFTER_NETWORK_DROP_IN,
+        "/usr/local/bin/wrap-debs": (0o755, DEB_TO_RPM_SCRIPT),
     },
 )
 
 # Debian's tools build the layers, so those that replace them come last.
-ORDER = (
+LAYER_ORDER = (
     ("ubuntu", UBUNTU_PROGRAMS),
     ("rhel", RHEL_PROGRAMS),
-    ("fresh", FRESH),
-    ("ubuntu", UBUNTU),
-    ("rhel", RHEL),
+    ("fresh", FRESH_LAYER),
+    ("ubuntu", UBUNTU_LAYER),
+    ("rhel", RHEL_LAYER),
 )
 
 
-def ensure(like: frozenset[str], progress: Callable[[str], None]) -> list[Path]:
-    """The layers of a host with these profiles, as `layers.ensure` returns them."""
-    wanted = [layer for profile, layer in ORDER if profile in like]
-    return layers.ensure(image.ensure(ENGINE, progress).rootfs, wanted, progress) if wanted else []
+def ensure_profile_layers(host_profiles: frozenset[str], progress: Callable[[str], None]) -> list[Path]:
+    """Return the layer folders for a host with these profiles, the topmost first. Builds the layers that are
+    not cached."""
+    needed_layers = [layer for profile, layer in LAYER_ORDER if profile in host_profiles]
+    return (
+        layers.ensure_layers(
+            image.ensure_engine_image(PROFILE_ENGINE, progress).rootfs, needed_layers, progress
+        )
+        if needed_layers
+        else []
+    )

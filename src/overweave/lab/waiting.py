@@ -8,22 +8,24 @@ from collections.abc import Callable
 
 from overweave.core.errors import DeadlineExceeded
 
-ANEW = "if this machine is not busy, make the lab again: `fab lab.down`, then `fab lab.up`"
+RECREATE_LAB_HINT = "if this machine is not busy, make the lab again: `fab lab.down`, then `fab lab.up`"
 
-INTERVAL, LONGEST = 0.05, 3.0
+MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.05, 3.0
 """Limits of the seconds between two checks, which are twice the duration of a check."""
 
 
-def wait_for(condition: Callable[[], bool], seconds: float, what: str, *, host: str = "") -> None:
+def wait_for(condition: Callable[[], bool], seconds: float, description: str, *, host: str = "") -> None:
     """Return as soon as ``condition`` holds. It is checked once more at the deadline.
 
-    Raises `DeadlineExceeded`, which says that ``what`` did not happen within ``seconds``.
+    Raises `DeadlineExceeded`, which says that ``description`` did not happen within ``seconds``.
     """
-    end = time.monotonic() + seconds
-    begun = time.monotonic()
+    deadline = time.monotonic() + seconds
+    check_started = time.monotonic()
     while not condition():
         now = time.monotonic()
-        if now >= end:
-            raise DeadlineExceeded(f"{what}: not within {seconds:g} s", host=host, hint=ANEW)
-        time.sleep(min(max(2 * (now - begun), INTERVAL), LONGEST))
-        begun = time.monotonic()
+        if now >= deadline:
+            raise DeadlineExceeded(
+                f"{description}: not within {seconds:g} s", host=host, hint=RECREATE_LAB_HINT
+            )
+        time.sleep(min(max(2 * (now - check_started), MIN_POLL_SECONDS), MAX_POLL_SECONDS))
+        check_started = time.monotonic()

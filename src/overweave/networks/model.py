@@ -13,7 +13,7 @@ from overweave.core.frozen import frozen
 
 
 @frozen
-class Presence:
+class NetworkPresence:
     """A network on one host. ``vnis`` come from its vxlan devices there and from its engine.
 
     ``endpoints`` counts those on this host, None if the engine did not report it. ``listed`` is false if
@@ -28,7 +28,7 @@ class Presence:
 
 
 @frozen
-class Row:
+class NetworkRow:
     """One network of all hosts, or local ones with the same name, driver and flags. ``driver`` and ``scope``
     are "" if no engine listed the network.
 
@@ -39,14 +39,14 @@ class Row:
     driver: str
     scope: str
     flags: tuple[str, ...]
-    hosts: Mapping[str, Presence]
+    hosts: Mapping[str, NetworkPresence]
     elsewhere: tuple[str, ...] = ()
 
 
 @frozen
 class Device:
-    """``peer`` is the index of the other end or of the parent; ``master`` is the bridge that the device is
-    in."""
+    """A network interface. ``peer`` is the index of its other end or of its parent; ``master`` is the bridge
+    that it is in."""
 
     name: str
     index: int
@@ -60,8 +60,11 @@ class Device:
 
 
 @frozen
-class Vxlan:
-    """``port`` is UDP. ``peers`` counts the MACs that are forwarded to each other host's address."""
+class VxlanDevice:
+    """An overlay's vxlan device.
+
+    ``port`` is UDP. ``peers`` counts the MACs that are forwarded to each other host's address.
+    """
 
     device: Device
     vni: int
@@ -70,8 +73,10 @@ class Vxlan:
 
 
 @frozen
-class Endpoint:
-    """``holder`` is the container, or the engine's name for a sandbox of its own, "" for none. ``interface``
+class TreeEndpoint:
+    """The link between a sandbox and a network, with its faults in ``wrong``.
+
+    ``holder`` is the container, or the engine's name for a sandbox of its own, "" for none. ``interface``
     is in the sandbox, and ``port`` is the other end of its veth pair, on the host or in the overlay's
     namespace. ``parent`` is the host's device under a macvlan or ipvlan interface.
     """
@@ -90,8 +95,11 @@ class Endpoint:
 
 @frozen
 class NetworkTree:
-    """``namespace`` is an overlay's own, "" for other networks. ``waiting`` are stopped containers that join
-    the network when they start."""
+    """A network's devices and endpoints on one host, with its faults in ``wrong``.
+
+    ``namespace`` is an overlay's own, "" for other networks. ``waiting`` are stopped containers that join
+    the network when they start.
+    """
 
     id: str
     name: str
@@ -102,8 +110,8 @@ class NetworkTree:
     flags: tuple[str, ...]
     namespace: str
     bridges: tuple[Device, ...]
-    vxlans: tuple[Vxlan, ...]
-    endpoints: tuple[Endpoint, ...]
+    vxlans: tuple[VxlanDevice, ...]
+    endpoints: tuple[TreeEndpoint, ...]
     waiting: tuple[str, ...] = ()
     wrong: tuple[str, ...] = ()
 
@@ -119,9 +127,12 @@ class SandboxMember:
 
 @frozen
 class Sandbox:
-    """``key`` is its name in Docker's folder of namespaces. ``own``: it is the host's own network.
+    """A network namespace with its containers and devices, and its faults in ``wrong``.
+
+    ``key`` is its name in Docker's folder of namespaces. ``own``: it is the host's own network.
     ``name_servers`` come from the containers' resolv.conf. ``waiting`` are stopped containers that will share
-    the sandbox when they start."""
+    the sandbox when they start.
+    """
 
     key: str
     inode: int
@@ -135,30 +146,36 @@ class Sandbox:
 
 @frozen
 class HostTree:
+    """The networks and sandboxes of one host."""
+
     host: str
     networks: tuple[NetworkTree, ...]
     sandboxes: tuple[Sandbox, ...]
 
     @property
     def wrong(self) -> tuple[str, ...]:
+        """The faults of all the host's networks, endpoints and sandboxes."""
         return (
             *(w for n in self.networks for w in (*n.wrong, *(w for e in n.endpoints for w in e.wrong))),
             *(w for s in self.sandboxes for w in s.wrong),
         )
 
-    def sandbox(self, key: str) -> Sandbox | None:
+    def find_sandbox(self, key: str) -> Sandbox | None:
+        """Return the sandbox with this key, or None."""
         return next((s for s in self.sandboxes if key and s.key == key), None)
 
 
 @frozen
-class Overview:
-    """``hosts`` are all that were asked. ``problems`` says why some answered only in part, or not at all.
-    ``trees`` is None if nobody wants them. ``wrong`` are hosts, each with a fault; without trees, only those
-    faults that show in the engines' lists. ``names`` are the hosts' names by their addresses.
+class NetworksOverview:
+    """The result of `fab networks`.
+
+    ``hosts`` are all hosts that were asked, and ``problems`` says why some answered only in part, or not at
+    all. ``trees`` is None unless they were requested. ``wrong`` has (host, fault) pairs; without trees, only
+    the faults that show in the engines' lists. ``names`` maps addresses to host names.
     """
 
     hosts: tuple[str, ...]
-    rows: tuple[Row, ...]
+    rows: tuple[NetworkRow, ...]
     problems: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     wrong: tuple[tuple[str, str], ...] = ()
     notes: tuple[str, ...] = ()
@@ -167,4 +184,5 @@ class Overview:
 
     @property
     def complete(self) -> bool:
+        """Whether every host answered in full."""
         return not self.problems

@@ -5,93 +5,115 @@ from __future__ import annotations
 import difflib
 
 from overweave.core.errors import UsageError
-from overweave.core.grouping import grouped
-from overweave.core.printable import one_line
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
 from overweave.overlay.session import Session
-from overweave.remote.facts import networks as facts
-from overweave.remote.facts.networks import HostNetworks
+from overweave.remote.facts.docker import networks as facts
+from overweave.remote.facts.docker.networks import HostNetworks
 
-from .model import Overview
-from .records import Record, records_of
-from .table import notes, rows
-from .tree import tree
+from .model import NetworksOverview
+from .records import NetworkRecord, build_network_records
+from .table import build_network_rows, iter_table_notes
+from .tree import build_host_tree
 
-SHORTEST = 4
+MIN_ID_PREFIX_LENGTH = 4
 """How many characters of an id are enough to name a network."""
 
 
-def list_networks(session: Session, *, network: str = "", devices: bool = False) -> Overview:
-    """All networks of all hosts, or only ``network``: a name, or the first characters of an id. ``devices``:
-    also how they are built on each host. If a host does not answer, its reason is in ``problems``.
+def list_networks(session: Session, *, network: str = "", devices: bool = False) -> NetworksOverview:
+    """Return an overview of all networks of all hosts, or only of ``network``: a name, or the start of an id.
 
-    Raises `UsageError` if no host has the network.
+    With ``devices`` it also shows how they are built on each host. If a host does not answer, the overview
+    has the reason. Raises `UsageError` if no host has the network.
     """
     names = session.fleet.names
-    session.progress("", f"inspecting the networks of {len(names)} host{'s' * (len(names) > 1)}")
+    session.progress("", f"inspecting the networks of {len(names)} host{'s' if len(names) > 1 else ''}")
     outcome = session.each(names, lambda n: facts.gather_networks(session.hosts[n], devices=devices))
     problems: dict[str, tuple[str, ...]] = {name: (e.message,) for name, e in outcome.errors.items()}
     problems |= {name: answer.problems for name, answer in outcome.values.items() if answer.problems}
-    return overview(names, outcome.values, problems, network=network, devices=devices)
+    return build_overview(names, outcome.values, problems, network=network, devices=devices)
 
 
-def overview(
+def build_overview(
     names: tuple[str, ...],
     answers: dict[str, HostNetworks],
     problems: dict[str, tuple[str, ...]],
     *,
     network: str = "",
     devices: bool = False,
-) -> Overview:
-    known = {host: records_of(answer) for host, answer in answers.items()}
+) -> NetworksOverview:
+    records_by_host = {host: build_network_records(answer) for host, answer in answers.items()}
     if network:
-        known = _narrowed(known, network, problems)
-    table = rows(answers, known)
-    order = {presence.id: at for at, row in enumerate(table) for presence in row.hosts.values()}
+        records_by_host = _filter_by_network(records_by_host, network, problems)
+    table = build_network_rows(answers, records_by_host)
+    order = {presence.id: index for index, row in enumerate(table) for presence in row.hosts.values()}
     trees = None
     if devices:
         trees = tuple(
-            tree(answer, sorted(known[host], key=lambda r: order[r.fact.id]), whole=not network)
+            build_host_tree(
+                answer,
+                sorted(records_by_host[host], key=lambda r: order[r.fact.id]),
+                all_sandboxes=not network,
+            )
             for host, answer in answers.items()
             if answer.containers is not None or answer.networks is not None
         )
-    wrong = (
-        [(host, words) for host, of_host in known.items() for record in of_host for words in record.wrong]
+    faults = (
+        [
+            (host, fault)
+            for host, host_records in records_by_host.items()
+            for record in host_records
+            for fault in record.wrong
+        ]
         if trees is None
-        else [(host_tree.host, words) for host_tree in trees for words in host_tree.wrong]
+        else [(host_tree.host, fault) for host_tree in trees for fault in host_tree.wrong]
     )
-    return Overview(
+    return NetworksOverview(
         hosts=names,
         rows=table,
         problems=problems,
-        wrong=tuple(wrong),
-        notes=tuple(notes(table, [host for host, answer in answers.items() if answer.networks is not None])),
+        wrong=tuple(faults),
+        notes=tuple(
+            iter_table_notes(table, [host for host, answer in answers.items() if answer.networks is not None])
+        ),
         trees=trees,
-        names=_hosts_by_address(answers),
+        names=_map_addresses_to_hosts(answers),
     )
 
 
-def _narrowed(
-    known: dict[str, tuple[Record, ...]], wanted: str, silent: dict[str, tuple[str, ...]]
-) -> dict[str, tuple[Record, ...]]:
-    """Networks with this name; if there are none, those whose id begins with it."""
-    everything = [record for of_host in known.values() for record in of_host]
-    ids = {r.fact.id for r in everything if r.fact.name == wanted}
-    ids = ids or {r.fact.id for r in everything if len(wanted) >= SHORTEST and r.fact.id.startswith(wanted)}
+def _filter_by_network(
+    records_by_host: dict[str, tuple[NetworkRecord, ...]], wanted: str, problems: dict[str, tuple[str, ...]]
+) -> dict[str, tuple[NetworkRecord, ...]]:
+    """Keep the networks named ``wanted``, else those whose id begins with it. Raises `UsageError` if there is
+    none."""
+    all_records = [record for host_records in records_by_host.values() for record in host_records]
+    ids = {r.fact.id for r in all_records if r.fact.name == wanted}
+    ids = ids or {
+        r.fact.id for r in all_records if len(wanted) >= MIN_ID_PREFIX_LENGTH and r.fact.id.startswith(wanted)
+    }
     if ids:
-        return {host: tuple(r for r in of_host if r.fact.id in ids) for host, of_host in known.items()}
-    close = difflib.get_close_matches(wanted, sorted({r.fact.name for r in everything}), n=1)
-    unknown = "".join(f"; {host}: {', '.join(why)}" for host, why in silent.items())
+        return {
+            host: tuple(r for r in host_records if r.fact.id in ids)
+            for host, host_records in records_by_host.items()
+        }
+    close = difflib.get_close_matches(wanted, sorted({r.fact.name for r in all_records}), n=1)
+    unknown = "".join(f"; {host}: {', '.join(why)}" for host, why in problems.items())
     raise UsageError(
-        f"there is no network '{one_line(wanted, 60)}'{unknown}",
+        f"there is no network '{to_safe_line(wanted, 60)}'{unknown}",
         hint=f"did you mean {close[0]}?" if close else "`fab networks` lists all networks",
     )
 
 
-def _hosts_by_address(answers: dict[str, HostNetworks]) -> dict[str, str]:
-    """Names of hosts by their addresses, to show where an overlay sends packets. Addresses that many hosts
-    have, as that of docker0, are left out."""
-    links = ((host, link) for host, answer in answers.items() if answer.own for link in answer.own.links)
-    owners = grouped(
+def _map_addresses_to_hosts(answers: dict[str, HostNetworks]) -> dict[str, str]:
+    """Return host names by address, to show where an overlay sends packets. Addresses that several hosts
+    have, such as docker0's, are left out."""
+    links = (
+        (host, link)
+        for host, answer in answers.items()
+        if answer.host_namespace
+        for link in answer.host_namespace.links
+    )
+    owners = group_by_key(
         (a.partition("/")[0], host) for host, link in links for a in (*link.addresses, *link.addresses6)
     )
     return {address: hosts[0] for address, hosts in owners.items() if len(set(hosts)) == 1}

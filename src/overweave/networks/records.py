@@ -6,20 +6,20 @@ import re
 
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, VNIS_OPTION
-from overweave.remote.facts import namespaces
-from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.engine import NetworkFact
-from overweave.remote.facts.namespaces import Namespace
-from overweave.remote.facts.networks import HostNetworks, NetworkEndpoint
+from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.docker.networks import HostNetworks, NetworkEndpoint
+from overweave.remote.facts.net import namespaces
+from overweave.remote.facts.net.namespaces import Namespace
 
 UNKNOWN = ""
 """Driver and scope of a network that its engine does not list."""
-RESERVED = {"bridge": "bridge", "host": "host", "none": "null"}
+RESERVED_NAME_DRIVERS = {"bridge": "bridge", "host": "host", "none": "null"}
 """Drivers of the networks with reserved names."""
 
 
 @frozen
-class Attached:
+class LocalEndpoint:
     """An endpoint on a host, as its network or its container lists it. ``container`` is None for the engine's
     own sandboxes, and for endpoints that belong to nobody. Those have the ``holder`` ""."""
 
@@ -29,21 +29,24 @@ class Attached:
 
 
 @frozen
-class Record:
-    """``attached`` are the network's endpoints on this host, ``foreign`` those elsewhere. ``without`` has a
-    fault for each running container that lacks its endpoint; ``waiting`` are stopped containers."""
+class NetworkRecord:
+    """A network as one host knows it. ``space`` is an overlay's namespace.
+
+    ``attached`` are the network's endpoints on this host, ``foreign`` those elsewhere. ``without`` has a
+    fault for each running container that lacks its endpoint; ``waiting`` are stopped containers.
+    """
 
     fact: NetworkFact
     listed: bool
     space: Namespace | None
-    attached: tuple[Attached, ...]
+    attached: tuple[LocalEndpoint, ...]
     foreign: tuple[NetworkEndpoint, ...]
     without: tuple[str, ...]
     waiting: tuple[str, ...]
 
     @property
     def vnis(self) -> tuple[int, ...]:
-        """Those that the engine shows, and those of the vxlan devices."""
+        """The VNIs that the engine reports, and those of the vxlan devices."""
         shown = re.findall(r"\d{1,8}", self.fact.options.get(VNIS_OPTION, ""), re.A)
         devices = self.space.vxlans() if self.space else ()
         return tuple(dict.fromkeys([*map(int, shown), *(v.vni for v in devices)]))
@@ -62,37 +65,45 @@ class Record:
     @property
     def wrong(self) -> tuple[str, ...]:
         """Faults that show in the engine's own lists."""
-        return (*(describe_stale(one.plug) for one in self.attached if not one.holder), *self.without)
+        return (
+            *(describe_stale_endpoint(one.plug) for one in self.attached if not one.holder),
+            *self.without,
+        )
 
 
-def describe_stale(plug: NetworkEndpoint) -> str:
-    return f"endpoint {plug.id[:12]} ({plug.name}): no container has it"
+def describe_stale_endpoint(endpoint: NetworkEndpoint) -> str:
+    return f"endpoint {endpoint.id[:12]} ({endpoint.name}): no container has it"
 
 
-def records_of(host: HostNetworks) -> tuple[Record, ...]:
-    """All networks of a host: those that its engine lists, and others that its containers are on."""
+def build_network_records(host: HostNetworks) -> tuple[NetworkRecord, ...]:
+    """Return all networks of a host: those that its engine lists, and others that its containers are on."""
     containers = host.containers or ()
     facts = {n.fact.id: (n.fact, True, n.plugs) for n in host.networks or ()}
     for container in containers:
         for endpoint in container.endpoints:
             if endpoint.network_id and endpoint.network_id not in facts:
-                facts[endpoint.network_id] = _unlisted(host, endpoint.network, endpoint.network_id), False, ()
-    return tuple(_record(host, fact, plugs, listed=listed) for fact, listed, plugs in facts.values())
+                facts[endpoint.network_id] = (
+                    _infer_unlisted_network(host, endpoint.network, endpoint.network_id),
+                    False,
+                    (),
+                )
+    return tuple(_build_record(host, fact, plugs, listed=listed) for fact, listed, plugs in facts.values())
 
 
-def _unlisted(host: HostNetworks, name: str, id: str) -> NetworkFact:
-    """A network with a namespace of its own is an overlay, even if its engine does not list it now."""
-    overlay = namespaces.newest(host.namespaces, id) is not None
-    driver = "overlay" if overlay else RESERVED.get(name, UNKNOWN)
-    return NetworkFact(id, name, driver, "local" if name in RESERVED else UNKNOWN, (), {})
+def _infer_unlisted_network(host: HostNetworks, name: str, id: str) -> NetworkFact:
+    """Infer the facts of a network that the engine does not list now. A network with its own namespace is an
+    overlay."""
+    overlay = namespaces.find_newest_namespace(host.namespaces, id) is not None
+    driver = "overlay" if overlay else RESERVED_NAME_DRIVERS.get(name, UNKNOWN)
+    return NetworkFact(id, name, driver, "local" if name in RESERVED_NAME_DRIVERS else UNKNOWN, (), {})
 
 
-def _record(
-    host: HostNetworks, fact: NetworkFact, plugs: tuple[NetworkEndpoint, ...], *, listed: bool
-) -> Record:
+def _build_record(
+    host: HostNetworks, fact: NetworkFact, network_endpoints: tuple[NetworkEndpoint, ...], *, listed: bool
+) -> NetworkRecord:
     by_id = {c.id: c for c in host.containers or ()}
-    by_endpoint: dict[str, Attached] = {}
-    without: list[str] = []
+    by_endpoint: dict[str, LocalEndpoint] = {}
+    lacking_endpoint: list[str] = []
     waiting: list[str] = []
     for container in by_id.values():
         if container.shares:
@@ -103,28 +114,34 @@ def _record(
                 continue
             if endpoint.id:
                 address = f"{endpoint.address}/{endpoint.prefix}" if endpoint.address else ""
-                plug = NetworkEndpoint(endpoint.id, container.name, container.id, address, endpoint.mac)
-                by_endpoint[endpoint.id] = Attached(plug, container, container.name)
+                network_endpoint = NetworkEndpoint(
+                    endpoint.id, container.name, container.id, address, endpoint.mac
+                )
+                by_endpoint[endpoint.id] = LocalEndpoint(network_endpoint, container, container.name)
             else:
                 # A container that restarts over and over counts as running, but has no process in between.
-                (without if container.pid else waiting).append(container.name)
+                (lacking_endpoint if container.pid else waiting).append(container.name)
     foreign = []
-    for plug in plugs:
-        if plug.id in by_endpoint:
+    for network_endpoint in network_endpoints:
+        if network_endpoint.id in by_endpoint:
             continue
-        if plug.holder:
-            holder = by_id.get(plug.holder)
-            by_endpoint[plug.id] = Attached(plug, holder, holder.name if holder else plug.holder)
+        if network_endpoint.holder:
+            holder = by_id.get(network_endpoint.holder)
+            by_endpoint[network_endpoint.id] = LocalEndpoint(
+                network_endpoint, holder, holder.name if holder else network_endpoint.holder
+            )
         elif fact.scope == "local":
-            by_endpoint[plug.id] = Attached(plug, None, "")
+            by_endpoint[network_endpoint.id] = LocalEndpoint(network_endpoint, None, "")
         else:
-            foreign.append(plug)
-    return Record(
+            foreign.append(network_endpoint)
+    return NetworkRecord(
         fact=fact,
         listed=listed,
-        space=namespaces.newest(host.namespaces, fact.id) if fact.driver == "overlay" else None,
+        space=namespaces.find_newest_namespace(host.namespaces, fact.id)
+        if fact.driver == "overlay"
+        else None,
         attached=tuple(sorted(by_endpoint.values(), key=lambda a: (a.holder, a.plug.name, a.plug.id))),
         foreign=tuple(foreign),
-        without=tuple(f"{name} runs and has no endpoint on {fact.name}" for name in sorted(without)),
+        without=tuple(f"{name} runs and has no endpoint on {fact.name}" for name in sorted(lacking_endpoint)),
         waiting=tuple(sorted(waiting)),
     )

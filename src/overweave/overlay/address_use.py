@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from overweave.agent.records import RESERVED_ADDRESSES
+from overweave.agent.model.records import RESERVED_ADDRESSES
 from overweave.core.frozen import frozen
-from overweave.core.ip import ipv4_networks
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.remote.facts.fleet import FleetFacts
 
 
@@ -27,14 +27,17 @@ class AddressUse:
 def count_address_use(facts: FleetFacts) -> list[AddressUse]:
     """Return the use of each pool, the fullest first."""
     used = Counter(
-        one.network for engine in facts.engines.values() for one in engine.attachments if one.address
+        attachment.network
+        for engine in facts.engines.values()
+        for attachment in engine.attachments
+        if attachment.address
     )
     pools = {
         network.id: AddressUse(
             network.name,
             host if network.scope == "local" else "",
             used[network.id],
-            sum(subnet.num_addresses - RESERVED_ADDRESSES for subnet in ipv4_networks(network.subnets)),
+            sum(subnet.num_addresses - RESERVED_ADDRESSES for subnet in parse_ipv4_subnets(network.subnets)),
         )
         for host, engine in facts.engines.items()
         for network in engine.networks

@@ -16,10 +16,12 @@ __all__ = ["Backend", "Membership", "Status", "Words", "backend_of", "no_store",
 
 
 class Backend(OverlayDriverBackend):
-    """Adds to `OverlayDriverBackend` the hooks that earlier versions had."""
+    """The interface of a technology that runs the network, such as a swarm, a cluster store or plain
+    routing."""
 
     overlay_driver = True
-    """False selects the data path of a routed network."""
+    """Whether the network uses Docker's overlay driver: engines gossip, containers leave through
+    docker_gwbridge, and they have no IPv6."""
 
     @property
     def data_path(self) -> DataPath:
@@ -32,4 +34,5 @@ class Backend(OverlayDriverBackend):
         return plan
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+        """Add to a deployment's plan what needs further queries, such as the connections that it cuts."""
         return self.with_cuts(session, facts, plan)

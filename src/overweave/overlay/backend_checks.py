@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from .doctor.fault import Fault
     from .doctor.places import Places
-    from .interface.ports import Need
+    from .interface.ports import RequiredPort
     from .session import Session
 
     Check = Callable[[FleetFacts], Iterable[Finding]]
@@ -31,8 +31,8 @@ are reported in the order of their checks."""
 FIRST = None
 
 
-def merged(shared: Iterable[C], added: Added[C]) -> list[C]:
-    """All checks in their order."""
+def merge_checks(shared: Iterable[C], added: Added[C]) -> list[C]:
+    """Return the shared checks with a backend's checks inserted at their places."""
     checks = list(added.get(FIRST, ()))
     for check in shared:
         checks += (check, *added.get(check, ()))
@@ -54,44 +54,53 @@ class Vnis:
 
 
 class Checks:
-    """The defaults add nothing. A backend imports its checks inside the methods: most runs need no doctor."""
+    """A backend's hooks into preflight and doctor.
+
+    The defaults add nothing. A backend imports its checks inside the methods, because most runs need no
+    doctor.
+    """
 
     same_host_name = (Severity.ERROR, "engines tell each other apart by host name")
     """How severe it is that two hosts have one name, and why."""
     harm_of_live_restore = ""
     """Why live-restore deserves a warning, if it does."""
     not_joined = "is not part of the overlay"
-    """Continues "the running engine …"."""
+    """The text that follows "the running engine" in the message about an engine outside the overlay."""
     engines_register = False
     """Whether the health gate waits until an engine that restarted has registered its address."""
 
     def preflight(self) -> Added[Check]:
+        """Return the backend's preflight checks, by the shared check that they follow."""
         return {}
 
     def doctor(self) -> Added[DoctorCheck]:
+        """Return the backend's doctor checks, by the shared check that they follow."""
         return {}
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        """Checks of preflight that doctor runs, too."""
+        """Return the preflight checks that doctor also runs."""
         return ()
 
-    def ports(self, facts: FleetFacts) -> Sequence[Need]:
-        """The ports of the control plane, besides the engines' gossip."""
+    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
+        """Return the ports that the control plane needs, besides the engines' gossip."""
         return ()
 
-    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[Need]]:
-        """The `ports` of each host that runs the control plane. Others have those needed ``everywhere``."""
+    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
+        """Return the `ports` of each host that runs the control plane. Other hosts have only the ports that
+        are needed ``everywhere``."""
         return {}
 
     def logs_pings(self, host: HostFacts) -> bool:
-        """Whether the backend's own programs there would log a plain ping of their ports as an attack."""
+        """Return whether the backend's programs on a host would log a plain probe of their ports as an
+        attack."""
         return False
 
     def vnis(self, facts: FleetFacts) -> Vnis:
+        """Return how the backend assigns VNIs."""
         return Vnis()
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """The backend's conditions of templates/advisories.txt that hold for this fleet."""
+        """Return the backend's conditions in overlay/preflight/advisories.txt that hold for this fleet."""
         return frozenset()
 
     def knows_all_members(self, facts: FleetFacts) -> bool:
@@ -99,7 +108,7 @@ class Checks:
         return bool(facts.led_swarm or facts.led_store)
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Engines of the overlay that are on none of the hosts given."""
+        """Return the overlay's engines that are on none of the given hosts."""
         return ()
 
     def can_migrate(self, fleet: Fleet) -> bool:
@@ -111,15 +120,16 @@ class Checks:
         return False
 
     def with_records(self, session: Session, live: Live) -> Live:
-        """Adds the control plane's records of networks and endpoints."""
+        """Return ``live`` with the control plane's records of networks and endpoints."""
         return live
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        """The addresses and MACs whose stale FDB and neighbour entries the backend reports, by host."""
+        """Return, by host, the addresses and MACs whose stale FDB and neighbour entries the backend
+        reports."""
         return {}
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
-        """What has to be repaired before anything else. ``done`` are the steps of earlier rounds."""
+        """Plan the repairs that must precede all others. ``done`` are the steps of earlier rounds."""
         return Plan()

@@ -4,28 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from overweave.core.errors import refuse
+from overweave.core.errors import raise_refusals
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 
-from . import occupied
 from .changes import proven
 from .deploy import deploy
 from .interface.removal import Dead as Dead
 from .interface.removal import RemovalInterface
+from .planning import network_in_use
 from .proof.matrix import Matrix
 from .proof.proof_record import forget_proof
 from .session import Session
 
 
 class Removal(RemovalInterface):
-    """Adds the defaults that use the shared deployment and proof."""
+    """A backend's plans for removing hosts, changing their addresses and destroying the overlay."""
 
     def begin_destroy(self, session: Session) -> None:
+        """Do the work that precedes a teardown, once. The default forgets the recorded proof."""
         forget_proof(session)
 
     def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
-        refuse(occupied.refusals(facts))
+        """Plan the teardown of an overlay of which some hosts are dead."""
+        raise_refusals(network_in_use.check_network_unused(facts))
         dead.refuse_unless_gone(facts)
         return dead.teardown(facts, alone=True)
 

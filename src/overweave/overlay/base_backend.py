@@ -6,11 +6,11 @@ from functools import cached_property
 
 from overweave.remote.facts.fleet import FleetFacts
 
-from .addresses import Advertise, addresses
 from .backend_checks import Checks
 from .interface.backend import Backend
 from .interface.status import Status
 from .session import Session
+from .underlay.addresses import Advertise, choose_advertise_addresses
 
 
 class BaseBackend(Backend):
@@ -25,14 +25,14 @@ class BaseBackend(Backend):
         return Status()
 
     def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:
-        return addresses(facts)[0]
+        return choose_advertise_addresses(facts)[0]
 
     def write_proof(self, session: Session, value: bytes) -> None:
-        from .proof.proof_record import write_on_hosts
+        from .proof.proof_record import write_proof_on_hosts
 
-        write_on_hosts(session, value)
+        write_proof_on_hosts(session, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
-        from .proof.proof_record import is_on_hosts
+        from .proof.proof_record import is_proof_on_hosts
 
-        return is_on_hosts(session, value)
+        return is_proof_on_hosts(session, value)

@@ -7,36 +7,39 @@ from dataclasses import replace
 from typing import TypeVar
 
 from overweave.core.errors import EngineSilent
-from overweave.core.parallel import Outcome
+from overweave.core.parallel import ParallelResults
 from overweave.core.protocols import Clock
 from overweave.core.waiting import holds_within
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts, gather_host
 from overweave.remote.facts.swarm.nodes import ERROR
 
 from .interface.lookup import backend_of, with_backend
-from .monitor import resolve_monitor
-from .network import has_probes
+from .planning.network import has_leftover_probes
 from .session import Session
 from .status import summarize
 from .tunnel.interface import resolve_tunnel
+from .units.monitor import resolve_monitor
 
-TRIES_OF_HANGING_ENGINES = 4
+MAX_HANGING_ENGINE_TRIES = 4
 """How often a run that needs all hosts asks an engine that hangs. Each time takes half a minute."""
 SETTLING_SECONDS = 6.0
 """Three heartbeats of a small fleet."""
-NODE_SECONDS = 15.0
-"""A promoted worker first calls the address at which it once joined. If no manager is there any more, its
-node fails, and runs again 10 s later (measured with 28.5)."""
+NODE_RESTART_SECONDS = 15.0
+"""How long to wait for a failed swarm node to run again.
+
+A promoted worker first calls the address at which it once joined. If no manager is there any more, its
+node fails, and runs again 10 s later (measured with 28.5).
+"""
 T = TypeVar("T")
 
 
 def gather_facts(session: Session) -> FleetFacts:
-    """The facts of the hosts and of their control plane. The session remembers them."""
+    """Gather the facts of the hosts and of their control plane. The session remembers them."""
     session.progress("", "gathering facts")
     hosts = _gather_hosts(session)
-    if session.lock.shared and has_probes(hosts.values()):
+    if session.lock.shared and has_leftover_probes(hosts.values()):
         # They may be those of a live reader. What is still there in this run's turn was left by a dead one.
         with session.turn():
             hosts = _gather_hosts(session)
@@ -53,47 +56,54 @@ def await_engines(session: Session, seconds: float) -> bool:
 
 
 def _gather_hosts(session: Session) -> dict[str, HostFacts]:
-    """Raises `EngineSilent` for engines that hang, because nobody knows what a restart of them would stop. A
+    """Gather each host's facts, and ask hanging engines again unless the run is read-only.
+
+    Raises `EngineSilent` for engines that hang, because nobody knows what a restart of them would stop. A
     read-only run continues if all engines hang: they wait for something shared, such as a store that is
-    gone."""
+    gone.
+    """
     hosts: dict[str, HostFacts] = {}
     hanging = dict.fromkeys(session.fleet.names, "")
     # They respond again when they notice that their store has changed, or is back.
-    for _ in range(1 if session.not_asked is not None else TRIES_OF_HANGING_ENGINES):
+    for _ in range(1 if session.not_asked is not None else MAX_HANGING_ENGINE_TRIES):
         hosts |= session.each(hanging, lambda name: gather_host(session.hosts[name])).all()
         engines = {name: host.engine for name, host in hosts.items()}
         hanging = {name: e.reason for name, e in engines.items() if isinstance(e, Engine) and e.hangs}
         if not hanging:
             break
     if session.not_asked is None or len(hanging) < len(hosts):
-        Outcome({}, {name: EngineSilent(why, host=name) for name, why in hanging.items()}).all()
+        ParallelResults({}, {name: EngineSilent(why, host=name) for name, why in hanging.items()}).all()
     _await_failed_nodes(session, hosts)
     return hosts
 
 
 def _await_failed_nodes(session: Session, hosts: dict[str, HostFacts]) -> None:
-    """An engine whose node fails, as after a change of the swarm's CA, starts it again by itself."""
+    """Wait for swarm nodes in the error state to recover, and update ``hosts``. An engine restarts a failed
+    node by itself, as after a change of the swarm's CA."""
 
-    def broken() -> list[str]:
+    def list_failed_nodes() -> list[str]:
         return [name for name, host in hosts.items() if host.member.state == ERROR]
 
-    def all_work() -> bool:
-        hosts.update(session.each(broken(), lambda n: gather_host(session.hosts[n])).all())
-        return not broken()
+    def have_nodes_recovered() -> bool:
+        hosts.update(session.each(list_failed_nodes(), lambda n: gather_host(session.hosts[n])).all())
+        return not list_failed_nodes()
 
-    if broken():
-        holds_within(NODE_SECONDS, all_work, session.clock)
+    if list_failed_nodes():
+        holds_within(NODE_RESTART_SECONDS, have_nodes_recovered, session.clock)
 
 
-def ask_until(ask: Callable[[], T | None], is_complete: Callable[[T], bool], clock: Clock) -> T | None:
-    """The first complete answer, or the last one within `SETTLING_SECONDS`."""
+def poll_until_complete(
+    ask: Callable[[], T | None], is_complete: Callable[[T], bool], clock: Clock
+) -> T | None:
+    """Call ``ask`` repeatedly, and return the first complete answer, or the last one within
+    `SETTLING_SECONDS`."""
     last: T | None = None
 
-    def answered() -> bool:
+    def poll_once() -> bool:
         nonlocal last
         answer = ask()
         last = last if answer is None else answer
         return answer is not None and is_complete(answer)
 
-    holds_within(SETTLING_SECONDS, answered, clock)
+    holds_within(SETTLING_SECONDS, poll_once, clock)
     return last

@@ -6,80 +6,86 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from overweave.core.parallel import meanwhile
-from overweave.overlay.preflight.needed_ports import listens
-from overweave.overlay.preflight.path_quality import wanted_mtu
-from overweave.overlay.preflight.paths import nothing_arrives
+from overweave.core.parallel import start_in_background
+from overweave.overlay.preflight.needed_ports import plan_port_listeners
+from overweave.overlay.preflight.path_quality import compute_required_path_mtu
+from overweave.overlay.preflight.paths import is_path_dead
 from overweave.remote.facts import machine
 from overweave.remote.facts.between import measure as pairs
 from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.fleet import FleetFacts
 
-from .addresses import Advertise, addresses, vxlan_port
-from .chosen import explanations
-from .flows import flows, in_vpn
-from .install_docker import gather_offers
+from .engines.install_docker import gather_offers
 from .interface.lookup import backend_of
-from .monitor import wanted_monitor
-from .network import kept_overlay
-from .path_mtu import bottleneck
+from .planning.network import find_matching_overlay
 from .session import Session
-from .tunnel.connections import connected, is_stale
-from .tunnel.move import unrouted
-from .tunnel.mtu import with_bottleneck
-from .tunnel.survey import gather_before_tunnel
+from .tunnel.connections import find_valid_peer_entries, has_stale_peers
+from .tunnel.move import list_unrouted_hosts
+from .tunnel.mtu import measure_tunnel_bottleneck
+from .tunnel.survey import survey_tunnel_paths
+from .underlay.addresses import Advertise, choose_advertise_addresses, get_vxlan_port
+from .underlay.expected_routes import find_vpn_interfaces, list_expected_flows
+from .underlay.path_mtu import measure_bottleneck
+from .underlay.underlay_choices import explain_underlay_choices
+from .units.monitor import get_wanted_monitor
 
 HANDSHAKE_SECONDS = 5
 """WireGuard repeats a handshake after this time."""
 
 
 def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
-    """What preflight needs beyond `gather_facts`: the hosts' own state, and the paths between them."""
+    """Gather what preflight needs beyond `gather_facts`: the hosts' own state, and the paths between them."""
     session.progress("", "running preflight checks, on all hosts and between them")
-    machines = meanwhile(partial(gather_machines, session, facts))
-    offers = meanwhile(partial(gather_offers, session, facts))
+    machines = start_in_background(partial(gather_machines, session, facts))
+    offers = start_in_background(partial(gather_offers, session, facts))
     facts = backend_of(session.fleet).gather_details(session, facts)
     with session.turn():
-        facts = replace(_with_paths(session, facts), machines=machines())
-        if _vpn_is_silent(facts):
+        facts = replace(_add_path_measurements(session, facts), machines=machines())
+        if _is_vpn_silent(facts):
             session.progress("", "nothing arrives through the VPN: measuring again, after its next handshake")
             session.clock.pause(HANDSHAKE_SECONDS)
-            facts = _with_paths(session, facts)
+            facts = _add_path_measurements(session, facts)
     if facts.fleet.open_firewall:
-        from .firewall.findings import without_closed_paths
+        from .firewall.findings import discard_closed_paths
 
-        facts = without_closed_paths(facts)
-    for line in explanations(facts):
+        facts = discard_closed_paths(facts)
+    for line in explain_underlay_choices(facts):
         session.progress("", line)
     return replace(facts, docker_offers=offers())
 
 
-def _vpn_is_silent(facts: FleetFacts) -> bool:
-    """An idle VPN has no sessions. The measurement makes both hosts start one at the same moment, and two
-    handshakes that cross may cancel each other."""
-    hosts = in_vpn(facts)
+def _is_vpn_silent(facts: FleetFacts) -> bool:
+    """Return whether nothing arrived on some path from a host that uses its own VPN.
+
+    An idle VPN has no sessions. The measurement makes both hosts start one at the same moment, and two
+    handshakes that cross may cancel each other.
+    """
+    hosts = find_vpn_interfaces(facts)
     paths = facts.pairs.paths if facts.pairs and hosts else {}
-    return any(nothing_arrives(path) for (host, _), path in paths.items() if host in hosts)
+    return any(is_path_dead(path) for (host, _), path in paths.items() if host in hosts)
 
 
-def _with_paths(session: Session, facts: FleetFacts) -> FleetFacts:
-    advertise, refused = addresses(facts)
+def _add_path_measurements(session: Session, facts: FleetFacts) -> FleetFacts:
+    advertise, refused = choose_advertise_addresses(facts)
     if refused:
         return facts
-    if session.fleet.tunnel and (unrouted(facts) or is_stale(facts) or not connected(facts)):
-        return gather_before_tunnel(session, facts)
-    if session.fleet.tunnel or session.fleet.network.mtu or kept_overlay(facts):
-        facts = with_bottleneck(session, facts)
-        return replace(facts, pairs=measure_paths(session, facts, mtu=wanted_mtu(facts)))
-    pairs = measure_paths(session, facts, mtu=min(own.mtu for own in advertise.values()))
-    if narrowest := bottleneck(session, facts, pairs):
+    if session.fleet.tunnel and (
+        list_unrouted_hosts(facts) or has_stale_peers(facts) or not find_valid_peer_entries(facts)
+    ):
+        return survey_tunnel_paths(session, facts)
+    if session.fleet.tunnel or session.fleet.network.mtu or find_matching_overlay(facts):
+        facts = measure_tunnel_bottleneck(session, facts)
+        return replace(facts, pairs=measure_paths(session, facts, mtu=compute_required_path_mtu(facts)))
+    pairs = measure_paths(session, facts, mtu=min(host_address.mtu for host_address in advertise.values()))
+    if narrowest := measure_bottleneck(session, facts, pairs):
         pairs = measure_paths(session, facts, mtu=narrowest.mtu)
     return replace(facts, pairs=pairs, bottleneck=narrowest)
 
 
 def gather_machines(session: Session, facts: FleetFacts) -> dict[str, machine.Machine]:
-    """The kernels, routes, firewalls and disks of all hosts. No packet is sent between them."""
-    by_host, monitor = flows(facts), wanted_monitor(facts)
+    """Gather the state of the kernels, routes, firewalls and disks of all hosts. No packet is sent between
+    them."""
+    by_host, monitor = list_expected_flows(facts), get_wanted_monitor(facts)
     textfile = monitor.textfile if monitor else ""
     return session.each(
         session.fleet.names,
@@ -100,22 +106,26 @@ def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts
     The hosts' advertise addresses must be known.
     """
 
-    def between(own: Mapping[str, Advertise], *, ports: bool, control: bool = False) -> PairFacts:
-        return pairs.measure(
+    def measure_plane(
+        plane_addresses: Mapping[str, Advertise], *, ports: bool, control: bool = False
+    ) -> PairFacts:
+        return pairs.measure_host_pairs(
             session.hosts,
-            {name: a.address for name, a in own.items()},
-            listens(facts) if ports else {},
-            mtu=min(a.mtu for a in own.values()) if control else mtu,
-            vxlan=vxlan_port(facts),
+            {name: a.address for name, a in plane_addresses.items()},
+            plan_port_listeners(facts) if ports else {},
+            mtu=min(a.mtu for a in plane_addresses.values()) if control else mtu,
+            vxlan=get_vxlan_port(facts),
             clock=session.clock,
             cancel=session.cancel,
             routers={name: (address, 0) for name, address in backend.routers(facts, control=control).items()},
-            segments=not facts.fleet.tunnel and any(a.mtu > mtu for a in own.values()),
+            segments=not facts.fleet.tunnel and any(a.mtu > mtu for a in plane_addresses.values()),
         )
 
     backend = backend_of(facts.fleet)
-    data, control = addresses(facts)[0], backend.control_addresses(facts)
+    data, control = choose_advertise_addresses(facts)[0], backend.control_addresses(facts)
     with session.turn():
         if data == control:
-            return between(data, ports=True)
-        return between(data, ports=False).with_ports_of(between(control, ports=True, control=True))
+            return measure_plane(data, ports=True)
+        return measure_plane(data, ports=False).with_ports_of(
+            measure_plane(control, ports=True, control=True)
+        )

@@ -14,12 +14,12 @@ from types import MappingProxyType
 
 from overweave.core.findings import Finding, Outage, Severity
 
-OF_RULES = frozenset({"firewall.input", "firewall.output", "firewall.relay", "tunnel.firewall"})
+DROP_RULE_CHECKS = frozenset({"firewall.input", "firewall.output", "firewall.relay", "tunnel.firewall"})
 """The checks that find a rule which drops needed packets."""
 
 
 class Layer(StrEnum):
-    """From the lowest one up."""
+    """The layer of the stack that a check examines. The members are ordered from the lowest up."""
 
     HOST = "host"
     ENGINE = "engine"
@@ -31,7 +31,7 @@ class Layer(StrEnum):
     NAMES = "names"
 
 
-CHECKS = {
+CHECKS_BY_LAYER = {
     Layer.HOST: "host identity images kernel monitor move ports resources",
     Layer.ENGINE: "boot configuration engine engines journal",
     Layer.ROUTE: "addresses bgp covered flannel route pairs.path routed.path",
@@ -42,29 +42,29 @@ CHECKS = {
     Layer.NAMES: "endpoints.aliases",
 }
 """The checks of each layer, by their whole name or by the part before the dot."""
-OVERLAY = Outage.CONTROL | Outage.DATA
-BREAKS = {
+OVERLAY_OUTAGE = Outage.CONTROL | Outage.DATA
+OUTAGES_CAUSED_BY_CHECK = {
     "host.silent": Outage.HOST,
-    "engines.running": OVERLAY,
+    "engines.running": OVERLAY_OUTAGE,
     **dict.fromkeys(("addresses.source", "engine.ipv6", "swarm.family"), Outage.DATA),
     **dict.fromkeys(("flannel.file", "flannel.lease", "flannel.route"), Outage.DATA),
     "flannel.mtu": Outage.SIZE,
-    "addresses.changed": Outage.PATH | OVERLAY,
-    "route.peer": Outage.PATH | OVERLAY,
-    "tunnel.firewall": Outage.PATH | OVERLAY,
-    **dict.fromkeys(("firewall.relay", "tunnel.relay"), Outage.RELAY | Outage.PATH | OVERLAY),
-    "tunnel.down": Outage.PATH | OVERLAY,
-    "tunnel.handshake": Outage.MUTUAL | Outage.PATH | OVERLAY,
-    "tunnel.peer": Outage.PATH | OVERLAY,
-    "tunnel.routes": Outage.PATH | OVERLAY,
+    "addresses.changed": Outage.PATH | OVERLAY_OUTAGE,
+    "route.peer": Outage.PATH | OVERLAY_OUTAGE,
+    "tunnel.firewall": Outage.PATH | OVERLAY_OUTAGE,
+    **dict.fromkeys(("firewall.relay", "tunnel.relay"), Outage.RELAY | Outage.PATH | OVERLAY_OUTAGE),
+    "tunnel.down": Outage.PATH | OVERLAY_OUTAGE,
+    "tunnel.handshake": Outage.MUTUAL | Outage.PATH | OVERLAY_OUTAGE,
+    "tunnel.peer": Outage.PATH | OVERLAY_OUTAGE,
+    "tunnel.routes": Outage.PATH | OVERLAY_OUTAGE,
     "tunnel.mtu": Outage.SIZE,
-    "pairs.path": OVERLAY,
+    "pairs.path": OVERLAY_OUTAGE,
     "routed.agent": Outage.CONTROL,
     "swarm.locked": Outage.MEMBER,
     "swarm.node": Outage.MEMBER,
 }
 """What an error of a check breaks, unless the finding says so itself."""
-FOLLOWS = {
+OUTAGES_EXPLAINING_CHECK = {
     **dict.fromkeys(("pairs", "tunnel.handshake", "tunnel.ways"), Outage.PATH),
     "engines.running": Outage.START,
     "pairs.mtu": Outage.PATH | Outage.SIZE,
@@ -82,78 +82,98 @@ Relays = Mapping[frozenset[str], str]
 """The host that forwards the tunnel's packets between two others."""
 NO_RELAYS: Relays = MappingProxyType({})
 
-_LAYERS = {check: layer for layer, checks in CHECKS.items() for check in checks.split()}
-_PLACES = {value: place for order in (Severity, Layer) for place, value in enumerate(order)}
-_NONE = Outage(0)
+_LAYER_BY_CHECK = {check: layer for layer, checks in CHECKS_BY_LAYER.items() for check in checks.split()}
+_SORT_POSITIONS = {value: place for order in (Severity, Layer) for place, value in enumerate(order)}
+_NO_OUTAGE = Outage(0)
 
 
-def layer_of(check: str) -> Layer:
-    return _LAYERS.get(check) or _LAYERS.get(check.partition(".")[0], Layer.DATA)
+def get_check_layer(check: str) -> Layer:
+    return _LAYER_BY_CHECK.get(check) or _LAYER_BY_CHECK.get(check.partition(".")[0], Layer.DATA)
 
 
-def rank(finding: Finding) -> tuple[int, int]:
-    """The key that sorts the most severe first, and of these the lowest layer."""
-    return _PLACES[finding.severity], _PLACES[layer_of(finding.check)]
+def rank_finding(finding: Finding) -> tuple[int, int]:
+    """Return a sort key that puts the most severe findings first, and among them the lowest layer."""
+    return _SORT_POSITIONS[finding.severity], _SORT_POSITIONS[get_check_layer(finding.check)]
 
 
-def breaks(finding: Finding) -> Outage:
+def get_caused_outages(finding: Finding) -> Outage:
+    """Return the outages that a finding causes. Only errors cause any."""
     if finding.severity is not Severity.ERROR:
-        return _NONE
-    return BREAKS.get(finding.check, _NONE) if finding.breaks is None else finding.breaks
+        return _NO_OUTAGE
+    return (
+        OUTAGES_CAUSED_BY_CHECK.get(finding.check, _NO_OUTAGE) if finding.breaks is None else finding.breaks
+    )
 
 
-def loses_peers(finding: Finding) -> bool:
+def is_lost_peer_error(finding: Finding) -> bool:
     """Whether this is an error of the control plane that a dead path between hosts would explain."""
-    if finding.severity is not Severity.ERROR or layer_of(finding.check) is not Layer.CONTROL:
+    if finding.severity is not Severity.ERROR or get_check_layer(finding.check) is not Layer.CONTROL:
         return False
-    return bool(_follows(finding) & (Outage.CONTROL | Outage.PATH))
+    return bool(_get_explaining_outages(finding) & (Outage.CONTROL | Outage.PATH))
 
 
-def cause_of(
+def find_outage_cause(
     outage: Outage, hosts: Sequence[str], causes: Iterable[Finding], relays: Relays = NO_RELAYS
 ) -> Finding | None:
-    """The first of ``causes`` that explains an outage between the first of these hosts and the others. No
-    hosts means: any."""
-    between = {relays.get(frozenset((hosts[0], other))) for other in hosts[1:]}
+    """Return the first of ``causes`` that explains an outage between the first host and the others.
+
+    If ``hosts`` is empty, a cause on any host counts.
+    """
+    relay_hosts = {relays.get(frozenset((hosts[0], other))) for other in hosts[1:]}
     for cause in causes:
-        if not breaks(cause) & outage:
+        if not get_caused_outages(cause) & outage:
             continue
         if not hosts or not cause.host:
             return cause
-        own, *others = hosts_of(cause)
-        if own in between and Outage.PATH in breaks(cause):
+        cause_host, *cause_peers = list_finding_hosts(cause)
+        if cause_host in relay_hosts and Outage.PATH in get_caused_outages(cause):
             return cause
-        if Outage.RELAY in breaks(cause):
+        if Outage.RELAY in get_caused_outages(cause):
             continue
-        if own in hosts and (not others or len(hosts) == 1 or {*hosts, *between}.intersection(others)):
+        if cause_host in hosts and (
+            not cause_peers or len(hosts) == 1 or {*hosts, *relay_hosts}.intersection(cause_peers)
+        ):
             return cause
-        if len(hosts) == 1 and hosts[0] in others and Outage.MUTUAL in breaks(cause):
+        if len(hosts) == 1 and hosts[0] in cause_peers and Outage.MUTUAL in get_caused_outages(cause):
             return cause
     return None
 
 
-def folded(findings: Iterable[Finding], relays: Relays = NO_RELAYS) -> list[Finding]:
-    """The findings in the order of `rank`, each with its effects inside."""
-    ranked = sorted(findings, key=rank)
+def fold_effects(findings: Iterable[Finding], relays: Relays = NO_RELAYS) -> list[Finding]:
+    """Sort the findings by `rank_finding`, and nest each one that only follows from another under its
+    cause."""
+    ranked = sorted(findings, key=rank_finding)
     effects: dict[Finding, list[Finding]] = {}
     causes: list[Finding] = []
     # A cause that may be an effect itself explains others only if nothing explains it.
-    for finding in sorted(ranked, key=lambda one: (not breaks(one), bool(_follows(one)))):
-        unlike = (cause for cause in causes if cause.check != finding.check)
-        if (outage := _follows(finding)) and (cause := cause_of(outage, hosts_of(finding), unlike, relays)):
+    for finding in sorted(
+        ranked,
+        key=lambda candidate: (not get_caused_outages(candidate), bool(_get_explaining_outages(candidate))),
+    ):
+        other_check_causes = (cause for cause in causes if cause.check != finding.check)
+        if (outage := _get_explaining_outages(finding)) and (
+            cause := find_outage_cause(outage, list_finding_hosts(finding), other_check_causes, relays)
+        ):
             effects[cause] += (replace(finding, effects=()), *finding.effects)
-        elif breaks(finding):
+        elif get_caused_outages(finding):
             effects.setdefault(finding, list(finding.effects))
-            insort(causes, finding, key=rank)
-    inside = {effect for listed in effects.values() for effect in listed}
-    return [replace(one, effects=tuple(effects.get(one, ()))) for one in ranked if one not in inside]
+            insort(causes, finding, key=rank_finding)
+    nested_effects = {effect for cause_effects in effects.values() for effect in cause_effects}
+    return [
+        replace(candidate, effects=tuple(effects.get(candidate, ())))
+        for candidate in ranked
+        if candidate not in nested_effects
+    ]
 
 
-def hosts_of(finding: Finding) -> tuple[str, ...]:
+def list_finding_hosts(finding: Finding) -> tuple[str, ...]:
     return tuple(name for name in dict.fromkeys((finding.host, finding.peer, *finding.others)) if name)
 
 
-def _follows(finding: Finding) -> Outage:
+def _get_explaining_outages(finding: Finding) -> Outage:
+    """Return the outages that this finding can be a symptom of."""
     if finding.follows is not None:
         return finding.follows
-    return FOLLOWS.get(finding.check) or FOLLOWS.get(finding.check.partition(".")[0], _NONE)
+    return OUTAGES_EXPLAINING_CHECK.get(finding.check) or OUTAGES_EXPLAINING_CHECK.get(
+        finding.check.partition(".")[0], _NO_OUTAGE
+    )

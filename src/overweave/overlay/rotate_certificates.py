@@ -11,18 +11,18 @@ from . import changes
 from .deploy import deploy
 from .proof.matrix import Matrix
 from .session import Session
-from .tunnel.phases import replace_keys
+from .tunnel.phases import plan_tunnel_key_rotation
 
 
 def deploy_new_ca(
     session: Session, batch: Batch, before: Callable[[Plan], None], *, tunnel: bool
 ) -> tuple[Plan, Matrix]:
     """Deploy the CA of `Backend.plan_new_ca`, and then new keys for the ``tunnel``."""
-    done = deploy(session, batch=batch, before=before)
-    assert done.matrix is not None
-    if not tunnel or done.matrix.failed:
-        return done.plan, done.matrix
+    result = deploy(session, batch=batch, before=before)
+    assert result.matrix is not None
+    if not tunnel or result.matrix.failed:
+        return result.plan, result.matrix
     # Planned only now: the deployment may have changed what the tunnels know of each other.
-    keys = replace_keys(done.facts)
-    changes.apply_plan(session, keys)
-    return Plan(done.plan.stages + keys.stages), done.matrix
+    key_plan = plan_tunnel_key_rotation(result.facts)
+    changes.apply_plan(session, key_plan)
+    return Plan(result.plan.stages + key_plan.stages), result.matrix

@@ -12,20 +12,25 @@ import fabric
 from overweave.core.command import query
 from overweave.core.errors import ConnectionProblem, EngineSilent, Interrupted, OverweaveError
 from overweave.core.model import Fleet
-from overweave.core.not_asked import NotAsked, all_needed, unanswered, unreached
-from overweave.core.parallel import Cancel, Outcome, each
-from overweave.core.protocols import Progress, Recorder, unrecorded
+from overweave.core.not_asked import (
+    UnreachableHosts,
+    collect_connection_errors,
+    find_unresponsive_hosts,
+    require_all_connected,
+)
+from overweave.core.parallel import CancelFlag, ParallelResults, run_parallel
+from overweave.core.protocols import Progress, Recorder, discard_record
 from overweave.core.waiting import SystemClock
-from overweave.remote.audit import Audit, Run, Silent
+from overweave.remote.audit import Audit, NullAudit, Run
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.lock import FleetLock, Turns, hold
+from overweave.remote.lock import FleetLock, ReaderTurns, hold_fleet_lock
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
 K = TypeVar("K")
 T = TypeVar("T")
-IS_THERE = query("true")
+LIVENESS_QUERY = query("true")
 
 
 @dataclass
@@ -44,16 +49,16 @@ class Session:
     wanted: Fleet
     found: FleetFacts
     hosts: Mapping[str, SshHost]
-    cancel: Cancel
+    cancel: CancelFlag
     clock: SystemClock
     progress: Progress
     lock: FleetLock
     unstarted: list[OverweaveError] = field(default_factory=list)
-    audit: Audit = field(default_factory=Silent)
-    record: Recorder = unrecorded
-    not_asked: NotAsked | None = None
+    audit: Audit = field(default_factory=NullAudit)
+    record: Recorder = discard_record
+    not_asked: UnreachableHosts | None = None
     hanging: Mapping[str, SshHost] = field(default_factory=dict)
-    turns: Turns | None = None
+    turns: ReaderTurns | None = None
 
     @property
     def fleet(self) -> Fleet:
@@ -65,32 +70,38 @@ class Session:
         self.continue_with(fleet)
 
     def remember(self, facts: FleetFacts) -> FleetFacts:
+        """Store these facts as the session's latest, and return them."""
         self.found = facts
         return facts
 
     def continue_with(self, fleet: Fleet) -> None:
-        """The rest of the run works towards this fleet."""
+        """Make this the fleet that the rest of the run works towards."""
         self.found = self.found.with_fleet(fleet)
 
     def with_fleet(self, fleet: Fleet) -> Session:
-        """A second session on the same connections, for other settings or for some of the hosts."""
-        reached = {**self.hosts, **self.hanging}
-        return replace(self, found=self.found.with_fleet(fleet), hosts={n: reached[n] for n in fleet.names})
+        """Return a second session on the same connections, for other settings or for some of the hosts."""
+        connected_hosts = {**self.hosts, **self.hanging}
+        return replace(
+            self, found=self.found.with_fleet(fleet), hosts={n: connected_hosts[n] for n in fleet.names}
+        )
 
-    def each(self, items: Iterable[K], work: Callable[[K], T]) -> Outcome[K, T]:
-        """`parallel.each`, which Ctrl-C in this run cancels."""
-        return each(items, work, cancel=self.cancel)
+    def each(self, items: Iterable[K], work: Callable[[K], T]) -> ParallelResults[K, T]:
+        """Run ``work`` for all items in parallel, as `parallel.run_parallel` does. Ctrl-C in this run cancels
+        it."""
+        return run_parallel(items, work, cancel=self.cancel)
 
     def read_only(self, work: Callable[[], T]) -> T:
-        """The result of read-only work. If hosts stop answering meanwhile, it is repeated without them,
-        unless all are needed."""
+        """Run read-only ``work`` and return its result.
+
+        If hosts stop answering meanwhile, it is repeated without them, unless all hosts are needed.
+        """
         while True:
             try:
                 return work()
             except Interrupted:
                 raise
             except OverweaveError as e:
-                lost = self._lost(e) if self.not_asked is not None else {}
+                lost = self._find_lost_hosts(e) if self.not_asked is not None else {}
                 if not lost or len(lost) == len(self.hosts):
                     raise
                 for name, error in lost.items():
@@ -98,38 +109,44 @@ class Session:
                 self.leave_out(lost)
 
     def leave_out(self, errors: Mapping[str, OverweaveError]) -> None:
+        """Continue without these unreachable hosts, and record the error of each."""
         assert self.not_asked is not None
         addresses = {h.name: (h.access.address, h.advertise) for h in self.fleet.hosts if h.name in errors}
-        self.not_asked = self.not_asked.without(errors, addresses)
+        self.not_asked = self.not_asked.with_more_hosts(errors, addresses)
         hanging = {name: self.hosts[name] for name, e in errors.items() if isinstance(e, EngineSilent)}
         self.hanging = {**self.hanging, **hanging}
         self.hosts = {name: host for name, host in self.hosts.items() if name not in errors}
         self.continue_with(self.fleet.only(self.hosts))
 
-    def require_remaining_hosts(self) -> NotAsked:
+    def require_remaining_hosts(self) -> UnreachableHosts:
         """Prepare for a change of the hosts that have answered so far, and return the others."""
-        skipped, self.not_asked, self.hanging = self.not_asked or NotAsked(), None, {}
+        skipped, self.not_asked, self.hanging = self.not_asked or UnreachableHosts(), None, {}
         self.continue_with(replace(self.fleet, skip_unreachable=True))
         return skipped
 
     def explain(self, errors: Mapping[str, OverweaveError]) -> None:
-        """Give better reasons for hosts that are left out."""
+        """Replace the recorded errors of hosts that are left out with more specific ones."""
         if self.not_asked:
             self.not_asked = replace(self.not_asked, errors={**self.not_asked.errors, **errors})
 
     def miss_servers(self, addresses: Collection[str]) -> None:
-        """Record that no host that answers has these addresses of the control plane's servers."""
+        """Record the addresses of control-plane servers that belong to no reachable host."""
         if self.not_asked:
-            self.not_asked = self.not_asked.with_store(addresses)
+            self.not_asked = self.not_asked.with_store_servers(addresses)
 
-    def _lost(self, error: OverweaveError) -> dict[str, OverweaveError]:
-        """Hosts that an error names as silent, and hosts that don't answer now. One of these may run a store
-        that does not answer."""
-        named = {name: problem for name, problem in unanswered(error).items() if name in self.hosts}
+    def _find_lost_hosts(self, error: OverweaveError) -> dict[str, OverweaveError]:
+        """Return the hosts that ``error`` names as silent, and those that don't answer now, each with its
+        error.
+
+        One of the latter may run a store that does not answer.
+        """
+        named = {
+            name: problem for name, problem in find_unresponsive_hosts(error).items() if name in self.hosts
+        }
         others = [name for name in self.hosts if name not in named]
-        now = self.each(others, lambda name: self.hosts[name].ask(IS_THERE))
+        outcome = self.each(others, lambda name: self.hosts[name].ask(LIVENESS_QUERY))
         return named | {
-            n: problem for n, problem in now.errors.items() if isinstance(problem, ConnectionProblem)
+            n: problem for n, problem in outcome.errors.items() if isinstance(problem, ConnectionProblem)
         }
 
     @contextlib.contextmanager
@@ -139,7 +156,7 @@ class Session:
         ``changes`` is false for a read-only run, which shares the locks, and does not roll back what a dead
         run has left. Raises `Locked`, which names the holder, if they are not free within ``wait_seconds``.
         """
-        with hold(
+        with hold_fleet_lock(
             self.hosts,
             run,
             wait_seconds=wait_seconds,
@@ -152,12 +169,14 @@ class Session:
             yield
 
     def take_turns(self, run: Run) -> None:
-        """Other readers may be on the hosts, so `turn` has to wait for them."""
-        self.turns = Turns(run, self.clock, self.cancel, self.progress)
+        """Make `turn` wait for other read-only runs, which may be on the hosts at the same time."""
+        self.turns = ReaderTurns(run, self.clock, self.cancel, self.progress)
 
     def turn(self) -> contextlib.AbstractContextManager[None]:
-        """A block that no other reader's block overlaps: for work that binds fixed ports, loads the network,
-        or starts or removes temporary containers."""
+        """Return a context manager whose block overlaps that of no other read-only run.
+
+        Use it for work that binds fixed ports, loads the network, or starts or removes temporary containers.
+        """
         return self.turns.take(self.hosts) if self.turns else contextlib.nullcontext()
 
     def wait_for_ever(self) -> None:
@@ -175,16 +194,16 @@ def connect(
     *,
     progress: Progress = lambda host, what: None,
     accept_new_host_keys: bool = False,
-    record: Recorder = unrecorded,
+    record: Recorder = discard_record,
     skip_unreachable: bool = False,
 ) -> Iterator[Session]:
     """Connect to all hosts at once. Raises `FleetError` with the reason for each host that can't be reached.
     ``skip_unreachable`` leaves these out, if others can be reached."""
-    cancel = Cancel(lambda what: progress("", what))
+    cancel = CancelFlag(lambda what: progress("", what))
     ssh_hosts: dict[str, SshHost] = {}
     jump_hosts = JumpHosts()
 
-    def open_one(name: str) -> None:
+    def connect_host(name: str) -> None:
         ssh_hosts[name] = SshHost(
             fleet.host(name),
             config.clone(),
@@ -197,10 +216,10 @@ def connect(
         ssh_hosts[name].open()
 
     count = len(fleet.hosts)
-    progress("", f"connecting to {count} host{'s' * (count > 1)}")
+    progress("", f"connecting to {count} host{'s' if count > 1 else ''}")
     try:
         # Nothing runs on the hosts yet, so an interrupt need not wait.
-        outcome = each(fleet.names, open_one, cancel=cancel, ending_seconds=0)
+        outcome = run_parallel(fleet.names, connect_host, cancel=cancel, ending_seconds=0)
         clock = SystemClock(cancel)
         hosts = {name: ssh_hosts[name] for name in fleet.names if name in ssh_hosts}
         session = Session(
@@ -212,14 +231,14 @@ def connect(
             progress,
             FleetLock(clock),
             record=record,
-            not_asked=NotAsked(fleet.names) if skip_unreachable else None,
+            not_asked=UnreachableHosts(fleet.names) if skip_unreachable else None,
         )
         if skip_unreachable:
-            session.leave_out(unreached(outcome))
+            session.leave_out(collect_connection_errors(outcome))
         else:
-            all_needed(outcome)
+            require_all_connected(outcome)
         yield session
     finally:
         # In parallel, because each takes up to 0.1 s: paramiko's threads check that often if they should end.
-        each(ssh_hosts, lambda name: ssh_hosts[name].close(), cancel=cancel)
+        run_parallel(ssh_hosts, lambda name: ssh_hosts[name].close(), cancel=cancel)
         jump_hosts.close()

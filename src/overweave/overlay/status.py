@@ -6,33 +6,33 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.remote.facts.absent import Absent
-from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
+from overweave.core.grouping import group_by_key
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.docker.docker_unit import DockerUnit
+from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.docker.other_engine import OtherEngine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.other_engine import OtherEngine
-from overweave.remote.gossip.islands import islands, unseen
-from overweave.remote.steps import some
+from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers
+from overweave.remote.steps import abbreviate_names
 
 from .address_use import AddressUse, count_address_use
-from .addresses import addresses
-from .interface.lookup import (
-    backend_of,
-    find_data_path,
-    load_data_paths,
-)
+from .interface.lookup import backend_of, find_data_path, load_data_paths
 from .interface.status import Membership, Status, Words
-from .monitor import wanted_monitor, why_stopped
-from .tunnel.interface import in_user_space, is_up
-from .tunnel.move import unrouted
+from .tunnel.interface import is_tunnel_up, is_userspace_tunnel
+from .tunnel.move import list_unrouted_hosts
+from .underlay.addresses import choose_advertise_addresses
+from .units.monitor import describe_stopped_monitor, get_wanted_monitor
 
 
 @frozen
 class HostState:
-    """One line of the table of hosts. ``sees``: how many other engines of the fleet this one sees alive in
-    the gossip. ``tunnel``: the state of its encrypted tunnel, "" in a fleet without one."""
+    """One row of the status table of hosts.
+
+    ``sees`` counts the other engines of the fleet that this one sees alive in the gossip. ``store`` is its
+    role in the control plane. ``tunnel`` is the state of its encrypted tunnel, empty in a fleet without one,
+    and ``tunnel_whole`` says whether that is healthy.
+    """
 
     name: str
     engine: str
@@ -67,46 +67,58 @@ class State:
 
     @property
     def healthy(self) -> bool:
-        """Every engine runs, is registered and sees all others, and so does every tunnel."""
+        """Whether every engine runs, is registered and sees all others, and every tunnel reaches all its
+        peers."""
         return not self.down and all(map(self.is_well, self.hosts))
 
     @property
     def monitors_down(self) -> tuple[str, ...]:
-        """Sentences. They are not in ``down``: nothing that waits for engines needs a monitor."""
-        alike = grouped((why, name) for name, why in self.monitors.items() if why)
-        return tuple(f"{some(names)}: the monitor {why}" for why, names in alike.items())
+        """Sentences that say which monitors don't run, and why.
+
+        They are not in ``down``, because nothing that waits for engines needs a monitor.
+        """
+        hosts_by_reason = group_by_key((why, name) for name, why in self.monitors.items() if why)
+        return tuple(
+            f"{abbreviate_names(names)}: the monitor {why}" for why, names in hosts_by_reason.items()
+        )
 
     def is_well(self, host: HostState) -> bool:
+        """Return whether a host is registered, sees all other engines, and has no fault in its tunnel."""
         return host.tunnel_whole and host.registered and host.sees == len(self.hosts) - 1
 
 
 def summarize(facts: FleetFacts) -> State:
-    """The state of all hosts, of their control plane, and of their overlays."""
+    """Summarize the state of all hosts, of their control plane, and of their overlays."""
     status = backend_of(facts.fleet).status
     members = status.hosts(facts)
-    monitored = facts.fleet.names if wanted_monitor(facts) and _is_deployed(facts) else ()
-    alike: dict[str, list[str]] = {}
-    for name, what in _down(facts, members):
-        alike.setdefault(what, []).extend([name] if name else [])
+    monitored = facts.fleet.names if get_wanted_monitor(facts) and _is_deployed(facts) else ()
+    hosts_by_problem: dict[str, list[str]] = {}
+    for name, problem in _find_outages(facts, members):
+        hosts_by_problem.setdefault(problem, []).extend([name] if name else [])
     return State(
         tuple(_describe_hosts(facts, members)),
         status.summary(facts),
-        tuple(islands(facts.views)),
+        tuple(find_gossip_partitions(facts.views)),
         tuple(_describe_networks(facts, status)),
         status.words,
-        down=tuple(f"{some(names)}: {what}" if names else what for what, names in alike.items()),
+        down=tuple(
+            f"{abbreviate_names(names)}: {problem}" if names else problem
+            for problem, names in hosts_by_problem.items()
+        ),
         unlisted=tuple(status.unlisted(facts)),
         deployed=_is_deployed(facts),
         led_elsewhere=status.is_led_elsewhere(facts),
-        user_space=tuple(name for name, host in facts.hosts.items() if is_up(host) and in_user_space(host)),
-        monitors={name: why_stopped(facts.hosts[name].monitor) for name in monitored},
+        user_space=tuple(
+            name for name, host in facts.hosts.items() if is_tunnel_up(host) and is_userspace_tunnel(host)
+        ),
+        monitors={name: describe_stopped_monitor(facts.hosts[name].monitor) for name in monitored},
         data=status.data,
         addresses=tuple(count_address_use(facts)),
     )
 
 
 def _describe_hosts(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[HostState]:
-    advertise, outside = addresses(facts)[0], set(unrouted(facts))
+    advertise, bypassing_hosts = choose_advertise_addresses(facts)[0], set(list_unrouted_hosts(facts))
     for name in facts.fleet.names:
         host, member = facts.hosts[name], members[name]
         yield HostState(
@@ -116,30 +128,39 @@ def _describe_hosts(facts: FleetFacts, members: Mapping[str, Membership]) -> Ite
             member.registered,
             member.sees,
             member.role,
-            *(_describe_tunnel(host, bypassed=name in outside) if facts.fleet.tunnel else ("", True)),
+            *(_describe_tunnel(host, bypassed=name in bypassing_hosts) if facts.fleet.tunnel else ("", True)),
         )
 
 
 def _describe_tunnel(host: HostFacts, *, bypassed: bool) -> tuple[str, bool]:
-    """In words, and whether all is well. ``bypassed``: the host's overlay is not routed into it."""
+    """Return the state of a host's tunnel as text, and whether it is healthy.
+
+    ``bypassed`` means that the host's overlay is not routed into the tunnel.
+    """
     tunnel = host.tunnel
-    if not is_up(host):
+    if not is_tunnel_up(host):
         return "DOWN" if tunnel.settings else "MISSING", False
     if bypassed:
         return "BYPASSED", False
     relays = ", relays" if tunnel.settings and tunnel.settings.relays else ""
-    return f"{tunnel.answering} of {len(tunnel.entries)}{relays}", tunnel.answering == len(tunnel.entries)
+    return f"{tunnel.session_count} of {len(tunnel.entries)}{relays}", tunnel.session_count == len(
+        tunnel.entries
+    )
 
 
 def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
-    listed: dict[tuple[str, str], list[str]] = {}
+    hosts_by_network: dict[tuple[str, str], list[str]] = {}
     for name in facts.fleet.names:
         for network in facts.hosts[name].networks:
             if network.spans_hosts:
                 line = find_data_path(network).describe_network(network)
-                listed.setdefault((network.name, line), []).append(name)
-    for (network_name, line), on in listed.items():
-        yield line if status.listing(facts, network_name) <= {*on} else f"{line}, only on {', '.join(on)}"
+                hosts_by_network.setdefault((network.name, line), []).append(name)
+    for (network_name, line), host_names in hosts_by_network.items():
+        yield (
+            line
+            if status.listing(facts, network_name) <= {*host_names}
+            else f"{line}, only on {', '.join(host_names)}"
+        )
 
 
 def _describe_engine(engine: Engine | Absent) -> str:
@@ -153,43 +174,50 @@ def _is_deployed(facts: FleetFacts) -> bool:
     return any(
         host.before is not None
         or host.member.there
-        or (isinstance(host.unit, Unit) and host.unit.will_use_store)
+        or (isinstance(host.unit, DockerUnit) and host.unit.will_use_store)
         or host.tunnel.settings
         or any(path.is_installed(host) for path in load_data_paths())
         for host in facts.hosts.values()
     )
 
 
-def _down(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[tuple[str, str]]:
-    """The lowest thing that is down on each host; then, under "", what is down for all. Without a deployment
-    only an engine can be down."""
-    deployed, outside, blind = _is_deployed(facts), set(unrouted(facts)), unseen(facts.views)
+def _find_outages(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[tuple[str, str]]:
+    """Yield each host with its lowest failing component; then, with an empty name, what is down for the whole
+    fleet.
+
+    Without a deployment, only an engine can be down.
+    """
+    deployed, bypassing_hosts, missing_gossip_peers = (
+        _is_deployed(facts),
+        set(list_unrouted_hosts(facts)),
+        find_unseen_peers(facts.views),
+    )
     for name in facts.fleet.names:
         host = facts.hosts[name]
-        what = _engine_down(host, deployed=deployed)
-        if deployed and not what and facts.fleet.tunnel:
-            what = _tunnel_down(host, bypassed=name in outside)
-        if deployed and not what:
-            what = members[name].down
-        if not what and name in blind:
-            what = "the gossip lacks some engines"
-        if what:
-            yield name, what
+        problem = _describe_engine_outage(host, deployed=deployed)
+        if deployed and not problem and facts.fleet.tunnel:
+            problem = _describe_tunnel_outage(host, bypassed=name in bypassing_hosts)
+        if deployed and not problem:
+            problem = members[name].down
+        if not problem and name in missing_gossip_peers:
+            problem = "the gossip lacks some engines"
+        if problem:
+            yield name, problem
     status = backend_of(facts.fleet).status
-    if deployed and not status.is_led_elsewhere(facts) and (what := status.down(facts)):
-        yield "", what
+    if deployed and not status.is_led_elsewhere(facts) and (problem := status.down(facts)):
+        yield "", problem
 
 
-def _engine_down(host: HostFacts, *, deployed: bool) -> str:
+def _describe_engine_outage(host: HostFacts, *, deployed: bool) -> str:
     if not isinstance(host.engine, Engine):
         return "Docker is not installed" if deployed else ""
     return "" if host.engine.running else "the engine hangs" if host.engine.hangs else "the engine is down"
 
 
-def _tunnel_down(host: HostFacts, *, bypassed: bool) -> str:
-    if not is_up(host):
+def _describe_tunnel_outage(host: HostFacts, *, bypassed: bool) -> str:
+    if not is_tunnel_up(host):
         return "the tunnel is down" if host.tunnel.settings else "the tunnel is missing"
     if bypassed:
         return "the overlay bypasses the tunnel"
-    silent = len(host.tunnel.entries) - host.tunnel.answering
+    silent = len(host.tunnel.entries) - host.tunnel.session_count
     return "peers of the tunnel are silent" if silent else ""

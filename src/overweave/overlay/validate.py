@@ -5,22 +5,23 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 
-from overweave.overlay.proof.booting import after_boot
+from overweave.overlay.proof.booting import wait_for_boot_anchors
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.proof.place import refuse_one, refuse_without_network, running_anchors
 from overweave.overlay.proof.run import prove
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage, make_plan
 
-from . import anchor, gateway_bridge, python
 from .changes import apply_plan
-from .doctor.lower_layers import causes_first, explain_hanging
+from .doctor.lower_layers import explain_hanging_engines, refuse_with_root_cause
+from .engines import python
+from .engines.image_sources import provide_images_temporarily
+from .engines.images import choose_probe_image, make_busybox_step, make_image_step
 from .gather import gather_facts
-from .image_sources import lent
-from .images import busybox_for, probe_image, provide
 from .interface.lookup import backend_of
-from .network import has_probes, remove_left_over_probes
+from .planning import anchor, gateway_bridge
+from .planning.network import has_leftover_probes, remove_left_over_probes
+from .proof.proof_target import find_running_anchors, refuse_without_network, require_two_hosts
 from .session import Session
 
 
@@ -28,31 +29,37 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
     """Prove without deploying. ``facts`` are those that the caller has just gathered.
 
     Removes the probes that a killed run has left. If the proof needs new containers, hosts that lack the
-    probe's image get it, and lose it afterwards. Before any change, raises what `refuse_one` does, and
+    probe's image get it, and lose it afterwards. Before any change, raises what `require_two_hosts` does, and
     `Refused` if there is no network.
     """
-    explain_hanging(session)
-    refuse_one(session)
-    facts = after_boot(session, facts or gather_facts(session))
-    with causes_first(session, facts):
+    explain_hanging_engines(session)
+    require_two_hosts(session)
+    facts = wait_for_boot_anchors(session, facts or gather_facts(session))
+    with refuse_with_root_cause(session, facts):
         refuse_without_network(session, facts, choice)
-    without_probe = running_anchors(facts) | backend_of(facts.fleet).drained(facts)
-    new = choice.fresh or len(without_probe) < len(session.fleet.names)
-    if new and backend_of(facts.fleet).needs_anchors:
+    without_probe = find_running_anchors(facts) | backend_of(facts.fleet).drained(facts)
+    needs_probes = choice.fresh or len(without_probe) < len(session.fleet.names)
+    if needs_probes and backend_of(facts.fleet).needs_anchors:
         network = facts.fleet.network.name
-        if alone := [name for name in session.fleet.names if not anchor.is_held(facts.hosts[name], network)]:
-            session.progress("", f"when the probes end, {anchor.needs_restart(alone)}")
-    with probing(session, facts, new=new, joining=session.fleet.names if new else ()):
+        if unanchored_hosts := [
+            name for name in session.fleet.names if not anchor.has_container_on(facts.hosts[name], network)
+        ]:
+            session.progress("", f"when the probes end, {anchor.format_restart_warning(unanchored_hosts)}")
+    with prepare_hosts_for_proof(
+        session, facts, new=needs_probes, joining=session.fleet.names if needs_probes else ()
+    ):
         return prove(session, facts, choice)
 
 
 @contextlib.contextmanager
-def probing(session: Session, facts: FleetFacts, *, new: bool, joining: Sequence[str] = ()) -> Iterator[None]:
+def prepare_hosts_for_proof(
+    session: Session, facts: FleetFacts, *, new: bool, joining: Sequence[str] = ()
+) -> Iterator[None]:
     """Prepare the hosts for the proof in the block: remove what a killed proof has left, and lend them the
     probe's image if the proof runs ``new`` containers, and busybox if a host has no Python. ``joining``:
     hosts that need their gateway bridge."""
-    fleet, without_python = facts.fleet, python.lacking(facts)
-    if not new and not without_python and not has_probes(facts.hosts.values()):
+    fleet, without_python = facts.fleet, python.list_hosts_without_python(facts)
+    if not new and not without_python and not has_leftover_probes(facts.hosts.values()):
         yield
         return
     running = [name for name in fleet.names if facts.hosts[name].running]
@@ -61,15 +68,15 @@ def probing(session: Session, facts: FleetFacts, *, new: bool, joining: Sequence
         facts = gather_facts(session) if session.lock.shared else facts
         images = [
             *(
-                provide(fleet, n, probe_image(fleet, facts.hosts[n]), "the proof runs it")
+                make_image_step(fleet, n, choose_probe_image(fleet, facts.hosts[n]), "the proof runs it")
                 for n in running
                 if new
             ),
-            *(busybox_for(fleet, n, without_python) for n in running if without_python),
+            *(make_busybox_step(fleet, n, without_python) for n in running if without_python),
         ]
         left_over = tuple(step for host in facts.hosts.values() for step in remove_left_over_probes(host))
-        bridges = gateway_bridge.make_bridge_first(Plan(), facts, joining)
-        with lent(session, facts, images):
+        bridges = gateway_bridge.prepend_bridge_creation(Plan(), facts, joining)
+        with provide_images_temporarily(session, facts, images):
             # An empty plan would be in the hosts' audit logs, and routine proofs would rotate changes away.
             if plan := make_plan(*bridges.stages, Stage("left over", left_over)):
                 apply_plan(session, plan)

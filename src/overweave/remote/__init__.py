@@ -1,1 +1,1 @@
-"""Everything that touches a host. What is above plans; only this asks and changes."""
+"""Everything that touches a host. The layers above only plan; this one queries and changes hosts."""

@@ -10,13 +10,15 @@ from functools import cache
 from importlib import resources
 from typing import Generic, Protocol, TypeVar
 
-from overweave.agent.protocol import words_of
+from overweave.agent.runtime.protocol import parse_report_line
 from overweave.core.command import query_script
 from overweave.core.errors import ConnectionProblem
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.core.protocols import Clock, Reader, Stream
 
-TICK, SEND_SECONDS = 0.25, 10.0
+POLL_SECONDS, SEND_SECONDS = 0.25, 10.0
+AGENT_PACKAGE = "overweave.agent"
+AGENT_IMPORT = re.compile(r"^from (?:overweave\.agent\.(\w+))?\.(\w+) import", re.MULTILINE)
 NO_PYTHON = "the host has no Python 3.8 or later"
 FIND_PYTHON = """\
 for python in python3.8 python3.9 python3.10 python3.11 python3.12 python3.13 python3.14 python3 ""; do
@@ -28,7 +30,7 @@ done
 """
 """Shell that sets ``$python``, to nothing if the host has none. A name with a version saves a process, and
 on RHEL 8 ``python3`` is too old. pyenv and asdf have shims for versions that they refuse to run."""
-START = f"""\
+START_SCRIPT = f"""\
 {FIND_PYTHON}[ "$python" ] || {{ echo "$5 missing python"; exec cat >/dev/null; }}
 ns=$1 && shift
 [ "$ns" ] || exec "$python" -I -S -c "$@"
@@ -42,58 +44,73 @@ while len(text) < size:
     text += os.read(0, size - len(text)) or sys.exit(1)
 exec(text)
 """
-"""Takes the program from standard input, and not a byte more. In argv, sudo would log all of it."""
+"""Python code that reads the program from standard input, and not a byte more. In argv, sudo would log all of
+it."""
+
+
+def find_program_module(program: str) -> str:
+    """Return the module of a program as ``folder.module``: ``PROGRAM/main.py``, or else ``*/PROGRAM.py``."""
+    root = resources.files(AGENT_PACKAGE)
+    if (root / program / "main.py").is_file():
+        return f"{program}.main"
+    (folder,) = (entry.name for entry in root.iterdir() if (entry / f"{program}.py").is_file())
+    return f"{folder}.{program}"
 
 
 @cache
-def bundle(program: str) -> str:
-    """One Python script that runs a program of the agent: its module, after those that it imports."""
+def bundle_program(program: str) -> str:
+    """Build one Python script that runs an agent program: its module, preceded by those that it imports."""
     sources: dict[str, str] = {}
 
-    def add(name: str) -> None:
-        source = (resources.files("overweave.agent") / f"{name}.py").read_text(encoding="utf-8")
-        for imported in re.findall(r"^from \.(\w+) import", source, re.MULTILINE):
-            if imported not in sources:
-                add(imported)
+    def add_module_with_imports(name: str) -> None:
+        folder, module = name.split(".")
+        source = (resources.files(AGENT_PACKAGE) / folder / f"{module}.py").read_text(encoding="utf-8")
+        for other_folder, other_module in AGENT_IMPORT.findall(source):
+            if (imported := f"{other_folder or folder}.{other_module}") not in sources:
+                add_module_with_imports(imported)
         sources[name] = source
 
-    add(program)
+    add_module_with_imports(find_program_module(program))
     # Quoted so that the script reads like the modules, for whoever audits it on a host.
     quoted = {name: text.replace("\\", "\\\\").replace("'''", r"\'\'\'") for name, text in sources.items()}
     loads = "".join(f"module = load({name!r}, '''{text}''')\n" for name, text in quoted.items())
     return f"""\
 import sys
 def load(name, text):
-    module = sys.modules["agent." + name] = type(sys)("agent." + name)
-    module.__package__ = "agent"
-    exec(compile(text, "agent/" + name + ".py", "exec"), vars(module))
+    module = sys.modules["{AGENT_PACKAGE}." + name] = type(sys)("{AGENT_PACKAGE}." + name)
+    module.__package__ = module.__name__.rpartition(".")[0]
+    exec(compile(text, "agent/" + name.replace(".", "/") + ".py", "exec"), vars(module))
     return module
-sys.modules["agent"] = type(sys)("agent")
 {loads}sys.exit(module.main(*sys.argv[1:]))
 """
 
 
-def start(
+def start_program_stream(
     reader: Reader, name: str, token: str, arguments: Iterable[object], *, seconds: int, namespace: str = ""
 ) -> Stream:
-    """The input and output of a program, for one that does not talk in lines. See `Program`."""
-    text = bundle(name).encode()
+    """Start an agent program and return its raw input and output, for one that does not talk in lines. See
+    `AgentProgram`."""
+    text = bundle_program(name).encode()
     words = map(str, (seconds, len(text), token, *arguments))
-    return reader.start(replace(query_script(START, namespace, LOADER, *words), stdin=text))
+    return reader.start(replace(query_script(START_SCRIPT, namespace, LOADER, *words), stdin=text))
 
 
-class Report(Protocol):
-    """What a program has reported so far."""
+class ProgramReport(Protocol):
+    """Collects the lines that an agent program has printed so far."""
 
     def read(self, words: list[str], /) -> None:
-        """Take the words of a line, at least one. They are not trusted, and never raise an error."""
+        """Record one line, given as at least one word. The words are not trusted, and must never cause an
+        error."""
 
 
-R = TypeVar("R", bound=Report)
+R = TypeVar("R", bound=ProgramReport)
 
 
-class Program(Generic[R]):
-    """Only one thread may use it at a time. ``report`` gets every line."""
+class AgentProgram(Generic[R]):
+    """An agent program that runs on a host and talks in lines. ``report`` gets every line.
+
+    Only one thread may use it at a time.
+    """
 
     def __init__(
         self,
@@ -107,7 +124,7 @@ class Program(Generic[R]):
         limit: int = 1 << 20,
         namespace: str = "",
     ) -> None:
-        """Call ``main(token, *arguments)`` of ``agent/<name>.py``, in the network namespace at the path
+        """Call ``main(token, *arguments)`` of the program ``name``, in the network namespace at the path
         ``namespace`` ("" for the host's).
 
         The kernel ends it after ``seconds``, and at most ``limit`` bytes of its output are read. On a host
@@ -120,15 +137,17 @@ class Program(Generic[R]):
         self._host = reader.host.name
         self._data = bytearray()
         self._read = 0
-        self._stream = start(reader, name, token, arguments, seconds=seconds, namespace=namespace)
+        self._stream = start_program_stream(
+            reader, name, token, arguments, seconds=seconds, namespace=namespace
+        )
 
-    def tell(self, lines: Iterable[str]) -> None:
+    def send_lines(self, lines: Iterable[str]) -> None:
         """Send lines. If that fails, the next `listen` finds that the program has ended."""
         with contextlib.suppress(OSError, EOFError):
             self._stream.settimeout(SEND_SECONDS)
             self._stream.sendall("".join(f"{line}\n" for line in lines).encode())
 
-    def listen(self, until: Callable[[R], bool], seconds: float, clock: Clock, cancel: Cancel) -> bool:
+    def listen(self, until: Callable[[R], bool], seconds: float, clock: Clock, cancel: CancelFlag) -> bool:
         """Read until ``until`` is true, ``seconds`` have passed, or the program has ended. Returns whether it
         became true.
 
@@ -137,10 +156,10 @@ class Program(Generic[R]):
         deadline = clock.monotonic() + seconds
         while not until(self.report):
             cancel.check()
-            left = deadline - clock.monotonic()
-            if self.ended or left <= 0:
+            seconds_left = deadline - clock.monotonic()
+            if self.ended or seconds_left <= 0:
                 return False
-            self._stream.settimeout(min(TICK, left))
+            self._stream.settimeout(min(POLL_SECONDS, seconds_left))
             try:
                 chunk = self._stream.recv(1 << 16)
             except TimeoutError:
@@ -156,7 +175,7 @@ class Program(Generic[R]):
             self._data += chunk
             *lines, self._data = self._data.split(b"\n")
             for line in lines:
-                words = words_of(self._token, bytes(line))
+                words = parse_report_line(self._token, bytes(line))
                 if words == ["missing", "python"]:
                     self.ended = self.no_python = True
                 elif words:

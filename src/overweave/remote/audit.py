@@ -17,18 +17,18 @@ from typing import Any
 from overweave.core.command import change_script
 from overweave.core.errors import Interrupted, OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.parallel import Cancel, each
-from overweave.core.printable import one_line
+from overweave.core.parallel import CancelFlag, run_parallel
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Progress, Writer
-from overweave.core.render import script
+from overweave.core.render import read_bundled_script
 
 FOLDER = "/var/log/overweave"
 FILE = "audit.jsonl"
-LINE_LIMIT = 8192
+MAX_LINE_BYTES = 8192
 """The most bytes of a line with its line break. Longer texts are cut."""
-ROTATE_AT = 1 << 20
+ROTATE_AT_BYTES = 1 << 20
 """A file of so many bytes is renamed to ``audit.jsonl.1``, the one before it to ``.2``, …"""
-KEPT = 5
+MAX_ROTATED_FILES = 5
 """How many rotated files stay."""
 
 OK, FAILED, ROLLED_BACK, BROKEN_OFF = "ok", "failed", "rolled back", "broken off"
@@ -37,8 +37,8 @@ OK, FAILED, ROLLED_BACK, BROKEN_OFF = "ok", "failed", "rolled back", "broken off
 BEGIN, STEP, END = "begin", "step", "end"
 """Kinds of lines."""
 
-FROM = "@FROM@"
-APPEND = """\
+CLIENT_ADDRESS_PLACEHOLDER = "@FROM@"
+APPEND_SCRIPT = """\
 set -e
 umask 077
 from=$4
@@ -71,8 +71,9 @@ while IFS= read -r line; do
 done
 printf %s "$from"
 """
-"""Append the lines from standard input. ``$1`` is the folder, ``$2`` and ``$3`` are `ROTATE_AT` and `KEPT`,
-``$4`` is the address that the connection comes from, if it is known. The script prints that address."""
+"""Append the lines from standard input. ``$1`` is the folder, ``$2`` and ``$3`` are `ROTATE_AT_BYTES` and
+`MAX_ROTATED_FILES`, ``$4`` is the address that the connection comes from, if it is known. The script prints
+that address."""
 
 
 @frozen
@@ -91,8 +92,8 @@ def now() -> datetime:
     return datetime.now(UTC)
 
 
-def stamp(time: datetime, separator: str = "T") -> str:
-    """ISO 8601 in UTC, with milliseconds."""
+def format_timestamp(time: datetime, separator: str = "T") -> str:
+    """Format a time as ISO 8601 in UTC, with milliseconds."""
     return time.astimezone(UTC).isoformat(sep=separator, timespec="milliseconds").replace("+00:00", "Z")
 
 
@@ -106,7 +107,7 @@ class Audit:
 
     writers: Mapping[str, Writer]
     run: Run
-    cancel: Cancel
+    cancel: CancelFlag
     warn: Progress
     now: Callable[[], datetime] = now
     _lock: threading.Lock = field(default_factory=threading.Lock)
@@ -116,20 +117,24 @@ class Audit:
     _held: set[str] = field(default_factory=set)
 
     def begin(self, host: str, plan_digest: str, steps: Sequence[str]) -> None:
-        """``steps`` are those that the plan has for this host."""
-        self._append(host, BEGIN, {"plan": plan_digest, "steps": list(steps)})
+        """Log the start of a plan on a host. ``steps`` are those that the plan has for this host."""
+        self._append_entry(host, BEGIN, {"plan": plan_digest, "steps": list(steps)})
 
     def step(self, host: str, text: str, outcome: str, seconds: float, error: str = "") -> None:
-        """A step of the whole fleet has the ``host`` "", and goes into every host's log."""
-        more = {"error": error.strip().partition("\n")[0]} if error else {}
-        self._append(host, STEP, {"step": text, "outcome": outcome, "seconds": round(seconds, 3)} | more)
+        """Log the outcome of a step. A step of the whole fleet has an empty ``host``, and goes into every
+        host's log."""
+        error_field = {"error": error.strip().partition("\n")[0]} if error else {}
+        self._append_entry(
+            host, STEP, {"step": text, "outcome": outcome, "seconds": round(seconds, 3)} | error_field
+        )
 
     def end(self, host: str, outcome: str) -> None:
-        """After an interruption, the caller lifts the cancellation first."""
-        self._append(host, END, {"outcome": outcome})
+        """Log the end of the run on a host. After an interruption, the caller lifts the cancellation
+        first."""
+        self._append_entry(host, END, {"outcome": outcome})
 
     @contextlib.contextmanager
-    def together(self, host: str) -> Iterator[None]:
+    def batch_lines(self, host: str) -> Iterator[None]:
         """Write the block's lines for a host at its end, in one round trip."""
         self._held.add(host)
         try:
@@ -138,23 +143,27 @@ class Audit:
             self._held.remove(host)
             # After an interruption, they go with the line that ends the run.
             self.cancel.check()
-            self._send(host)
+            self._flush_lines(host)
 
-    def _append(self, host: str, kind: str, fields: dict[str, Any]) -> None:
+    def _append_entry(self, host: str, kind: str, fields: dict[str, Any]) -> None:
         if not host:
-            each(self.writers, lambda name: self._append(name, kind, fields), cancel=self.cancel).all()
+            run_parallel(
+                self.writers, lambda name: self._append_entry(name, kind, fields), cancel=self.cancel
+            ).all()
             return
         if host not in self.writers:
             return
-        self._unsent.setdefault(host, []).append(line(self.now(), self.run, kind, fields) + "\n")
+        self._unsent.setdefault(host, []).append(format_audit_line(self.now(), self.run, kind, fields) + "\n")
         if host not in self._held:
-            self._send(host)
+            self._flush_lines(host)
 
-    def _send(self, host: str) -> None:
+    def _flush_lines(self, host: str) -> None:
         if not (text := "".join(self._unsent.pop(host, ()))):
             return
-        arguments = (FOLDER, str(ROTATE_AT), str(KEPT), self._from.get(host, ""))
-        change = change_script(script("came-from.sh") + APPEND, *arguments, stdin=text.encode())
+        arguments = (FOLDER, str(ROTATE_AT_BYTES), str(MAX_ROTATED_FILES), self._from.get(host, ""))
+        change = change_script(
+            read_bundled_script("remote/came-from.sh") + APPEND_SCRIPT, *arguments, stdin=text.encode()
+        )
         try:
             answer = self.writers[host].do(change).stdout
         except Interrupted:
@@ -164,49 +173,51 @@ class Audit:
                 warned = host in self._unwritable
                 self._unwritable.add(host)
             if not warned:
-                reason = one_line(getattr(e, "output", "") or e.message, 200)
+                reason = to_safe_line(getattr(e, "output", "") or e.message, 200)
                 self.warn(host, f"warning: {FOLDER}/{FILE} can't be written: {reason}")
         else:
-            self._from[host] = one_line(answer, 100)
+            self._from[host] = to_safe_line(answer, 100)
 
 
-class Silent(Audit):
-    """Writes nowhere."""
+class NullAudit(Audit):
+    """An audit log that writes nothing."""
 
     def __init__(self) -> None:
-        super().__init__({}, Run("", "", "", "", ""), cancel=Cancel(), warn=lambda host, what: None)
+        super().__init__({}, Run("", "", "", "", ""), cancel=CancelFlag(), warn=lambda host, what: None)
 
 
-def line(time: datetime, run: Run, kind: str, fields: Mapping[str, Any]) -> str:
-    """One line of the log in ASCII, without its line break. With it the line has at most `LINE_LIMIT` bytes.
+def format_audit_line(time: datetime, run: Run, kind: str, fields: Mapping[str, Any]) -> str:
+    """Format one entry as ASCII JSON, without its line break. With the break, the line has at most
+    `MAX_LINE_BYTES` bytes.
 
-    The host replaces `FROM` by the address that the run came from. It comes before any other text.
+    The host replaces `CLIENT_ADDRESS_PLACEHOLDER` by the address that the run came from. The placeholder
+    comes before any other text.
     """
-    of_run = asdict(run)
-    whole = {
-        "time": stamp(time),
-        "run": one_line(of_run.pop("id"), 100),
-        "from": FROM,
-        **{key: one_line(text, 200) for key, text in of_run.items() if text},
+    run_fields = asdict(run)
+    entry = {
+        "time": format_timestamp(time),
+        "run": to_safe_line(run_fields.pop("id"), 100),
+        "from": CLIENT_ADDRESS_PLACEHOLDER,
+        **{key: to_safe_line(text, 200) for key, text in run_fields.items() if text},
         "kind": kind,
         **fields,
     }
     limit = 2000
-    while len(text := json.dumps(_cut(whole, limit))) >= LINE_LIMIT - 200:
+    while len(text := json.dumps(_truncate_fields(entry, limit))) >= MAX_LINE_BYTES - 200:
         limit //= 2
     return text
 
 
-def _cut(whole: Mapping[str, Any], limit: int) -> dict[str, Any]:
+def _truncate_fields(entry: Mapping[str, Any], limit: int) -> dict[str, Any]:
     """Cut texts to ``limit`` characters, and lists to a fifth as many items."""
-    cut: dict[str, Any] = {}
-    for key, value in whole.items():
+    truncated: dict[str, Any] = {}
+    for key, value in entry.items():
         if isinstance(value, str):
-            cut[key] = one_line(value, limit)
+            truncated[key] = to_safe_line(value, limit)
         elif isinstance(value, list):
-            shown = [one_line(item, max(limit // 2, 4)) for item in value[: limit // 5]]
-            left = len(value) - len(shown)
-            cut[key] = [*shown, f"… and {left} more"] if left else shown
+            shown = [to_safe_line(item, max(limit // 2, 4)) for item in value[: limit // 5]]
+            omitted_count = len(value) - len(shown)
+            truncated[key] = [*shown, f"… and {omitted_count} more"] if omitted_count else shown
         else:
-            cut[key] = value
-    return cut
+            truncated[key] = value
+    return truncated

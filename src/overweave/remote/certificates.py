@@ -26,18 +26,21 @@ CA_YEARS = 10
 HOST_DAYS = 397
 RENEW_DAYS = 30
 """A deployment replaces a certificate that ends within so many days."""
-SKEW = timedelta(hours=1)
+CLOCK_SKEW_ALLOWANCE = timedelta(hours=1)
 """A certificate is valid from this long before it is issued, because hosts' clocks differ."""
-BROKEN = (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature, x509.ExtensionNotFound)
+CRYPTO_ERRORS = (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature, x509.ExtensionNotFound)
 """What cryptography raises for something that it can't read, or that does not fit."""
 
-SUBJECT = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME)
+SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME)
 
 
 @frozen
-class Wanted:
-    """What a host's certificate must say. ``server`` is the name that Consul asks servers for, "" for a host
-    without one; ``address`` is where others reach the host."""
+class CertificateSpec:
+    """The names and the address that a host's certificate must have.
+
+    ``server`` is the name that Consul requires of servers, empty for a host without one. ``address`` is where
+    others reach the host.
+    """
 
     host: str
     address: str
@@ -45,16 +48,19 @@ class Wanted:
 
     @property
     def names(self) -> frozenset[str]:
+        """The DNS names that the certificate must list."""
         return frozenset({"localhost", self.server} - {""})
 
 
-OPERATOR_CERTIFICATE = Wanted("overweave", "127.0.0.1")
+OPERATOR_CERTIFICATE = CertificateSpec("overweave", "127.0.0.1")
 
 
 @frozen
-class HostFile:
-    """A host's file as it was read. ``certificate`` is None if there is none, or if the key belongs to
-    another one. ``trusted`` are the CAs in the file."""
+class HostPemFile:
+    """The parsed PEM file of a host, with its key, its certificate and the ``trusted`` CAs.
+
+    ``certificate`` is None if there is none, or if the key belongs to another one.
+    """
 
     text: Secret
     certificate: x509.Certificate | None = None
@@ -70,41 +76,45 @@ class HostFile:
         return self.certificate.not_valid_after_utc if self.certificate else None
 
 
-def parse_certificate(text: str) -> HostFile:
-    """Never raises. A certificate that can't be read counts as missing."""
+def parse_certificate(text: str) -> HostPemFile:
+    """Parse a host's PEM file. This never raises: a certificate that can't be read counts as missing."""
     try:
         certificates = x509.load_pem_x509_certificates(text.encode())
-    except BROKEN:
-        return HostFile(Secret(text))
-    own, *trusted = certificates
+    except CRYPTO_ERRORS:
+        return HostPemFile(Secret(text))
+    leaf, *trusted = certificates
     try:
         key = serialization.load_pem_private_key(text.encode(), None)
-        fits = key.public_key() == own.public_key()
-    except BROKEN:
-        fits = False
-    return HostFile(Secret(text), own if fits else None, tuple(trusted))
+        key_matches = key.public_key() == leaf.public_key()
+    except CRYPTO_ERRORS:
+        key_matches = False
+    return HostPemFile(Secret(text), leaf if key_matches else None, tuple(trusted))
 
 
-def summary(text: str) -> tuple[datetime, datetime, str, str] | None:
-    """Of the first certificate in a text: its first and last valid moment, and the common name and unit of
-    its subject, "" for one that it lacks. None without a certificate."""
+def summarize_certificate(text: str) -> tuple[datetime, datetime, str, str] | None:
+    """Return the start and end of validity, the common name and the organizational unit of the first
+    certificate in a PEM text.
+
+    A missing name or unit is empty. The result is None without a certificate.
+    """
     try:
         first, *_ = x509.load_pem_x509_certificates(text.encode())
-        attributes = (first.subject.get_attributes_for_oid(oid) for oid in SUBJECT)
+        attributes = (first.subject.get_attributes_for_oid(oid) for oid in SUBJECT_OIDS)
         name, unit = (str(found[0].value) if found else "" for found in attributes)
-    except BROKEN:
+    except CRYPTO_ERRORS:
         return None
     return first.not_valid_before_utc, first.not_valid_after_utc, name, unit
 
 
-def fingerprint(text: str) -> str:
-    """The fingerprint of the certificate in a host's file."""
+def compute_fingerprint(text: str) -> str:
+    """Return the fingerprint of the certificate in the text of a host's PEM file."""
     return parse_certificate(text).fingerprint
 
 
 @frozen
 class CertificateAuthority:
-    """``text`` is its certificate and its key, in PEM."""
+    """The fleet's CA, which issues the hosts' certificates. ``text`` is its certificate and its key, in
+    PEM."""
 
     text: Secret = field(repr=False)
 
@@ -119,8 +129,8 @@ class CertificateAuthority:
             raise TypeError("not a key of an elliptic curve")
         return key
 
-    def issue(self, wanted: Wanted, now: datetime) -> str:
-        """A new key with its certificate, in PEM."""
+    def issue(self, wanted: CertificateSpec, now: datetime) -> str:
+        """Generate a key, sign a certificate for it, and return both in PEM."""
         key = ec.generate_private_key(ec.SECP256R1())
         names: list[x509.GeneralName] = [x509.DNSName(name) for name in sorted(wanted.names)]
         addresses = dict.fromkeys(("127.0.0.1", wanted.address))
@@ -128,10 +138,10 @@ class CertificateAuthority:
         # Nobody trusts a certificate whose CA has expired.
         ends = min(now + timedelta(days=HOST_DAYS), self.certificate.not_valid_after_utc)
         certificate = (
-            _builder(wanted.host, self.certificate.subject, key, now, ends)
+            _make_certificate_builder(wanted.host, self.certificate.subject, key, now, ends)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
-            .add_extension(_usage(signs=False), critical=True)
+            .add_extension(_make_key_usage(is_ca=False), critical=True)
             .add_extension(
                 x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]),
                 critical=False,
@@ -141,83 +151,89 @@ class CertificateAuthority:
             )
             .sign(self.key, hashes.SHA256())
         )
-        return _pem(key) + _pem(certificate)
+        return _to_pem(key) + _to_pem(certificate)
 
-    def signed(self, certificate: x509.Certificate) -> bool:
-        return issued_by(certificate, self.certificate)
+    def has_signed(self, certificate: x509.Certificate) -> bool:
+        """Return whether this CA issued the certificate."""
+        return is_issued_by(certificate, self.certificate)
 
-    def fits(self, certificate: x509.Certificate | None, wanted: Wanted, now: datetime) -> bool:
-        """Whether a certificate says what it must, and will not expire soon."""
+    def is_certificate_current(
+        self, certificate: x509.Certificate | None, wanted: CertificateSpec, now: datetime
+    ) -> bool:
+        """Return whether a certificate is from this CA, has the wanted names, is valid, and will not expire
+        soon."""
         later = now + timedelta(days=RENEW_DAYS)
-        if certificate is None or not (_is_valid(certificate, now) and _is_valid(certificate, later)):
+        if certificate is None or not (_is_valid_at(certificate, now) and _is_valid_at(certificate, later)):
             return False
-        return self.signed(certificate) and _names_match(certificate, wanted)
+        return self.has_signed(certificate) and _has_wanted_names(certificate, wanted)
 
 
-def authority(text: str) -> CertificateAuthority | None:
-    """The CA in a text. None if there is none, or if the key belongs to another certificate."""
-    read = CertificateAuthority(Secret(text))
+def parse_ca(text: str) -> CertificateAuthority | None:
+    """Parse a CA from PEM. Return None if there is none, or if the key belongs to another certificate."""
+    parsed = CertificateAuthority(Secret(text))
     try:
-        return read if read.key.public_key() == read.certificate.public_key() else None
-    except BROKEN:
+        return parsed if parsed.key.public_key() == parsed.certificate.public_key() else None
+    except CRYPTO_ERRORS:
         return None
 
 
-def new_ca(now: datetime) -> CertificateAuthority:
+def generate_ca(now: datetime) -> CertificateAuthority:
     key = ec.generate_private_key(ec.SECP256R1())
     # Each CA has a name of its own, because verification tries an issuer of the same name first.
     name = f"Overweave {now:%Y-%m-%d %H:%M:%S} {x509.random_serial_number() % 2**32:08x}"
     certificate = (
-        _builder(name, None, key, now, now + timedelta(days=365 * CA_YEARS))
+        _make_certificate_builder(name, None, key, now, now + timedelta(days=365 * CA_YEARS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(signs=True), critical=True)
+        .add_extension(_make_key_usage(is_ca=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
-    return CertificateAuthority(Secret(_pem(key) + _pem(certificate)))
+    return CertificateAuthority(Secret(_to_pem(key) + _to_pem(certificate)))
 
 
 @dataclass
 class Issuer:
-    """Says what each host's file is to hold. It issues a certificate only once, so that a plan that is made
-    again wants the same.
+    """Decides what each host's PEM file is to hold. It issues each certificate only once, so that a plan that
+    is made again wants the same.
 
-    ``files`` are those that hosts have now. A new CA takes over in three rounds: first all hosts trust
-    both, then they get certificates of the new one, and then they forget the old one. A deployment sees from
-    the hosts which round is next, so it continues a change that was interrupted.
+    ``files`` are those that hosts have now. A new CA takes over in three rounds: first all hosts trust both,
+    then they get certificates of the new one, and then they forget the old one. A deployment sees from the
+    hosts which round is next, so it continues a change that was interrupted.
     """
 
     authority: CertificateAuthority
-    files: Mapping[str, HostFile]
+    files: Mapping[str, HostPemFile]
     now: datetime
-    issued: dict[tuple[Wanted, bytes], str] = field(default_factory=dict, repr=False)
+    issued: dict[tuple[CertificateSpec, bytes], str] = field(default_factory=dict, repr=False)
 
-    def file(self, wanted: Wanted, *, later: bool = False) -> Secret:
-        """The text that a host's file is to have. ``later``: the host must not show others a certificate of a
-        new CA yet."""
+    def file(self, wanted: CertificateSpec, *, later: bool = False) -> Secret:
+        """Return the wanted text of a host's PEM file. With ``later``, the host must not present a
+        certificate of a new CA yet."""
         host_file = self.files.get(wanted.host)
-        keep = host_file is not None and self._keeps(host_file, wanted, later=later)
-        own = _own(host_file) if host_file and keep else self._issued(wanted)
-        return Secret(own + "".join(_pem(certificate) for certificate in self.trusted))
+        keep = host_file is not None and self._can_keep_certificate(host_file, wanted, defer_new_ca=later)
+        key_and_certificate = (
+            _extract_key_and_certificate(host_file) if host_file and keep else self._issue_once(wanted)
+        )
+        return Secret(key_and_certificate + "".join(_to_pem(certificate) for certificate in self.trusted_cas))
 
     @cached_property
-    def trusted(self) -> Sequence[x509.Certificate]:
-        """This CA, and those that issued certificates that hosts still use."""
+    def trusted_cas(self) -> Sequence[x509.Certificate]:
+        """The CAs that hosts are to trust: this one, and those whose certificates hosts still use."""
         known: dict[x509.Certificate, None] = {self.authority.certificate: None}
         for file in self.files.values():
-            if file.certificate and not self.authority.signed(file.certificate):
-                known |= dict.fromkeys(c for c in file.trusted if issued_by(file.certificate, c))
+            if file.certificate and not self.authority.has_signed(file.certificate):
+                known |= dict.fromkeys(c for c in file.trusted if is_issued_by(file.certificate, c))
         return list(known)
 
     @property
-    def authorities(self) -> Secret:
+    def ca_bundle(self) -> Secret:
         """The text of a file with only the CAs that hosts are to trust."""
-        return Secret("".join(map(_pem, self.trusted)))
+        return Secret("".join(map(_to_pem, self.trusted_cas)))
 
-    def operator(self) -> Secret:
-        """The key and certificate with which an operator's machine calls the store, and the CAs that
-        it trusts."""
-        return Secret(self._issued(OPERATOR_CERTIFICATE) + self.authorities.reveal())
+    def build_operator_pem(self) -> Secret:
+        """Return the key and certificate with which an operator's machine calls the store, followed by the
+        trusted CAs."""
+        return Secret(self._issue_once(OPERATOR_CERTIFICATE) + self.ca_bundle.reveal())
 
     @cached_property
     def shown(self) -> frozenset[str]:
@@ -225,7 +241,7 @@ class Issuer:
         return frozenset(
             file.fingerprint
             for file in self.files.values()
-            if file.certificate and self.authority.signed(file.certificate)
+            if file.certificate and self.authority.has_signed(file.certificate)
         )
 
     @cached_property
@@ -234,17 +250,23 @@ class Issuer:
         certificate = self.authority.certificate
         return all(certificate in file.trusted for file in self.files.values() if file.certificate)
 
-    def _keeps(self, file: HostFile, wanted: Wanted, *, later: bool) -> bool:
-        if self.authority.fits(file.certificate, wanted, self.now):
+    def _can_keep_certificate(
+        self, file: HostPemFile, wanted: CertificateSpec, *, defer_new_ca: bool
+    ) -> bool:
+        if self.authority.is_certificate_current(file.certificate, wanted, self.now):
             return True
         certificate = file.certificate
-        if not (certificate and _names_match(certificate, wanted) and _is_valid(certificate, self.now)):
+        if not (
+            certificate and _has_wanted_names(certificate, wanted) and _is_valid_at(certificate, self.now)
+        ):
             return False
         # Another CA issued it, and everything else is right.
-        old = not self.authority.signed(certificate) and any(issued_by(certificate, c) for c in file.trusted)
-        return old and (later or not self.is_trusted)
+        is_from_old_ca = not self.authority.has_signed(certificate) and any(
+            is_issued_by(certificate, c) for c in file.trusted
+        )
+        return is_from_old_ca and (defer_new_ca or not self.is_trusted)
 
-    def _issued(self, wanted: Wanted) -> str:
+    def _issue_once(self, wanted: CertificateSpec) -> str:
         key = (wanted, self.authority.certificate.fingerprint(hashes.SHA256()))
         if key not in self.issued:
             self.issued[key] = self.authority.issue(wanted, self.now)
@@ -252,78 +274,81 @@ class Issuer:
 
 
 def resolve_ca(
-    texts: Iterable[str], now: datetime, otherwise: CertificateAuthority | None = None
+    texts: Iterable[str], now: datetime, fallback: CertificateAuthority | None = None
 ) -> CertificateAuthority:
-    """The CA of a fleet. ``texts`` are those of the CAs on its hosts. The newest one that is
-    valid wins, so that an interrupted change continues. Without one it is ``otherwise``, or a new one."""
-    valid = [known for known in map(authority, texts) if known and _is_valid(known.certificate, now)]
+    """Choose the fleet's CA from the PEM ``texts`` of those on its hosts.
+
+    The newest valid one wins, so that an interrupted rotation continues. Without one it is ``fallback``, or a
+    new CA.
+    """
+    valid = [ca for ca in map(parse_ca, texts) if ca and _is_valid_at(ca.certificate, now)]
     if valid:
         return max(valid, key=lambda known: (known.certificate.not_valid_before_utc, known.text.reveal()))
-    return otherwise or new_ca(now)
+    return fallback or generate_ca(now)
 
 
-def _own(file: HostFile) -> str:
-    """The key and the certificate of a host's file, without those that it trusts."""
+def _extract_key_and_certificate(file: HostPemFile) -> str:
+    """Return the key and the certificate of a host's file in PEM, without the trusted CAs."""
     assert file.certificate is not None
     key = serialization.load_pem_private_key(file.text.reveal().encode(), None)
     assert isinstance(key, ec.EllipticCurvePrivateKey)
-    return _pem(key) + _pem(file.certificate)
+    return _to_pem(key) + _to_pem(file.certificate)
 
 
-def issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except BROKEN:
+    except CRYPTO_ERRORS:
         return False
     return True
 
 
-def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
-    return certificate.not_valid_before_utc <= at < certificate.not_valid_after_utc
+def _is_valid_at(certificate: x509.Certificate, moment: datetime) -> bool:
+    return certificate.not_valid_before_utc <= moment < certificate.not_valid_after_utc
 
 
-def _names_match(certificate: x509.Certificate, wanted: Wanted) -> bool:
+def _has_wanted_names(certificate: x509.Certificate, wanted: CertificateSpec) -> bool:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except BROKEN:
+    except CRYPTO_ERRORS:
         return False
     addresses = {str(address) for address in names.get_values_for_type(x509.IPAddress)}
     dns_names = frozenset(names.get_values_for_type(x509.DNSName))
     return dns_names == wanted.names and addresses == {"127.0.0.1", wanted.address}
 
 
-def _builder(
-    name: str, issuer: x509.Name | None, key: ec.EllipticCurvePrivateKey, now: datetime, ends: datetime
+def _make_certificate_builder(
+    name: str, issuer: x509.Name | None, key: ec.EllipticCurvePrivateKey, now: datetime, expires: datetime
 ) -> x509.CertificateBuilder:
     # The standard allows 64 characters; cryptography counts bytes.
-    short = name.encode()[:64].decode(errors="ignore")
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, short)])
+    common_name = name.encode()[:64].decode(errors="ignore")
+    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(subject if issuer is None else issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - SKEW)
-        .not_valid_after(ends)
+        .not_valid_before(now - CLOCK_SKEW_ALLOWANCE)
+        .not_valid_after(expires)
     )
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _make_key_usage(*, is_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
         key_encipherment=False,
         data_encipherment=False,
-        key_agreement=not signs,
-        key_cert_sign=signs,
-        crl_sign=signs,
+        key_agreement=not is_ca,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
         encipher_only=False,
         decipher_only=False,
     )
 
 
-def _pem(item: x509.Certificate | ec.EllipticCurvePrivateKey) -> str:
+def _to_pem(item: x509.Certificate | ec.EllipticCurvePrivateKey) -> str:
     if isinstance(item, x509.Certificate):
         return item.public_bytes(serialization.Encoding.PEM).decode()
     unencrypted = (serialization.PrivateFormat.PKCS8, serialization.NoEncryption())

@@ -6,31 +6,31 @@ import re
 from collections.abc import Iterable
 
 from overweave.core.errors import Refused
-from overweave.core.store_versions import Version, numbers
+from overweave.core.store_versions import Version, parse_store_version
 
-MOST = 2
+MAX_MINOR_STEP = 2
 """Minor versions that one upgrade may go ahead, according to Consul's instructions."""
 MAJOR_STEP = ((1, 21), (2, 0))
 """The only upgrade to another major version that Consul describes: from this version or later to that one."""
-SAID = re.compile(r"Consul v(\S{1,60})")
+VERSION_OUTPUT_PATTERN = re.compile(r"Consul v(\S{1,60})")
 
 
-def said(output: str) -> str:
-    """The version in the output of ``consul version``, "" if there is none."""
-    match = SAID.search(output[:4096])
-    return match[1] if match and numbers(match[1]) else ""
+def parse_consul_version(output: str) -> str:
+    """Return the version in the output of ``consul version``; empty if there is none."""
+    match = VERSION_OUTPUT_PATTERN.search(output[:4096])
+    return match[1] if match and parse_store_version(match[1]) else ""
 
 
-def forbidden(running: Iterable[str], new: str) -> Refused | None:
-    """Why an upgrade from the running versions to a new one is not allowed; None if it is."""
-    wanted = numbers(new)
+def check_consul_upgrade(running: Iterable[str], new: str) -> Refused | None:
+    """Return a refusal if the running versions can't be upgraded directly to the new one, else None."""
+    wanted = parse_store_version(new)
     if wanted is None:
         return Refused(
             "the image does not say which version of Consul it has",
             hint="name an image whose `consul version` prints one",
         )
     for version in running:
-        current = numbers(version)
+        current = parse_store_version(version)
         if current is None:
             continue
         if wanted < current:
@@ -39,20 +39,20 @@ def forbidden(running: Iterable[str], new: str) -> Refused | None:
                 hint="an older Consul can't read the data of a newer one; to go back, `fab store-restore` a "
                 "backup that the older version made",
             )
-        if far := _too_far(current, wanted):
+        if intermediate_hint := _suggest_intermediate_version(current, wanted):
             return Refused(
                 f"Consul {new} is too far ahead of {version} for one upgrade",
-                hint=f"{far}: see Consul's upgrade instructions, and upgrade again from there",
+                hint=f"{intermediate_hint}: see Consul's upgrade instructions, and upgrade again from there",
             )
     return None
 
 
-def _too_far(old: Version, new: Version) -> str:
-    """Which version to upgrade to first; "" if the upgrade is allowed."""
-    furthest = f"upgrade to {old[0]}.{old[1] + MOST} first"
+def _suggest_intermediate_version(old: Version, new: Version) -> str:
+    """Say which version to upgrade to first; empty if the direct upgrade is allowed."""
+    furthest = f"upgrade to {old[0]}.{old[1] + MAX_MINOR_STEP} first"
     if old[0] == new[0]:
-        return furthest if new[1] - old[1] > MOST else ""
-    leaving, arriving = MAJOR_STEP
-    if old[:2] >= leaving and old[0] == leaving[0]:
-        return "" if new[:2] == arriving else f"upgrade to {arriving[0]}.{arriving[1]} first"
+        return furthest if new[1] - old[1] > MAX_MINOR_STEP else ""
+    from_version, to_version = MAJOR_STEP
+    if old[:2] >= from_version and old[0] == from_version[0]:
+        return "" if new[:2] == to_version else f"upgrade to {to_version[0]}.{to_version[1]} first"
     return furthest

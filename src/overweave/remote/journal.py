@@ -8,17 +8,17 @@ from collections.abc import Sequence
 from overweave.core.command import query_script
 from overweave.core.errors import EngineError, FleetError, OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 
 from .undo import UNDO_FOLDER
 
-LATELY = "overweave: what was said in the last 15 s"
+RECENT_LINES_MARKER = "overweave: what was said in the last 15 s"
 """Separates older lines from recent ones. An engine that can't reach its store says so every 2 s."""
-STORE_LOG = "overweave: what the store said"
+STORE_LOG_MARKER = "overweave: what the store said"
 """Precedes the log of the store, if the host runs a part of it."""
-STORE_ENDED = "overweave: and then it ended"
-"""Follows that log if the store ends again and again."""
+STORE_EXITED_MARKER = "overweave: and then it ended"
+"""Follows the store's log if the store is in a restart loop."""
 
 _SCRIPT = """\
 notes=$1 seconds=$2 lately_mark=$3 log_mark=$4 ended_mark=$5 unit_file=$6 unit=$7
@@ -53,23 +53,27 @@ echo "$log_mark"
 journalctl "_SYSTEMD_UNIT=$unit" -o cat --no-pager -n 50 2> /dev/null | tail -c 20000
 echo "$ended"
 """
-SINCE_THE_CHANGE = query_script(_SCRIPT, UNDO_FOLDER, "10", LATELY, STORE_LOG, STORE_ENDED, UNIT_FILE, UNIT)
-"""Calls of `docker` have a time limit. While systemd listens for an engine and does not start it, they would
-wait for ever."""
+LOGS_SINCE_CHANGE_QUERY = query_script(
+    _SCRIPT, UNDO_FOLDER, "10", RECENT_LINES_MARKER, STORE_LOG_MARKER, STORE_EXITED_MARKER, UNIT_FILE, UNIT
+)
+"""Reads what the engine has logged since the change began, and the end of the store's log.
+
+Calls of `docker` have a time limit. While systemd listens for an engine and does not start it, they would
+wait for ever.
+"""
 
 
-LINE = 2000
+MAX_LINE_LENGTH = 2000
 """How many characters of a line are read."""
-STARTED = "Daemon has completed initialization"
-ANEW = 'msg="Starting up"'
-"""An engine's first words. A process that has just started is not stuck with what stopped the one before
-it."""
-STORE_ANSWERS = r'Unexpected response code: \d+|msg="[\d/: ]+\[INFO\] serf: EventMemberJoin'
+ENGINE_READY_LINE = "Daemon has completed initialization"
+ENGINE_STARTING_LINE = 'msg="Starting up"'
+"""The first line that an engine logs. A new process is not stuck with what stopped its predecessor."""
+STORE_REACHED_PATTERN = r'Unexpected response code: \d+|msg="[\d/: ]+\[INFO\] serf: EventMemberJoin'
 """An engine that says this gets its peers from the store."""
 
 
 @frozen
-class Signature:
+class LogSignature:
     """A line that is known, and what it means.
 
     - ``pattern`` is searched in every line. Its groups are filled into ``cause`` and ``remedy`` as {0} and
@@ -89,261 +93,272 @@ class Signature:
     store_is_down: bool = False
 
 
-DOCKER_20_10_AGAIN = (
+REINSTALL_DOCKER_20_10 = (
     "install Docker 20.10 again on the host, then `systemctl reset-failed docker; systemctl start docker`"
 )
 """The remedy that keeps everything after an upgrade to an engine without a cluster store."""
 
-START_AGAIN = "systemctl reset-failed docker docker.socket; systemctl start docker"
+START_ENGINE_COMMAND = "systemctl reset-failed docker docker.socket; systemctl start docker"
 CRASHED = "the engine crashed"
 RAFT_DAMAGED = r"Was the raft log corrupted|wal(?:pb)?: crc mismatch|irreparable WAL error"
 
-OF_STORE = r"(?:/v1/kv[^ ]* |discovery error: |error #\d+: )"
+STORE_ERROR_PREFIX = r"(?:/v1/kv[^ ]* |discovery error: |error #\d+: )"
 """What precedes the reason why a call to Consul or etcd failed. An engine also dials registries."""
 
 SIGNATURES = (
-    Signature(
+    LogSignature(
         r"directives are specified both as a flag and in the configuration file: ([a-z-]+)",
         "{0} is given both as a flag and in /etc/docker/daemon.json",
         "remove {0} from /etc/docker/daemon.json",
         "moby#31359",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"discovery service not supported",
         "this engine was built without the Consul store, as Debian 12's is",
         "use another backend, `--backend etcd` or `--backend swarm`; or install Docker's own package of "
         "20.10",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"unknown flag: --cluster-(?:store|advertise)\b",
         "this engine has no cluster store: Docker removed it after 20.10",
-        f"{DOCKER_20_10_AGAIN}; if you can't, `fab doctor` shows how to move to a swarm",
-        over=STARTED,
+        f"{REINSTALL_DOCKER_20_10}; if you can't, `fab doctor` shows how to move to a swarm",
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"unknown flag: (?!--cluster-(?:store|advertise)\b)(--[a-z0-9-]+)",
         "the engine does not know the flag {0}",
         "remove it: `systemctl cat docker` shows where it is set, `dockerd --help` which flags there are",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"unable to configure the Docker daemon with file \S+: (?!.*both as a flag)(.{0,100})",
         "the engine does not take its daemon.json: {0}",
         "correct /etc/docker/daemon.json",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r":7946: bind: address already in use",
         "port 7946 is taken, often by the engine itself after it has left a swarm",
         "`systemctl restart docker`; if that does not help, `ss -Hlntup sport = :7946` shows which program "
         "has it",
-        over=f"{STARTED}|{ANEW}",
+        over=f"{ENGINE_READY_LINE}|{ENGINE_STARTING_LINE}",
     ),
-    Signature(
+    LogSignature(
         r"([0-9.]+:(?!7946:)\d+|\[?:*\]?:(?!7946:)\d+): bind: address already in use",
         "the port is taken: {0}",
         "`ss -Hlntup` on the host says by whom",
-        over=f"{STARTED}|New leader elected",
+        over=f"{ENGINE_READY_LINE}|New leader elected",
     ),
-    Signature(
+    LogSignature(
         r"no space left on device",
         "a disk is full",
         "make room: `df -h` and `df -i` on the host say where",
     ),
-    Signature(
+    LogSignature(
         r"(?:code=killed, status=9/KILL|signal: killed|code=dumped)",
         "the engine was killed",
         "`journalctl -k` on the host says whether memory ran out (oom)",
     ),
-    Signature(
+    LogSignature(
         r"https?://([0-9.]+):\d+/v1/kv[^ ]* proxyconnect tcp: dial tcp ([0-9.]+:\d+)",
         "the engine goes to its store at {0} through a proxy, {1}",
         "add {0} to NO_PROXY where docker.service gets HTTP_PROXY from, then `systemctl restart docker`",
         "moby#23666",
-        over=f"{STORE_ANSWERS}|{LATELY}",
+        over=f"{STORE_REACHED_PATTERN}|{RECENT_LINES_MARKER}",
     ),
-    Signature(
-        rf"{OF_STORE}dial tcp ([0-9.]+:\d+): connect: (?:connection refused|no route)",
+    LogSignature(
+        rf"{STORE_ERROR_PREFIX}dial tcp ([0-9.]+:\d+): connect: (?:connection refused|no route)",
         "the engine does not reach the store at {0}",
         "does the store run? `fab status` says so. If it does, open that port from this host",
         "moby#29316",
-        over=f"{STORE_ANSWERS}|{LATELY}",
+        over=f"{STORE_REACHED_PATTERN}|{RECENT_LINES_MARKER}",
         passing=True,
         store_is_down=True,
     ),
-    Signature(
-        rf"{OF_STORE}dial tcp ([0-9.]+:\d+): (?:i/o timeout|connect: connection timed out)",
+    LogSignature(
+        rf"{STORE_ERROR_PREFIX}dial tcp ([0-9.]+:\d+): (?:i/o timeout|connect: connection timed out)",
         "the store at {0} does not answer the engine",
         "a firewall drops that port: open it from this host",
         "moby#29316",
-        over=STORE_ANSWERS,
+        over=STORE_REACHED_PATTERN,
         passing=True,
         store_is_down=True,
     ),
-    Signature(
+    LogSignature(
         r"dial tcp (\S+:2377): (?:i/o timeout|connect: (?:connection (?:refused|timed out)|no route))",
         "the engine does not reach the swarm's manager at {0}",
         "does the manager run? `fab status` says so. If it does, open that port from this host",
-        over=LATELY,
+        over=RECENT_LINES_MARKER,
         passing=True,
     ),
-    Signature(
+    LogSignature(
         r"No cluster leader",
         "the store has no leader",
         "see `docker logs consul` on the store's host",
         "moby#18841",
-        over=f"New leader elected|{LATELY}",
+        over=f"New leader elected|{RECENT_LINES_MARKER}",
         passing=True,
     ),
-    Signature(
+    LogSignature(
         r"minority in name conflict resolution",
         "another host has the same host name",
         "`hostnamectl set-hostname NAME` on one of them",
         "docker/classicswarm#1573",
-        over=ANEW,
+        over=ENGINE_STARTING_LINE,
     ),
-    Signature(
+    LogSignature(
         r"error creating vxlan interface: file exists",
         "another vxlan device had the VNI and port of a network",
         "`fab doctor` names it while it is there; `fab repair` removes only one that an engine has left",
         "moby/libnetwork#1765",
-        over=ANEW,
+        over=ENGINE_STARTING_LINE,
     ),
-    Signature(
+    LogSignature(
         r'failed to create bridge "ov-[^"]+": file exists',
         "the engine is stuck with a namespace of that network that it has made only half of",
         "`fab repair` restarts the engine, if you let it",
-        over=ANEW,
+        over=ENGINE_STARTING_LINE,
     ),
-    Signature(
+    LogSignature(
         r"Value exceeds (\d+) byte limit",
         "the store refuses a value above {0} bytes",
         "remove networks that nobody uses",
         "docker/classicswarm#1941",
     ),
-    Signature(
+    LogSignature(
         r"incompatible with swarm mode",
         "the engine is in swarm mode, which forbids a cluster store",
         "if nobody needs that swarm, `docker swarm leave` there",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"[Ee]nabling IP forwarding failed",
         "the engine may not switch on IP forwarding",
         "`sysctl -w net.ipv4.ip_forward=1` on the host",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"(?:failed to find iptables|[Ff]ailed to create NAT chain|[Ff]ailed to Setup IP tables)",
         "the engine can't write its firewall rules",
         "`iptables -t nat -L` on the host says why",
         "moby#50443",
-        over=ANEW,
+        over=ENGINE_STARTING_LINE,
     ),
-    Signature(
+    LogSignature(
         r"x509: certificate has expired or is not yet valid",
         "a certificate is not valid at the host's time",
         "compare `date` on the host with another's, then renew the certificate",
         "moby#24078",
-        over=ANEW,
+        over=ENGINE_STARTING_LINE,
     ),
-    Signature(
-        rf"{OF_STORE}(x509: certificate (?:signed by unknown authority|is valid for .{{0,80}}, not [\w.]+)"
+    LogSignature(
+        rf"{STORE_ERROR_PREFIX}(x509: certificate (?:signed by unknown authority"
+        rf"|is valid for .{{0,80}}, not [\w.]+)"
         r"|remote error: tls: .{0,40})",
         "the engine and its store do not know each other's certificates: {0}",
         "`fab deploy-overlay` gives them certificates that fit",
-        over=STORE_ANSWERS,
+        over=STORE_REACHED_PATTERN,
     ),
-    Signature(
+    LogSignature(
         r"error initializing graphdriver: (.{0,100})",
         "the engine can't use its storage: {0}",
         "`docker info` on a host that works says which driver it should be",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         RAFT_DAMAGED,
         "the manager's raft log is damaged",
         "`fab doctor` has the commands that replace it, if the other managers have a leader",
         "moby#29180",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         rf'^(?!.*(?:{RAFT_DAMAGED}))(?:time="[^"]*" level=panic msg="|panic: (?!\(\*logrus)|fatal error: )'
         r'([^"]{1,300})',
         CRASHED + ": {0}",
         "`journalctl -u docker` on the host has the stack after that line: look for it in Docker's issues, "
-        f"and install a version without it; then `{START_AGAIN}`",
-        over=STARTED,
+        f"and install a version without it; then `{START_ENGINE_COMMAND}`",
+        over=ENGINE_READY_LINE,
     ),
-    Signature(
+    LogSignature(
         r"(?:[Ss]tart request repeated too quickly|start-limit-hit)",
         "systemd gave up: the unit was started too often in a short time",
         "fix what is logged above that line, then `systemctl reset-failed docker; systemctl start docker`",
-        over=STARTED,
+        over=ENGINE_READY_LINE,
     ),
 )
-"""The most telling come first. A cause at the top may lead to messages at the bottom."""
+"""The known log lines, the most informative first. A cause at the top may lead to messages at the bottom."""
 
 
 @frozen
-class Cause:
+class LoggedCause:
+    """The cause of a failure that a log shows, and its remedy. ``passing`` is true if the cause may be
+    transient."""
+
     text: str
     remedy: str
     passing: bool = False
 
 
-def causes(text: str) -> tuple[Cause, ...]:
-    """The causes that a journal shows and that still hold at its end, the most telling first.
+def find_logged_causes(text: str) -> tuple[LoggedCause, ...]:
+    """Return the causes that a journal shows and that still hold at its end, the most informative first.
 
     On a host that runs the store, an engine that does not reach it only shows that the store is down. The
     store's own log says why.
     """
-    lines = [line[:LINE] for line in text[-200_000:].splitlines()]
-    runs_store = STORE_LOG in lines
-    known = []
+    lines = [line[:MAX_LINE_LENGTH] for line in text[-200_000:].splitlines()]
+    runs_store = STORE_LOG_MARKER in lines
+    matched_causes = []
     for signature in SIGNATURES:
         if signature.store_is_down and runs_store:
             continue
-        if match := _last(signature, lines):
-            shown = ["".join(c for c in group or "" if c.isprintable()) for group in match.groups()]
+        if match := _find_unresolved_match(signature, lines):
+            groups = ["".join(c for c in group or "" if c.isprintable()) for group in match.groups()]
             source = f" ({signature.source})" if signature.source else ""
-            cause, remedy = signature.cause.format(*shown), signature.remedy.format(*shown)
-            known.append(Cause(cause + source, remedy, signature.passing))
-    return tuple(known)
+            cause, remedy = signature.cause.format(*groups), signature.remedy.format(*groups)
+            matched_causes.append(LoggedCause(cause + source, remedy, signature.passing))
+    return tuple(matched_causes)
 
 
-def causes_of_error(error: OverweaveError, host: str, journal: str) -> list[Cause]:
+def find_error_causes(error: OverweaveError, host: str, journal: str) -> list[LoggedCause]:
     """The causes of an error that its own message and a host's journal show.
 
     Some causes pass by themselves, such as an engine that does not reach its store for a moment. They count
     only for an error that names the host, and for which no engine gave a reason of its own.
     """
     failures = error.failures if isinstance(error, FleetError) else (error,)
-    reasoned = all(isinstance(problem, EngineError) for problem in failures)
+    has_engine_reason = all(isinstance(problem, EngineError) for problem in failures)
     names_host = re.search(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", str(error)) is not None
-    of_message = causes(error.message) if host == error.host else ()
-    of_journal = [cause for cause in causes(journal) if not cause.passing or (names_host and not reasoned)]
-    of_store = () if reasoned else _end_of_store(journal)
-    return list(dict.fromkeys([*of_message, *of_journal, *of_store]))
+    message_causes = find_logged_causes(error.message) if host == error.host else ()
+    journal_causes = [
+        cause
+        for cause in find_logged_causes(journal)
+        if not cause.passing or (names_host and not has_engine_reason)
+    ]
+    store_causes = () if has_engine_reason else _explain_store_crash(journal)
+    return list(dict.fromkeys([*message_causes, *journal_causes, *store_causes]))
 
 
-def _end_of_store(journal: str) -> tuple[Cause, ...]:
-    """The last words of a store that does not stay up, unless a signature explains them."""
-    log, ended, _ = journal.rpartition(f"\n{STORE_ENDED}")
-    log = log.rpartition(f"{STORE_LOG}\n")[2]
-    lines = [line[:LINE] for line in log.splitlines() if line.strip()]
-    if not ended or not lines or any(not cause.passing for cause in causes(log)):
+def _explain_store_crash(journal: str) -> tuple[LoggedCause, ...]:
+    """Return the last log message of a store that keeps exiting as a cause, unless a signature explains its
+    log."""
+    log, ended, _ = journal.rpartition(f"\n{STORE_EXITED_MARKER}")
+    log = log.rpartition(f"{STORE_LOG_MARKER}\n")[2]
+    lines = [line[:MAX_LINE_LENGTH] for line in log.splitlines() if line.strip()]
+    if not ended or not lines or any(not cause.passing for cause in find_logged_causes(log)):
         return ()
     # Consul lists its reasons on indented lines of their own.
     first = next((n for n in range(len(lines) - 1, 0, -1) if not lines[n].startswith("\t")), 0)
-    words = one_line(" ".join(line.strip() for line in lines[first:]).removeprefix("==> "), 300)
+    message = to_safe_line(" ".join(line.strip() for line in lines[first:]).removeprefix("==> "), 300)
     remedy = "correct `store: options:` or `store: image:` in the inventory"
-    return (Cause(f"the store does not stay up: {words}", remedy),)
+    return (LoggedCause(f"the store does not stay up: {message}", remedy),)
 
 
-def _last(signature: Signature, lines: Sequence[str]) -> re.Match[str] | None:
+def _find_unresolved_match(signature: LogSignature, lines: Sequence[str]) -> re.Match[str] | None:
+    """Return the last match of a signature, or None if there is none or a later line shows that the problem
+    has passed."""
     for line in reversed(lines):
         if match := re.search(signature.pattern, line):
             return match

@@ -21,32 +21,32 @@ from enum import StrEnum
 from functools import partial
 from random import uniform
 
-from overweave.core.command import Change, Result, change_script
+from overweave.core.command import Change, CommandResult, change_script
 from overweave.core.errors import CommandFailed, ConnectionProblem, DeadlineExceeded, OverweaveError, Refused
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.core.parallel import Cancel, each
-from overweave.core.printable import one_line
+from overweave.core.grouping import group_by_key
+from overweave.core.parallel import CancelFlag, run_parallel
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Clock, Progress, Stream, Writer
-from overweave.core.render import script
+from overweave.core.render import read_bundled_script
 from overweave.core.waiting import wait_until
 
 from .audit import Run
 from .audit import now as utc_now
-from .facts.disks import MAKE_ROOM_IN_RUN
+from .facts.system.disks import RUN_FULL_HINT
 from .ssh.silence import SILENCE_SECONDS
-from .undo import ROLL_BACK
+from .undo import ROLLBACK_ARGV
 
-PATH = "/run/overweave/lock"
-BEAT_SECONDS = 3.0
+LOCK_PATH = "/run/overweave/lock"
+HEARTBEAT_SECONDS = 3.0
 HEARTBEAT_TIMEOUT_SECONDS = 20
 NOTICE_SECONDS = 5.0
 """After so long without an answer, the run says what it waits for."""
 ROLLBACK_SECONDS = 180.0
 """How long a host may take to undo the changes of a dead run, before it gives the lock."""
-READERS_SECONDS = 120.0
+READER_WAIT_SECONDS = 120.0
 """How long a change waits for readers, unless it is told to wait longer."""
-_RESTARTING = """\
+_RESTART_WRAPPER_SCRIPT = """\
 marker=$1
 shift
 [ ! -d "${marker%/*}" ] || exec flock -s -o "$marker" "$@"
@@ -54,11 +54,13 @@ exec "$@"
 """
 
 
-def do_restarting(writer: Writer, change: Change) -> Result:
+def run_with_restart_lock(writer: Writer, change: Change) -> CommandResult:
     """Run a command that stops or restarts the engine. It goes on if this run dies, and the next run that
     locks the host waits for its end: facts that are gathered meanwhile are outdated at once."""
     try:
-        return writer.do(change_script(_RESTARTING, f"{PATH}.restart", *change.words, stdin=change.stdin))
+        return writer.do(
+            change_script(_RESTART_WRAPPER_SCRIPT, f"{LOCK_PATH}.restart", *change.words, stdin=change.stdin)
+        )
     except CommandFailed as e:
         raise CommandFailed(str(change), e.status, e.output, host=e.host) from e
 
@@ -67,16 +69,22 @@ class Locked(Refused):
     """Another run has the lock of some hosts."""
 
 
-class Mode(StrEnum):
+class LockMode(StrEnum):
+    """The kind of lock: exclusive for a change, shared for reading, or one reader's exclusive turn to
+    measure."""
+
     CHANGE = "change"
     READ = "read"
     TURN = "turn"
 
 
 @frozen
-class Holder:
-    """Who has the lock of a host, in words. ``run`` is the id of that run, and ``host`` its name for the
-    host; both are "" if it does not say them."""
+class LockHolder:
+    """The run that holds a host's lock.
+
+    ``words`` describes it for the user. ``run`` is its id, and ``host`` its name for the host; both are "" if
+    it does not report them.
+    """
 
     words: str
     run: str = ""
@@ -94,11 +102,12 @@ class FleetLock:
     heard: dict[str, float] = field(default_factory=dict)
 
     def check(self, host: str) -> None:
-        """Raises `ConnectionProblem` if this run may have lost the lock of a host."""
+        """Check that this run still holds a host's lock. Raises `ConnectionProblem` if the lock may be
+        lost."""
         if host not in self.streams:
             return
-        self._hear(host)
-        if self.clock.monotonic() - self.heard[host] > HEARTBEAT_TIMEOUT_SECONDS - 2 * BEAT_SECONDS:
+        self._poll_heartbeat_reply(host)
+        if self.clock.monotonic() - self.heard[host] > HEARTBEAT_TIMEOUT_SECONDS - 2 * HEARTBEAT_SECONDS:
             raise ConnectionProblem(
                 "this run has lost its lock on the host: their connection was silent for too long",
                 host=host,
@@ -106,20 +115,21 @@ class FleetLock:
             )
 
     def add(self, host: str, stream: Stream) -> None:
+        """Register a lock that was just acquired, with the stream to the program that holds it."""
         stream.settimeout(0)
         self.heard[host] = self.clock.monotonic()
         self.streams[host] = stream
 
-    def beat(self) -> None:
+    def send_heartbeats(self) -> None:
         """Tell every host that this run is alive, and note which of them answer."""
         for host, stream in list(self.streams.items()):
             # No error of paramiko may stop the beats to the other hosts. `check` reports the lost lock.
             with contextlib.suppress(Exception):
                 stream.sendall(b"b")
-            self._hear(host)
+            self._poll_heartbeat_reply(host)
 
-    def _hear(self, host: str) -> None:
-        """Note what the host has answered so far."""
+    def _poll_heartbeat_reply(self, host: str) -> None:
+        """Record whether a host has answered the heartbeats, without blocking."""
         try:
             alive = self.streams[host].recv(4096)
         except (TimeoutError, BlockingIOError):
@@ -137,71 +147,76 @@ class FleetLock:
             with contextlib.suppress(OSError, EOFError):
                 stream.settimeout(1)
                 stream.sendall(b"q")
-        end = self.clock.monotonic() + SILENCE_SECONDS
+        deadline = self.clock.monotonic() + SILENCE_SECONDS
         for host, stream in self.streams.items():
             notice = partial(progress, host, "waiting for the host to release its lock")
             with contextlib.suppress(OSError, EOFError):
-                while _receive(stream, self.clock, end - self.clock.monotonic(), notice):
+                while _receive_with_timeout(stream, self.clock, deadline - self.clock.monotonic(), notice):
                     pass
             stream.close()
         self.streams.clear()
 
 
 @frozen
-class _Request:
-    """``shown`` has what the run has said that it waits for."""
+class _LockRequest:
+    """A run's request for the locks of some hosts. ``shown`` has the waiting messages that were already
+    printed."""
 
     writers: Mapping[str, Writer]
     run: Run
-    mode: Mode
-    cancel: Cancel
+    mode: LockMode
+    cancel: CancelFlag
     progress: Progress
     shown: set[str] = field(default_factory=set)
 
-    def show_wait(self, why: str) -> None:
-        if why not in self.shown:
-            self.shown.add(why)
-            self.progress("", why)
+    def show_wait(self, message: str) -> None:
+        """Tell the user what the run waits for, once per message."""
+        if message not in self.shown:
+            self.shown.add(message)
+            self.progress("", message)
 
 
-def hold(
+def hold_fleet_lock(
     writers: Mapping[str, Writer],
     run: Run,
     *,
     wait_seconds: float,
     clock: Clock,
-    cancel: Cancel,
+    cancel: CancelFlag,
     progress: Progress,
     changes: bool = True,
 ) -> contextlib.AbstractContextManager[FleetLock]:
     """Hold the locks of all hosts, or of none. ``wait_seconds`` is how long to wait for a change. A change
-    waits at least `READERS_SECONDS` for readers, and no new ones get in meanwhile.
+    waits at least `READER_WAIT_SECONDS` for readers, and no new ones get in meanwhile.
 
     Without ``changes`` this run only reads: the changes of a dead run stay on its hosts, with a warning.
     Raises `Locked`, which says who holds the locks, from where, since when and for what. Raises `Refused` if
     two hosts are one machine: this run would wait for itself.
     """
-    mode = Mode.CHANGE if changes else Mode.READ
-    return _hold(_Request(writers, run, mode, cancel, progress), wait_seconds, clock)
+    mode = LockMode.CHANGE if changes else LockMode.READ
+    return _hold_locks(_LockRequest(writers, run, mode, cancel, progress), wait_seconds, clock)
 
 
 @dataclass
-class Turns:
+class ReaderTurns:
     """Lets one reader at a time measure between hosts, or have temporary containers on them."""
 
     run: Run
     clock: Clock
-    cancel: Cancel
+    cancel: CancelFlag
     progress: Progress
     taken: bool = False
 
     @contextlib.contextmanager
     def take(self, writers: Mapping[str, Writer]) -> Iterator[None]:
-        """Wait as long as live runs have the turn on any of these hosts. Blocks may be nested."""
+        """Hold the readers' exclusive turn on these hosts, waiting as long as a live run has it on any of
+        them. Blocks may be nested."""
         if self.taken:
             yield
             return
-        with _hold(_Request(writers, self.run, Mode.TURN, self.cancel, self.progress), math.inf, self.clock):
+        with _hold_locks(
+            _LockRequest(writers, self.run, LockMode.TURN, self.cancel, self.progress), math.inf, self.clock
+        ):
             self.taken = True
             try:
                 yield
@@ -210,43 +225,46 @@ class Turns:
 
 
 @contextlib.contextmanager
-def _hold(request: _Request, wait_seconds: float, clock: Clock) -> Iterator[FleetLock]:
-    held = FleetLock(clock, shared=request.mode is Mode.READ)
-    end = clock.monotonic() + wait_seconds
+def _hold_locks(request: _LockRequest, wait_seconds: float, clock: Clock) -> Iterator[FleetLock]:
+    """Acquire all locks, retrying for ``wait_seconds``, and keep them alive until the block ends."""
+    fleet_lock = FleetLock(clock, shared=request.mode is LockMode.READ)
+    deadline = clock.monotonic() + wait_seconds
     refused: list[Locked] = []
 
-    def attempt() -> bool:
-        refused[:] = _take(held, request, until=max(end, clock.monotonic() + READERS_SECONDS))
+    def try_acquire() -> bool:
+        refused[:] = _acquire_locks(
+            fleet_lock, request, until=max(deadline, clock.monotonic() + READER_WAIT_SECONDS)
+        )
         if not refused:
             return True
-        held.release(request.progress)
-        if wait_seconds and request.mode is not Mode.TURN:
+        fleet_lock.release(request.progress)
+        if wait_seconds and request.mode is not LockMode.TURN:
             request.show_wait(f"waiting for the lock: {refused[0].message}")
         # Two runs that wait for each other's hosts must not try in step.
         clock.pause(uniform(0.05, 0.3))  # noqa: S311
         return False
 
-    with _beating(held):
+    with _keep_locks_alive(fleet_lock):
         try:
             try:
-                wait_until(attempt, what="", seconds=wait_seconds, clock=clock)
+                wait_until(try_acquire, what="", seconds=wait_seconds, clock=clock)
             except DeadlineExceeded:
                 raise refused[0] from None
-            yield held
+            yield fleet_lock
         finally:
-            held.release(request.progress)
+            fleet_lock.release(request.progress)
 
 
 @contextlib.contextmanager
-def _beating(held: FleetLock) -> Iterator[None]:
+def _keep_locks_alive(fleet_lock: FleetLock) -> Iterator[None]:
     """Send heartbeats from the first lock on, since the last host may take long to answer."""
     ended = threading.Event()
 
-    def beat() -> None:
-        while not ended.wait(BEAT_SECONDS):
-            held.beat()
+    def run_heartbeat_loop() -> None:
+        while not ended.wait(HEARTBEAT_SECONDS):
+            fleet_lock.send_heartbeats()
 
-    thread = threading.Thread(target=beat, name="overweave-lock", daemon=True)
+    thread = threading.Thread(target=run_heartbeat_loop, name="overweave-lock", daemon=True)
     thread.start()
     try:
         yield
@@ -255,7 +273,7 @@ def _beating(held: FleetLock) -> Iterator[None]:
         thread.join()
 
 
-def _take(held: FleetLock, request: _Request, *, until: float) -> list[Locked]:
+def _acquire_locks(fleet_lock: FleetLock, request: _LockRequest, *, until: float) -> list[Locked]:
     """Take all locks, and return an error for each run that holds some of them. ``until`` is the time up to
     which hosts wait for readers, or for the turn.
 
@@ -266,28 +284,31 @@ def _take(held: FleetLock, request: _Request, *, until: float) -> list[Locked]:
     # The same time on all hosts, so that others see one run.
     since = utc_now().strftime("%Y-%m-%d %H:%M:%S UTC")
 
-    def ask(name: str) -> Holder | None:
-        who = json.dumps({"who": run.who, "since": since, "task": run.task, "run": run.id, "host": name})
+    def lock_host(name: str) -> LockHolder | None:
+        holder_json = json.dumps(
+            {"who": run.who, "since": since, "task": run.task, "run": run.id, "host": name}
+        )
         # Whoever waited for a turn while it had one could deadlock with a run that has another first host.
-        waits = request.mode is not Mode.TURN or name == names[0]
-        return _ask(held, request, name, who, until=until if waits else -math.inf)
+        waits = request.mode is not LockMode.TURN or name == names[0]
+        return _request_host_lock(fleet_lock, request, name, holder_json, until=until if waits else -math.inf)
 
-    def ask_all(group: Iterable[str]) -> dict[str, Holder]:
-        """The hosts of a group that are locked, and by whom."""
-        answers = each(group, ask, cancel=request.cancel).all()
+    def lock_hosts(group: Iterable[str]) -> dict[str, LockHolder]:
+        """Try to lock a group of hosts in parallel, and return the holders of those that are already
+        locked."""
+        answers = run_parallel(group, lock_host, cancel=request.cancel).all()
         return {name: holder for name, holder in answers.items() if holder is not None}
 
-    holders: dict[str, Holder] = {}
+    holders: dict[str, LockHolder] = {}
     for group in (names[:1], names[1:]):
-        holders = ask_all(group)
-        if holders and held.streams:
+        holders = lock_hosts(group)
+        if holders and fleet_lock.streams:
             # A host takes the lock before it records for whom, so two questions at once to one machine may
             # get the record of an earlier run. By now, all records are written.
-            holders = ask_all(holders)
+            holders = lock_hosts(holders)
         if holders:
             break
-    _refuse_twins(writers, holders, run)
-    hosts_by_holder = grouped((holder.words, name) for name, holder in holders.items())
+    _refuse_duplicate_hosts(writers, holders, run)
+    hosts_by_holder = group_by_key((holder.words, name) for name, holder in holders.items())
     return [
         Locked(
             f"{', '.join(hosts)} in use: {holder}",
@@ -297,16 +318,16 @@ def _take(held: FleetLock, request: _Request, *, until: float) -> list[Locked]:
     ]
 
 
-def _refuse_twins(names: Iterable[str], holders: Mapping[str, Holder], run: Run) -> None:
-    """Raises `Refused` if this run itself has the lock of a host, under another name."""
+def _refuse_duplicate_hosts(names: Iterable[str], holders: Mapping[str, LockHolder], run: Run) -> None:
+    """Raise `Refused` if this run itself holds the lock of a host under another name."""
     locked_as = {name: holder.host for name, holder in holders.items() if holder.run == run.id}
     if locked_as:
         first = next(iter(locked_as.values()))
-        twins = [name for name in names if first in (name, locked_as.get(name))]
-        raise Refused(f"{' and '.join(twins)} are one machine", hint="leave one of them out")
+        aliases = [name for name in names if first in (name, locked_as.get(name))]
+        raise Refused(f"{' and '.join(aliases)} are one machine", hint="leave one of them out")
 
 
-NEWS = {
+PROGRESS_BY_STATUS = {
     "ending": "a run that died is still rolling back its changes",
     "restart": "a run that died is still restarting the engine",
     "slow": "warning: the engine restart of a run that died has not ended; see `journalctl -u docker`",
@@ -314,44 +335,46 @@ NEWS = {
     "stuck": "warning: some changes of a run that died could not be rolled back; the next run tries again",
     "left": "warning: a run that died left unfinished changes; the next deployment rolls them back first",
 }
-ANSWER = ("answer whether another run has locked it", SILENCE_SECONDS)
-TASKS = {
+DEFAULT_WAIT = ("answer whether another run has locked it", SILENCE_SECONDS)
+WAIT_BY_STATUS = {
     "back": ("roll back the changes of a run that died", ROLLBACK_SECONDS),
     "ending": ("finish the rollback", ROLLBACK_SECONDS),
     "restart": ("finish the restart", ROLLBACK_SECONDS),
 }
-"""What the host has to do after some of its news, and how long that may take; else `ANSWER`."""
-WAITS_FOR = {Mode.CHANGE: "a read-only run to end", Mode.TURN: "another run's measurement"}
+"""What the host is doing after a status line, and how long that may take. Other lines use `DEFAULT_WAIT`."""
+WAIT_REASON_BY_MODE = {LockMode.CHANGE: "a read-only run to end", LockMode.TURN: "another run's measurement"}
 
 
-def _ask(held: FleetLock, request: _Request, name: str, who: str, *, until: float) -> Holder | None:
+def _request_host_lock(
+    fleet_lock: FleetLock, request: _LockRequest, name: str, holder_json: str, *, until: float
+) -> LockHolder | None:
     """Ask one host for its lock. Returns None if this run has it now, else who holds it."""
     mode, progress, cancel = request.mode, request.progress, request.cancel
-    path, roll_back = (f"{PATH}.turn", ()) if mode is Mode.TURN else (PATH, ROLL_BACK)
-    arguments = (path, who, str(HEARTBEAT_TIMEOUT_SECONDS), mode.value, request.run.id, *roll_back)
-    program = script("came-from.sh") + script("hold-lock.sh")
+    path, roll_back = (f"{LOCK_PATH}.turn", ()) if mode is LockMode.TURN else (LOCK_PATH, ROLLBACK_ARGV)
+    arguments = (path, holder_json, str(HEARTBEAT_TIMEOUT_SECONDS), mode.value, request.run.id, *roll_back)
+    program = read_bundled_script("remote/came-from.sh") + read_bundled_script("remote/hold-lock.sh")
     stream = request.writers[name].start(change_script(program, *arguments))
     stream.settimeout(1)
     line, received = "", b""
     try:
         while True:
-            task, seconds = TASKS.get(line, ANSWER)
+            task, seconds = WAIT_BY_STATUS.get(line, DEFAULT_WAIT)
             notice = partial(progress, name, f"waiting for the host to {task}")
             # Only the beginning of a line counts if the program ends or says too much.
             while b"\n" not in received and len(received) <= 4096:
-                if not (piece := _receive(stream, held.clock, seconds, notice, cancel)):
+                if not (chunk := _receive_with_timeout(stream, fleet_lock.clock, seconds, notice, cancel)):
                     break
-                received += piece
+                received += chunk
             first, _, received = received.partition(b"\n")
             line = first.decode(errors="replace")
-            word, _, rest = line.strip().partition(" ")
-            if line in NEWS:
-                progress(name, NEWS[line])
-            elif word == "wait" and mode in WAITS_FOR:
+            status, _, rest = line.strip().partition(" ")
+            if line in PROGRESS_BY_STATUS:
+                progress(name, PROGRESS_BY_STATUS[line])
+            elif status == "wait" and mode in WAIT_REASON_BY_MODE:
                 # The record is empty for a moment between two holders.
                 if rest:
-                    request.show_wait(f"waiting for {WAITS_FOR[mode]}: {_parse_holder(rest).words}")
-                if held.clock.monotonic() >= until:
+                    request.show_wait(f"waiting for {WAIT_REASON_BY_MODE[mode]}: {_parse_holder(rest).words}")
+                if fleet_lock.clock.monotonic() >= until:
                     break
                 stream.sendall(b"b")
             else:
@@ -365,26 +388,26 @@ def _ask(held: FleetLock, request: _Request, name: str, who: str, *, until: floa
                 hint="log in with `ssh`: does it hang, or is its disk full? Then run the same command again",
             ) from e
         raise
-    if word == "held":
-        held.add(name, stream)
+    if status == "held":
+        fleet_lock.add(name, stream)
         return None
     stream.close()
-    if word in ("busy", "wait"):
+    if status in ("busy", "wait"):
         return _parse_holder(rest)
-    if word == "full":
-        raise OverweaveError("the host can't be locked: /run is full", host=name, hint=MAKE_ROOM_IN_RUN)
+    if status == "full":
+        raise OverweaveError("the host can't be locked: /run is full", host=name, hint=RUN_FULL_HINT)
     raise OverweaveError(
-        f"the host can't be locked: `flock` on {PATH} failed",
+        f"the host can't be locked: `flock` on {LOCK_PATH} failed",
         host=name,
         hint="install util-linux (flock) and coreutils (timeout), and check that /run is writable",
     )
 
 
-def _receive(
-    stream: Stream, clock: Clock, seconds: float, notice: Callable[[], None], cancel: Cancel | None = None
+def _receive_with_timeout(
+    stream: Stream, clock: Clock, seconds: float, notice: Callable[[], None], cancel: CancelFlag | None = None
 ) -> bytes:
-    """What a host says next, b"" if that was all. ``notice`` is called once if the host takes long. Raises
-    `TimeoutError` after so many seconds."""
+    """Return the next bytes from a host, or b"" at the end of the stream. ``notice`` is called once if the
+    host takes long. Raises `TimeoutError` after ``seconds``."""
     started = clock.monotonic()
     noticed = False
     while True:
@@ -400,14 +423,14 @@ def _receive(
             notice()
 
 
-def _parse_holder(text: str) -> Holder:
+def _parse_holder(text: str) -> LockHolder:
     """Read ``10.0.0.5 {"who": …}``. The text is untrusted: another run wrote it."""
     address, _, rest = text.partition(" ")
     try:
         holder = json.loads(rest)
-        who, since, task = (one_line(holder[key], 100) for key in ("who", "since", "task"))
+        who, since, task = (to_safe_line(holder[key], 100) for key in ("who", "since", "task"))
         # Earlier versions don't say these.
         run, host = (str(holder.get(key, "")) for key in ("run", "host"))
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return Holder("by an unknown run")
-    return Holder(f"{task} by {who} from {one_line(address, 50)} since {since}", run, host)
+        return LockHolder("by an unknown run")
+    return LockHolder(f"{task} by {who} from {to_safe_line(address, 50)} since {since}", run, host)

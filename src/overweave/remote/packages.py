@@ -5,64 +5,72 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from overweave.core.command import Query, Result, change_script, query_file, query_script
+from overweave.core.command import CommandResult, Query, change_script, query_file, query_script
 from overweave.core.errors import CommandFailed, DeadlineExceeded
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Clock, Progress, Reader, Writer
-from overweave.core.render import script
+from overweave.core.render import read_bundled_script
 from overweave.core.waiting import wait_until
 
-from .facts.before import FOLDER
-from .facts.question import asks
-from .lock import do_restarting
+from .facts.base.question import define_question
+from .facts.system.before import FOLDER
+from .lock import run_with_restart_lock
 
-MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
-LIST = f"{FOLDER}/packages"
+PACKAGE_MANAGERS = ("apt-get", "dnf", "yum", "zypper", "pacman")
+TUNNEL_PACKAGES_FILE = f"{FOLDER}/packages"
 """The packages that Overweave has installed for the tunnel. packages-own.sh describes the format."""
-OWN = query_file(script("packages-own.sh") + 'own "$1" | cut -d : -f 1', LIST)
-LOCK_SECONDS = 600
-TRY_SECONDS = 50
-"""Less than a host may take for a question."""
+OWN_PACKAGES_QUERY = query_file(
+    read_bundled_script("remote/packages-own.sh") + 'own "$1" | cut -d : -f 1', TUNNEL_PACKAGES_FILE
+)
+LOCK_WAIT_SECONDS = 600
+TRIAL_TIMEOUT_SECONDS = 50
+"""The time limit of a trial installation, which is below that of a query to a host."""
 NOT_OFFERED, LOCKED, TIMED_OUT = 69, 75, 124
 FIND_DOCKER, INSTALL_DOCKER = "find_docker", "install_docker"
-_CAUSE = re.compile(
+_FAILURE_CAUSE_PATTERN = re.compile(
     r"^ *(Problem.*:|No match for argument:|\S+ : (Depends|Conflicts|Breaks):|[EW]: Failed to fetch) \S.*"
     r"(\n +- .*)?",
     re.MULTILINE,
 )
-"""Lines that say more than the last one, which is only advice then."""
+"""Matches the lines that name the cause of a failure. If there is one, the last line is only advice."""
 
 
-@asks(query_script('for one; do command -v "$one" > /dev/null && echo "$one" && break; done', *MANAGERS))
-def manager_question(result: Result) -> str:
-    return name if (name := result.stdout.strip()) in MANAGERS else ""
+@define_question(
+    query_script('for one; do command -v "$one" > /dev/null && echo "$one" && break; done', *PACKAGE_MANAGERS)
+)
+def manager_question(result: CommandResult) -> str:
+    """Find the name of a host's package manager, or "" if it has none that is supported."""
+    return name if (name := result.stdout.strip()) in PACKAGE_MANAGERS else ""
 
 
-def command(
-    action: str, manager: str, packages: Sequence[str] = (), listed_in: str = LIST
+def build_package_script(
+    action: str, manager: str, packages: Sequence[str] = (), listed_in: str = TUNNEL_PACKAGES_FILE
 ) -> tuple[str, ...]:
-    """The text of the script, then its arguments."""
-    of_docker = action in (FIND_DOCKER, INSTALL_DOCKER)
-    first = (
-        script("other-engine.sh") + script("packages-docker.sh") if of_docker else script("packages-own.sh")
+    """Return the text of the script that performs a package action, followed by its arguments."""
+    is_docker_action = action in (FIND_DOCKER, INSTALL_DOCKER)
+    helpers = (
+        read_bundled_script("remote/facts/docker/other-engine.sh")
+        + read_bundled_script("remote/packages-docker.sh")
+        if is_docker_action
+        else read_bundled_script("remote/packages-own.sh")
     )
-    return (first + script("packages.sh"), action, listed_in, manager, *packages)
+    return (helpers + read_bundled_script("remote/packages.sh"), action, listed_in, manager, *packages)
 
 
-def install_command(manager: str, packages: Sequence[str]) -> str:
-    """What a person types."""
+def format_install_command(manager: str, packages: Sequence[str]) -> str:
+    """Return the command that a person would type to install the packages."""
     return " ".join((manager, "--sync" if manager == "pacman" else "install", *packages))
 
 
-def last_line(output: str) -> str:
-    return one_line(output.strip().rpartition("\n")[2], 300)
+def extract_last_line(output: str) -> str:
+    return to_safe_line(output.strip().rpartition("\n")[2], 300)
 
 
-def _why_failed(trial: Result) -> str:
-    cause = _CAUSE.search(trial.output)
-    why = last_line(" ".join(cause[0].split()) if cause else trial.output)
-    return why or "its package manager fails without a message"
+def _describe_trial_failure(trial: CommandResult) -> str:
+    cause = _FAILURE_CAUSE_PATTERN.search(trial.output)
+    reason = extract_last_line(" ".join(cause[0].split()) if cause else trial.output)
+    return reason or "its package manager fails without a message"
 
 
 @frozen
@@ -79,84 +87,103 @@ class DockerOffer:
     version: str = ""
 
 
-def parse_offer(result: Result) -> DockerOffer:
-    words = tuple(last_line(result.stdout).split())
+def parse_docker_offer(result: CommandResult) -> DockerOffer:
+    words = tuple(extract_last_line(result.stdout).split())
     if result.status == NOT_OFFERED:
         return DockerOffer(problem="none of its package repositories has it", system=words)
     if result.status == TIMED_OUT:
         return DockerOffer()
     if not result.ok:
-        return DockerOffer(problem=_why_failed(result))
+        return DockerOffer(problem=_describe_trial_failure(result))
     # Docker's own packages have an epoch, as in 5:28.5.2-1.
     version = re.match(r"(?:\d+:)?(\d+(?:\.\d+){1,2})", result.stdout, re.ASCII)
     return DockerOffer(words, version=version[1] if version else "")
 
 
 @frozen
-class Packages:
-    """``listed_in`` is the file that names what our own transactions have installed."""
+class PackageManager:
+    """Runs a host's package manager, and waits while another process has its lock.
+
+    ``listed_in`` is the file that names what our own transactions have installed.
+    """
 
     manager: str
     clock: Clock
     progress: Progress
-    listed_in: str = LIST
+    listed_in: str = TUNNEL_PACKAGES_FILE
 
-    def why_uninstallable(self, reader: Reader, packages: Sequence[str]) -> str:
-        """Why the package manager does not get the packages; "" if it does."""
+    def find_install_problem(self, reader: Reader, packages: Sequence[str]) -> str:
+        """Return why the package manager can't get the packages, or "" if it can."""
         try:
-            result = self._trial(reader, "try", packages)
+            result = self._run_trial(reader, "try", packages)
         except DeadlineExceeded as e:
             return e.message
         if result.status == TIMED_OUT:
-            return f"{self.manager} has not fetched them within {TRY_SECONDS} s"
-        return "" if result.ok else _why_failed(result)
+            return f"{self.manager} has not fetched them within {TRIAL_TIMEOUT_SECONDS} s"
+        return "" if result.ok else _describe_trial_failure(result)
 
     def find_docker(self, reader: Reader) -> DockerOffer:
-        """Raises `DeadlineExceeded` if the lock stays taken."""
-        return parse_offer(self._trial(reader, FIND_DOCKER))
+        """Ask the package manager which packages provide Docker.
 
-    def _trial(self, reader: Reader, action: str, packages: Sequence[str] = ()) -> Result:
-        text, *arguments = command(action, self.manager, packages)
-        trial = Query(("timeout", str(TRY_SECONDS), "sh", "-c", text, "sh", *arguments))
-        return self._when_unlocked(lambda: reader.ask(trial)[0], reader.host.name)
+        Raises `DeadlineExceeded` if the lock stays taken.
+        """
+        return parse_docker_offer(self._run_trial(reader, FIND_DOCKER))
+
+    def _run_trial(self, reader: Reader, action: str, packages: Sequence[str] = ()) -> CommandResult:
+        """Run a package action that installs nothing, with a time limit."""
+        text, *arguments = build_package_script(action, self.manager, packages)
+        trial = Query(("timeout", str(TRIAL_TIMEOUT_SECONDS), "sh", "-c", text, "sh", *arguments))
+        return self._retry_while_locked(lambda: reader.ask(trial)[0], reader.host.name)
 
     def change(self, writer: Writer, action: str, packages: Sequence[str] = ()) -> None:
-        """``action`` is install, undo, remove or `INSTALL_DOCKER`. Raises `CommandFailed`, or
-        `DeadlineExceeded` if the lock stays taken."""
-        host = writer.host.name
-        wanted = change_script(*command(action, self.manager, packages, self.listed_in))
+        """Install or remove packages on a host.
 
-        def attempt() -> Result:
+        ``action`` is install, undo, remove or `INSTALL_DOCKER`. Raises `CommandFailed`, or
+        `DeadlineExceeded` if the lock stays taken.
+        """
+        host = writer.host.name
+        transaction = change_script(*build_package_script(action, self.manager, packages, self.listed_in))
+
+        def try_transaction() -> CommandResult:
             try:
-                return do_restarting(writer, wanted) if action == INSTALL_DOCKER else writer.do(wanted)
+                return (
+                    run_with_restart_lock(writer, transaction)
+                    if action == INSTALL_DOCKER
+                    else writer.do(transaction)
+                )
             except CommandFailed as e:
                 if e.status != LOCKED:
-                    shown = " ".join((self.manager, action.removesuffix("_docker"), *packages))
-                    raise CommandFailed(shown, e.status, e.output, host=host) from e
-                return Result(wanted, LOCKED, e.output, "")
+                    description = " ".join((self.manager, action.removesuffix("_docker"), *packages))
+                    raise CommandFailed(description, e.status, e.output, host=host) from e
+                return CommandResult(transaction, LOCKED, e.output, "")
 
-        for line in self._when_unlocked(attempt, host).stdout.splitlines():
-            self.progress(host, one_line(line, 200))
+        for line in self._retry_while_locked(try_transaction, host).stdout.splitlines():
+            self.progress(host, to_safe_line(line, 200))
 
-    def _when_unlocked(self, attempt: Callable[[], Result], host: str) -> Result:
+    def _retry_while_locked(self, attempt: Callable[[], CommandResult], host: str) -> CommandResult:
         holder = ""
 
-        def unless_locked() -> Result | None:
+        def attempt_unless_locked() -> CommandResult | None:
             nonlocal holder
             result = attempt()
             if result.status != LOCKED:
                 return result
-            if holder != (holder := last_line(result.output)):
+            if holder != (holder := extract_last_line(result.output)):
                 self.progress(host, f"waiting for the package lock, which is held by {holder}")
             return None
 
         try:
             return wait_until(
-                unless_locked, what="", seconds=LOCK_SECONDS, clock=self.clock, interval=0.5, longest=3
+                attempt_unless_locked,
+                what="",
+                seconds=LOCK_WAIT_SECONDS,
+                clock=self.clock,
+                interval=0.5,
+                longest=3,
             )
         except DeadlineExceeded as e:
             raise DeadlineExceeded(
-                f"after {LOCK_SECONDS // 60} minutes, the package lock is still held by {holder}",
+                f"after {LOCK_WAIT_SECONDS // 60} minutes, the package lock is still held by {holder}",
                 host=host,
                 hint="when the lock is free, run the same command again",
             ) from e

@@ -13,12 +13,13 @@ from typing import Any
 
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
-from overweave.core.render import render, script
-from overweave.remote.facts.before import FOLDER as STATE_FOLDER
+from overweave.core.render import read_bundled_script, render_template
+
+from .facts.system.before import FOLDER as STATE_FOLDER
 
 UNDO_FOLDER = f"{STATE_FOLDER}/undo"
 UNIT = "/etc/systemd/system/overweave-take-back.service"
-ASIDE = ".before"
+ASIDE_SUFFIX = ".before"
 """The suffix of a container or file that is set aside while another has its name."""
 _SET_ASIDE = """\
 docker() { command docker -H unix:///var/run/docker.sock "$@"; }
@@ -28,22 +29,27 @@ docker update --restart no "$1" > /dev/null || exit
 move() { docker stop -t 5 "$1" > /dev/null && docker rename "$1" "$2"; }
 move "$@" 2> /dev/null || move "$@"
 """
-"""The boot unit may start the container just after the stop, and Docker 20.10 can't rename one that runs on a
-swarm's overlay. So there is a second try."""
-_BRING_BACK = """\
+"""Stops a container and renames it.
+
+The boot unit may start the container just after the stop, and Docker 20.10 can't rename one that runs on a
+swarm's overlay. So there is a second try.
+"""
+_RESTORE_CONTAINER = """\
 docker container inspect {aside} > /dev/null 2>&1 || exit 0
 docker rm -fv {name} > /dev/null 2>&1
 docker rename {aside} {name} && docker update --restart always {name} > /dev/null || exit
 docker start {name} > /dev/null
 """
-LINK = "/etc/systemd/system/multi-user.target.wants/overweave-take-back.service"
-ROLL_BACK = (f"{UNDO_FOLDER}/take-back", "now", UNIT, LINK)
+UNIT_LINK = "/etc/systemd/system/multi-user.target.wants/overweave-take-back.service"
+ROLLBACK_ARGV = (f"{UNDO_FOLDER}/take-back", "now", UNIT, UNIT_LINK)
 """The script and its arguments that roll back all recorded changes at once."""
 
 
 @frozen
 class UndoRecord:
-    """``text`` is a POSIX shell script that may run twice. ``kind`` says when it runs:
+    """A script that a host keeps to roll back one change, or to clean up once the change is committed.
+
+    ``text`` is a POSIX shell script that may run twice. ``kind`` says when it runs:
 
     - ``file``: first, without an engine
     - ``service``: after those, also without an engine
@@ -57,90 +63,97 @@ class UndoRecord:
     text: str
 
 
-def recorded_name(container: str, *, paused: bool) -> str:
-    """How the undo record of a `RestartEngine` names a container that stops with the engine."""
+def format_recorded_container(container: str, *, paused: bool) -> str:
+    """Return the name under which the undo record of a `RestartEngine` lists a container that stops with the
+    engine."""
     return f"{container}/paused" if paused else container
 
 
-def write_record(record: UndoRecord) -> Change:
+def build_write_record_command(record: UndoRecord) -> Change:
     """The command that writes an undo record to a host. It must run before the change."""
     return change_script(
-        script("note-undo.sh"),
+        read_bundled_script("remote/note-undo.sh"),
         UNDO_FOLDER,
         record.kind,
-        script("undo-made.sh") + script("take-back.sh"),
+        read_bundled_script("remote/undo-made.sh") + read_bundled_script("remote/take-back.sh"),
         UNIT,
-        LINK,
-        render("take-back.service.j2", notes=UNDO_FOLDER, unit=UNIT, link=LINK),
+        UNIT_LINK,
+        render_template("remote/take-back.service.j2", notes=UNDO_FOLDER, unit=UNIT, link=UNIT_LINK),
         stdin=record.text.encode(),
     )
 
 
-def roll_back() -> Change:
+def build_rollback_command() -> Change:
     """The command that rolls back all recorded changes. It fails, and prints why, if some of them remain."""
-    return change_script('[ ! -e "$1" ] || exec sh "$@"', *ROLL_BACK)
+    return change_script('[ ! -e "$1" ] || exec sh "$@"', *ROLLBACK_ARGV)
 
 
-def forget() -> Change:
+def build_commit_command() -> Change:
     """The command that deletes the undo records, so that the changes stay."""
-    return change_script(script("forget-undo.sh"), UNDO_FOLDER, UNIT, LINK)
+    return change_script(read_bundled_script("remote/forget-undo.sh"), UNDO_FOLDER, UNIT, UNIT_LINK)
 
 
-def write_back(previous: Mapping[str, str]) -> str:
+def render_rewrite_files(previous: Mapping[str, str]) -> str:
+    """Return shell code that writes the previous text of each file, given by path."""
     return "".join(
         f"printf %s {shlex.quote(text)} > {shlex.quote(path)}\n" for path, text in previous.items()
     )
 
 
-def network_words(spec: Mapping[str, Any]) -> list[str]:
-    """What to write after ``docker network create`` for the body of ``POST /networks/create``."""
-    words = ["--driver", spec["Driver"]]
+def build_network_create_args(spec: Mapping[str, Any]) -> list[str]:
+    """Translate the body of ``POST /networks/create`` into arguments of ``docker network create``."""
+    arguments = ["--driver", spec["Driver"]]
     for pool in spec["IPAM"]["Config"]:
-        words += ["--subnet", pool["Subnet"]]
-        words += ["--ip-range", pool["IPRange"]] if pool.get("IPRange") else []
-        words += ["--gateway", pool["Gateway"]] if pool.get("Gateway") else []
+        arguments += ["--subnet", pool["Subnet"]]
+        arguments += ["--ip-range", pool["IPRange"]] if pool.get("IPRange") else []
+        arguments += ["--gateway", pool["Gateway"]] if pool.get("Gateway") else []
         for name, address in (pool.get("AuxiliaryAddresses") or {}).items():
-            words += ["--aux-address", f"{name}={address}"]
+            arguments += ["--aux-address", f"{name}={address}"]
     for flag, values in (("--opt", spec["Options"]), ("--label", spec.get("Labels") or {})):
         for key, value in values.items():
-            words += [flag, f"{key}={value}"]
-    words += ["--ipv6"] if any(":" in pool["Subnet"] for pool in spec["IPAM"]["Config"]) else []
+            arguments += [flag, f"{key}={value}"]
+    arguments += ["--ipv6"] if any(":" in pool["Subnet"] for pool in spec["IPAM"]["Config"]) else []
     flags = {"--attachable": "Attachable", "--internal": "Internal"}
-    return [*words, *(flag for flag, key in flags.items() if spec.get(key)), spec["Name"]]
+    return [*arguments, *(flag for flag, key in flags.items() if spec.get(key)), spec["Name"]]
 
 
-def container_aside(name: str, then: str = "") -> tuple[Change, UndoRecord]:
-    """The command that sets a container aside, and the undo record that removes it and runs ``then``."""
-    aside = name + ASIDE
-    remove = if_exists("container", aside, f"docker rm -fv {shlex.quote(aside)}")
+def plan_container_backup(name: str, then: str = "") -> tuple[Change, UndoRecord]:
+    """Return the command that stops and renames a container, and the record that removes it on commit and
+    runs ``then``."""
+    aside = name + ASIDE_SUFFIX
+    remove = render_if_exists("container", aside, f"docker rm -fv {shlex.quote(aside)}")
     return change_script(_SET_ASIDE, name, aside), UndoRecord("settle", remove + then)
 
 
-def files_aside(paths: Sequence[str]) -> tuple[Change, UndoRecord]:
-    """The command that keeps a copy of a unit's files, and the undo record that removes the copies."""
-    copy = f'for file; do [ ! -e "$file" ] || cp -p "$file" "$file{ASIDE}" || exit; done\n'
-    remove = UndoRecord("settle", f"rm -f {shlex.join(path + ASIDE for path in paths)}\n")
+def plan_file_backups(paths: Sequence[str]) -> tuple[Change, UndoRecord]:
+    """Return the command that keeps a copy of a unit's files, and the record that removes the copies on
+    commit."""
+    copy = f'for file; do [ ! -e "$file" ] || cp -p "$file" "$file{ASIDE_SUFFIX}" || exit; done\n'
+    remove = UndoRecord("settle", f"rm -f {shlex.join(path + ASIDE_SUFFIX for path in paths)}\n")
     return change_script(copy, *paths), remove
 
 
-def files_back(paths: Sequence[str]) -> str:
+def render_restore_files(paths: Sequence[str]) -> str:
+    """Return shell code that restores the copies that `plan_file_backups` made, and reloads systemd."""
     return f"""\
 for file in {shlex.join(paths)}; do
   rm -f "$file.new"
-  [ ! -e "$file{ASIDE}" ] || mv "$file{ASIDE}" "$file" || exit
+  [ ! -e "$file{ASIDE_SUFFIX}" ] || mv "$file{ASIDE_SUFFIX}" "$file" || exit
 done
 systemctl daemon-reload
 """
 
 
-def bring_back(name: str) -> str:
-    return _BRING_BACK.format(name=shlex.quote(name), aside=shlex.quote(name + ASIDE))
+def render_restore_container(name: str) -> str:
+    """Return shell code that restores and starts a container that `plan_container_backup` set aside."""
+    return _RESTORE_CONTAINER.format(name=shlex.quote(name), aside=shlex.quote(name + ASIDE_SUFFIX))
 
 
-def call(function: str, more: str = "") -> str:
-    """A line that calls a function of undo-made.sh and passes it the undo record."""
+def render_undo_call(function: str, more: str = "") -> str:
+    """Return a shell line that calls a function of undo-made.sh and passes it the undo record."""
     return f'sh "${{0%/*}}/take-back" {function} "$0"{more and f" {more}"}\n'
 
 
-def if_exists(kind: str, name: str, command: str) -> str:
+def render_if_exists(kind: str, name: str, command: str) -> str:
+    """Return a shell line that runs ``command`` if the Docker object of this kind and name exists."""
     return f"! docker {kind} inspect {shlex.quote(name)} > /dev/null 2>&1 || {command} > /dev/null || exit\n"

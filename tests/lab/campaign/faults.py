@@ -10,7 +10,9 @@ HOST, OVERLAY, CONTAINER = "host", "overlay", "container"
 
 @dataclass(frozen=True)
 class Fault:
-    """``script`` runs in the network namespace of a ``place``. ``undo`` takes back what `state.restore` does
+    """A change that the campaign makes to a host, an overlay or a container.
+
+    ``script`` runs in the network namespace of a ``place``. ``undo`` takes back what `state.restore` does
     not. The report names the cause if it matches ``cause``.
 
     ``limit`` says why the verdict can be wrong. A port that an ``own_firewall`` closes to other hosts
@@ -27,47 +29,55 @@ class Fault:
     own_firewall: bool = False
 
 
-def nft(family: str, hook: str, rules: str) -> str:
+def make_nft_command(family: str, hook: str, rules: str) -> str:
     return f'nft "add table {family} t; add chain {family} t c {{ type filter hook {hook}; {rules}; }}"'
 
 
-def link(name: str, place: str, device: str, setting: str, before: str, cause: str) -> Fault:
+def make_link_fault(name: str, place: str, device: str, setting: str, before: str, cause: str) -> Fault:
     return Fault(
         name, "link", place, f"ip link set {device} {setting}", cause, f"ip link set {device} {before}"
     )
 
 
-def added(name: str, kind: str, place: str, command: str, cause: str = "") -> Fault:
-    """The same command with ``del`` takes it back."""
+def make_add_fault(name: str, kind: str, place: str, command: str, cause: str = "") -> Fault:
+    """Return a fault that is undone by the same command with ``del``."""
     return Fault(name, kind, place, command, cause, command.replace(" add ", " del ", 1))
 
 
-def removed(name: str, kind: str, place: str, command: str, cause: str) -> Fault:
+def make_delete_fault(name: str, kind: str, place: str, command: str, cause: str) -> Fault:
     return Fault(name, kind, place, command, cause, command.replace(" del ", " add ", 1))
 
 
-def without(table: str, pattern: str) -> str:
-    """Delete the rules that match, wherever this version of Docker has them."""
+def make_rule_removal(table: str, pattern: str) -> str:
+    """Return a command that deletes the matching rules, wherever this version of Docker has them."""
     return f'iptables-save -t {table} | grep -v -e "{pattern}" | iptables-restore'
 
 
 OTHER_MAC = "02:00:00:00:00:99"
-UNUSED = "198.51.100.0/24"
+UNUSED_RANGE = "198.51.100.0/24"
 """A range for documentation. Nothing is sent to it."""
-VXLAN = "-p udp --dport 4789"
+VXLAN_MATCH = "-p udp --dport 4789"
 
 LINKS = (
-    link("overlay interface down", CONTAINER, "$interface", "down", "up", r"$interface\b.*(?i:down)"),
-    link("gateway interface down", CONTAINER, "$outward", "down", "up", r"$outward\b.*(?i:down)"),
-    link("loopback down", CONTAINER, "lo", "down", "up", r"\blo\b.*(?i:down)"),
-    link("MAC address changed", CONTAINER, "$interface", f"address {OTHER_MAC}", "address $mac", OTHER_MAC),
-    link("ARP switched off", CONTAINER, "$interface", "arp off", "arp on", "NOARP"),
-    link("MTU above the overlay's", CONTAINER, "$interface", "mtu 1600", "mtu $mtu", "(?i:mtu).*1600"),
-    link("MTU below the overlay's", CONTAINER, "$interface", "mtu 1200", "mtu $mtu", "(?i:mtu).*1200"),
-    link("VXLAN device down", OVERLAY, "$vxlan", "down", "up", "(?i:vxlan.*down)"),
-    link("small MTU of the veth", OVERLAY, "$veth", "mtu 1280", "mtu $mtu", "(?i:mtu).*1280"),
-    link("small MTU of the uplink", HOST, "$uplink", "mtu 1400", "mtu 1500", "(?i:mtu).*1400"),
-    link(
+    make_link_fault(
+        "overlay interface down", CONTAINER, "$interface", "down", "up", r"$interface\b.*(?i:down)"
+    ),
+    make_link_fault("gateway interface down", CONTAINER, "$outward", "down", "up", r"$outward\b.*(?i:down)"),
+    make_link_fault("loopback down", CONTAINER, "lo", "down", "up", r"\blo\b.*(?i:down)"),
+    make_link_fault(
+        "MAC address changed", CONTAINER, "$interface", f"address {OTHER_MAC}", "address $mac", OTHER_MAC
+    ),
+    make_link_fault("ARP switched off", CONTAINER, "$interface", "arp off", "arp on", "NOARP"),
+    make_link_fault(
+        "MTU above the overlay's", CONTAINER, "$interface", "mtu 1600", "mtu $mtu", "(?i:mtu).*1600"
+    ),
+    make_link_fault(
+        "MTU below the overlay's", CONTAINER, "$interface", "mtu 1200", "mtu $mtu", "(?i:mtu).*1200"
+    ),
+    make_link_fault("VXLAN device down", OVERLAY, "$vxlan", "down", "up", "(?i:vxlan.*down)"),
+    make_link_fault("small MTU of the veth", OVERLAY, "$veth", "mtu 1280", "mtu $mtu", "(?i:mtu).*1280"),
+    make_link_fault("small MTU of the uplink", HOST, "$uplink", "mtu 1400", "mtu 1500", "(?i:mtu).*1400"),
+    make_link_fault(
         "small MTU of the gateway's veth",
         HOST,
         "$host_veth",
@@ -75,7 +85,7 @@ LINKS = (
         "mtu $outward_mtu",
         "(?i:mtu).*1100",
     ),
-    link("gateway bridge down", HOST, "$bridge", "down", "up", "$bridge.*(?i:down)"),
+    make_link_fault("gateway bridge down", HOST, "$bridge", "down", "up", "$bridge.*(?i:down)"),
     Fault(
         "queue of length 0",
         "link",
@@ -94,28 +104,28 @@ LINKS = (
     ),
 )
 ADDRESSES = (
-    removed(
+    make_delete_fault(
         "overlay address deleted",
         "address",
         CONTAINER,
         "ip address del $address/$prefix brd + dev $interface",
         "missing.*address .*inet $subnet_start",
     ),
-    added(
+    make_add_fault(
         "a peer's address taken",
         "address",
         CONTAINER,
         "ip address add $peer_address/32 dev lo",
         "$peer_address/32",
     ),
-    removed(
+    make_delete_fault(
         "gateway's address deleted",
         "address",
         HOST,
         "ip address del $gateway/$gateway_prefix brd + dev $bridge",
         "missing.*address $bridge|$bridge has no address",
     ),
-    added(
+    make_add_fault(
         "host has the container's address", "address", HOST, "ip address add $outer/32 dev lo", "$outer/32"
     ),
     Fault(
@@ -150,7 +160,9 @@ ROUTES = (
         "ip route add $peer_host dev docker0",
         "$peer_host.*docker0",
     ),
-    added("rule prohibits one peer", "rule", CONTAINER, "ip rule add to $peer_address prohibit", "prohibit"),
+    make_add_fault(
+        "rule prohibits one peer", "rule", CONTAINER, "ip rule add to $peer_address prohibit", "prohibit"
+    ),
     Fault(
         "rule prohibits one port",
         "rule",
@@ -159,14 +171,14 @@ ROUTES = (
         "prohibit",
         "ip rule del ipproto tcp dport 80 prohibit",
     ),
-    added(
+    make_add_fault(
         "rule discards VXLAN to one host",
         "rule",
         HOST,
         "ip rule add to $peer_host ipproto udp dport 4789 blackhole",
         "4789 blackhole",
     ),
-    added(
+    make_add_fault(
         "rule discards what containers send out",
         "rule",
         HOST,
@@ -205,26 +217,34 @@ FILTERS = (
         "-o $outward -j DROP",
         "iptables-legacy -F",
     ),
-    Fault("VXLAN dropped", "filter", HOST, f"iptables -I INPUT {VXLAN} -j DROP", "4789 -j DROP|drops.*4789"),
+    Fault(
+        "VXLAN dropped",
+        "filter",
+        HOST,
+        f"iptables -I INPUT {VXLAN_MATCH} -j DROP",
+        "4789 -j DROP|drops.*4789",
+    ),
     Fault(
         "one VNI dropped",
         "filter",
         HOST,
-        nft("inet", "input priority 0", "udp dport 4789 @th,96,24 $vni drop"),
+        make_nft_command("inet", "input priority 0", "udp dport 4789 @th,96,24 $vni drop"),
         "@th,96,24",
     ),
     Fault(
         "large VXLAN packets dropped at ingress",
         "filter",
         HOST,
-        nft("netdev", "ingress device $uplink priority 0", "udp dport 4789 meta length gt 1300 drop"),
+        make_nft_command(
+            "netdev", "ingress device $uplink priority 0", "udp dport 4789 meta length gt 1300 drop"
+        ),
         "length > 1300",
     ),
     Fault(
         "second table drops all forwarding",
         "filter",
         HOST,
-        nft("inet", "forward priority 10", "policy drop"),
+        make_nft_command("inet", "forward priority 10", "policy drop"),
         "forward.*policy drop|policy.*drop.*forward",
     ),
     Fault(
@@ -239,7 +259,7 @@ FILTERS = (
         "Docker's rule for a port deleted",
         "filter",
         HOST,
-        without("filter", "-d $outer/32 .*-j ACCEPT") + "; iptables -P FORWARD DROP",
+        make_rule_removal("filter", "-d $outer/32 .*-j ACCEPT") + "; iptables -P FORWARD DROP",
         "rule that accepts port $port.*missing",
     ),
     Fault(
@@ -252,7 +272,13 @@ FILTERS = (
     ),
 )
 NAT = (
-    Fault("masquerading deleted", "NAT", HOST, without("nat", "-o $bridge -j MASQ"), "missing.*MASQUERADE"),
+    Fault(
+        "masquerading deleted",
+        "NAT",
+        HOST,
+        make_rule_removal("nat", "-o $bridge -j MASQ"),
+        "missing.*MASQUERADE",
+    ),
     Fault(
         "SNAT to an address that nobody has",
         "NAT",
@@ -285,7 +311,7 @@ NAT = (
         "VXLAN sent to another port",
         "NAT",
         HOST,
-        f"iptables -t nat -I OUTPUT {VXLAN} -j DNAT --to :8472",
+        f"iptables -t nat -I OUTPUT {VXLAN_MATCH} -j DNAT --to :8472",
         "DNAT.*8472",
     ),
     Fault(
@@ -306,7 +332,7 @@ NAT = (
         "stateful firewall without its rule for answers",
         "conntrack",
         CONTAINER,
-        nft("inet", "input priority 0", "iifname $interface ct direction reply drop"),
+        make_nft_command("inet", "input priority 0", "iifname $interface ct direction reply drop"),
         "ct direction reply",
     ),
     Fault(
@@ -327,7 +353,7 @@ NAT = (
         "connections cut after 20 kB",
         "conntrack",
         CONTAINER,
-        nft("inet", "input priority 0", "meta l4proto tcp ct bytes gt 20000 drop"),
+        make_nft_command("inet", "input priority 0", "meta l4proto tcp ct bytes gt 20000 drop"),
         "ct bytes",
         limit="no probe of check completes a connection",
     ),
@@ -378,7 +404,9 @@ BRIDGES = (
         "bridge drops between two local containers",
         "bridge",
         OVERLAY,
-        nft("bridge", "forward priority 0", "ip saddr $address ip daddr $neighbour_address drop"),
+        make_nft_command(
+            "bridge", "forward priority 0", "ip saddr $address ip daddr $neighbour_address drop"
+        ),
         "$neighbour_address drop",
     ),
     Fault(
@@ -469,18 +497,23 @@ HARMLESS = (
     Fault("container ignores ping", "sysctl", CONTAINER, "sysctl -w net.ipv4.icmp_echo_ignore_all=1"),
     Fault("strict reverse path filter", "sysctl", HOST, "sysctl -w net.ipv4.conf.all.rp_filter=1"),
     Fault("host drops all ICMP", "filter", HOST, "iptables -I INPUT -p icmp -j DROP"),
-    Fault("VXLAN of strangers dropped", "filter", HOST, f"iptables -I INPUT -s {UNUSED} {VXLAN} -j DROP"),
+    Fault(
+        "VXLAN of strangers dropped",
+        "filter",
+        HOST,
+        f"iptables -I INPUT -s {UNUSED_RANGE} {VXLAN_MATCH} -j DROP",
+    ),
     Fault(
         "VXLAN dropped after it was accepted",
         "filter",
         HOST,
-        f"iptables -A INPUT -i $uplink {VXLAN} -j ACCEPT; iptables -A INPUT {VXLAN} -j DROP",
+        f"iptables -A INPUT -i $uplink {VXLAN_MATCH} -j ACCEPT; iptables -A INPUT {VXLAN_MATCH} -j DROP",
     ),
     Fault(
         "container admits only its port",
         "filter",
         CONTAINER,
-        nft(
+        make_nft_command(
             "inet",
             "input priority 0",
             "policy drop; iif lo accept; ct state established accept; tcp dport 80 accept",
@@ -490,14 +523,19 @@ HARMLESS = (
         "invalid packets dropped",
         "conntrack",
         HOST,
-        nft("inet", "prerouting priority 0", "ct state invalid drop"),
+        make_nft_command("inet", "prerouting priority 0", "ct state invalid drop"),
     ),
-    Fault("VXLAN untracked", "conntrack", HOST, f"iptables -t raw -I PREROUTING {VXLAN} -j NOTRACK"),
-    Fault("DNAT deleted, docker-proxy takes over", "NAT", HOST, without("nat", "--dport $port -j DNAT")),
-    Fault("blackhole route to an unused range", "route", HOST, f"ip route add blackhole {UNUSED}"),
-    added("first rule looks in an empty table", "rule", HOST, "ip rule add priority 1 lookup 52"),
-    added("second address", "address", CONTAINER, "ip address add 198.51.100.7/32 dev $interface"),
-    link("unused docker0 down", HOST, "docker0", "down", "up", ""),
+    Fault("VXLAN untracked", "conntrack", HOST, f"iptables -t raw -I PREROUTING {VXLAN_MATCH} -j NOTRACK"),
+    Fault(
+        "DNAT deleted, docker-proxy takes over",
+        "NAT",
+        HOST,
+        make_rule_removal("nat", "--dport $port -j DNAT"),
+    ),
+    Fault("blackhole route to an unused range", "route", HOST, f"ip route add blackhole {UNUSED_RANGE}"),
+    make_add_fault("first rule looks in an empty table", "rule", HOST, "ip rule add priority 1 lookup 52"),
+    make_add_fault("second address", "address", CONTAINER, "ip address add 198.51.100.7/32 dev $interface"),
+    make_link_fault("unused docker0 down", HOST, "docker0", "down", "up", ""),
     Fault(
         "FDB entry of nobody",
         "FDB",

@@ -16,7 +16,7 @@ from typing import Any
 from tests.lab import remedies
 from tests.lab.campaign import state, truth
 from tests.lab.campaign.faults import HOST, Fault
-from tests.lab.campaign.site import Site, Spot
+from tests.lab.campaign.site import FaultLocation, Site
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
@@ -29,10 +29,13 @@ HEAL_SECONDS, FIX_SECONDS = 120, 40
 
 @dataclass(frozen=True)
 class Outcome:
-    """``broken`` are the kinds of trials that failed. ``cause`` is the fault's pattern for this spot."""
+    """The result of injecting one fault.
+
+    ``broken`` are the kinds of trials that failed. ``cause`` is the fault's pattern for this spot.
+    """
 
     fault: Fault
-    spot: Spot
+    spot: FaultLocation
     broken: tuple[str, ...]
     report: dict[str, Any]
     cause: str
@@ -52,7 +55,7 @@ class Outcome:
 
     @property
     def checks(self) -> list[str]:
-        """Those of the probes that failed; without one, those of the errors."""
+        """The checks whose probes failed or, if there are none, the checks that reported errors."""
         errors = [finding for finding in self.report["findings"] if finding["severity"] == "error"]
         return sorted({one["check"] for one in self.report["failures"] or errors})
 
@@ -70,20 +73,23 @@ class Outcome:
         return next(found, "") if self.cause else ""
 
 
-def campaign(site: Site, faults: Iterable[Fault], seed: int) -> Iterator[Outcome]:
-    """The seed picks the order, and the spot of each fault whatever others are chosen. A fault for a place
-    that the backend lacks is left out."""
+def run_campaign(site: Site, faults: Iterable[Fault], seed: int) -> Iterator[Outcome]:
+    """Inject each fault and yield its outcome.
+
+    The seed picks the order, and each fault's location regardless of which others are chosen. A fault for a
+    place that the backend lacks is skipped.
+    """
     order = list(faults)
     random.Random(seed).shuffle(order)
-    _until_healthy(site, "the start")
+    _wait_until_healthy(site, "the start")
     for fault in order:
         spot = site.pick(random.Random(f"{seed} {fault.name}"))
         if fault.place in (namespaces := site.namespaces(spot)):
-            yield _try(site, fault, spot, namespaces)
-            _until_healthy(site, fault.name)
+            yield _run_fault(site, fault, spot, namespaces)
+            _wait_until_healthy(site, fault.name)
 
 
-def _try(site: Site, fault: Fault, spot: Spot, namespaces: dict[str, str]) -> Outcome:
+def _run_fault(site: Site, fault: Fault, spot: FaultLocation, namespaces: dict[str, str]) -> Outcome:
     variables = site.variables(spot, namespaces)
     assignments = " ".join(f"{name}={quote(value)}" for name, value in variables.items())
 
@@ -91,13 +97,13 @@ def _try(site: Site, fault: Fault, spot: Spot, namespaces: dict[str, str]) -> Ou
         inside = f"nsenter --net={namespaces[fault.place]}"
         return site.bed.do(spot.app.host, f"{assignments} {inside} sh -euc {quote(script)}")
 
-    before, apps = state.read(shell), site.apps
+    before, apps = state.read_namespace_state(shell), site.apps
     fixes, unfixed = [], ""
     try:
         shell(fault.script)
         site.forget()
         with ThreadPoolExecutor(1) as pool:
-            probing = pool.submit(truth.broken, site)
+            probing = pool.submit(truth.find_failing_trials, site)
             ran = site.bed.fab("check", "--json", inventory=site.inventory)
         if ran.out and (fixes := remedies.list_fixes(json.loads(ran.out))):
             unfixed = _run_fixes(site, spot, fixes)
@@ -118,7 +124,7 @@ def _try(site: Site, fault: Fault, spot: Spot, namespaces: dict[str, str]) -> Ou
     return Outcome(fault, spot, broken, report, cause, tuple(command for _, command in fixes), unfixed)
 
 
-def _run_fixes(site: Site, spot: Spot, fixes: Sequence[tuple[str, str]]) -> str:
+def _run_fixes(site: Site, spot: FaultLocation, fixes: Sequence[tuple[str, str]]) -> str:
     """Run the commands as they were printed, and return what is wrong afterwards; "" for nothing."""
     others = [app for app in site.apps if app.host != spot.app.host]
     try:
@@ -127,54 +133,68 @@ def _run_fixes(site: Site, spot: Spot, fixes: Sequence[tuple[str, str]]) -> str:
         site.find_apps()
         site.forget()
         assert all(app in site.apps for app in others), "containers of other hosts have restarted"
-        _until_healthy(site, "the fix", FIX_SECONDS)
+        _wait_until_healthy(site, "the fix", FIX_SECONDS)
         site.bed.fab("check", inventory=site.inventory).ok()
     except AssertionError as e:
         return str(e)[:1500]
     return ""
 
 
-def _until_healthy(site: Site, after: str, seconds: float = HEAL_SECONDS) -> None:
+def _wait_until_healthy(site: Site, after: str, seconds: float = HEAL_SECONDS) -> None:
     with suppress(DeadlineExceeded):
-        wait_for(lambda: not truth.broken(site), seconds, "a healthy fleet")
+        wait_for(lambda: not truth.find_failing_trials(site), seconds, "a healthy fleet")
         return
-    failed = [f"{trial.source}: {trial.command}" for trial in truth.broken(site)]
+    failed = [f"{trial.source}: {trial.command}" for trial in truth.find_failing_trials(site)]
     assert not failed, f"after {after}: {failed}"
 
 
-def row(one: Outcome) -> tuple[str, ...]:
-    fault, verdict = one.fault, "red" if one.red else "green"
+def format_outcome_row(outcome: Outcome) -> tuple[str, ...]:
+    fault, verdict = outcome.fault, "red" if outcome.red else "green"
     return (
         fault.name,
         fault.kind,
-        f"{fault.place} of {one.spot.app.name}",
-        ", ".join(one.broken) or "nothing",
-        verdict if one.right else f"FALSE {verdict.upper()}",
-        " ".join(one.checks) or "-",
-        (one.named or "NO") if one.broken else "-",
-        "FAILS" if one.unfixed else "works" if one.fixes else "-",
-        f"{one.report['seconds']:.0f}",
+        f"{fault.place} of {outcome.spot.app.name}",
+        ", ".join(outcome.broken) or "nothing",
+        verdict if outcome.right else f"FALSE {verdict.upper()}",
+        " ".join(outcome.checks) or "-",
+        (outcome.named or "NO") if outcome.broken else "-",
+        "FAILS" if outcome.unfixed else "works" if outcome.fixes else "-",
+        f"{outcome.report['seconds']:.0f}",
     )
 
 
-def table(outcomes: Sequence[Outcome]) -> str:
+def format_outcome_table(outcomes: Sequence[Outcome]) -> str:
     head = ("change", "kind", "where", "really broken", "verdict", "check", "cause named", "fix", "s")
-    rows = [head, *map(row, sorted(outcomes, key=lambda one: (not one.broken, one.fault.kind)))]
+    rows = [
+        head,
+        *map(
+            format_outcome_row, sorted(outcomes, key=lambda outcome: (not outcome.broken, outcome.fault.kind))
+        ),
+    ]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    broke = [one for one in outcomes if one.broken]
+    broke = [outcome for outcome in outcomes if outcome.broken]
     named, wrong = (
-        [one for one in broke if one.named not in ("", BY_PROBE)],
-        [one for one in outcomes if not one.right],
+        [outcome for outcome in broke if outcome.named not in ("", BY_PROBE)],
+        [outcome for outcome in outcomes if not outcome.right],
     )
     return "\n".join(
         (
             *("  ".join(map(str.ljust, cells, widths)).rstrip() for cells in rows),
             f"{len(broke)} changes broke something, {len(outcomes) - len(broke)} nothing",
-            f"false green: {sum(not one.red for one in wrong)}, false red: {sum(one.red for one in wrong)}",
-            *(f"known limit: {one.fault.name}: {one.fault.limit}" for one in wrong if one.fault.limit),
-            f"fixes run: {sum(bool(one.fixes) for one in outcomes)}",
-            *(f"fix fails: {one.fault.name}: {one.fixes}: {one.unfixed}" for one in outcomes if one.unfixed),
+            f"false green: {sum(not outcome.red for outcome in wrong)}, "
+            f"false red: {sum(outcome.red for outcome in wrong)}",
+            *(
+                f"known limit: {outcome.fault.name}: {outcome.fault.limit}"
+                for outcome in wrong
+                if outcome.fault.limit
+            ),
+            f"fixes run: {sum(bool(outcome.fixes) for outcome in outcomes)}",
+            *(
+                f"fix fails: {outcome.fault.name}: {outcome.fixes}: {outcome.unfixed}"
+                for outcome in outcomes
+                if outcome.unfixed
+            ),
             f"cause named: {len(named)} of {len(broke)} ({len(named) / max(len(broke), 1):.0%}),"
-            f" {sum(one.named == 'difference' for one in named)} of them only as a difference",
+            f" {sum(outcome.named == 'difference' for outcome in named)} of them only as a difference",
         )
     )

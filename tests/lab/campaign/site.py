@@ -42,7 +42,10 @@ class Interface:
 
 @dataclass(frozen=True)
 class App:
-    """``interfaces`` has one for each network. ``outward`` has the default route, through ``gateway``."""
+    """A user's container in the campaign.
+
+    ``interfaces`` has one for each network. ``outward`` has the default route, through ``gateway``.
+    """
 
     name: str
     host: str
@@ -56,8 +59,9 @@ class App:
 
 
 @dataclass(frozen=True)
-class Spot:
-    """Where a fault is put: at ``app`` on a network. ``peer`` is on another host, ``neighbour`` not."""
+class FaultLocation:
+    """Where a fault is injected: at ``app`` on a network. ``peer`` is on another host, ``neighbour`` on the
+    same."""
 
     network: str
     app: App
@@ -65,7 +69,7 @@ class Spot:
     neighbour: App
 
 
-def each(work: Callable[[str], T], hosts: Iterable[str]) -> list[T]:
+def map_hosts(work: Callable[[str], T], hosts: Iterable[str]) -> list[T]:
     with ThreadPoolExecutor() as pool:
         return list(pool.map(work, hosts))
 
@@ -88,16 +92,16 @@ class Site:
             self._ip(host, f"/proc/{pid}/ns/net", words) for words in ("address", "route show default")
         )
         by_address = {
-            at["local"]: Interface(
+            address_info["local"]: Interface(
                 link["ifname"],
-                ipaddress.IPv4Interface((at["local"], at["prefixlen"])),
+                ipaddress.IPv4Interface((address_info["local"], address_info["prefixlen"])),
                 link["address"],
                 link["mtu"],
                 link.get("link_index", 0),
             )
             for link in links
-            for at in link["addr_info"]
-            if at["family"] == "inet"
+            for address_info in link["addr_info"]
+            if address_info["family"] == "inet"
         }
         joined = raw["NetworkSettings"]["Networks"]
         return App(
@@ -115,35 +119,38 @@ class Site:
     def _ip(self, host: str, namespace: str, words: str) -> list[dict]:
         return json.loads(self.bed.do(host, f"nsenter --net={namespace} ip -json -details {words}"))
 
-    def pick(self, chance: random.Random) -> Spot:
+    def pick(self, chance: random.Random) -> FaultLocation:
         network = chance.choice(self.roles["api"][0])
         members = [app for app in self.apps if network in app.interfaces]
         app = chance.choice(members)
         peer = chance.choice([other for other in members if other.host != app.host])
-        return Spot(network, app, peer, next(o for o in members if o.host == app.host and o is not app))
+        return FaultLocation(
+            network, app, peer, next(o for o in members if o.host == app.host and o is not app)
+        )
 
-    def namespaces(self, spot: Spot) -> dict[str, str]:
-        """The path of each place. Only a backend with VXLAN has a namespace for the overlay."""
+    def namespaces(self, spot: FaultLocation) -> dict[str, str]:
+        """Return the namespace path of each place. Only a backend with VXLAN has a namespace for the
+        overlay."""
         with closing(self.bed.at(spot.app.host)) as engine:
             network = engine.inspect_network(spot.network)["Id"]
         found = self.bed.do(spot.app.host, f"find /run/docker/netns -name '*-{network[:8]}*'").split()
         places = {HOST: "/proc/1/ns/net", CONTAINER: f"/proc/{spot.app.pid}/ns/net"}
         return places | ({OVERLAY: found[0]} if found else {})
 
-    def variables(self, spot: Spot, namespaces: dict[str, str]) -> dict[str, str]:
+    def variables(self, spot: FaultLocation, namespaces: dict[str, str]) -> dict[str, str]:
         app, peer = spot.app, spot.peer
-        own, theirs = app.interfaces[spot.network], peer.interfaces[spot.network]
+        app_interface, peer_interface = app.interfaces[spot.network], peer.interfaces[spot.network]
         third = next(host for host in self.hosts if host not in (app.host, peer.host))
         links = self._ip(app.host, namespaces[HOST], "address")
-        by_address = {at["local"]: link for link in links for at in link["addr_info"]}
+        by_address = {address_info["local"]: link for link in links for address_info in link["addr_info"]}
         found = {
-            "interface": own.name,
-            "address": own.address.ip,
-            "prefix": own.address.network.prefixlen,
-            "subnet": own.address.network,
-            "subnet_start": str(own.address.ip).rpartition(".")[0],
-            "mac": own.mac,
-            "mtu": own.mtu,
+            "interface": app_interface.name,
+            "address": app_interface.address.ip,
+            "prefix": app_interface.address.network.prefixlen,
+            "subnet": app_interface.address.network,
+            "subnet_start": str(app_interface.address.ip).rpartition(".")[0],
+            "mac": app_interface.mac,
+            "mtu": app_interface.mtu,
             "outward": app.outward.name,
             "outward_mtu": app.outward.mtu,
             "outer": app.outward.address.ip,
@@ -161,8 +168,8 @@ class Site:
             "neighbour_address": spot.neighbour.interfaces[spot.network].address.ip,
             "neighbour_outer": spot.neighbour.outward.address.ip,
             "peer": peer.name,
-            "peer_address": theirs.address.ip,
-            "peer_mac": theirs.mac,
+            "peer_address": peer_interface.address.ip,
+            "peer_mac": peer_interface.mac,
             "peer_host": self.hosts[peer.host],
             "third_name": third,
             "third_host": self.hosts[third],
@@ -170,7 +177,7 @@ class Site:
         for link in self._ip(app.host, namespaces.get(OVERLAY, namespaces[HOST]), "link"):
             if link.get("linkinfo", {}).get("info_kind") == "vxlan":
                 found |= {"vxlan": link["ifname"], "vni": link["linkinfo"]["info_data"]["id"]}
-            elif link["ifindex"] == own.peer_index:
+            elif link["ifindex"] == app_interface.peer_index:
                 found["veth"] = link["ifname"]
         return {name: str(value) for name, value in found.items()}
 
@@ -182,12 +189,12 @@ class Site:
             pids = " ".join(str(app.pid) for app in self.apps if app.host == host)
             self.bed.do(host, f"for pid in 1 {pids}; do nsenter -n -t $pid sh -c {flush}; done")
 
-        each(on, self.hosts)
+        map_hosts(on, self.hosts)
 
 
 @contextmanager
-def site_of(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
-    """On a deployed bed, as long as the block lasts."""
+def start_campaign_site(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
+    """Start the campaign's containers on a deployed bed, and remove them when the block ends."""
     names = [host.name for host in bed.hosts]
     more = {SECOND: {"driver": "overlay"}} if SECOND in roles["api"][0] else {}
     inventory = bed.write("campaign.yml", bed.wanted() | {"networks": more})
@@ -206,12 +213,12 @@ def site_of(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
 
     try:
         bed.fab("apply-networks", "--yes", inventory=inventory).ok()
-        each(start, names)
+        map_hosts(start, names)
         yield Site(bed, inventory, roles)
     finally:
         end = f"kill $(cat {PID_FILE}) || :; rm -f {PID_FILE}"
         end += f"; docker ps -aqf label={LABEL} | xargs -r docker rm -f"
-        each(lambda host: bed.do(host, end), names)
+        map_hosts(lambda host: bed.do(host, end), names)
         none = bed.write("campaign.yml", bed.wanted() | {"networks": {}})
         if "next: `fab repair`" in bed.fab("apply-networks", "--yes", inventory=none).ok().err:
             bed.fab("repair", "--yes").ok()

@@ -27,7 +27,7 @@ QUERIES = {
     "resolv_conf": "cat $resolv_conf",
     "hosts_file": "cat $hosts_file",
 }
-CUT = "-- 8< --"
+SECTION_SEPARATOR = "-- 8< --"
 FLUSH_CONNTRACK = (
     "import socket, struct; socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 12)"
     ".send(struct.pack('=IHH12x', 20, 0x102, 1))"
@@ -35,9 +35,11 @@ FLUSH_CONNTRACK = (
 """IPCTNL_MSG_CT_DELETE without a tuple. The hosts have no `conntrack`."""
 
 
-def read(shell: Shell) -> State:
-    text = shell("".join(f"({query}) 2> /dev/null || :; echo '{CUT}'\n" for query in QUERIES.values()))
-    parts = dict(zip(QUERIES, text.split(f"{CUT}\n"), strict=False))
+def read_namespace_state(shell: Shell) -> State:
+    text = shell(
+        "".join(f"({query}) 2> /dev/null || :; echo '{SECTION_SEPARATOR}'\n" for query in QUERIES.values())
+    )
+    parts = dict(zip(QUERIES, text.split(f"{SECTION_SEPARATOR}\n"), strict=False))
     # The order of the tables means nothing, and changes when one is restored.
     parts |= {tool: "".join(sorted(re.findall(r"(?s)\*.*?COMMIT\n", parts[tool]))) for tool in IPTABLES}
     return {name: part.splitlines() for name, part in parts.items()}
@@ -48,11 +50,11 @@ def restore(shell: Shell, before: State) -> None:
     left: dict[str, set[str]] = {}
 
     def restored() -> bool:
-        now = read(shell)
+        now = read_namespace_state(shell)
         left.clear()
         left.update({name: {*now[name]} ^ {*before[name]} for name in now if now[name] != before[name]})
         if left:
-            shell("\n".join(_commands(before, now)))
+            shell("\n".join(_make_restore_commands(before, now)))
         return not left
 
     try:
@@ -63,7 +65,7 @@ def restore(shell: Shell, before: State) -> None:
         raise
 
 
-def _commands(before: State, now: State) -> Iterator[str]:
+def _make_restore_commands(before: State, now: State) -> Iterator[str]:
     def only(name: str, one: State, other: State) -> list[str]:
         return [line for line in one[name] if line not in other[name]]
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from shlex import quote
 
-from tests.lab.campaign.site import OUTSIDE_PORT, App, Site, each
+from tests.lab.campaign.site import OUTSIDE_PORT, App, Site, map_hosts
 
 PEERS, SIZE, NAMES, EGRESS, LOCAL_PORT, REMOTE_PORT = (
     "peers",
@@ -18,7 +18,7 @@ PEERS, SIZE, NAMES, EGRESS, LOCAL_PORT, REMOTE_PORT = (
     "port",
     "remote port",
 )
-TRIES = (2, 4)
+ATTEMPT_SECONDS = (2, 4)
 """Seconds for each try. On a busy machine one may be too slow."""
 FUNCTIONS = """\
 get() { [ "$(timeout $seconds wget -qO- http://$1 | tail -n 1)" = $2 ]; }
@@ -30,7 +30,10 @@ full() { read mtu < /sys/class/net/$2/mtu; echoes $1 $((mtu - 28)) || ! echoes $
 
 @dataclass(frozen=True)
 class Trial:
-    """``command`` runs in the busybox of a container, in the namespaces that `nsenter` gets by ``enter``."""
+    """One connectivity test from a source to a target.
+
+    ``command`` runs in the busybox of a container, in the namespaces that `nsenter` gets by ``enter``.
+    """
 
     kind: str
     source: str
@@ -39,46 +42,51 @@ class Trial:
     command: str
 
 
-def broken(site: Site) -> list[Trial]:
-    """All that fails twice, of all pairs."""
+def find_failing_trials(site: Site) -> list[Trial]:
+    """Run the trials of all pairs, and return those that fail twice."""
 
     def on(host: str) -> list[Trial]:
-        left = list(_trials(site, host))
-        for seconds in TRIES:
-            failed = site.bed.do(host, _script(left, seconds)) if left else ""
-            left = [left[int(number)] for number in failed.split()]
-        return left
+        remaining = list(_list_host_trials(site, host))
+        for seconds in ATTEMPT_SECONDS:
+            failed = site.bed.do(host, _make_trial_script(remaining, seconds)) if remaining else ""
+            remaining = [remaining[int(number)] for number in failed.split()]
+        return remaining
 
-    failed = [trial for trials in each(on, site.hosts) for trial in trials]
+    failed = [trial for trials in map_hosts(on, site.hosts) for trial in trials]
     dead = {(trial.source, trial.target) for trial in failed if trial.kind == PEERS}
     return [trial for trial in failed if trial.kind != NAMES or (trial.source, trial.target) not in dead]
 
 
-def _script(trials: Sequence[Trial], seconds: int) -> str:
-    """Prints the numbers of those that fail."""
+def _make_trial_script(trials: Sequence[Trial], seconds: int) -> str:
+    """Return a script that runs the trials and prints the index of each that fails."""
     scripts: defaultdict[str, str] = defaultdict(lambda: f"seconds={seconds}\n{FUNCTIONS}")
     for number, trial in enumerate(trials):
         scripts[trial.enter] += f"({trial.command} || echo {number}) &\n"
     started = (
-        f'nsenter {enter} sh -c {quote(f"{its}wait")} & all="$all $!"\n' for enter, its in scripts.items()
+        f'nsenter {enter} sh -c {quote(f"{script}wait")} & all="$all $!"\n'
+        for enter, script in scripts.items()
     )
     return f"{''.join(started)}for one in $all; do wait $one; done"
 
 
-def _trials(site: Site, host: str) -> Iterator[Trial]:
-    own = [app for app in site.apps if app.host == host]
+def _list_host_trials(site: Site, host: str) -> Iterator[Trial]:
+    local_apps = [app for app in site.apps if app.host == host]
     for app in site.apps:
-        kind, addresses = (LOCAL_PORT, ["127.0.0.1"]) if app in own else (REMOTE_PORT, [])
+        kind, addresses = (LOCAL_PORT, ["127.0.0.1"]) if app in local_apps else (REMOTE_PORT, [])
         for address in (site.hosts[app.host], *addresses):
             yield Trial(
-                kind, host, app.name, f"-m -t {own[0].pid}", f"get {address}:{app.port}/large {app.name}"
+                kind,
+                host,
+                app.name,
+                f"-m -t {local_apps[0].pid}",
+                f"get {address}:{app.port}/large {app.name}",
             )
-    for app in own:
-        for kind, target, command in _from_container(site, app):
+    for app in local_apps:
+        for kind, target, command in _list_container_trials(site, app):
             yield Trial(kind, app.name, target, f"-m -n -t {app.pid}", command)
 
 
-def _from_container(site: Site, app: App) -> Iterator[tuple[str, str, str]]:
+def _list_container_trials(site: Site, app: App) -> Iterator[tuple[str, str, str]]:
     for other in site.apps:
         shared = sorted(app.interfaces.keys() & other.interfaces.keys()) if other is not app else []
         if shared:

@@ -6,7 +6,7 @@ one fails. So no request fails on a bridge, however slow the machine is.
 
 from __future__ import annotations
 
-from tests.lab.differential.scenarios import AS_DEFAULT
+from tests.lab.differential.scenarios import EXTERNAL_DEFAULT_NETWORK
 from tests.lab.differential.stage import ELSEWHERE, HERE, THERE, Stage
 
 PLACES = (HERE, THERE, ELSEWHERE)
@@ -59,11 +59,11 @@ PORTS = {
     "nginx with a `resolver` without `valid=`": 8002,
     "nginx without a `resolver`": 8003,
 }
-FOLLOWING = ("HAProxy", "nginx with `valid=`")
+RERESOLVING_PROXIES = ("HAProxy", "nginx with `valid=`")
 """The proxies that look the replicas up again within seconds, whatever the TTL."""
 
 
-def as_service(script: str, **files: str) -> dict[str, object]:
+def make_compose_service(script: str, **files: str) -> dict[str, object]:
     """Return a Compose service that writes files into /tmp and runs a script."""
     write = "".join(f'echo "$${name}" > /tmp/{name}; ' for name in files)
     environment = {name: text.replace("$", "$$") for name, text in files.items()}
@@ -71,15 +71,15 @@ def as_service(script: str, **files: str) -> dict[str, object]:
 
 
 HEALTH = {"test": "wget -qO /dev/null 127.0.0.1", "interval": "1s", "timeout": "30s", "retries": 1}
-FILE = {
+COMPOSE_FILE = {
     "services": {
-        "api": as_service("exec nginx -c /tmp/nginx", nginx=REPLICA)
+        "api": make_compose_service("exec nginx -c /tmp/nginx", nginx=REPLICA)
         | {"healthcheck": HEALTH, "stop_signal": "SIGQUIT"},
-        "proxy": as_service(
+        "proxy": make_compose_service(
             "nginx -c /tmp/nginx & exec haproxy -f /tmp/haproxy", nginx=NGINX, haproxy=HAPROXY
         ),
     },
-    "networks": AS_DEFAULT,
+    "networks": EXTERNAL_DEFAULT_NETWORK,
 }
 
 
@@ -105,7 +105,7 @@ def describe_failures(has_failed: bool, bursts: int) -> str:
 
 def await_all_replicas(stage: Stage, when: str) -> None:
     """Observe that the proxies use three replicas, as an operator does before the next step."""
-    for proxy in FOLLOWING:
+    for proxy in RERESOLVING_PROXIES:
         stage.observe(
             f"the replicas that {proxy} uses {when}",
             lambda proxy=proxy: str(len(count_answers(stage, proxy).split())),
@@ -126,12 +126,12 @@ def count_addresses(stage: Stage, container: str) -> str:
 
 def start_proxies(stage: Stage) -> None:
     stage.run(HERE, "observer")
-    stage.compose_up("site", FILE, {"api": PLACES}, options="--no-deps --wait")
+    stage.compose_up("site", COMPOSE_FILE, {"api": PLACES}, options="--no-deps --wait")
     # nginx keeps the addresses that it finds when it starts.
     stage.observe(
         "three healthy replicas", lambda: count_addresses(stage, "observer"), "3 of 3 addresses".__eq__
     )
-    stage.compose_up("site", FILE, {"proxy": [HERE]})
+    stage.compose_up("site", COMPOSE_FILE, {"proxy": [HERE]})
     stage.observe(
         "the spread of HAProxy's requests", lambda: count_answers(stage, "HAProxy"), "10 10 10".__eq__
     )
@@ -185,4 +185,4 @@ def rolling_restart(stage: Stage) -> None:
 
 
 STEPS = (start_proxies, unhealthy_local_replica, rolling_restart)
-"""Each goes on where the one before it has ended."""
+"""The steps in order. Each continues from the state that the previous one left."""

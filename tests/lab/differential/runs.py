@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
-from tests.lab.bed import Bed, Ran
+from tests.lab.bed import Bed, CommandOutcome
 from tests.lab.differential import clients, proxies, scenarios
 from tests.lab.differential.stage import NETWORK, Stage
 
 BATCHES = ("options", "proxies")
-AT_ONCE = 6
+MAX_PARALLEL_SCENARIOS = 6
 ALL_SCENARIOS = (scenarios.start_shared_containers, *scenarios.SCENARIOS, *proxies.STEPS)
 
 
@@ -22,7 +22,7 @@ class Results:
 
     seen: dict[str, dict[str, str]] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
-    checks: dict[str, Ran] = field(default_factory=dict)
+    checks: dict[str, CommandOutcome] = field(default_factory=dict)
 
     @property
     def values(self) -> dict[str, str]:
@@ -62,9 +62,9 @@ def run_scenarios(stage: Stage) -> Results:
     results = Results()
 
     def run(scenario: scenarios.Scenario) -> None:
-        own = replace(stage, seen=results.seen.setdefault(scenario.__name__, {}))
+        scenario_stage = replace(stage, seen=results.seen.setdefault(scenario.__name__, {}))
         try:
-            scenario(own)
+            scenario(scenario_stage)
         except Exception:
             # It fails the test of this scenario, and no other.
             results.errors[scenario.__name__] = traceback.format_exc()
@@ -75,7 +75,7 @@ def run_scenarios(stage: Stage) -> Results:
         stage.remove_containers()
 
     run(scenarios.start_shared_containers)
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(MAX_PARALLEL_SCENARIOS) as pool:
         list(pool.map(run, scenarios.SCENARIOS))
     finish("options")
     for step in proxies.STEPS:

@@ -33,7 +33,7 @@ OUTSIDE_RESOLVER = (
 """The name server of all hosts. Nothing connects to the addresses that it gives."""
 OUTSIDE_HOST = "host3"
 EXTERNAL = {NETWORK: {"external": True}}
-AS_DEFAULT = {"default": {"name": NETWORK, "external": True}}
+EXTERNAL_DEFAULT_NETWORK = {"default": {"name": NETWORK, "external": True}}
 UDP_ECHO = "socat -b 65000 UDP4-RECVFROM:7,fork PIPE &"
 WEB = "exec httpd -f -h /www"
 
@@ -56,7 +56,7 @@ def create_private_network(stage: Stage, place: int, name: str, options: str = "
     return f"--network {name}"
 
 
-def send_datagram(target: str, size: int = 5) -> str:
+def make_udp_echo_script(target: str, size: int = 5) -> str:
     """Return a script that prints the size of a UDP echo, and fails without one."""
     send = f"head -c {size} /www/large > /tmp/$$; socat -b 65000 -t 2 - UDP4:{target} < /tmp/$$"
     return f"{send} | wc -c | grep -vx 0"
@@ -352,7 +352,7 @@ def published_ports(stage: Stage) -> None:
     request = f"timeout 5 wget -qO- {host}:8080/cgi-bin/who | cut -d ' ' -f 1"
     for container, where in (("client", "another container"), ("server", "the container itself")):
         stage.see(f"a published TCP port from {where}", container, request)
-        stage.see(f"a published UDP port from {where}", container, send_datagram(f"{host}:8007"))
+        stage.see(f"a published UDP port from {where}", container, make_udp_echo_script(f"{host}:8007"))
     for place, address, where in ((THERE, "127.0.0.1", "loopback"), (ELSEWHERE, host, "a host")):
         curl = f"curl -sf -m 5 http://{address}:8080/large | wc -c | grep -vx 0"
         stage.observe(
@@ -371,7 +371,7 @@ def exposed_ports(stage: Stage) -> None:
 @scenario
 def large_packets(stage: Stage) -> None:
     stage.see("a download of 2 MB", "client", "timeout 30 wget -qO- server/large | md5sum")
-    stage.see("a UDP datagram of 20 kB", "client", send_datagram("server:7", 20000))
+    stage.see("a UDP datagram of 20 kB", "client", make_udp_echo_script("server:7", 20000))
     stage.see("a ping of 8 kB", "client", "ping -c 1 -W 3 -s 8000 server | grep -o '1 packets received'")
     stage.see("the MTU", "client", "cat /sys/class/net/eth0/mtu")
 
@@ -510,7 +510,10 @@ def compose_addresses(stage: Stage) -> None:
 
 @scenario
 def compose_dependencies(stage: Stage) -> None:
-    file = {"services": {"store": {}, "till": {"depends_on": ["store"]}}, "networks": AS_DEFAULT}
+    file = {
+        "services": {"store": {}, "till": {"depends_on": ["store"]}},
+        "networks": EXTERNAL_DEFAULT_NETWORK,
+    }
     count = "dig +short store | wc -l | sed 's/$/ running/'"
     stage.compose_up("pos", file, {"store": [THERE]})
     stage.compose_up("pos", file, {"till": [HERE]})
@@ -521,7 +524,7 @@ def compose_dependencies(stage: Stage) -> None:
 
 @scenario
 def compose_scale(stage: Stage) -> None:
-    file = {"services": {"worker": {}}, "networks": AS_DEFAULT}
+    file = {"services": {"worker": {}}, "networks": EXTERNAL_DEFAULT_NETWORK}
     stage.compose_up("jobs", file, {"worker": [HERE, THERE, THERE, ELSEWHERE]})
     stage.resolve("all replicas of a service", "client", "worker")
     stage.resolve("all replicas, from one of them", "jobs-worker-1", "worker")

@@ -21,7 +21,7 @@ from overweave.lab.waiting import wait_for
 NETWORK = "overweave"
 ATTACHED = f"--network {NETWORK}"
 LABEL = "differential"
-"""On each container that a scenario starts."""
+"""The label of each container that a scenario starts."""
 HERE, THERE, ELSEWHERE = range(3)
 """The places of containers: three hosts, or three times the same."""
 NOT_FOUND, NO_ANSWER, REFUSED = "not found", "no answer", "refused"

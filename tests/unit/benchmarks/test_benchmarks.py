@@ -1,4 +1,4 @@
-"""The benchmarks' own sums: medians, targets, verdicts, and the picture."""
+"""Tests of the benchmarks' calculations: medians, targets, verdicts and the chart."""
 
 from __future__ import annotations
 
@@ -20,25 +20,27 @@ from benchmarks.tools import ansible_inventory, deploy
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.model import Access, Archive, Fleet, Host, Images, Store
+from overweave.core.model import Access, Fleet, Host, ImageArchive, Images, Store
 from overweave.inventory.load import parse_fleet
 
 ROOT = Path(__file__).parents[3]
 
 
-def series(hosts=3, **more):
-    made = Series(hosts)
+def make_series(hosts=3, **overrides):
+    results = Series(hosts)
     for deployed, again in ((7.0, 1.5), (5.0, 1.3), (6.0, 1.4)):
-        made.add("overweave", {"deploy": deployed, "again": again, "proof": 2.0, "memory": 80.0} | more)
-    made.add("script", {"deploy": 5.0})
-    made.add("ansible", {"deploy": 13.0, "again": 7.0})
-    return made
+        results.add(
+            "overweave", {"deploy": deployed, "again": again, "proof": 2.0, "memory": 80.0} | overrides
+        )
+    results.add("script", {"deploy": 5.0})
+    results.add("ansible", {"deploy": 13.0, "again": 7.0})
+    return results
 
 
-def test_two_revisions_have_their_ratio():
-    made = series()
-    made.add("before", {"deploy": 8.0, "again": 2.8})
-    assert table(made, ("before", "overweave"))[:4] == [
+def test_table_shows_ratio_between_two_revisions():
+    results = make_series()
+    results.add("before", {"deploy": 8.0, "again": 2.8})
+    assert table(results, ("before", "overweave"))[:4] == [
         "3 hosts, medians              before   overweave   ratio",
         "  clean deployment            8.00 s      6.00 s    0.75",
         "  again, nothing to do        2.80 s      1.40 s    0.50",
@@ -46,22 +48,22 @@ def test_two_revisions_have_their_ratio():
     ]
 
 
-def test_an_unknown_revision_is_refused():
+def test_unknown_revision_is_refused():
     with pytest.raises(ArgumentTypeError, match="'nowhere' is no revision"):
         revision("nowhere")
 
 
-def test_medians_side_by_side():
-    assert table(series(), ("overweave", "script", "ansible")) == [
+def test_table_and_json_show_median_per_tool():
+    assert table(make_series(), ("overweave", "script", "ansible")) == [
         "3 hosts, medians           overweave      script     ansible",
         "  clean deployment            6.00 s      5.00 s     13.00 s",
         "  again, nothing to do        1.40 s           -      7.00 s",
         "  proof of all pairs          2.00 s           -           -",
         "  memory of the tool        80.00 MB           -           -",
     ]
-    assert ratio(series(), "script", "deploy") == 1.2
-    assert ratio(series(), "script", "again") is None
-    assert json.loads(json.dumps(series().as_data()))["figures"][0] == {
+    assert ratio(make_series(), "script", "deploy") == 1.2
+    assert ratio(make_series(), "script", "again") is None
+    assert json.loads(json.dumps(make_series().as_data()))["figures"][0] == {
         "tool": "overweave",
         "what": "deploy",
         "unit": "s",
@@ -71,49 +73,49 @@ def test_medians_side_by_side():
     }
 
 
-def test_runs_that_failed_are_shown_and_in_no_median():
-    made = Series(3, engine="28")
-    made.add("overweave", {"deploy": 4.0, "again": 1.0})
-    made.add("ansible", {"deploy": 16.0})
-    made.failures.update([("ansible", "deploy"), ("ansible", "again")])
-    assert table(made, ("overweave", "ansible"))[1:] == [
+def test_failed_runs_are_shown_but_excluded_from_medians():
+    results = Series(3, engine="28")
+    results.add("overweave", {"deploy": 4.0, "again": 1.0})
+    results.add("ansible", {"deploy": 16.0})
+    results.failures.update([("ansible", "deploy"), ("ansible", "again")])
+    assert table(results, ("overweave", "ansible"))[1:] == [
         "  clean deployment            4.00 s     16.00 s",
         "    failed, not counted            -      1 of 2",
         "  again, nothing to do        1.00 s           -",
         "    failed, not counted            -      1 of 1",
     ]
-    data = json.loads(json.dumps(made.as_data()))
+    data = json.loads(json.dumps(results.as_data()))
     assert data["failed"] == {"ansible": 2}
-    assert [(one["median"], one["failed"]) for one in data["figures"][2:]] == [(16.0, 1), (None, 1)]
+    assert [(figure["median"], figure["failed"]) for figure in data["figures"][2:]] == [(16.0, 1), (None, 1)]
 
 
-def test_one_slow_deployment_misses_the_target_for_the_tail():
-    made = Series(10)
+def test_single_slow_deployment_misses_tail_latency_target():
+    results = Series(10)
     for seconds in (12.0, 11.0, 31.0, 12.0, 13.0):
-        made.add("overweave", {"deploy": seconds})
-    assert list(map(str, targets(made))) == [
+        results.add("overweave", {"deploy": seconds})
+    assert list(map(str, targets(results))) == [
         "slowest of 5 deployments on 10 hosts, against their median: 2.58 x, at most 1.5 x: MISSED"
     ]
 
 
 def test_targets_are_met_missed_or_not_measured():
-    assert list(map(str, targets(series()))) == [
+    assert list(map(str, targets(make_series()))) == [
         "deploy, against bare ssh with the same store: at most 1.1 x: not measured",
         "deploy, against bare ssh: 1.20 x, at most 1.3 x: met",
         "deploy, against Ansible: 0.46 x, at most 0.6 x: met",
         "nothing to do, against Ansible: 0.20 x, at most 0.2 x: met",
         "nothing to do: 1.40 s, at most 1 s: MISSED",
     ]
-    assert list(map(str, targets(series(25, proof=6.5)))) == [
+    assert list(map(str, targets(make_series(25, proof=6.5)))) == [
         "deploy on 25 hosts: 6.00 s, at most 40 s: met",
         "slowest proof of 600 pairs: 6.50 s, at most 4 s: MISSED",
         "gossip of 25 engines: at most 0.2 s: not measured",
         "memory: 80.00 MB, at most 150 MB: met",
     ]
-    assert targets(series(10)) == []
+    assert targets(make_series(10)) == []
 
 
-def test_targets_go_by_size_engine_and_delay():
+def test_targets_depend_on_fleet_size_engine_and_delay():
     fleets = (Series(3, engine="28"), Series(3, delay=25), Series(3, delay=5), Series(100))
     assert [[target.limit for target in targets(fleet)] for fleet in fleets] == [
         [1.2, 0.4, 5, 1],
@@ -123,32 +125,34 @@ def test_targets_go_by_size_engine_and_delay():
     ]
 
 
-def test_of_a_tool_that_failed_the_last_words_are_told():
+def test_failed_tool_output_is_truncated_to_last_lines():
     done = Ended(1, 1.0, 80.0, "a\n" * 100 + "b" * 2000 + "\n", "the end\n")
     assert last_words(done, 3) == "a\n" + "b" * 1000 + "\nthe end"
 
 
-def proof(green, pairs):
+def make_proof_json(green, pairs):
     return json.dumps({"pairs": [{"green": n < green} for n in range(pairs)]})
 
 
 @pytest.mark.parametrize(
     ("status", "told", "why"),
     [
-        (0, proof(6, 6), ""),
-        (1, proof(5, 6), "exit code 1"),
-        (0, proof(5, 6), "5 of 6 pairs"),
-        (0, proof(2, 2), "2 of 6 pairs"),
+        (0, make_proof_json(6, 6), ""),
+        (1, make_proof_json(5, 6), "exit code 1"),
+        (0, make_proof_json(5, 6), "5 of 6 pairs"),
+        (0, make_proof_json(2, 2), "2 of 6 pairs"),
         (0, "", "0 of 6 pairs"),
-        (0, proof(12, 12), "12 of 6 pairs"),
+        (0, make_proof_json(12, 12), "12 of 6 pairs"),
     ],
 )
-def test_a_deployment_is_green_with_all_pairs_alone(status, told, why):
+def test_soak_round_passes_only_if_all_expected_pairs_are_green(status, told, why):
     assert judge(Ended(status, 3.0, 80.0, "", ""), told, 3).why == why
 
 
-def test_what_was_healed_is_counted_and_what_was_red_is_named():
-    healed = judge(Ended(0, 3.0, 80.0, "", f"  3.0 s  5 {HEALED}, without a restart\n"), proof(6, 6), 3)
+def test_soak_summary_counts_healed_rounds_and_lists_failed_rounds():
+    healed = judge(
+        Ended(0, 3.0, 80.0, "", f"  3.0 s  5 {HEALED}, without a restart\n"), make_proof_json(6, 6), 3
+    )
     assert healed.healed
     red = Round(1.0, 0, 6, False, "exit code 1")
     assert summary([healed, red, healed]) == [
@@ -158,11 +162,11 @@ def test_what_was_healed_is_counted_and_what_was_red_is_named():
     assert summary([healed]) == ["1 of 1 deployments ended green; 1 needed healing"]
 
 
-def test_a_deployment_says_what_the_soak_looks_for():
-    assert HEALED in (ROOT / "src/overweave/cli/overlay.py").read_text()
+def test_soak_healing_marker_occurs_in_deploy_source():
+    assert HEALED in (ROOT / "src/overweave/cli/commands/overlay.py").read_text()
 
 
-def test_numbers_and_tools_of_the_command_line():
+def test_host_count_and_tool_arguments_are_parsed_and_validated():
     assert numbers("3,25") == (3, 25)
     assert chosen("script,overweave") == ("script", "overweave")
     for text in ("0", "3,", "x", "", "-3"):
@@ -180,11 +184,13 @@ FLEET = Fleet(
         Host("host2", Access("10.0.0.2", "root", key=Path("/k"), known_hosts=Path("/h"))),
     ),
     store=Store(image="consul:1"),
-    images=Images("busybox:1", {"consul:1": Archive(Path("/c.tar")), "busybox:1": Archive(Path("/b.tar"))}),
+    images=Images(
+        "busybox:1", {"consul:1": ImageArchive(Path("/c.tar")), "busybox:1": ImageArchive(Path("/b.tar"))}
+    ),
 )
 
 
-def test_every_tool_is_told_the_same_hosts_and_images(tmp_path):
+def test_every_tool_gets_same_hosts_and_images(tmp_path):
     script = deploy("script", FLEET, tmp_path / "inventory.yml", anchors=True)
     assert script.words[1:] == (
         "/k", "/h", "consul:1", "/c.tar", "busybox:1", "/b.tar", "10.0.0.1", "10.0.0.2",
@@ -203,7 +209,7 @@ def test_every_tool_is_told_the_same_hosts_and_images(tmp_path):
     )
 
 
-def test_a_program_is_run_to_its_end_and_its_own_memory_is_measured():
+def test_process_runner_reports_status_output_and_child_memory():
     small = run(("sh", "-c", "echo out; echo err >&2; exit 3"), cwd="/")
     assert (small.status, small.out, small.err) == (3, "out\n", "err\n")
     assert small.megabytes < 15
@@ -214,10 +220,10 @@ def test_a_program_is_run_to_its_end_and_its_own_memory_is_measured():
     assert run(("sh", "-c", "kill -9 $$"), cwd="/").status == -9
 
 
-def test_programs_start_as_they_do_for_users():
-    told = run(("env",), cwd="/", env={"PYTHONPATH": "/x"}).out
-    assert "PYTHONPATH=/x" in told
-    assert "PYTHONDONTWRITEBYTECODE" not in told
+def test_benchmark_environment_allows_bytecode_cache_and_extra_variables():
+    output = run(("env",), cwd="/", env={"PYTHONPATH": "/x"}).out
+    assert "PYTHONPATH=/x" in output
+    assert "PYTHONDONTWRITEBYTECODE" not in output
     assert environment({"A": "b"})["A"] == "b"
 
 
@@ -230,13 +236,13 @@ def test_grid_lines_are_few_and_round(largest):
 
 
 @given(st.dictionaries(st.integers(), st.floats(0, 400), max_size=6))
-def test_labels_do_not_lie_on_each_other(wanted):
+def test_chart_labels_do_not_overlap(wanted):
     heights = sorted(spread(wanted, 16).values())
     assert all(b - a >= 16 - 1e-6 for a, b in itertools.pairwise(heights))
     assert set(spread(wanted, 16)) == set(wanted)
 
 
-def test_the_picture_is_whole():
+def test_chart_is_valid_svg_with_title_labels_and_points():
     lines = [Line("deploy <a>", [(3, 5.0), (50, 20.0)]), Line("proof", [(3, 1.0), (50, 19.9)])]
     root = ET.fromstring(draw("Time & hosts", lines))
     texts = [e.text for e in root.iter("{http://www.w3.org/2000/svg}text")]
@@ -252,7 +258,7 @@ def test_inventories_of_each_format_have_the_same_hosts():
         assert parse_fleet(text).hosts[299].access.address == "10.0.1.44"
 
 
-def test_the_time_for_an_inventory_is_that_of_a_processor():
+def test_inventory_benchmark_reports_positive_time_for_yaml():
     name, seconds = next(measure(3, 1))
     assert name == "YAML"
     assert seconds > 0

@@ -1,4 +1,7 @@
-"""One import gives a user's fabfile all tasks, and its own keep Fabric's rules. No host is contacted."""
+"""Tests that one import gives a user's fabfile all tasks, while the user's tasks keep Fabric's rules.
+
+No host is contacted.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from overweave.cli.collection import collect
+from overweave.cli.shell.collection import collect
 
 ROOT = Path(__file__).parents[3]
 FAB = Path(sys.executable).with_name("fab")
-DOCUMENTED = "\n".join(
+DOCUMENTED_FABFILE = "\n".join(
     textwrap.dedent(block)
     for block in re.findall(r"(?m)^    from .*\n(?:    .*\n|\n)+", (ROOT / "docs/fabfile.md").read_text())
 )
-OWN = """
+USER_FABFILE = """
 from fabric import task
 from invoke import Collection
 import overweave.cli.fabfile
@@ -42,11 +45,11 @@ def wrongly(c):
 
 ns = Collection(build, status, whole, wrongly, Collection("lab", mine=status))
 """
-RELEASED = """
+RELEASED_FABFILE = """
 import sys
 from pathlib import Path
 from fabric.main import program
-from overweave.cli.collection import collect
+from overweave.cli.shell.collection import collect
 from overweave.cli.program import adopt
 
 adopt(program)
@@ -68,63 +71,65 @@ def fab(tmp_path):
     return run
 
 
-def names(listed):
+def parse_task_names(listed):
     return set(re.findall(r"^  ([a-z][a-z.-]+)(?: |$)", listed, re.MULTILINE))
 
 
-def test_the_documented_fabfile_has_all_tasks_its_own_and_its_runbooks(fab, tmp_path):
+def test_documented_fabfile_lists_builtin_tasks_user_tasks_and_runbooks(fab, tmp_path):
     (tmp_path / "playbooks").mkdir()
     runbook = (ROOT / "playbooks/add_host.py").read_text().replace('name="add-host"', 'name="mine"')
     (tmp_path / "playbooks/mine.py").write_text(runbook)
-    assert names(fab(DOCUMENTED, "--list")) == {
+    assert parse_task_names(fab(DOCUMENTED_FABFILE, "--list")) == {
         *collect(ROOT).task_names,
         "uptime",
         "release",
         "runbook.mine",
     }
-    assert {"deploy-overlay", "uptime"} <= names(fab(DOCUMENTED, ""))
-    assert "Example: fab deploy-overlay -H" in fab(DOCUMENTED, "help deploy-overlay")
-    assert "step 1 of" in fab(DOCUMENTED, "runbook.mine web3 --dry-run")
+    assert {"deploy-overlay", "uptime"} <= parse_task_names(fab(DOCUMENTED_FABFILE, ""))
+    assert "Example: fab deploy-overlay -H" in fab(DOCUMENTED_FABFILE, "help deploy-overlay")
+    assert "step 1 of" in fab(DOCUMENTED_FABFILE, "runbook.mine web3 --dry-run")
 
 
 def test_tasks_run_in_the_order_of_the_command_line(fab):
-    shown = fab(OWN, "build whole show-inventory -H web1,web2").splitlines()
+    shown = fab(USER_FABFILE, "build whole show-inventory -H web1,web2").splitlines()
     first = ["build web1   False", "build web2   False", "my status", "whole web1 web2", "my status"]
     assert shown[:5] == first
     assert "web2" in "".join(shown[5:])
 
 
-def test_a_plain_task_keeps_its_own_flags(fab):
-    assert fab(OWN, "b -i nginx -h db --json") == "build here nginx db True\n"
-    assert "-i STRING, --image=STRING" in fab(OWN, "help build")
+def test_plain_fabric_task_keeps_own_flags(fab):
+    assert fab(USER_FABFILE, "b -i nginx -h db --json") == "build here nginx db True\n"
+    assert "-i STRING, --image=STRING" in fab(USER_FABFILE, "help build")
 
 
-def test_the_users_names_win_and_help_runs_no_default_task(fab):
-    assert fab(OWN, "status lab.mine") == "my status\n" * 2
-    assert {"lab.mine", "lab.up"} <= names(fab(OWN, "--list"))
-    assert fab(OWN, "help").startswith("Usage: fab TASK")
+def test_user_tasks_override_builtins_and_help_skips_default_task(fab):
+    assert fab(USER_FABFILE, "status lab.mine") == "my status\n" * 2
+    assert {"lab.mine", "lab.up"} <= parse_task_names(fab(USER_FABFILE, "--list"))
+    assert fab(USER_FABFILE, "help").startswith("Usage: fab TASK")
 
 
-def test_a_task_of_the_fleet_that_a_plain_task_calls_says_what_to_do(fab):
-    assert "call it only from a `@cluster_task`" in fab(OWN, "wrongly -H web1", status=2)
+def test_calling_fleet_task_from_plain_task_fails_with_hint(fab):
+    assert "call it only from a `@cluster_task`" in fab(USER_FABFILE, "wrongly -H web1", status=2)
 
 
-@pytest.mark.parametrize("settings", ["", "tasks: {executor_class: overweave.cli.executor.FleetExecutor}"])
-def test_the_released_fabfile_works_with_and_without_its_fabric_yaml(fab, tmp_path, settings):
+@pytest.mark.parametrize(
+    "settings", ["", "tasks: {executor_class: overweave.cli.execution.executor.FleetExecutor}"]
+)
+def test_released_fabfile_works_with_and_without_fabric_yaml(fab, tmp_path, settings):
     if settings:
         (tmp_path / "fabric.yaml").write_text(settings)
-    assert "web1" in fab(RELEASED, "show-inventory -H web1")
+    assert "web1" in fab(RELEASED_FABFILE, "show-inventory -H web1")
 
 
-def test_the_password_for_sudo_is_asked_in_plain_words_also_from_a_pipe(fab):
-    fabfile = f"{DOCUMENTED}\n@task\ndef mine(c): print(c.config.sudo.password)"
+def test_sudo_password_prompt_reads_from_pipe(fab):
+    fabfile = f"{DOCUMENTED_FABFILE}\n@task\ndef mine(c): print(c.config.sudo.password)"
     shown = fab(fabfile, "mine --prompt-for-sudo-password", input="secret\n")
     assert shown.startswith("secret\n")
     assert "Password for sudo on the hosts: " in shown
     assert "set FABRIC_SUDO_PASSWORD" in fab(fabfile, "mine --prompt-for-sudo-password", status=2)
 
 
-WITHOUT_LINUX = r"""
+NON_LINUX_IMPORT_SCRIPT = r"""
 import errno, fcntl, importlib, os, pkgutil, re, select, signal, socket, time
 import overweave
 
@@ -148,7 +153,11 @@ for module in pkgutil.walk_packages(overweave.__path__, "overweave."):
 """
 
 
-def test_every_module_imports_without_what_python_has_only_on_linux():
+def test_every_module_imports_without_linux_only_apis():
     """As on macOS. Reports import constants from the programs that run on hosts."""
-    imported = subprocess.check_output((sys.executable, "-c", WITHOUT_LINUX), text=True).split()
-    assert {"overweave.cli.overlay", "overweave.agent.sender", "overweave.cli.lab"} <= set(imported)
+    imported = subprocess.check_output((sys.executable, "-c", NON_LINUX_IMPORT_SCRIPT), text=True).split()
+    assert {
+        "overweave.cli.commands.overlay",
+        "overweave.agent.probe.sender",
+        "overweave.cli.commands.lab",
+    } <= set(imported)

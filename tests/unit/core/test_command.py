@@ -1,4 +1,4 @@
-"""Words stay words on their way through a shell, and secrets stay secret."""
+"""Tests that command arguments pass through a shell unchanged and that secrets are redacted."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.command import Result, Secret, change, change_script, query, query_script
+from overweave.core.command import CommandResult, Secret, change, change_script, query, query_script
 
-HOSTILE = [
+HOSTILE_ARGUMENTS = [
     "",
     " ",
     "a b",
@@ -31,29 +31,35 @@ HOSTILE = [
 ]
 
 
-def run(command):
+def run_in_shell(command):
     return subprocess.run(
-        ["sh", "-c", command.shell()], input=command.stdin_bytes(), capture_output=True, check=True
+        ["sh", "-c", command.to_shell_line()], input=command.stdin_bytes(), capture_output=True, check=True
     ).stdout
 
 
-def test_hostile_words_arrive_as_they_are():
-    assert run(query("printf", "%s\\0", *HOSTILE)).decode().split("\0")[:-1] == HOSTILE
+def test_hostile_arguments_pass_through_shell_unchanged():
+    assert (
+        run_in_shell(query("printf", "%s\\0", *HOSTILE_ARGUMENTS)).decode().split("\0")[:-1]
+        == HOSTILE_ARGUMENTS
+    )
 
 
 @given(st.lists(st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"])), max_size=5))
 def test_arguments_of_a_script_need_no_quoting(words):
-    out = run(query_script('for word in "$@"; do printf "%s\\0" "$word"; done', *words))
+    out = run_in_shell(query_script('for word in "$@"; do printf "%s\\0" "$word"; done', *words))
     assert out.decode().split("\0")[:-1] == words
 
 
-def test_standard_input_comes_whole_from_bytes_and_from_a_secret():
+def test_stdin_from_bytes_or_secret_arrives_intact():
     data = bytes(range(256)) * 300
-    assert run(change("cat", stdin=data)) == data
-    assert run(change_script('cat; echo "$1"', "x", stdin=Secret("pa$$'wörd"))).decode() == "pa$$'wördx\n"
+    assert run_in_shell(change("cat", stdin=data)) == data
+    assert (
+        run_in_shell(change_script('cat; echo "$1"', "x", stdin=Secret("pa$$'wörd"))).decode()
+        == "pa$$'wördx\n"
+    )
 
 
-def test_a_secret_shows_nowhere_but_where_it_is_revealed():
+def test_secret_is_redacted_unless_explicitly_revealed():
     secret = Secret("hunter2")
     command = change("tee", "/etc/x", stdin=secret)
     shown = [
@@ -66,22 +72,22 @@ def test_a_secret_shows_nowhere_but_where_it_is_revealed():
         repr([secret]),
         repr(command),
         str(command),
-        repr(Result(command, 1, "out", "err")),
-        command.shell(),
+        repr(CommandResult(command, 1, "out", "err")),
+        command.to_shell_line(),
     ]
     assert not [text for text in shown if "hunter2" in text]
     assert {*shown[:6]} == {"[redacted]"}
     assert (secret.reveal(), command.stdin_bytes()) == ("hunter2", b"hunter2")
 
 
-def test_secrets_are_equal_by_value_and_to_no_text():
+def test_secrets_compare_by_value_and_never_equal_strings():
     assert Secret("a") == Secret("a")
     assert hash(Secret("a")) == hash(Secret("a"))
     assert Secret("a") != Secret("b")
     assert Secret("a") != "a"
 
 
-def test_a_query_is_no_change_even_with_the_same_words():
+def test_query_differs_from_change_with_same_arguments():
     assert query("true") != change("true")
     assert query("true") == query("true")
 
@@ -90,9 +96,9 @@ def test_a_query_is_no_change_even_with_the_same_words():
     ("stdout", "stderr", "output"),
     [("a\n", "b\n", "a\nb"), ("", " b ", "b"), ("a", "", "a"), (" \n", "\n", "")],
 )
-def test_output_is_both_streams_without_blank_ones(stdout, stderr, output):
-    assert Result(query("x"), 0, stdout, stderr).output == output
+def test_result_output_joins_nonblank_stdout_and_stderr(stdout, stderr, output):
+    assert CommandResult(query("x"), 0, stdout, stderr).output == output
 
 
 def test_only_status_zero_is_ok():
-    assert [Result(query("x"), status, "", "").ok for status in (0, 1, 255)] == [True, False, False]
+    assert [CommandResult(query("x"), status, "", "").ok for status in (0, 1, 255)] == [True, False, False]

@@ -1,4 +1,4 @@
-"""The error tree is as its docstring draws it, and says what it knows."""
+"""Tests of error messages, and that the class hierarchy matches the tree in the module's docstring."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from overweave.core.errors import (
 )
 
 
-def drawn():
-    """(name, parent, exit code) of every line of the tree in the docstring."""
+def parse_documented_tree():
+    """Yield (name, parent, exit code) for every line of the tree in the docstring of the errors module."""
     above: list[tuple[int, str, str]] = [(-1, "Exception", "")]
     for line in errors.__doc__.splitlines():
         match = re.match(
@@ -35,13 +35,13 @@ def drawn():
         above.append((depth, name, code))
 
 
-def test_the_tree_of_the_docstring_is_the_tree_of_the_classes():
+def test_documented_error_tree_matches_class_hierarchy():
     classes = {
         c.__name__: c
         for c in vars(errors).values()
         if isinstance(c, type) and c.__module__ == errors.__name__
     }
-    tree = list(drawn())
+    tree = list(parse_documented_tree())
     assert sorted(name for name, _, _ in tree) == sorted(classes)
     for name, parent, code in tree:
         assert classes[name].__base__.__name__ == parent
@@ -67,11 +67,11 @@ def test_the_tree_of_the_docstring_is_the_tree_of_the_classes():
         ),
     ],
 )
-def test_an_error_says_host_message_and_hint(error, text):
+def test_error_text_contains_host_message_and_hint(error, text):
     assert str(error) == text
 
 
-def test_an_error_of_the_fleet_says_every_hosts_own_once_and_has_the_gravest_exit_code():
+def test_fleet_error_deduplicates_messages_and_has_worst_exit_code():
     several = [
         ConnectionProblem("gone", host="a", hint="x"),
         Refused("no"),

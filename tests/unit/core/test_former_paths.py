@@ -1,4 +1,4 @@
-"""Runbooks that were written against 0.1.0 as it was first used are loaded as they are."""
+"""Tests that runbooks written for the first release of 0.1.0 still load unchanged."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ from typing import TypeVar
 
 import pytest
 
-from overweave.cli import find_runbooks
-from overweave.core.former_paths import MOVED
+from overweave.cli.shell import find_runbooks
+from overweave.core.former_names import MOVED
 
 RELEASED = Path(__file__).parents[2] / "released"
-"""The playbooks/ folder of that time."""
+"""The folder that holds the playbooks/ of that release."""
 
 
-def test_every_runbook_of_then_is_loaded_and_has_its_tasks(tmp_path):
+def test_every_released_runbook_still_loads(tmp_path):
     shutil.copytree(RELEASED / "playbooks", tmp_path / "playbooks")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
-        found = find_runbooks.find(tmp_path / "playbooks")
-    broken = [name for name in found.task_names if isinstance(found[name], find_runbooks.Broken)]
+        found = find_runbooks.load_runbook_folder(tmp_path / "playbooks")
+    broken = [name for name in found.task_names if isinstance(found[name], find_runbooks.BrokenRunbook)]
     assert broken == []
     assert len(found.task_names) == len(list((RELEASED / "playbooks").glob("*.py")))
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("path", sorted((RELEASED / "playbooks").glob("*.py")), ids=lambda path: path.stem)
-def test_what_its_steps_take_from_modules_is_there(path):
-    """Loading a runbook does not show it: a step looks its names up when it runs."""
+def test_module_attributes_used_by_released_runbooks_still_exist(path):
+    """Loading a runbook does not check this, because a step looks up its names only when it runs."""
     names = runpy.run_path(str(path))
     used = [
         (names.get(node.value.id), node.attr)
@@ -44,7 +44,7 @@ def test_what_its_steps_take_from_modules_is_there(path):
 
 
 @pytest.mark.parametrize("former", [name for name, places in MOVED.items() if places])
-def test_a_former_path_has_the_very_same_objects_and_warns(former):
+def test_former_module_path_reexports_objects_with_deprecation_warning(former):
     importlib.sys.modules.pop(f"overweave.{former}", None)
     with pytest.warns(DeprecationWarning, match=f"overweave.{former} is now overweave."):
         module = importlib.import_module(f"overweave.{former}")
@@ -53,3 +53,8 @@ def test_a_former_path_has_the_very_same_objects_and_warns(former):
         # Each module has type variables of its own, which nobody imports.
         public = {n: v for n, v in new.items() if n[0] != "_" and not isinstance(v, TypeVar)}
         assert all(vars(module)[name] is value for name, value in public.items())
+
+
+def test_former_paths_provide_no_top_level_module():
+    with pytest.raises(ModuleNotFoundError):
+        importlib.import_module("swarm_recovery")

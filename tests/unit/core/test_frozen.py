@@ -12,7 +12,7 @@ import pytest
 from overweave.core.frozen import frozen
 
 
-def new_class():
+def make_frozen_class():
     @frozen
     class Port:
         number: int
@@ -21,8 +21,8 @@ def new_class():
     return Port
 
 
-def test_the_first_instance_is_a_frozen_value():
-    cls = new_class()
+def test_first_instance_behaves_as_frozen_dataclass():
+    cls = make_frozen_class()
     port = cls(22, names=["ssh"])
     assert {port, cls(22), copy.deepcopy(port)} == {port}
     assert asdict(replace(port, number=2222)) == {"number": 2222, "names": ["ssh"]}
@@ -30,24 +30,24 @@ def test_the_first_instance_is_a_frozen_value():
         port.number = 23
 
 
-def test_the_fields_are_there_without_an_instance():
-    assert [one.name for one in fields(new_class())] == ["number", "names"]
+def test_dataclass_fields_exist_before_first_instance():
+    assert [one.name for one in fields(make_frozen_class())] == ["number", "names"]
 
 
 @pytest.mark.parametrize("decorator", [frozen, dataclass(frozen=True)])
-def test_a_subclass_has_the_fields_of_an_unused_base(decorator):
+def test_subclass_inherits_fields_of_uninstantiated_base(decorator):
     @decorator
-    class Published(new_class()):
+    class Published(make_frozen_class()):
         public: bool = False
 
     assert asdict(Published(80, public=True)) == {"number": 80, "names": [], "public": True}
 
 
-def test_many_threads_create_the_first_instance():
-    cls, together = new_class(), threading.Barrier(8)
+def test_first_instantiation_is_thread_safe():
+    cls, barrier = make_frozen_class(), threading.Barrier(8)
 
     def create(number):
-        together.wait()
+        barrier.wait()
         return cls(number).number
 
     with ThreadPoolExecutor(8) as threads:

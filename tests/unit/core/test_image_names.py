@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.core.image_names import listed_name
-from overweave.core.model import Archive, Images
+from overweave.core.image_names import normalise_image_name
+from overweave.core.model import ImageArchive, Images
 
 DIGEST = f"sha256:{'3a' * 32}"
 
@@ -27,13 +27,13 @@ DIGEST = f"sha256:{'3a' * 32}"
         (f"registry:5000/busybox:1.36@{DIGEST}", f"registry:5000/busybox@{DIGEST}"),
     ],
 )
-def test_an_image_as_the_engine_lists_it(image, listed):
-    assert listed_name(image) == listed
-    assert listed_name(listed) == listed
+def test_image_name_is_normalized_to_form_listed_by_engine(image, listed):
+    assert normalise_image_name(image) == listed
+    assert normalise_image_name(listed) == listed
 
 
-def test_an_archive_is_found_by_any_name_of_its_image(tmp_path):
-    archive = Archive(tmp_path / "x.tar")
+def test_archive_is_found_by_equivalent_image_name(tmp_path):
+    archive = ImageArchive(tmp_path / "x.tar")
     images = Images("busybox", {"docker.io/library/busybox:latest": archive})
-    assert images.archive_of(images.probe) is archive
-    assert images.archive_of("busybox:1.36") is None
+    assert images.find_archive(images.probe) is archive
+    assert images.find_archive("busybox:1.36") is None

@@ -9,19 +9,19 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from overweave.core.names import container_name, valid_name
+from overweave.core.names import make_container_name, make_valid_name
 
-DOCKER = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
-LONG = "production-docker-worker-node-eu-central-1a-"
+DOCKER_NAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
+LONG_HOST_PREFIX = "production-docker-worker-node-eu-central-1a-"
 NAMES = (
     st.text(min_size=1, max_size=300)
     | st.from_regex(r"[a-zA-Z0-9._-]{1,80}", fullmatch=True)
-    | st.integers(0, 99_999).map(lambda number: f"{LONG}{number:08}")
+    | st.integers(0, 99_999).map(lambda number: f"{LONG_HOST_PREFIX}{number:08}")
     | st.ip_addresses().map(str)
 )
 
 
-def found_by_dns(name):
+def fits_dns_limits(name):
     return len(name) <= 253 and all(0 < len(label) <= 63 for label in name.split("."))
 
 
@@ -30,11 +30,13 @@ def found_by_dns(name):
 @example("overweave-anchor-overweave", "-")
 @example("overweave-anchor-overweave", "web1.")
 @example("overweave-anchor-overweave", "web1\n")
-def test_any_name_becomes_one_that_docker_and_dns_take(prefix, host):
-    name = container_name(prefix, host)
-    assert DOCKER.fullmatch(name)
-    assert found_by_dns(name)
-    assert name == valid_name(name) == container_name(prefix, host), "it would change with each deployment"
+def test_container_name_is_always_valid_for_docker_and_dns(prefix, host):
+    name = make_container_name(prefix, host)
+    assert DOCKER_NAME_PATTERN.fullmatch(name)
+    assert fits_dns_limits(name)
+    assert name == make_valid_name(name) == make_container_name(prefix, host), (
+        "it would change with each deployment"
+    )
     assert name.startswith(prefix[:16]), "containers are known by the beginning of their names"
 
 
@@ -42,17 +44,20 @@ def test_any_name_becomes_one_that_docker_and_dns_take(prefix, host):
 @example("büro1", "b-ro1")
 @example("büro1", "buro1")
 @example("東京1", "大阪1")
-@example(f"{LONG}00000001", f"{LONG}00000002")
-def test_two_hosts_get_two_names(one, other):
+@example(f"{LONG_HOST_PREFIX}00000001", f"{LONG_HOST_PREFIX}00000002")
+def test_distinct_hosts_get_distinct_container_names(one, other):
     # A host with an address as its name is the same host if it is written with hyphens.
     same = {unicodedata.normalize("NFC", name.replace(":", "-")) for name in (one, other)}
-    assert len({container_name("overweave-anchor-overweave", name) for name in (one, other)}) == len(same)
+    assert len({make_container_name("overweave-anchor-overweave", name) for name in (one, other)}) == len(
+        same
+    )
 
 
 @given(st.from_regex(r"[a-zA-Z0-9][a-zA-Z0-9_-]{0,35}(\.[a-zA-Z0-9_-]{1,63}){0,2}", fullmatch=True))
 @example("web1.production.eu-central-1.compute.internal")
-def test_a_name_that_fits_is_kept_so_that_running_fleets_stay_as_they_are(host):
-    assert container_name("overweave-anchor-overweave", host) == f"overweave-anchor-overweave-{host}"
+def test_valid_host_name_is_kept_verbatim_in_container_name(host):
+    """The containers of running fleets must keep their names."""
+    assert make_container_name("overweave-anchor-overweave", host) == f"overweave-anchor-overweave-{host}"
 
 
 @pytest.mark.parametrize(
@@ -62,18 +67,18 @@ def test_a_name_that_fits_is_kept_so_that_running_fleets_stay_as_they_are(host):
         ("büro1", "overweave-anchor-overweave-buro1-"),
         ("bu\u0308ro1", "overweave-anchor-overweave-buro1-"),
         ("東京1", "overweave-anchor-overweave-1-"),
-        (f"{LONG}00000001", "overweave-anchor-overweave-eu-central-1a-00000001-"),
+        (f"{LONG_HOST_PREFIX}00000001", "overweave-anchor-overweave-eu-central-1a-00000001-"),
     ],
 )
-def test_people_recognise_the_host(host, name):
-    assert container_name("overweave-anchor-overweave", host).startswith(name)
+def test_sanitized_container_name_keeps_recognizable_host_part(host, name):
+    assert make_container_name("overweave-anchor-overweave", host).startswith(name)
 
 
-def test_a_name_is_the_same_in_all_versions():
-    """Another one would replace the anchors of running fleets."""
-    assert container_name("overweave-anchor-overweave", "büro1") == (
+def test_hashed_container_names_are_stable_across_versions():
+    """A different name would replace the anchors of running fleets."""
+    assert make_container_name("overweave-anchor-overweave", "büro1") == (
         "overweave-anchor-overweave-buro1-c5b2ec1a0b64"
     )
-    assert container_name("overweave-anchor-overweave", f"{LONG}00000001") == (
+    assert make_container_name("overweave-anchor-overweave", f"{LONG_HOST_PREFIX}00000001") == (
         "overweave-anchor-overweave-eu-central-1a-00000001-02797d570919"
     )

@@ -1,4 +1,4 @@
-"""A look goes on without hosts that don't answer, and says who they are and why."""
+"""Tests that a read-only run continues without unreachable hosts, and reports each with its reason."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 from invoke.exceptions import Exit
-from tests.unit.sessions import Fleet
+from tests.unit.sessions import FakeSessionFleet
 
-from overweave.cli.session import marked
+from overweave.cli.execution.session import report_unreachable_on_exit
 from overweave.core.errors import (
     ConnectionProblem,
     EngineError,
@@ -18,84 +18,97 @@ from overweave.core.errors import (
     SudoProblem,
     Unreachable,
 )
-from overweave.core.not_asked import NotAsked, all_needed, unanswered, unreached, were_not_asked
-from overweave.core.parallel import Cancel, each
+from overweave.core.not_asked import (
+    UnreachableHosts,
+    collect_connection_errors,
+    find_unresponsive_hosts,
+    format_not_asked,
+    require_all_connected,
+)
+from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.status import summarize
 
-GONE = ConnectionProblem("no answer", hint="is the host up?", host="host2")
+HOST2_UNREACHABLE = ConnectionProblem("no answer", hint="is the host up?", host="host2")
 
 
-def session(count=3, *, skip_unreachable=True):
-    found = Fleet(count, backend="swarm", store={}).begin(managers=count).session()
-    return replace(found, not_asked=NotAsked(found.fleet.names) if skip_unreachable else None)
+def make_swarm_session(count=3, *, skip_unreachable=True):
+    found = FakeSessionFleet(count, backend="swarm", store={}).begin(managers=count).session()
+    return replace(found, not_asked=UnreachableHosts(found.fleet.names) if skip_unreachable else None)
 
 
-def dies(its, name, after=0):
-    """Let a host answer no more from some question on."""
-    host, asked = its.hosts[name], []
-    answers = host.ask
+def make_host_unreachable(fleet_session, name, after=0):
+    """Make a host stop answering once it has answered ``after`` calls."""
+    host, asked = fleet_session.hosts[name], []
+    original_ask = host.ask
 
     def ask(*queries):
         asked.append(queries)
         if len(asked) > after:
             raise ConnectionProblem("no answer", hint="is the host up?", host=name)
-        return answers(*queries)
+        return original_ask(*queries)
 
     host.ask = ask
 
 
 @pytest.mark.parametrize("after", [0, 1])
-def test_a_host_that_dies_in_the_middle_is_left_out_and_named(after):
-    its = session()
-    dies(its, "host2", after)
-    facts = its.read_only(
+def test_host_lost_mid_run_is_skipped_and_reported(after):
+    fleet_session = make_swarm_session()
+    make_host_unreachable(fleet_session, "host2", after)
+    facts = fleet_session.read_only(
         lambda: (
-            (gather_facts(its), its.hosts["host2"].ask())[0] if "host2" in its.hosts else gather_facts(its)
+            (gather_facts(fleet_session), fleet_session.hosts["host2"].ask())[0]
+            if "host2" in fleet_session.hosts
+            else gather_facts(fleet_session)
         )
     )
-    assert (its.fleet.names, tuple(its.hosts), tuple(facts.hosts)) == (("host1", "host3"),) * 3
-    assert its.not_asked.hosts == ("host1", "host2", "host3")
-    assert [*its.not_asked.lines()] == [("host2", "no answer", "is the host up?")]
+    assert (fleet_session.fleet.names, tuple(fleet_session.hosts), tuple(facts.hosts)) == (
+        ("host1", "host3"),
+    ) * 3
+    assert fleet_session.not_asked.hosts == ("host1", "host2", "host3")
+    assert [*fleet_session.not_asked.list_reasons()] == [("host2", "no answer", "is the host up?")]
 
 
-def test_a_run_that_needs_all_hosts_ends_there():
-    its = session(skip_unreachable=False)
-    dies(its, "host2")
+def test_run_requiring_all_hosts_fails_on_unreachable_host():
+    fleet_session = make_swarm_session(skip_unreachable=False)
+    make_host_unreachable(fleet_session, "host2")
     with pytest.raises(ConnectionProblem, match=r"^host2: no answer"):
-        its.read_only(lambda: gather_facts(its))
+        fleet_session.read_only(lambda: gather_facts(fleet_session))
 
 
-def test_so_does_a_look_whose_hosts_are_all_gone():
-    its = session(2)
-    for name in its.fleet.names:
-        dies(its, name)
+def test_read_only_run_fails_if_all_hosts_are_unreachable():
+    fleet_session = make_swarm_session(2)
+    for name in fleet_session.fleet.names:
+        make_host_unreachable(fleet_session, name)
     with pytest.raises(FleetError):
-        its.read_only(lambda: gather_facts(its))
+        fleet_session.read_only(lambda: gather_facts(fleet_session))
 
 
-def test_what_failed_for_a_host_that_is_gone_is_done_again_whatever_it_was_called():
-    its = session()
-    dies(its, "host1")
+def test_read_only_work_is_retried_without_lost_host_after_engine_error():
+    fleet_session = make_swarm_session()
+    make_host_unreachable(fleet_session, "host1")
 
     def ask_a_store():
-        if "host1" in its.hosts:
+        if "host1" in fleet_session.hosts:
             raise EngineError("the store does not answer")
-        return its.fleet.names
+        return fleet_session.fleet.names
 
-    assert its.read_only(ask_a_store) == ("host2", "host3")
+    assert fleet_session.read_only(ask_a_store) == ("host2", "host3")
 
 
-def test_an_error_of_hosts_that_answer_stays_one():
-    its = session()
+def test_error_propagates_when_all_hosts_are_reachable():
+    fleet_session = make_swarm_session()
     with pytest.raises(Refused, match=r"^no$"):
-        its.read_only(lambda: (_ for _ in ()).throw(Refused("no")))
-    assert not its.not_asked
+        fleet_session.read_only(lambda: (_ for _ in ()).throw(Refused("no")))
+    assert not fleet_session.not_asked
 
 
-def test_an_engine_that_hangs_counts_as_a_host_that_does_not_answer():
+def test_hung_engine_counts_as_unreachable_host():
     hangs, down = EngineSilent("it hangs", host="a"), EngineError("it is down", host="b")
-    assert unanswered(FleetError([hangs, down, GONE])) == {"a": hangs, "host2": GONE}
+    assert find_unresponsive_hosts(FleetError([hangs, down, HOST2_UNREACHABLE])) == {
+        "a": hangs,
+        "host2": HOST2_UNREACHABLE,
+    }
 
 
 @pytest.mark.parametrize(
@@ -107,58 +120,58 @@ def test_an_engine_that_hangs_counts_as_a_host_that_does_not_answer():
         (("host2",), set(), ()),
     ],
 )
-def test_the_servers_of_the_store_among_them_are_named(silent, away, carry):
-    missing = NotAsked(("host1", "host2", "host3")).without(
-        dict.fromkeys(silent, GONE), {name: (f"10.0.0.1{name[-1]}", None) for name in silent}
+def test_store_servers_among_skipped_hosts_are_identified(silent, away, carry):
+    missing = UnreachableHosts(("host1", "host2", "host3")).with_more_hosts(
+        dict.fromkeys(silent, HOST2_UNREACHABLE), {name: (f"10.0.0.1{name[-1]}", None) for name in silent}
     )
-    assert missing.with_store(away).store == carry
+    assert missing.with_store_servers(away).store == carry
 
 
-def test_a_reason_that_is_somewhere_else_says_where():
+def test_skip_reason_names_failing_jump_host():
     gone = {
         "host1": Unreachable("no answer", host="host1", hint="x"),
         "host2": Unreachable("no answer", host="jump host gate", hint="y"),
     }
-    assert [*NotAsked(("host1", "host2"), gone).lines()] == [
+    assert [*UnreachableHosts(("host1", "host2"), gone).list_reasons()] == [
         ("host1", "no answer", "x"),
         ("host2", "jump host gate: no answer", "y"),
     ]
 
 
-def hang(its, *names):
+def make_engines_hang(fleet_session, *names):
     for name in names:
-        its.hosts[name].engine.info = lambda: (_ for _ in ()).throw(EngineSilent("it hangs"))
+        fleet_session.hosts[name].engine.info = lambda: (_ for _ in ()).throw(EngineSilent("it hangs"))
 
 
-def test_an_engine_that_hangs_is_left_out_and_stops_a_change():
-    its = session()
-    hang(its, "host2")
-    assert tuple(its.read_only(lambda: gather_facts(its)).hosts) == ("host1", "host3")
-    its = session(skip_unreachable=False)
-    hang(its, "host2")
+def test_hung_engine_is_skipped_when_reading_but_blocks_changes():
+    fleet_session = make_swarm_session()
+    make_engines_hang(fleet_session, "host2")
+    assert tuple(fleet_session.read_only(lambda: gather_facts(fleet_session)).hosts) == ("host1", "host3")
+    fleet_session = make_swarm_session(skip_unreachable=False)
+    make_engines_hang(fleet_session, "host2")
     with pytest.raises(EngineSilent, match=r"^host2: it hangs\n  -> it may be waiting for the swarm"):
-        gather_facts(its)
+        gather_facts(fleet_session)
 
 
-def test_where_all_engines_hang_that_is_what_is_seen():
-    """They wait for a store whose only server is off."""
-    its = session(2)
-    hang(its, "host1", "host2")
-    facts = its.read_only(lambda: gather_facts(its))
+def test_status_shows_hang_when_all_engines_hang():
+    """This happens when the engines wait for a store whose only server is off."""
+    fleet_session = make_swarm_session(2)
+    make_engines_hang(fleet_session, "host1", "host2")
+    facts = fleet_session.read_only(lambda: gather_facts(fleet_session))
     assert [host.engine for host in summarize(facts).hosts] == ["20.10.5+dfsg1 HANGS"] * 2
 
 
-def connecting(**errors):
+def simulate_connections(**errors):
     def connect(name):
         if errors[name]:
             raise errors[name]
 
-    return each(errors, connect, cancel=Cancel())
+    return run_parallel(errors, connect, cancel=CancelFlag())
 
 
-def test_a_run_that_changes_hosts_says_how_it_goes_without_the_silent_one():
+def test_unreachable_host_error_explains_how_to_continue_without_host():
     with pytest.raises(Unreachable) as caught:
-        all_needed(connecting(host1=None, host2=Unreachable("no answer"), host3=None))
+        require_all_connected(simulate_connections(host1=None, host2=Unreachable("no answer"), host3=None))
     assert str(caught.value) == (
         "host2: no answer\n"
         "  nothing was changed: this command needs all of its hosts\n"
@@ -167,15 +180,17 @@ def test_a_run_that_changes_hosts_says_how_it_goes_without_the_silent_one():
     )
 
 
-def test_a_host_that_is_up_and_lets_nobody_in_is_not_to_be_left_out():
+def test_sudo_failure_gets_no_hint_to_skip_host():
     with pytest.raises(SudoProblem) as caught:
-        all_needed(connecting(host1=None, host2=SudoProblem("no sudo", hint="install it")))
+        require_all_connected(
+            simulate_connections(host1=None, host2=SudoProblem("no sudo", hint="install it"))
+        )
     assert str(caught.value) == "host2: no sudo\n  -> install it"
 
 
-def test_who_reaches_nobody_is_told_no_way_without_them():
-    outcome = connecting(host1=ConnectionProblem("no answer"))
-    for call in (all_needed, unreached):
+def test_error_has_no_skip_hint_when_no_host_is_reachable():
+    outcome = simulate_connections(host1=ConnectionProblem("no answer"))
+    for call in (require_all_connected, collect_connection_errors):
         with pytest.raises(ConnectionProblem) as caught:
             call(outcome)
         assert str(caught.value) == "host1: no answer"
@@ -190,8 +205,8 @@ def test_who_reaches_nobody_is_told_no_way_without_them():
         (("a", "b", "c"), "a, b and c were not asked"),
     ],
 )
-def test_they_are_told_in_a_sentence(hosts, words):
-    assert were_not_asked(hosts) == words
+def test_skipped_hosts_are_listed_in_grammatical_sentence(hosts, words):
+    assert format_not_asked(hosts) == words
 
 
 @pytest.mark.parametrize(
@@ -204,23 +219,23 @@ def test_they_are_told_in_a_sentence(hosts, words):
         (Exit(code=4), True, 4),
     ],
 )
-def test_the_exit_code_is_that_of_what_is_worse(ends, missing, code):
-    its = session()
+def test_skipped_host_raises_exit_code_to_at_least_3(ends, missing, code):
+    fleet_session = make_swarm_session()
     if missing:
-        its.leave_out({"host2": GONE})
-    found = 0
+        fleet_session.leave_out({"host2": HOST2_UNREACHABLE})
+    exit_code = 0
     try:
-        with marked(its):
+        with report_unreachable_on_exit(fleet_session):
             if ends:
                 raise ends
     except Exit as e:
-        found = e.code
-    assert found == code
+        exit_code = e.code
+    assert exit_code == code
 
 
-def test_an_error_behind_which_a_missing_host_may_be_names_it():
-    its = session()
-    its.leave_out({"host2": GONE})
-    with pytest.raises(Refused) as caught, marked(its):
+def test_refusal_mentions_skipped_host():
+    fleet_session = make_swarm_session()
+    fleet_session.leave_out({"host2": HOST2_UNREACHABLE})
+    with pytest.raises(Refused) as caught, report_unreachable_on_exit(fleet_session):
         raise Refused("there is no container web")
     assert str(caught.value) == "there is no container web\n  host2 was not asked: no answer"

@@ -12,31 +12,31 @@ from concurrent.futures import wait as futures_wait
 import pytest
 
 from overweave.core.errors import ConnectionProblem, FleetError, Interrupted, Refused
-from overweave.core.parallel import Cancel, each, turns_among
+from overweave.core.parallel import CancelFlag, count_probe_rounds, run_parallel
 
-SOON = 10
+TIMEOUT_SECONDS = 10
 
 
-def test_results_come_in_the_order_of_the_items_whatever_ends_first():
+def test_results_keep_input_order():
     second_is_done = threading.Event()
 
     def work(item):
         if item == "a":
-            assert second_is_done.wait(SOON)
+            assert second_is_done.wait(TIMEOUT_SECONDS)
         elif item == "b":
             second_is_done.set()
         if item == "c":
             raise Refused("no")
         return item.upper()
 
-    outcome = each(["a", "c", "b"], work, cancel=Cancel())
+    outcome = run_parallel(["a", "c", "b"], work, cancel=CancelFlag())
     assert list(outcome.values.items()) == [("a", "A"), ("b", "B")]
     assert list(outcome.errors) == ["c"]
 
 
-def test_no_more_than_width_work_at_once_and_all_of_width_do():
+def test_concurrency_reaches_but_never_exceeds_width():
     width, running, peak, lock = 3, [0], [0], threading.Lock()
-    together = threading.Barrier(width, timeout=SOON)
+    together = threading.Barrier(width, timeout=TIMEOUT_SECONDS)
 
     def work(item):
         with lock:
@@ -46,27 +46,27 @@ def test_no_more_than_width_work_at_once_and_all_of_width_do():
         with lock:
             running[0] -= 1
 
-    each(range(12), work, cancel=Cancel(), width=width)
+    run_parallel(range(12), work, cancel=CancelFlag(), width=width)
     assert peak[0] == width
 
 
-def test_nothing_to_do_is_done():
-    assert each([], lambda item: item, cancel=Cancel()).all() == {}
+def test_empty_input_yields_empty_result():
+    assert run_parallel([], lambda item: item, cancel=CancelFlag()).all() == {}
 
 
-def fail(item):
+def fail_unless_ok(item):
     if item != "ok":
         raise ConnectionProblem(f"{item} is gone", host=item)
     return item
 
 
-def test_the_error_of_an_only_item_is_raised_as_it_is():
+def test_error_of_single_item_is_raised_unwrapped():
     with pytest.raises(ConnectionProblem, match=r"^a: a is gone$"):
-        each(["a"], fail, cancel=Cancel()).all()
+        run_parallel(["a"], fail_unless_ok, cancel=CancelFlag()).all()
 
 
-def test_errors_of_several_are_collected_and_say_every_hosts_own():
-    outcome = each(["a", "ok", "b"], fail, cancel=Cancel())
+def test_multiple_errors_are_collected_in_fleet_error():
+    outcome = run_parallel(["a", "ok", "b"], fail_unless_ok, cancel=CancelFlag())
     with pytest.raises(FleetError) as caught:
         outcome.all()
     assert str(caught.value) == "a: a is gone\nb: b is gone"
@@ -74,16 +74,16 @@ def test_errors_of_several_are_collected_and_say_every_hosts_own():
     assert outcome.values == {"ok": "ok"}
 
 
-def test_one_error_among_several_hosts_names_its_host():
+def test_single_error_among_several_hosts_gets_host_name():
     with pytest.raises(Refused, match=r"^b: no host set$"):
-        each(
+        run_parallel(
             ["a", "b"],
             lambda item: item == "a" or (_ for _ in ()).throw(Refused("no host set")),
-            cancel=Cancel(),
+            cancel=CancelFlag(),
         ).all()
 
 
-def test_a_bug_is_raised_as_it_is_after_all_have_ended():
+def test_unexpected_exception_is_reraised_after_all_items_finish():
     ended = []
 
     def work(item):
@@ -92,19 +92,19 @@ def test_a_bug_is_raised_as_it_is_after_all_have_ended():
         ended.append(item)
 
     with pytest.raises(KeyError, match="bug"):
-        each(range(5), work, cancel=Cancel(), width=2)
+        run_parallel(range(5), work, cancel=CancelFlag(), width=2)
     assert sorted(ended) == [1, 2, 3, 4]
 
 
-def test_an_interruption_wins_over_errors():
+def test_interruption_takes_precedence_over_errors():
     def work(item):
         raise Interrupted("interrupted") if item == "b" else Refused("no")
 
     with pytest.raises(Interrupted):
-        each(["a", "b"], work, cancel=Cancel())
+        run_parallel(["a", "b"], work, cancel=CancelFlag())
 
 
-def main_thread_waits():
+def is_main_thread_waiting():
     frame = sys._current_frames()[threading.main_thread().ident]
     while frame is not None:
         if frame.f_code is futures_wait.__code__:
@@ -113,32 +113,32 @@ def main_thread_waits():
     return False
 
 
-def test_ctrl_c_stops_what_runs_starts_nothing_more_and_raises_interrupted():
-    cancel, begun, noticed, broken = Cancel(), [], [], []
-    cancel.break_with(lambda: broken.append(True))
+def test_ctrl_c_cancels_running_and_pending_work_and_raises_interrupted():
+    cancel, begun, noticed, broken = CancelFlag(), [], [], []
+    cancel.add_cancel_callback(lambda: broken.append(True))
 
     def work(item):
         begun.append(item)
-        deadline = time.monotonic() + SOON
-        while not main_thread_waits() and time.monotonic() < deadline:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not is_main_thread_waiting() and time.monotonic() < deadline:
             pass
         os.kill(os.getpid(), signal.SIGINT)
         try:
-            cancel.pause(SOON)
+            cancel.pause(TIMEOUT_SECONDS)
         except Interrupted:
             noticed.append(item)
             raise
 
     before = time.monotonic()
     with pytest.raises(Interrupted) as caught:
-        each(range(50), work, cancel=cancel, width=1)
-    assert time.monotonic() - before < SOON / 2
+        run_parallel(range(50), work, cancel=cancel, width=1)
+    assert time.monotonic() - before < TIMEOUT_SECONDS / 2
     assert (begun, noticed, broken) == ([0], [0], [True])
     assert (str(caught.value), caught.value.exit_code) == ("interrupted", 130)
 
 
 def test_cancellation_can_be_lifted_for_tidying_up():
-    cancel = Cancel()
+    cancel = CancelFlag()
     cancel.check()
     assert cancel.lift() is False
     cancel.set()
@@ -148,6 +148,6 @@ def test_cancellation_can_be_lifted_for_tidying_up():
     cancel.check()
 
 
-def test_only_large_fleets_take_turns_and_no_more_than_sixteen():
-    assert {turns_among(hosts) for hosts in range(1, 26)} == {1}
-    assert max(turns_among(hosts) for hosts in range(1, 513)) == 16
+def test_turn_count_is_1_up_to_25_hosts_and_never_exceeds_16():
+    assert {count_probe_rounds(hosts) for hosts in range(1, 26)} == {1}
+    assert max(count_probe_rounds(hosts) for hosts in range(1, 513)) == 16

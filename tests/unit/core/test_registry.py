@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.lab import minimal_backend
 
-from overweave.cli.fleet import fleet
+from overweave.cli.execution.fleet import load_fleet
 from overweave.core import registry
 from overweave.core.errors import InventoryError, UsageError
 from overweave.inventory.load import parse_fleet
@@ -20,24 +20,24 @@ def installed(tmp_path, monkeypatch):
     points = "minimal = tests.lab.minimal_backend:BACKEND\nswarm = nowhere:BACKEND\n"
     (package / "entry_points.txt").write_text(f"[overweave.backends]\n{points}")
     monkeypatch.syspath_prepend(tmp_path)
-    registry.installed.cache_clear()
+    registry.list_installed_backends.cache_clear()
     yield
-    registry.installed.cache_clear()
+    registry.list_installed_backends.cache_clear()
 
 
-def test_a_name_of_a_folder_needs_no_scan_of_entry_points(installed):
-    assert registry.find("swarm") == "overweave.backends.swarm.backend:BACKEND"
-    assert registry.installed.cache_info().misses == 0
+def test_builtin_backend_lookup_skips_entry_point_scan(installed):
+    assert registry.find_backend_path("swarm") == "overweave.backends.swarm.backend:BACKEND"
+    assert registry.list_installed_backends.cache_info().misses == 0
 
 
-def test_the_inventory_and_the_option_take_a_backend_of_another_package(installed):
+def test_inventory_and_option_accept_plugin_backend(installed):
     assert backend_of(parse_fleet("{backend: minimal, hosts: [a]}")) is minimal_backend.BACKEND
-    assert fleet(["a"], may_be_lab=False, backend="minimal").backend == "minimal"
+    assert load_fleet(["a"], may_be_lab=False, backend="minimal").backend == "minimal"
 
 
 @pytest.mark.parametrize("name", ["other", "cluster_store", "../cli"])
-def test_an_unknown_name_is_refused_with_all_that_are_installed(installed, name):
+def test_unknown_backend_error_lists_installed_backends(installed, name):
     with pytest.raises(InventoryError, match=f"should be 'auto', .* or 'minimal', not '{name}'"):
         parse_fleet(f"{{backend: {name}, hosts: [a]}}")
     with pytest.raises(UsageError, match=r"take auto, consul, etcd, .*swarm or minimal"):
-        fleet(["a"], may_be_lab=False, backend=name)
+        load_fleet(["a"], may_be_lab=False, backend=name)

@@ -1,4 +1,4 @@
-"""Errors in finalizers are told, except where the stack has ended."""
+"""Tests that errors in finalizers are reported, unless the stack was already exhausted."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ def test_with_a_broken_finalizer():
 """
 
 
-def test_only_a_finalizer_that_had_room_is_told(tmp_path):
+def test_finalizer_error_is_reported_unless_stack_was_exhausted(tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_it.py").write_text(TESTS)
-    ran = subprocess.run(
+    process = subprocess.run(
         (sys.executable, "-m", "pytest", "-q"),
         cwd=tmp_path,
         capture_output=True,
         text=True,
         env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
     )
-    assert "2 passed, 1 warning" in ran.stdout, ran.stdout
-    assert "Endless.__del__" in ran.stdout
+    assert "2 passed, 1 warning" in process.stdout, process.stdout
+    assert "Endless.__del__" in process.stdout

@@ -13,7 +13,7 @@ import sys
 sys.path.insert(0, {str(ROOT)!r})
 pytest_plugins = ["tests.harness.second_try"]
 """
-HEAD = """\
+TEST_FILE_PRELUDE = """\
 import os, pathlib, time
 import pytest
 from overweave.lab.waiting import wait_for
@@ -34,22 +34,23 @@ def left_behind():
     time_out(first("behind"))
 
 """
-SETTINGS = "[pytest]\nmarkers =\n    lab: on hosts\n    long: long\naddopts = -ra -m 'not long'\n"
-GOOD = "def test_good(): pass\n"
-UNLUCKY = "@lab\ndef test_unlucky(): time_out(first('one'))\n"
+PYTEST_INI = "[pytest]\nmarkers =\n    lab: on hosts\n    long: long\naddopts = -ra -m 'not long'\n"
+PASSING_TEST = "def test_good(): pass\n"
+FLAKY_TEST = "@lab\ndef test_unlucky(): time_out(first('one'))\n"
 
 
-def run(folder, files, *words, workers=0):
-    """Exit code, the tests that are listed as flaky, the last line without its seconds, and all of it."""
+def run_pytest_with_retry(folder, files, *words, workers=0):
+    """Run pytest, and return the exit code, the flaky tests, the summary without its duration, and all
+    output."""
     folder.mkdir(exist_ok=True)
     (folder / "conftest.py").write_text(CONFTEST)
-    (folder / "pytest.ini").write_text(SETTINGS)
+    (folder / "pytest.ini").write_text(PYTEST_INI)
     for name, text in files.items():
         (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).write_text(HEAD + text)
+        (folder / name).write_text(TEST_FILE_PRELUDE + text)
     distributed = ("-p", "xdist.plugin", "-n", str(workers), "--dist", "loadfile") if workers else ()
     words = ("-p", "no:cacheprovider", "--second-try", *distributed, *words)
-    ran = subprocess.run(
+    process = subprocess.run(
         (sys.executable, "-m", "pytest", *words),
         cwd=folder,
         stdout=subprocess.PIPE,
@@ -57,57 +58,59 @@ def run(folder, files, *words, workers=0):
         text=True,
         env={"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
     )
-    lines = ran.stdout.splitlines()
+    lines = process.stdout.splitlines()
     flaky = [line.removeprefix("flaky: ") for line in lines if line.startswith("flaky: ")]
-    return ran.returncode, flaky, lines[-1].strip("= ").partition(" in ")[0], ran.stdout
+    return process.returncode, flaky, lines[-1].strip("= ").partition(" in ")[0], process.stdout
 
 
-def test_what_passes_alone_is_listed_and_counted_as_passed(tmp_path):
+def test_timeout_passing_on_retry_is_listed_flaky_and_counted_as_passed(tmp_path):
     files = {
-        "test_one.py": GOOD + UNLUCKY,
+        "test_one.py": PASSING_TEST + FLAKY_TEST,
         "test_behind.py": "@lab\ndef test_behind(left_behind): pass\n",
     }
-    status, flaky, count, said = run(tmp_path, files)
-    assert (status, count) == (0, "3 passed"), said
+    status, flaky, count, output = run_pytest_with_retry(tmp_path, files)
+    assert (status, count) == (0, "3 passed"), output
     expected = ["test_behind.py::test_behind", "test_one.py::test_unlucky"]
-    assert sorted(flaky) == expected, said
+    assert sorted(flaky) == expected, output
     assert "bad luck" in (tmp_path / "build/flaky.txt").read_text()
-    status, flaky, count, said = run(tmp_path, files)
-    assert (status, flaky, count) == (0, [], "3 passed"), said
+    status, flaky, count, output = run_pytest_with_retry(tmp_path, files)
+    assert (status, flaky, count) == (0, [], "3 passed"), output
     assert not (tmp_path / "build/flaky.txt").exists()
 
 
-def test_other_failures_stay(tmp_path):
-    """One that fails again, one that needs no hosts, and one that kills its worker; another runs it then."""
+def test_repeated_timeout_non_lab_timeout_and_worker_crash_stay_failures(tmp_path):
+    """The test that kills its worker is then run again by another worker."""
     files = {
-        "test_one.py": GOOD + UNLUCKY + "@lab\ndef test_bad(): time_out(True)\n",
+        "test_one.py": PASSING_TEST + FLAKY_TEST + "@lab\ndef test_bad(): time_out(True)\n",
         "test_two.py": "def test_needs_no_hosts(): time_out(first('two'))\n",
         "test_three.py": "@lab\ndef test_kills(): assert not first('three') or os._exit(3)\n",
     }
-    status, flaky, count, said = run(tmp_path, files, workers=2)
-    assert (status, flaky, count) == (1, ["test_one.py::test_unlucky"], "3 failed, 3 passed"), said
+    status, flaky, count, output = run_pytest_with_retry(tmp_path, files, workers=2)
+    assert (status, flaky, count) == (1, ["test_one.py::test_unlucky"], "3 failed, 3 passed"), output
 
 
-def test_wrong_result_gets_no_second_try(tmp_path):
-    status, flaky, count, said = run(
+def test_assertion_failure_is_not_retried(tmp_path):
+    status, flaky, count, output = run_pytest_with_retry(
         tmp_path, {"test_it.py": "@lab\ndef test_it(): assert not first('it')\n"}
     )
-    assert (status, flaky, count) == (1, [], "1 failed"), said
+    assert (status, flaky, count) == (1, [], "1 failed"), output
 
 
-def test_more_than_a_handful_is_no_bad_luck(tmp_path):
+def test_more_than_five_timeouts_are_not_retried(tmp_path):
     many = "@lab\n@pytest.mark.parametrize('n', range(6))\ndef test_it(n): time_out(first(str(n)))\n"
-    status, flaky, count, said = run(tmp_path, {"test_it.py": many})
+    status, flaky, count, output = run_pytest_with_retry(tmp_path, {"test_it.py": many})
     assert (status, flaky, count) == (1, [], "6 failed")
-    assert "none: 6 timed out, and 5 at most get one" in said
+    assert "none: 6 timed out, and 5 at most get one" in output
 
 
-def test_a_run_that_stops_early_has_not_passed(tmp_path):
-    status, flaky, count, said = run(tmp_path, {"test_it.py": UNLUCKY + GOOD}, "-x")
-    assert (status, flaky, count) == (1, [], "1 failed"), said
+def test_run_stopped_by_exitfirst_stays_failed(tmp_path):
+    status, flaky, count, output = run_pytest_with_retry(
+        tmp_path, {"test_it.py": FLAKY_TEST + PASSING_TEST}, "-x"
+    )
+    assert (status, flaky, count) == (1, [], "1 failed"), output
 
 
-def test_ctrl_c_ends_the_second_try_which_cleans_up(tmp_path):
+def test_ctrl_c_aborts_retry_and_runs_teardown(tmp_path):
     text = """\
 @pytest.fixture
 def hosts():
@@ -122,6 +125,6 @@ def test_it(hosts):
         time.sleep(500)
     time_out(True)
 """
-    status, flaky, count, said = run(tmp_path, {"test_it.py": text})
-    assert (status, flaky, count) == (2, [], "1 failed"), said
+    status, flaky, count, output = run_pytest_with_retry(tmp_path, {"test_it.py": text})
+    assert (status, flaky, count) == (2, [], "1 failed"), output
     assert (tmp_path / "cleaned").exists()

@@ -16,7 +16,8 @@ TESTS = "import pytest\ndef test_logic(): pass\n@pytest.mark.lab\ndef test_hosts
 
 @pytest.fixture
 def run_pytest(tmp_path):
-    """On three files, and with an empty PATH, so that no lab can run, not even for root."""
+    """A function that runs pytest on three files, with an empty PATH so that not even root can start a
+    lab."""
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  unit\n  lab\n")
     for name in "abc":
@@ -30,10 +31,10 @@ def run_pytest(tmp_path):
     return run
 
 
-def test_run_ends_with_the_tiers_that_did_not_run(run_pytest):
-    ran = run_pytest()
-    unit, kernel, lab, _, total = ran.stdout.splitlines()[-5:]
-    assert (ran.returncode, kernel) == (0, "kernel: not selected")
+def test_summary_lists_tiers_that_did_not_run(run_pytest):
+    process = run_pytest()
+    unit, kernel, lab, _, total = process.stdout.splitlines()[-5:]
+    assert (process.returncode, kernel) == (0, "kernel: not selected")
     assert unit.startswith("unit: 3 run")
     assert lab.startswith("lab: 3 NOT RUN, because this machine lacks ")
     assert total.startswith("3 passed, 3 skipped")
@@ -41,11 +42,11 @@ def test_run_ends_with_the_tiers_that_did_not_run(run_pytest):
 
 @pytest.mark.parametrize("words", [(), ("--install",)])
 def test_missing_lab_fails_in_ci(run_pytest, words):
-    ran = run_pytest(*words, OVERWEAVE_REQUIRE_ALL="1")
-    assert (ran.returncode, "this machine lacks" in ran.stdout) == (1, True)
+    process = run_pytest(*words, OVERWEAVE_REQUIRE_ALL="1")
+    assert (process.returncode, "this machine lacks" in process.stdout) == (1, True)
 
 
-def test_shards_together_have_each_test_once(run_pytest):
+def test_shards_cover_each_test_exactly_once(run_pytest):
     listed = [run_pytest("--collect-only", "--shard", shard).stdout for shard in ("1/2", "2/2")]
     tests = [line for text in listed for line in text.splitlines() if "::" in line]
     assert sorted(tests) == [f"test_{name}.py::test_{test}" for name in "abc" for test in ("hosts", "logic")]

@@ -3,41 +3,41 @@
 from __future__ import annotations
 
 import pytest
-from tests.unit.sessions import Fleet
+from tests.unit.sessions import FakeSessionFleet
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 from overweave.core.errors import EngineSilent, FleetError
-from overweave.hosts.destroy import ON_ITS_OWN, gather_overlay
+from overweave.hosts.destroy import DETACH_STORE_COMMAND, gather_teardown_facts
 
-HANGS = "reading the engine's state: the engine hangs: it accepted the call, but does not answer"
+HANG_MESSAGE = "reading the engine's state: the engine hangs: it accepted the call, but does not answer"
 
 
-def test_engines_that_wait_for_their_store_can_go_on_without_it():
+def test_destroy_explains_how_to_unblock_engines_waiting_for_store():
     """Otherwise an overlay whose store is gone could not be removed."""
-    session = Fleet(3).session()
+    session = FakeSessionFleet(3).session()
 
     def hang():
-        raise EngineSilent(HANGS)
+        raise EngineSilent(HANG_MESSAGE)
 
     for name, host in session.hosts.items():
 
         def ask(*queries, name=name, ask=host.ask):
             if queries[0].words[0] == "grep":
-                return (Result(queries[0], 1 if name == "host3" else 0, "", ""),)
+                return (CommandResult(queries[0], 1 if name == "host3" else 0, "", ""),)
             return ask(*queries)
 
         host.ask, host.engine.info = ask, hang
     with pytest.raises(FleetError) as caught:
-        gather_overlay(session)
+        gather_teardown_facts(session)
     advice = (
         "it waits for its store: start that, or let the engine continue without it: "
-        f"`{ON_ITS_OWN}` there. Then run `fab destroy-overlay` again"
+        f"`{DETACH_STORE_COMMAND}` there. Then run `fab destroy-overlay` again"
     )
     assert str(caught.value).splitlines() == [
-        f"host1: {HANGS}",
+        f"host1: {HANG_MESSAGE}",
         f"  -> {advice}",
-        f"host2: {HANGS}",
+        f"host2: {HANG_MESSAGE}",
         f"  -> {advice}",
-        f"host3: {HANGS}",
+        f"host3: {HANG_MESSAGE}",
         f"  -> {EngineSilent.usual_hint}",
     ]

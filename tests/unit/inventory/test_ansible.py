@@ -1,4 +1,4 @@
-"""Ansible's lists, in all the forms that it and scripts for it print."""
+"""Tests of reading Ansible inventories, in all forms that Ansible and dynamic inventory scripts print."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ import pytest
 
 from overweave.core.errors import UsageError
 from overweave.core.model import Access, Host
-from overweave.inventory.load import load_fleet, parse_fleet, read_text
+from overweave.inventory.load import load_fleet, load_piped_inventory, parse_fleet
 
 HOME = Path.home()
 
 
-def listed(hostvars, **groups):
+def make_ansible_json(hostvars, **groups):
     return json.dumps({"_meta": {"hostvars": hostvars}, **(groups or {"all": {"hosts": [*hostvars]}})})
 
 
-def host(**variables):
-    """What is read of one host."""
-    (found,) = parse_fleet(listed({"web1": variables})).hosts
+def parse_ansible_host(**variables):
+    """Return the host that is parsed from these Ansible variables."""
+    (found,) = parse_fleet(make_ansible_json({"web1": variables})).hosts
     return found
 
 
@@ -41,7 +41,7 @@ def test_variables_and_groups_become_hosts():
         "overweave_store": {"hosts": ["web1"]},
         "web": {"hosts": ["web1", "web2"]},
     }
-    assert parse_fleet(listed(hostvars, **groups)).hosts == (
+    assert parse_fleet(make_ansible_json(hostvars, **groups)).hosts == (
         Host("web1", Access("10.0.0.11", "ops", 2222), store=True, zone="1"),
         Host("web2", Access("10.0.0.12", key=HOME / ".ssh/web")),
         Host("db1", Access("db1")),
@@ -70,36 +70,36 @@ def test_variables_and_groups_become_hosts():
         ({"ansible_ssh_args": "-C -o ControlMaster=auto -o StrictHostKeyChecking=no"}, Access("web1")),
     ],
 )
-def test_each_way_to_say_how_a_host_is_reached(variables, access):
-    assert host(**variables).access == access
+def test_ansible_connection_variables_map_to_ssh_access(variables, access):
+    assert parse_ansible_host(**variables).access == access
 
 
-def test_yes_may_be_text():
-    assert host(overweave_store="true", overweave_manager="False").store is True
+def test_boolean_variable_accepts_string():
+    assert parse_ansible_host(overweave_store="true", overweave_manager="False").store is True
 
 
-def test_groups_may_be_in_one_another_and_one_named_overweave_chooses():
+def test_nested_groups_are_flattened_and_overweave_group_selects_hosts():
     groups = {
         "all": {"children": ["a", "other"]},
         "a": {"children": ["b"], "hosts": ["one"]},
         "b": {"children": ["a"], "hosts": ["two", "one"]},
         "other": {"hosts": ["three"]},
     }
-    assert parse_fleet(listed({}, **groups)).names == ("one", "two", "three")
+    assert parse_fleet(make_ansible_json({}, **groups)).names == ("one", "two", "three")
     chosen = {"overweave": {"children": ["other"]}, "overweave_manager": {"hosts": ["three", "one"]}}
-    (only,) = parse_fleet(listed({}, **groups, **chosen)).hosts
+    (only,) = parse_fleet(make_ansible_json({}, **groups, **chosen)).hosts
     assert (only.name, only.manager) == ("three", True)
 
 
-def test_variables_of_a_group_are_its_hosts_and_the_nearest_group_wins():
-    """As with `--export`, and from scripts."""
+def test_hosts_inherit_variables_from_nearest_group():
+    """Group variables appear in the output of `--export` and of inventory scripts."""
     groups = {
         "all": {"children": ["web", "eu"], "vars": {"ansible_user": "all", "ansible_port": 1}},
         "web": {"children": ["front"], "vars": {"ansible_user": "web", "ansible_port": 2}},
         "front": {"hosts": ["a", "b"], "vars": {"ansible_user": "front"}},
         "eu": {"hosts": ["c"]},
     }
-    found = parse_fleet(listed({"b": {"ansible_user": "own"}}, **groups)).hosts
+    found = parse_fleet(make_ansible_json({"b": {"ansible_user": "own"}}, **groups)).hosts
     assert [(h.name, h.access.user, h.access.port) for h in found] == [
         ("a", "front", 2),
         ("b", "own", 2),
@@ -107,7 +107,7 @@ def test_variables_of_a_group_are_its_hosts_and_the_nearest_group_wins():
     ]
 
 
-def test_a_script_may_print_plain_lists():
+def test_group_may_be_plain_host_list():
     assert parse_fleet(
         '{"web": ["a", "b"], "db": {"hosts": ["c"], "vars": {"ansible_user": "ops"}}}'
     ).names == (
@@ -117,42 +117,46 @@ def test_a_script_may_print_plain_lists():
     )
 
 
-def test_groups_can_be_chosen():
-    text = listed({}, all={"children": ["web", "db"]}, web={"hosts": ["a", "b"]}, db={"hosts": ["c"]})
-    read = read_text(text.encode())
+def test_hosts_can_be_selected_by_group():
+    text = make_ansible_json(
+        {}, all={"children": ["web", "db"]}, web={"hosts": ["a", "b"]}, db={"hosts": ["c"]}
+    )
+    read = load_piped_inventory(text.encode())
     assert read.choose(["web"]).names == ("a", "b")
     assert read.choose(["db", "web", "a"]).names == ("c", "a", "b")
     assert {h.access.user for h in read.choose(["ops@all"]).hosts} == {"ops"}
 
 
-def test_only_hosts_that_are_chosen_are_judged():
+def test_only_selected_hosts_are_validated():
     hostvars = {
         "localhost": {"ansible_connection": "local"},
         "win1": {"ansible_connection": "winrm"},
         "web1": {},
         "web2": {"ansible_host": "{{ it }}"},
     }
-    read = read_text(listed(hostvars).encode())
+    read = load_piped_inventory(make_ansible_json(hostvars).encode())
     assert read.choose(["web1"]).names == ("web1",)
-    for name, said in {
+    for name, message in {
         "localhost": "hosts.localhost.ansible_connection: is 'local', and hosts are reached by ssh",
         "win1": "hosts.win1.ansible_connection: is 'winrm', and hosts are reached by ssh",
         "web2": "hosts.web2.ansible_host: is a template, which ansible-inventory leaves as it is",
     }.items():
         with pytest.raises(UsageError) as caught:
             read.choose([name])
-        assert str(caught.value).startswith(said)
+        assert str(caught.value).startswith(message)
     with pytest.raises(UsageError, match="win1"):
         read.choose([])
     del hostvars["win1"], hostvars["web2"]
-    assert parse_fleet(listed(hostvars)).names == ("web1",), "the machine that Ansible runs on is in no fleet"
+    assert parse_fleet(make_ansible_json(hostvars)).names == ("web1",), (
+        "the machine that Ansible runs on is in no fleet"
+    )
 
 
-def test_a_group_that_is_in_many_others_is_visited_once():
-    """Each was looked at as often as there are ways to it, which doubled with each level."""
+def test_group_with_many_parents_is_visited_once():
+    """Visiting a group once per path would double the time with each level."""
     groups = {f"{side}{n}": {"children": [f"a{n + 1}", f"b{n + 1}"]} for n in range(60) for side in "ab"}
     found = parse_fleet(
-        listed({}, all={"children": ["a0"]}, **groups, b60={"hosts": ["x"]}, a60={"hosts": ["y"]})
+        make_ansible_json({}, all={"children": ["a0"]}, **groups, b60={"hosts": ["x"]}, a60={"hosts": ["y"]})
     )
     assert found.names == ("y", "x")
 
@@ -169,7 +173,7 @@ def test_a_group_that_is_in_many_others_is_visited_once():
         ("hosts.yml", "plugin: community.general.proxmox\nurl: https://pve.example.org\n"),
     ],
 )
-def test_a_file_for_ansible_is_read_by_ansible(name, text, tmp_path, monkeypatch):
+def test_native_ansible_file_is_read_through_ansible_inventory(name, text, tmp_path, monkeypatch):
     file, programs = tmp_path / name, tmp_path / "bin"
     file.write_text(text)
     programs.mkdir()
@@ -182,10 +186,10 @@ def test_a_file_for_ansible_is_read_by_ansible(name, text, tmp_path, monkeypatch
         "fab show-inventory --inventory -"
     )
     with pytest.raises(UsageError, match="standard input: is an inventory for Ansible"):
-        read_text(text.encode())
+        load_piped_inventory(text.encode())
     program = programs / "ansible-inventory"
-    said = listed({"web1": {"ansible_host": "192.0.2.11"}})
-    program.write_text(f"#!/bin/sh\n[ \"$*\" = '-i {file} --list' ] && echo '{said}'\n")
+    output = make_ansible_json({"web1": {"ansible_host": "192.0.2.11"}})
+    program.write_text(f"#!/bin/sh\n[ \"$*\" = '-i {file} --list' ] && echo '{output}'\n")
     program.chmod(0o755)
     assert load_fleet(file).hosts == (Host("web1", Access("192.0.2.11")),)
     program.write_text("#!/bin/sh\necho 'ERROR! it is broken' >&2\nexit 1\n")
@@ -206,16 +210,16 @@ def test_a_file_for_ansible_is_read_by_ansible(name, text, tmp_path, monkeypatch
         ),
     ],
 )
-def test_what_ansible_understands_in_another_way_than_its_author_is_told(variables, said):
+def test_inline_comment_and_miscased_variable_are_refused(variables, said):
     with pytest.raises(UsageError) as caught:
-        host(**variables)
+        parse_ansible_host(**variables)
     assert str(caught.value).startswith(said)
-    assert host(ansible_host="a", ANSIBLE_HOST="b", Team="web").access.address == "a"
+    assert parse_ansible_host(ansible_host="a", ANSIBLE_HOST="b", Team="web").access.address == "a"
 
 
 @pytest.fixture
 def answer(tmp_path, monkeypatch):
-    """A program `ansible-inventory` that does what its argument says."""
+    """A function that installs a fake `ansible-inventory` which runs the given shell script."""
 
     def write(script):
         program = tmp_path / "ansible-inventory"
@@ -245,7 +249,7 @@ def answer(tmp_path, monkeypatch):
         ),
     ],
 )
-def test_ansible_gets_no_file_of_which_it_would_make_odd_hosts(saved, said, answer, tmp_path):
+def test_ansible_file_with_bom_or_code_fence_is_refused(saved, said, answer, tmp_path):
     answer('echo \'{"all": ["odd"]}\'')
     file = tmp_path / "hosts.ini"
     file.write_bytes(saved)
@@ -255,7 +259,7 @@ def test_ansible_gets_no_file_of_which_it_would_make_odd_hosts(saved, said, answ
 
 
 @pytest.mark.parametrize("name", ["C", "C.UTF-8"])
-def test_ansible_gets_the_settings_without_which_it_reads_nothing(name, answer, tmp_path, monkeypatch):
+def test_ansible_inventory_gets_utf8_locale_and_parser_settings(name, answer, tmp_path, monkeypatch):
     before = locale.setlocale(locale.LC_CTYPE)
     monkeypatch.setenv("LC_ALL", name)
     answer(
@@ -279,7 +283,7 @@ def test_ansible_gets_the_settings_without_which_it_reads_nothing(name, answer, 
         "[WARNING]:  * Failed to parse /x/hosts with ini plugin: No closing quotation\nERROR! No inventory",
     ],
 )
-def test_the_reason_of_ansible_is_told_not_its_consequence(said, answer, tmp_path):
+def test_ansible_parse_error_reports_root_cause(said, answer, tmp_path):
     answer(f"cat >&2 <<'E'\n{said}\nE\nexit 1")
     file = tmp_path / "hosts"
     file.write_text("[web]\nweb1 a='b\n")

@@ -4,26 +4,29 @@ import json
 
 import pytest
 
-from overweave.agent.routed_bgp import Bgp, Router, Uplink
-from overweave.agent.routed_config import Config, Member, parse_config
+from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink
+from overweave.agent.model.routed_config import RoutedConfig, RoutedMember, parse_routed_config
 from overweave.core.errors import InventoryError
 from overweave.inventory.load import parse_fleet
 
 ROUTER = "{address: 10.0.0.1, as: 65000}"
-CONFIG = Config("n", "10.211.0.0/16", "", 24, "vxlan", 8472, 1450, 1, (Member(0, "a", "10.0.0.2"),))
+CONFIG = RoutedConfig(
+    "n", "10.211.0.0/16", "", 24, "vxlan", 8472, 1450, 1, (RoutedMember(0, "a", "10.0.0.2"),)
+)
 
 
-def fleet(asn=65001, routers=ROUTER, admit="10.20.0.0/16", more=""):
+def parse_bgp_fleet(asn=65001, routers=ROUTER, admit="10.20.0.0/16", more=""):
     return parse_fleet(f"hosts: [web1]\nbgp: {{as: {asn}, routers: [{routers}], admit: {admit}{more}}}\n")
 
 
-def test_overlapping_networks_are_merged_because_nftables_refuses_them():
-    found = fleet(admit="[10.20.1.0/24, 10.20.0.0/16, 192.0.2.7]").bgp
-    assert found == Bgp(65001, (Router("10.0.0.1", 65000),), ("10.20.0.0/16", "192.0.2.7/32"))
+def test_overlapping_admitted_networks_are_merged():
+    """nftables refuses overlapping networks."""
+    found = parse_bgp_fleet(admit="[10.20.1.0/24, 10.20.0.0/16, 192.0.2.7]").bgp
+    assert found == BgpConfig(65001, (Router("10.0.0.1", 65000),), ("10.20.0.0/16", "192.0.2.7/32"))
 
 
-@pytest.mark.parametrize(("text", "wanted"), [("", None), ("bgp:", None), ("bgp: false", Bgp())])
-def test_only_false_removes_it(text, wanted):
+@pytest.mark.parametrize(("text", "wanted"), [("", None), ("bgp:", None), ("bgp: false", BgpConfig())])
+def test_only_explicit_false_disables_bgp(text, wanted):
     assert parse_fleet(f"hosts: [web1]\n{text}\n").bgp == wanted
 
 
@@ -43,29 +46,30 @@ def test_only_false_removes_it(text, wanted):
         ({"more": ", password_file: /nonexistent/file"}, "No such file"),
     ],
 )
-def test_a_mistake_is_refused(given, words):
+def test_invalid_bgp_settings_are_refused(given, words):
     with pytest.raises(InventoryError, match=words):
-        fleet(**given)
+        parse_bgp_fleet(**given)
 
 
 @pytest.mark.parametrize("text", ["", 'quo"te', "two\nlines", "x" * 81, "ümlaut"])
-def test_a_password_that_bird_or_the_kernel_cannot_take_is_refused_and_not_shown(tmp_path, text):
+def test_unusable_bgp_password_is_refused_without_being_shown(tmp_path, text):
+    """BIRD or the kernel would not accept these passwords."""
     (file := tmp_path / "secret").write_text(text)
     with pytest.raises(InventoryError, match="no usable password") as caught:
-        fleet(more=f", password_file: {file}")
+        parse_bgp_fleet(more=f", password_file: {file}")
     assert not text or text not in str(caught.value)
 
 
-def test_settings_of_earlier_versions_have_no_bgp():
+def test_legacy_host_config_without_bgp_key_still_parses():
     raw = json.loads(CONFIG.text())
     del raw["bgp"]
-    assert parse_config(json.dumps(raw)) == CONFIG
+    assert parse_routed_config(json.dumps(raw)) == CONFIG
 
 
-def test_settings_with_text_that_would_be_syntax_in_a_packet_filter_are_damaged():
-    bgp = fleet().bgp._replace(uplinks=(Uplink(0, ("eth0",), ("10.20.0.5",)),))
+def test_host_config_with_packet_filter_injection_is_rejected():
+    bgp = parse_bgp_fleet().bgp._replace(uplinks=(Uplink(0, ("eth0",), ("10.20.0.5",)),))
     text = CONFIG._replace(bgp=bgp).text()
-    assert parse_config(text).bgp == bgp
+    assert parse_routed_config(text).bgp == bgp
     for word in ("eth0", "10.20.0.5", "10.20.0.0/16", "10.0.0.1"):
         with pytest.raises(ValueError, match=r"."):
-            parse_config(text.replace(word, f"{word} }} accept"))
+            parse_routed_config(text.replace(word, f"{word} }} accept"))

@@ -2,26 +2,26 @@
 
 import pytest
 
-from overweave.agent.records import Accept, Target
+from overweave.agent.model.records import Accept, Target
 from overweave.core.errors import InventoryError
 from overweave.core.model import Check
 from overweave.inventory.load import parse_fleet
 
 
-def check(text):
+def parse_check_section(text):
     return parse_fleet(f"hosts: {{a: , b: }}\ncheck:\n  {text}\n").check
 
 
-def test_targets_and_rules_are_read():
-    assert check("") == Check()
-    assert check("egress: DB.example.com:5432").egress == (Target("db.example.com", 5432),)
-    assert check("egress: [10.0.0.1, 10.0.0.1:22, 10.0.0.1]").egress == (
+def test_egress_targets_and_accept_rules_are_parsed():
+    assert parse_check_section("") == Check()
+    assert parse_check_section("egress: DB.example.com:5432").egress == (Target("db.example.com", 5432),)
+    assert parse_check_section("egress: [10.0.0.1, 10.0.0.1:22, 10.0.0.1]").egress == (
         Target("10.0.0.1"),
         Target("10.0.0.1", 22),
     )
-    assert check("accept: [{finding: Egress, hosts: a, containers: [007, 'vpn-*'], reason: no}]").accept == (
-        Accept("egress", ("a",), ("007", "vpn-*"), "no"),
-    )
+    assert parse_check_section(
+        "accept: [{finding: Egress, hosts: a, containers: [007, 'vpn-*'], reason: no}]"
+    ).accept == (Accept("egress", ("a",), ("007", "vpn-*"), "no"),)
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_targets_and_rules_are_read():
         ("accept: [{finding: egress, hosts: []}]", "check.accept.0.hosts: is empty"),
     ],
 )
-def test_a_mistake_is_refused_with_its_place(text, message):
+def test_invalid_check_settings_are_refused(text, message):
     with pytest.raises(InventoryError) as refused:
-        check(text)
+        parse_check_section(text)
     assert message in str(refused.value)

@@ -1,4 +1,4 @@
-"""Text to `Fleet`: what is read, what is refused, and in which words."""
+"""Tests of parsing inventory text into a `Fleet`, and of the error messages for invalid input."""
 
 from __future__ import annotations
 
@@ -12,38 +12,38 @@ import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from overweave.agent.records import Accept
-from overweave.core.declared_networks import Joining, Subnet, WantedNetwork
+from overweave.agent.model.records import Accept
+from overweave.core.declared_networks import Subnet, WantedAttachment, WantedNetwork
 from overweave.core.errors import InventoryError, UsageError
 from overweave.core.model import (
     Access,
-    Archive,
+    BackupSchedule,
     Check,
     Fleet,
     Host,
+    ImageArchive,
     Images,
     Monitor,
     Network,
-    Routed,
-    Schedule,
+    RoutedSettings,
     Store,
     Swarm,
     Tunnel,
 )
 from overweave.inventory.hosts_option import choose_hosts, parse_host
 from overweave.inventory.load import load_fleet, parse_fleet
-from overweave.inventory.yaml_text import Lines, lines_of
+from overweave.inventory.yaml_text import LineRange, find_host_lines
 
 EXAMPLE = Path(__file__).parents[3] / "inventory" / "example.yml"
-SEE = "\n  -> see `fab inventory-example`"
+DEFAULT_HINT = "\n  -> see `fab inventory-example`"
 
 
-def whole(said):
-    """With the next step that is everybody's, where a message has none of its own."""
-    return said if "\n  -> " in said else said + SEE
+def add_default_hint(message):
+    """Append the default hint to a message that has no hint."""
+    return message if "\n  -> " in message else message + DEFAULT_HINT
 
 
-def test_the_example_inventory_says_what_its_comments_say():
+def test_example_inventory_parses_to_documented_fleet():
     key, known = Path("~/.ssh/id_ed25519").expanduser(), Path("~/.ssh/known_hosts").expanduser()
     assert load_fleet(EXAMPLE) == Fleet(
         hosts=(
@@ -60,7 +60,7 @@ def test_the_example_inventory_says_what_its_comments_say():
         monitor=Monitor(textfile="/var/lib/prometheus/node-exporter", decided=True),
         check=Check(accept=(Accept("egress.fleet", ("web1",), ("batch-*",), "they get no egress"),)),
         network=Network("overweave", IPv4Network("10.211.0.0/16"), 1500, {}, False),
-        routed=Routed("vxlan", 8472, 24),
+        routed=RoutedSettings("vxlan", 8472, 24),
         store=Store("consul", "hashicorp/consul:1.15.4", 8500, {"log_level": "warn"}, 3, decided=True),
         images=Images("busybox:1.36", {}),
         swarm=Swarm(3, 4789, IPv4Network("10.30.0.0/16"), False),
@@ -73,7 +73,7 @@ def test_the_example_inventory_says_what_its_comments_say():
                 (Subnet(IPv4Network("10.212.0.0/16"), IPv4Address("10.212.0.1")),),
                 mtu=1500,
                 labels={"team": "web"},
-                containers=(Joining("web1", "app", ("shop-app",), "10.212.0.10"),),
+                containers=(WantedAttachment("web1", "app", ("shop-app",), "10.212.0.10"),),
             ),
             WantedNetwork(
                 "lan",
@@ -106,17 +106,17 @@ def test_the_example_inventory_says_what_its_comments_say():
         ("", None),
     ],
 )
-def test_a_tunnel_is_asked_for_by_a_word_or_with_its_settings(underlay, tunnel):
+def test_underlay_accepts_keyword_or_tunnel_settings(underlay, tunnel):
     assert parse_fleet(f"{{hosts: {{a: , b: }}, underlay: {underlay}}}").tunnel == tunnel
 
 
-def test_what_is_not_given_has_its_default():
+def test_omitted_settings_get_defaults():
     fleet = parse_fleet("hosts: {a: , b: {address: 10.0.0.2}}")
     assert fleet == Fleet((Host("a", Access("a")), Host("b", Access("10.0.0.2"))))
     assert (fleet.store_host.name, fleet.names) == ("a", ("a", "b"))
 
 
-def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
+def test_relative_paths_resolve_against_inventory_folder(tmp_path):
     path = tmp_path / "fleet.yml"
     path.write_text(
         "ssh: {key: keys/id, known_hosts: /etc/known}\n"
@@ -132,8 +132,8 @@ def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
     assert {h.access.known_hosts for h in fleet.hosts} == {Path("/etc/known")}
     assert fleet.store_host.name == "b"
     assert fleet.images.archives == {
-        "x:1": Archive(tmp_path / "x.tar"),
-        "y:1": Archive(tmp_path / "y.tar", ("sh",), ("-c", "id")),
+        "x:1": ImageArchive(tmp_path / "x.tar"),
+        "y:1": ImageArchive(tmp_path / "y.tar", ("sh",), ("-c", "id")),
     }
     assert fleet.network.options == {"a": "1", "b": "2.5", "c": "x"}
 
@@ -142,8 +142,8 @@ def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
     ("text", "message"),
     [
         ("", "is empty\n  -> an inventory has at least `hosts:`; see `fab inventory-example`"),
-        ("[a, {b: }]", "an inventory is a mapping with the key 'hosts'" + SEE),
-        ("{}", "hosts: is missing" + SEE),
+        ("[a, {b: }]", "an inventory is a mapping with the key 'hosts'" + DEFAULT_HINT),
+        ("{}", "hosts: is missing" + DEFAULT_HINT),
         ("hosts: {}", "hosts: is empty"),
         ("hosts: [{a: }]", "hosts: must be a mapping, not [{'a': None}]"),
         ("hosts: [a, ops@a]", "hosts: 'a' is given twice"),
@@ -307,10 +307,10 @@ def test_relative_paths_start_at_the_folder_of_the_file(tmp_path):
         ),
     ],
 )
-def test_what_is_wrong_is_said_at_its_path(text, message):
+def test_invalid_inventory_error_names_location_and_problem(text, message):
     with pytest.raises(UsageError) as caught:
         parse_fleet(text)
-    assert str(caught.value) == whole(message)
+    assert str(caught.value) == add_default_hint(message)
     assert caught.value.exit_code == 2
 
 
@@ -324,22 +324,22 @@ def test_what_is_wrong_is_said_at_its_path(text, message):
         ("consul", "consul:next"),
     ],
 )
-def test_a_store_may_have_any_version_that_engines_can_use(backend, image):
+def test_supported_or_unversioned_store_images_are_accepted(backend, image):
     fleet = parse_fleet(f"{{hosts: {{a: }}, backend: {backend}, store: {{image: '{image}'}}}}")
     assert fleet.store.image == image
 
 
-def test_machines_of_two_sites_may_have_the_same_private_address():
+def test_same_address_behind_different_jump_hosts_is_accepted():
     fleet = parse_fleet("hosts: {a: {address: 10.0.0.1, jump: east}, b: {address: 10.0.0.1, jump: west}}")
     assert fleet.names == ("a", "b")
 
 
-def test_keys_that_hosts_share_can_be_merged():
+def test_yaml_merge_keys_share_host_settings():
     fleet = parse_fleet("hosts: {a: &both {user: ops, port: 2222}, b: {<<: *both, address: 10.0.0.2}}")
     assert fleet.host("b").access == Access("10.0.0.2", "ops", 2222)
 
 
-def test_errors_of_a_file_begin_with_its_path(tmp_path):
+def test_inventory_errors_start_with_file_path(tmp_path):
     path = tmp_path / "f.yml"
     with pytest.raises(InventoryError) as caught:
         load_fleet(path)
@@ -369,21 +369,21 @@ def test_errors_of_a_file_begin_with_its_path(tmp_path):
         ("ops@[fd00::2]", "fd00::2", "fd00::2", "ops", None),
     ],
 )
-def test_a_host_of_the_command_line(text, name, address, user, port):
+def test_host_argument_is_parsed_into_user_address_and_port(text, name, address, user, port):
     assert parse_host(text) == Host(name, Access(address, user, port))
 
 
 @pytest.mark.parametrize(
     "text", ["", "@", "a b", "a@b@c", "web1:", "web1:x", "a:1:2", "[::1", "web1:123456", "user@", "web1,web2"]
 )
-def test_what_is_no_host_is_refused(text):
+def test_malformed_host_argument_is_refused(text):
     with pytest.raises(UsageError) as caught:
         parse_host(text)
     assert str(caught.value) == f"'{text}' is not a host\n  -> write it as [user@]address[:port]"
 
 
 @pytest.mark.parametrize("port", ["0", "65536", "99999"])
-def test_a_port_that_does_not_exist_is_refused(port):
+def test_out_of_range_port_is_refused(port):
     with pytest.raises(UsageError) as caught:
         parse_host(f"web1:{port}")
     assert str(caught.value) == f"'web1:{port}': there is no port {port}\n  -> ports go from 1 to 65535"
@@ -423,7 +423,7 @@ def test_hosts_can_be_given_without_an_inventory():
     )
 
 
-def test_no_names_mean_the_whole_inventory():
+def test_empty_host_selection_uses_whole_inventory():
     assert choose_hosts([], INVENTORY) is INVENTORY
     with pytest.raises(UsageError) as caught:
         choose_hosts([], None)
@@ -435,13 +435,13 @@ def test_no_names_mean_the_whole_inventory():
 @pytest.mark.parametrize(
     ("names", "which"), [(["a", "a"], "a"), (["a", "10.0.0.1"], "a"), (["x", "root@x"], "x")]
 )
-def test_a_host_given_twice_is_refused(names, which):
+def test_host_given_twice_is_refused(names, which):
     with pytest.raises(UsageError) as caught:
         choose_hosts(names, INVENTORY)
     assert str(caught.value) == f"host given twice: {which}\n  -> name each host once"
 
 
-def test_one_address_with_two_ports_is_two_hosts():
+def test_same_address_with_different_ports_yields_two_hosts():
     assert choose_hosts(["x:1", "x:2"], None).names == ("x", "x")
 
 
@@ -508,10 +508,10 @@ INVENTORIES = st.fixed_dictionaries(
 )
 
 
-def test_backups_of_the_store_are_daily_unless_the_inventory_says_otherwise():
-    assert parse_fleet("hosts: {a: }").store.backup == Schedule("daily", 7, "/var/backups/overweave")
-    told = "hosts: {a: }\nstore: {backup: {every: 6h, keep: 14, folder: /srv/b-1}}"
-    assert parse_fleet(told).store.backup == Schedule("6h", 14, "/srv/b-1")
+def test_store_backup_defaults_to_daily_and_is_configurable():
+    assert parse_fleet("hosts: {a: }").store.backup == BackupSchedule("daily", 7, "/var/backups/overweave")
+    text = "hosts: {a: }\nstore: {backup: {every: 6h, keep: 14, folder: /srv/b-1}}"
+    assert parse_fleet(text).store.backup == BackupSchedule("6h", 14, "/srv/b-1")
     assert not parse_fleet("hosts: {a: }\nstore: {backup: {every: never}}").store.backup.on
 
 
@@ -537,33 +537,35 @@ def test_backups_of_the_store_are_daily_unless_the_inventory_says_otherwise():
         (
             "{folder: /a/../b}",
             "store.backup.folder: '/a/../b' is not a path such as /var/backups/overweave, "
-            f"without a / at its end{SEE}",
+            f"without a / at its end{DEFAULT_HINT}",
         ),
         (
             "{folder: '/a b'}",
             "store.backup.folder: '/a b' is not a path such as /var/backups/overweave, "
-            f"without a / at its end{SEE}",
+            f"without a / at its end{DEFAULT_HINT}",
         ),
         (
             "{folder: b}",
             "store.backup.folder: 'b' is not a path such as /var/backups/overweave, "
-            f"without a / at its end{SEE}",
+            f"without a / at its end{DEFAULT_HINT}",
         ),
         ("{keep: 0}", "store.backup.keep: input should be greater than or equal to 1, not 0"),
         ("{evry: 6h}", "store.backup.evry: unknown key\n  -> did you mean 'every'?"),
     ],
 )
-def test_backups_that_can_not_be_made_are_refused(backup, said):
+def test_invalid_backup_settings_are_refused(backup, said):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(f"hosts: {{a: }}\nstore: {{backup: {backup}}}")
-    assert str(caught.value) == whole(said)
+    assert str(caught.value) == add_default_hint(said)
 
 
-def test_a_store_that_somebody_else_runs():
-    its = parse_fleet("hosts: {a: }\nstore: {external: '10.9.9.9:8501'}").store
-    assert (its.external, its.port, its.place) == ("10.9.9.9", 8501, "10.9.9.9:8501")
-    assert parse_fleet("hosts: {a: }\nstore: {external: 10.9.9.9}").store.place == "10.9.9.9:8500"
-    assert parse_fleet("hosts: {a: }\nstore: {external: 127.0.0.1}").store.place == "127.0.0.1:8500"
+def test_external_store_address_is_parsed_with_default_port():
+    store = parse_fleet("hosts: {a: }\nstore: {external: '10.9.9.9:8501'}").store
+    assert (store.external, store.port, store.external_endpoint) == ("10.9.9.9", 8501, "10.9.9.9:8501")
+    assert parse_fleet("hosts: {a: }\nstore: {external: 10.9.9.9}").store.external_endpoint == "10.9.9.9:8500"
+    assert (
+        parse_fleet("hosts: {a: }\nstore: {external: 127.0.0.1}").store.external_endpoint == "127.0.0.1:8500"
+    )
 
 
 @pytest.mark.parametrize(
@@ -589,10 +591,10 @@ def test_a_store_that_somebody_else_runs():
         ),
     ],
 )
-def test_a_store_of_somebody_else_that_is_none_is_refused(store, said):
+def test_invalid_external_store_settings_are_refused(store, said):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(f"hosts: {{a: , b: , c: }}\nstore: {store}")
-    assert str(caught.value) == whole(said)
+    assert str(caught.value) == add_default_hint(said)
 
 
 @pytest.mark.parametrize(
@@ -610,27 +612,27 @@ def test_a_store_of_somebody_else_that_is_none_is_refused(store, said):
         ),
     ],
 )
-def test_what_a_service_can_not_be_together_with(store, said):
+def test_invalid_or_conflicting_store_run_as_is_refused(store, said):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(f"hosts: {{a: }}\nstore: {store}")
-    assert str(caught.value) == whole(said)
+    assert str(caught.value) == add_default_hint(said)
 
 
-def test_a_store_is_run_by_the_engines_unless_it_is_said_otherwise():
+def test_store_runs_as_container_unless_service_is_requested():
     def store(text):
         return parse_fleet(f"hosts: {{a: }}\nstore: {{{text}}}").store
 
-    assert (store("").run_as, store("").in_engine, store("").logs) == (
+    assert (store("").run_as, store("").runs_as_container, store("").logs) == (
         "container",
         True,
         "docker logs consul",
     )
     service = store("run_as: service")
-    assert (service.in_engine, service.logs) == (False, "journalctl -u overweave-consul")
+    assert (service.runs_as_container, service.logs) == (False, "journalctl -u overweave-consul")
     assert service.start == "systemctl start overweave-consul"
 
 
-def test_no_host_is_marked_for_a_store_of_somebody_else():
+def test_store_host_flag_is_refused_with_external_store():
     with pytest.raises(InventoryError) as caught:
         parse_fleet("hosts: {a: {store: true}}\nstore: {external: 10.0.0.1}")
     assert str(caught.value) == (
@@ -638,7 +640,7 @@ def test_no_host_is_marked_for_a_store_of_somebody_else():
     )
 
 
-def test_what_carries_the_overlay():
+def test_backend_and_swarm_settings_are_parsed_with_defaults():
     fleet = parse_fleet("hosts: {a: }")
     assert (fleet.backend, fleet.in_swarm, fleet.swarm) == ("auto", False, Swarm(None, 4789, None))
     assert fleet.managers == ()
@@ -653,7 +655,7 @@ def test_what_carries_the_overlay():
     assert parse_fleet("{backend: consul, hosts: {a: {store: true}}}").backend == "consul"
 
 
-def test_a_network_of_a_swarm_can_be_encrypted():
+def test_swarm_network_accepts_encrypted_option():
     text = "{backend: swarm, hosts: {a: }, network: {options: {encrypted: ''}}}"
     assert parse_fleet(text).network.options == {"encrypted": ""}
 
@@ -690,10 +692,10 @@ def test_a_network_of_a_swarm_can_be_encrypted():
         ("swarm: {manager: 3}", "swarm.manager: unknown key\n  -> did you mean 'managers'?"),
     ],
 )
-def test_a_swarm_that_can_not_be_is_refused(text, said):
+def test_invalid_backend_or_swarm_settings_are_refused(text, said):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(yaml.safe_dump({"hosts": {"a": {}, "b": {}, "c": {}}} | yaml.safe_load(text)))
-    assert str(caught.value) == whole(said)
+    assert str(caught.value) == add_default_hint(said)
 
 
 @pytest.mark.parametrize(
@@ -715,10 +717,10 @@ def test_a_swarm_that_can_not_be_is_refused(text, said):
         ("hosts: {a: {manager: 2}}", "hosts.a.manager: input should be a valid boolean, not 2"),
     ],
 )
-def test_hosts_that_are_marked_for_what_is_not_there_are_refused(text, said):
+def test_invalid_or_conflicting_host_roles_are_refused(text, said):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(text)
-    assert str(caught.value) == whole(said)
+    assert str(caught.value) == add_default_hint(said)
 
 
 @given(st.text(max_size=60) | st.text("{}[]:,-?!&*<>|'\"%@ \nab1~", max_size=30))
@@ -727,7 +729,7 @@ def test_hosts_that_are_marked_for_what_is_not_there_are_refused(text, said):
 @example("!!binary x: 1")
 @example("\0")
 @example("x: 0o8\n<<: [1]")
-def test_no_text_breaks_the_parser(text):
+def test_inventory_parser_survives_arbitrary_text(text):
     try:
         parse_fleet(text)
     except UsageError:
@@ -735,7 +737,7 @@ def test_no_text_breaks_the_parser(text):
 
 
 @given(INVENTORIES | VALUES)
-def test_no_structure_breaks_the_parser(data):
+def test_inventory_parser_survives_arbitrary_structure(data):
     try:
         parse_fleet(yaml.safe_dump(data))
     except UsageError:
@@ -743,7 +745,7 @@ def test_no_structure_breaks_the_parser(data):
 
 
 @given(st.text(max_size=30) | st.text("ab@[]:.,% 0123456789", max_size=20))
-def test_no_host_of_the_command_line_breaks_the_parser(text):
+def test_host_argument_parser_survives_arbitrary_text(text):
     try:
         host = parse_host(text)
     except UsageError:
@@ -772,5 +774,5 @@ def test_no_host_of_the_command_line_breaks_the_parser(text):
         ("", None),
     ],
 )
-def test_the_lines_of_a_host_are_found(text, lines):
-    assert lines_of(text, "a") == (lines and Lines(*lines))
+def test_line_range_of_host_entry_is_located(text, lines):
+    assert find_host_lines(text, "a") == (lines and LineRange(*lines))

@@ -1,14 +1,14 @@
-"""The section `monitor` of an inventory, and the options that overrule it."""
+"""The section `parse_monitor_section` of an inventory, and the options that overrule it."""
 
 import pytest
 
-from overweave.cli.fleet import fleet
+from overweave.cli.execution.fleet import load_fleet
 from overweave.core.errors import InventoryError, UsageError
 from overweave.core.model import Monitor
 from overweave.inventory.load import parse_fleet
 
 
-def monitor(text):
+def parse_monitor_section(text):
     return parse_fleet(f"hosts: [web1]\nmonitor: {text}\n").monitor
 
 
@@ -27,8 +27,8 @@ def monitor(text):
         ("{textfile: /srv/metrics}", {"textfile": "/srv/metrics"}),
     ],
 )
-def test_what_is_read(text, wanted):
-    assert monitor(text) == Monitor(**wanted, decided=True)
+def test_valid_monitor_settings_are_parsed(text, wanted):
+    assert parse_monitor_section(text) == Monitor(**wanted, decided=True)
 
 
 @pytest.mark.parametrize(
@@ -50,16 +50,16 @@ def test_what_is_read(text, wanted):
         ("{textfile: /srv/../etc}", "is not a path"),
     ],
 )
-def test_what_is_refused(text, said):
+def test_invalid_monitor_settings_are_refused(text, said):
     with pytest.raises(InventoryError) as refused:
-        monitor(text)
+        parse_monitor_section(text)
     assert said in str(refused.value)
 
 
-def test_options_overrule_the_inventory_and_keep_the_rest_of_it(tmp_path):
+def test_monitor_options_override_inventory_and_keep_other_settings(tmp_path):
     file = tmp_path / "inventory.yml"
     file.write_text("hosts: [web1]\nmonitor: {listen: 9100}\n")
-    assert fleet((), str(file), monitor=True).monitor == Monitor(port=9100, decided=True)
-    assert not fleet((), str(file), no_monitor=True).monitor.on
+    assert load_fleet((), str(file), monitor=True).monitor == Monitor(port=9100, decided=True)
+    assert not load_fleet((), str(file), no_monitor=True).monitor.on
     with pytest.raises(UsageError, match="contradict each other"):
-        fleet((), str(file), monitor=True, no_monitor=True)
+        load_fleet((), str(file), monitor=True, no_monitor=True)

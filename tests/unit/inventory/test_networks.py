@@ -1,4 +1,4 @@
-"""``networks:`` of an inventory: what is read, how ranges are cut, and what is refused in which words."""
+"""Tests of an inventory's ``networks:`` section: parsing, per-host address ranges and error messages."""
 
 from __future__ import annotations
 
@@ -16,230 +16,233 @@ from overweave.inventory.load import parse_fleet
 HOSTS = "hosts: {a: , b: , c: }\n"
 LAN = "driver: macvlan, parent: eth0, subnets: "
 
-SEE = "\n  -> see `fab inventory-example`"
+DEFAULT_HINT = "\n  -> see `fab inventory-example`"
 
 
-def networks(text, more=""):
+def parse_lan_networks(text, more=""):
     return parse_fleet(f"{HOSTS}{more}networks: {{lan: {{{text}}}}}").networks
 
 
-def test_an_inventory_that_says_nothing_of_networks_is_not_one_that_lists_none():
+def test_missing_networks_section_differs_from_empty_section():
     assert parse_fleet(HOSTS).networks is None
     assert parse_fleet(f"{HOSTS}networks: {{}}").networks == ()
 
 
-def test_a_subnet_is_cut_by_the_place_of_each_host_and_a_range_that_is_given_wins():
-    (its,) = networks(LAN + "[{subnet: 10.0.0.0/24, slots: 4, ranges: {b: 10.0.0.192/26}}]")
-    assert {h: str(r) for h, r in its.subnets[0].ranges.items()} == {
+def test_subnet_is_split_by_host_position_unless_range_is_explicit():
+    (network,) = parse_lan_networks(LAN + "[{subnet: 10.0.0.0/24, slots: 4, ranges: {b: 10.0.0.192/26}}]")
+    assert {h: str(r) for h, r in network.subnets[0].ranges.items()} == {
         "a": "10.0.0.0/26",
         "b": "10.0.0.192/26",
         "c": "10.0.0.128/26",
     }
-    assert its.subnets[0].gateway == IPv4Address("10.0.0.1")
+    assert network.subnets[0].gateway == IPv4Address("10.0.0.1")
 
 
-def test_some_hosts_of_a_fleet_have_the_ranges_that_they_have_with_all():
+def test_selecting_subset_of_hosts_keeps_address_ranges():
     fleet = parse_fleet(f"{HOSTS}networks: {{lan: {{{LAN}[10.0.0.0/24]}}}}")
     assert choose_hosts(["b"], fleet).networks == fleet.networks
     assert fleet.networks[0].subnets[0].ranges["b"] == IPv4Network("10.0.0.16/28")
 
 
-def test_a_shim_has_the_last_address_of_its_range_that_a_host_can_have():
+def test_shim_gets_last_usable_address_of_host_range():
     text = "{subnet: 10.0.0.0/24, slots: 4, ranges: {a: 10.0.0.192/26}, reserved: {x: 10.0.0.127}}"
-    (its,) = networks(f"{LAN}[{text}], shim: true")
-    assert {h: str(a) for h, a in its.subnets[0].shims.items()} == {
+    (network,) = parse_lan_networks(f"{LAN}[{text}], shim: true")
+    assert {h: str(a) for h, a in network.subnets[0].shims.items()} == {
         "a": "10.0.0.254",
         "b": "10.0.0.126",
         "c": "10.0.0.191",
     }
 
 
-def test_an_address_is_kept_for_a_later_shim_where_that_leaves_one_for_a_container():
+def test_shim_address_is_reserved_only_if_container_address_remains():
     text = "{subnet: 10.0.0.0/24, ranges: {a: 10.0.0.0/30, b: 10.0.0.8/31, c: 10.0.0.12/32}, %s}"
-    (its,) = networks(f"{LAN}[{text % 'slots: 4'}]")
-    assert {h: str(a) for h, a in its.subnets[0].shims.items()} == {"a": "10.0.0.3", "b": "10.0.0.9"}
-    (its,) = networks(f"{LAN}[{text % 'reserved: {x: 10.0.0.2, y: 10.0.0.9}'}]")
-    assert its.subnets[0].shims == {}
-    (its,) = networks(f"{LAN}[10.0.0.0/24], hosts: [a]")
-    assert its.subnets[0].shims == {}, "all of the subnet is no part of it"
+    (network,) = parse_lan_networks(f"{LAN}[{text % 'slots: 4'}]")
+    assert {h: str(a) for h, a in network.subnets[0].shims.items()} == {"a": "10.0.0.3", "b": "10.0.0.9"}
+    (network,) = parse_lan_networks(f"{LAN}[{text % 'reserved: {x: 10.0.0.2, y: 10.0.0.9}'}]")
+    assert network.subnets[0].shims == {}
+    (network,) = parse_lan_networks(f"{LAN}[10.0.0.0/24], hosts: [a]")
+    assert network.subnets[0].shims == {}, "all of the subnet is no part of it"
 
 
-def test_a_vlan_is_a_sub_interface_of_each_hosts_parent():
-    (its,) = networks("driver: ipvlan, parent: eth1, parents: {b: bond0}, vlan: 50, subnets: [10.0.0.0/24]")
-    assert its.parents == {"a": "eth1.50", "b": "bond0.50", "c": "eth1.50"}
+def test_vlan_becomes_subinterface_of_parent_on_each_host():
+    (network,) = parse_lan_networks(
+        "driver: ipvlan, parent: eth1, parents: {b: bond0}, vlan: 50, subnets: [10.0.0.0/24]"
+    )
+    assert network.parents == {"a": "eth1.50", "b": "bond0.50", "c": "eth1.50"}
 
 
 @given(st.integers(1, 64), st.integers(0, 40))
-def test_no_two_hosts_share_an_address_and_who_is_added_changes_nobodys(count, more):
+def test_host_ranges_are_disjoint_and_stable_when_hosts_are_added(count, more):
     hosts = [f"h{n}" for n in range(count + more)]
     subnet = IPv4Network("10.0.0.0/16")
-    found = address_ranges.cut_subnet(subnet, hosts, {}, 128)
+    found = address_ranges.divide_subnet(subnet, hosts, {}, 128)
     assert len({int(r.network_address) for r in found.values()}) == len(hosts)
     assert not any(r.overlaps(o) for h, r in found.items() for k, o in found.items() if h != k)
-    assert address_ranges.cut_subnet(subnet, hosts[:count], {}, 128).items() <= found.items()
+    assert address_ranges.divide_subnet(subnet, hosts[:count], {}, 128).items() <= found.items()
 
 
 @pytest.mark.parametrize(("hosts", "slots"), [(1, 16), (16, 16), (17, 64), (65, 256), (1024, 1024)])
-def test_there_is_room_for_hosts_to_come(hosts, slots):
-    assert address_ranges.slots_for(hosts) == slots
+def test_default_slot_count_rounds_up_to_power_of_four_from_16(hosts, slots):
+    assert address_ranges.choose_slot_count(hosts) == slots
 
 
-AT = "networks.lan"
-REFUSED = [
+LAN_KEY = "networks.lan"
+INVALID_NETWORKS = [
     (
         "driver: vxlan",
-        f"{AT}.driver: input should be 'overlay', 'bridge', 'macvlan' or 'ipvlan', not 'vxlan'",
+        f"{LAN_KEY}.driver: input should be 'overlay', 'bridge', 'macvlan' or 'ipvlan', not 'vxlan'",
     ),
-    ("driver: bridge, hots: [a]", f"{AT}.hots: unknown key\n  -> did you mean 'hosts'?"),
+    ("driver: bridge, hots: [a]", f"{LAN_KEY}.hots: unknown key\n  -> did you mean 'hosts'?"),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, gatway: 1}]",
-        f"{AT}.subnets.0.gatway: unknown key\n  -> did you mean 'gateway'?",
+        f"{LAN_KEY}.subnets.0.gatway: unknown key\n  -> did you mean 'gateway'?",
     ),
     (
         "driver: bridge, containers: [{host: a, nam: x}]",
-        f"{AT}.containers.0.nam: unknown key\n  -> did you mean 'name'?",
+        f"{LAN_KEY}.containers.0.nam: unknown key\n  -> did you mean 'name'?",
     ),
-    ("driver: bridge, hosts: [z]", f"{AT}.hosts: 'z' is no host\n  -> hosts: a, b, c"),
-    ("driver: bridge, hosts: [a, a]", f"{AT}.hosts: has a host twice\n  -> name each host once"),
+    ("driver: bridge, hosts: [z]", f"{LAN_KEY}.hosts: 'z' is no host\n  -> hosts: a, b, c"),
+    ("driver: bridge, hosts: [a, a]", f"{LAN_KEY}.hosts: has a host twice\n  -> name each host once"),
     (
         "driver: bridge, parent: eth0",
-        f"{AT}.parent: is for macvlan and ipvlan\n  -> remove it, or change `driver: bridge`",
+        f"{LAN_KEY}.parent: is for macvlan and ipvlan\n  -> remove it, or change `driver: bridge`",
     ),
     (
         f"{LAN}[10.0.0.0/24], mtu: 1400",
-        f"{AT}.mtu: is for overlay and bridge: others have their parent's\n"
+        f"{LAN_KEY}.mtu: is for overlay and bridge: others have their parent's\n"
         "  -> remove it, or change `driver: macvlan`",
     ),
     (
         "driver: macvlan, subnets: [10.0.0.0/24]",
-        f"{AT}.parent: is missing for a\n  -> name the interface that the network is on",
+        f"{LAN_KEY}.parent: is missing for a\n  -> name the interface that the network is on",
     ),
     (
         "driver: macvlan, parent: eth0",
-        f"{AT}.subnets: is missing: each engine would choose another one, on one wire\n"
+        f"{LAN_KEY}.subnets: is missing: each engine would choose another one, on one wire\n"
         "  -> give the subnet that the hosts share, as in [10.0.50.0/24]",
     ),
     (
         f"{LAN}[10.0.0.0/24], mode: l2",
-        f"{AT}.mode: 'l2' is none of macvlan\n  -> take one of bridge, private, vepa, passthru",
+        f"{LAN_KEY}.mode: 'l2' is none of macvlan\n  -> take one of bridge, private, vepa, passthru",
     ),
     (
         f"{LAN}[10.0.0.0/24], shim: true, mode: private",
-        f"{AT}.shim: reaches nobody in mode private\n  -> remove it, or `mode: bridge`",
+        f"{LAN_KEY}.shim: reaches nobody in mode private\n  -> remove it, or `mode: bridge`",
     ),
     (
         f"{LAN}[10.0.0.0/24], shim: true, internal: true",
-        f"{AT}.shim: would give an internal network egress\n  -> remove one of them",
+        f"{LAN_KEY}.shim: would give an internal network egress\n  -> remove one of them",
     ),
     (
         f"{LAN}[10.0.0.0/24], shim: true, hosts: [a]",
-        f"{AT}.subnets.0: a shim needs a part of the subnet: give `range` or `slots`",
+        f"{LAN_KEY}.subnets.0: a shim needs a part of the subnet: give `range` or `slots`",
     ),
     (
         "driver: macvlan, parent: enp0s31f6abcde, vlan: 50, subnets: [10.0.0.0/24]",
-        f"{AT}.vlan: enp0s31f6abcde.50 is longer than the 15 characters of an interface",
+        f"{LAN_KEY}.vlan: enp0s31f6abcde.50 is longer than the 15 characters of an interface",
     ),
     (
         "driver: overlay, encrypted: true",
-        f"{AT}.encrypted: works in Swarm mode only: with a cluster store containers fail to join\n"
+        f"{LAN_KEY}.encrypted: works in Swarm mode only: with a cluster store containers fail to join\n"
         "  -> remove it, or say `backend: swarm`",
     ),
     (
         "driver: bridge, options: {parent: eth0}",
-        f"{AT}.options.parent: is set by `parent:`\n  -> give it there",
+        f"{LAN_KEY}.options.parent: is set by `parent:`\n  -> give it there",
     ),
     (
         "driver: bridge, labels: {io.overweave.x: y}",
-        f"{AT}.labels.io.overweave.x: io.overweave.* are Overweave's own\n  -> as io.overweave.network",
+        f"{LAN_KEY}.labels.io.overweave.x: io.overweave.* are Overweave's own\n  -> as io.overweave.network",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, gateway: 10.0.1.1}]",
-        f"{AT}.subnets.0.gateway: 10.0.1.1 is no address of a host in 10.0.0.0/24",
+        f"{LAN_KEY}.subnets.0.gateway: 10.0.1.1 is no address of a host in 10.0.0.0/24",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, reserved: {x: 10.0.0.1}}]",
-        f"{AT}.subnets.0.reserved.x: is the gateway, which nobody gives out anyway",
+        f"{LAN_KEY}.subnets.0.reserved.x: is the gateway, which nobody gives out anyway",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, range: 10.0.1.0/26}]",
-        f"{AT}.subnets.0.range: 10.0.1.0/26 is not in 10.0.0.0/24",
+        f"{LAN_KEY}.subnets.0.range: 10.0.1.0/26 is not in 10.0.0.0/24",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, range: x}]",
-        f"{AT}.subnets.0.range: 'x' is not a range such as 10.0.0.64/26",
+        f"{LAN_KEY}.subnets.0.range: 'x' is not a range such as 10.0.0.64/26",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, range: 10.0.0.1/26}]",
-        f"{AT}.subnets.0.range: '10.0.0.1/26' is not a range such as 10.0.0.64/26: "
+        f"{LAN_KEY}.subnets.0.range: '10.0.0.1/26' is not a range such as 10.0.0.64/26: "
         "10.0.0.1/26 has host bits set",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, gateway: x}]",
-        f"{AT}.subnets.0.gateway: 'x' is not an IPv4 address",
+        f"{LAN_KEY}.subnets.0.gateway: 'x' is not an IPv4 address",
     ),
     (
         "driver: bridge, subnets: [{subnet: 10.0.0.0/24, slots: 4}]",
-        f"{AT}.subnets.0.slots: is for macvlan and ipvlan, whose engines share a subnet\n  -> remove it",
+        f"{LAN_KEY}.subnets.0.slots: is for macvlan and ipvlan, whose engines share a subnet\n  -> remove it",
     ),
     (
         f"{LAN}[{{subnet: 10.0.0.0/24, slots: 6}}]",
-        f"{AT}.subnets.0: 6 slots are no power of two, as in 4, 8 or 16",
+        f"{LAN_KEY}.subnets.0: 6 slots are no power of two, as in 4, 8 or 16",
     ),
-    (f"{LAN}[{{subnet: 10.0.0.0/24, slots: 2}}]", f"{AT}.subnets.0: 2 slots are not enough for 3 hosts"),
+    (f"{LAN}[{{subnet: 10.0.0.0/24, slots: 2}}]", f"{LAN_KEY}.subnets.0: 2 slots are not enough for 3 hosts"),
     (
         f"{LAN}[10.0.0.0/27]",
-        f"{AT}.subnets.0: 10.0.0.0/27 has 32 addresses, too few for 16 ranges: give fewer `slots`, a larger "
-        "subnet, or `ranges`",
+        f"{LAN_KEY}.subnets.0: 10.0.0.0/27 has 32 addresses, too few for 16 ranges: give fewer `slots`, "
+        "a larger subnet, or `ranges`",
     ),
     (
         f"{LAN}[{{subnet: 10.0.0.0/24, slots: 4, ranges: {{c: 10.0.0.32/27}}}}]",
-        f"{AT}.subnets.0: 10.0.0.0/26 of a and 10.0.0.32/27 of c overlap: both would give out the same "
+        f"{LAN_KEY}.subnets.0: 10.0.0.0/26 of a and 10.0.0.32/27 of c overlap: both would give out the same "
         "addresses",
     ),
     (
         f"{LAN}[{{subnet: 10.0.0.0/24, ranges: {{c: 10.0.1.0/27}}}}]",
-        f"{AT}.subnets.0: 10.0.1.0/27 of c is not in 10.0.0.0/24",
+        f"{LAN_KEY}.subnets.0: 10.0.1.0/27 of c is not in 10.0.0.0/24",
     ),
     (
         f"{LAN}[10.0.0.0/24], containers: [{{host: a, name: x, address: 10.0.0.20}}]",
-        f"{AT}.containers.0.address: 10.0.0.20 is in the range of b, which may give it to another container\n"
+        f"{LAN_KEY}.containers.0.address: 10.0.0.20 is in the range of b, "
+        "which may give it to another container\n"
         "  -> take one of 10.0.0.0/28, or one that is in no host's range",
     ),
     (
         f"{LAN}[10.0.0.0/24], containers: [{{host: a, name: x, address: 10.0.1.20}}]",
-        f"{AT}.containers.0.address: 10.0.1.20 is not in 10.0.0.0/24",
+        f"{LAN_KEY}.containers.0.address: 10.0.1.20 is not in 10.0.0.0/24",
     ),
     (
         f"{LAN}[10.0.0.0/24], containers: [{{host: a, name: x, address: 10.0.0.1}}]",
-        f"{AT}.containers.0.address: 10.0.0.1 is no container's in 10.0.0.0/24",
+        f"{LAN_KEY}.containers.0.address: 10.0.0.1 is no container's in 10.0.0.0/24",
     ),
     (
         f"{LAN}[10.0.0.0/24], shim: true, containers: [{{host: a, name: x, address: 10.0.0.15}}]",
-        f"{AT}.containers.0.address: 10.0.0.15 is reserved for a itself",
+        f"{LAN_KEY}.containers.0.address: 10.0.0.15 is reserved for a itself",
     ),
     (
         "driver: bridge, containers: [{host: a, name: x}, {host: a, name: x}]",
-        f"{AT}.containers.1: x of a is given twice\n  -> keep one of them",
+        f"{LAN_KEY}.containers.1: x of a is given twice\n  -> keep one of them",
     ),
     (
         f"{LAN}[10.0.0.0/24], containers: [{{host: a, name: x, address: 10.0.0.250}}, "
         "{host: b, name: y, address: 10.0.0.250}]",
-        f"{AT}.containers.1.address: 10.0.0.250 is x's already",
+        f"{LAN_KEY}.containers.1.address: 10.0.0.250 is x's already",
     ),
 ]
 
 
-@pytest.mark.parametrize(("text", "message"), REFUSED, ids=[text for text, _ in REFUSED])
-def test_what_contradicts_itself_is_refused(text, message):
+@pytest.mark.parametrize(("text", "message"), INVALID_NETWORKS, ids=[text for text, _ in INVALID_NETWORKS])
+def test_invalid_network_settings_are_refused(text, message):
     with pytest.raises(InventoryError) as caught:
-        networks(text)
-    assert str(caught.value) == (message if "\n  -> " in message else message + SEE)
+        parse_lan_networks(text)
+    assert str(caught.value) == (message if "\n  -> " in message else message + DEFAULT_HINT)
 
 
-def test_a_bridge_has_the_same_addresses_on_each_host():
+def test_bridge_allows_same_container_address_on_different_hosts():
     listed = "[{host: a, name: x, address: 10.0.0.9}, {host: b, name: x, address: 10.0.0.9}]"
-    (its,) = networks(f"driver: bridge, subnets: [10.0.0.0/24], containers: {listed}")
-    assert [j.address for j in its.containers] == ["10.0.0.9", "10.0.0.9"]
+    (network,) = parse_lan_networks(f"driver: bridge, subnets: [10.0.0.0/24], containers: {listed}")
+    assert [j.address for j in network.containers] == ["10.0.0.9", "10.0.0.9"]
 
 
 @pytest.mark.parametrize(
@@ -269,12 +272,12 @@ def test_a_bridge_has_the_same_addresses_on_each_host():
         ),
     ],
 )
-def test_what_contradicts_another_network_is_refused(text, message):
+def test_conflicting_network_subnet_parent_or_name_is_refused(text, message):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(f"{HOSTS}networks: {text}")
-    assert str(caught.value) == (message if "\n  -> " in message else message + SEE)
+    assert str(caught.value) == (message if "\n  -> " in message else message + DEFAULT_HINT)
 
 
-def test_two_networks_may_have_one_subnet_on_different_hosts():
+def test_networks_on_different_hosts_may_share_subnet():
     text = "{driver: bridge, subnets: [10.0.0.0/24], hosts: [%s]}"
     assert len(parse_fleet(f"{HOSTS}networks: {{x: {text % 'a'}, y: {text % 'b'}}}").networks) == 2

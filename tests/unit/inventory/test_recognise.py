@@ -1,4 +1,4 @@
-"""One door for what users bring: a text is told by reading it, however it was saved."""
+"""Tests that an inventory's format is detected from its content, whatever the encoding and line endings."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 from overweave.core.errors import InventoryError, UsageError
 from overweave.core.model import Access, Host
 from overweave.inventory.decode import decode_text
-from overweave.inventory.load import load_fleet, parse_fleet, read_file, read_text
-from overweave.inventory.schema import schema
-from overweave.inventory.yaml_text import lines_of
+from overweave.inventory.load import load_fleet, load_inventory_file, load_piped_inventory, parse_fleet
+from overweave.inventory.schema import build_json_schema
+from overweave.inventory.yaml_text import find_host_lines
 
 EXAMPLE = Path(__file__).parents[3] / "inventory/example.yml"
-TWO = (Host("web1", Access("192.0.2.11", "ops", 2222)), Host("web2", Access("192.0.2.12")))
-OWN = """\
+EXPECTED_HOSTS = (Host("web1", Access("192.0.2.11", "ops", 2222)), Host("web2", Access("192.0.2.12")))
+NATIVE_YAML = """\
 # Büro
 hosts:
   web1:
@@ -30,7 +30,7 @@ hosts:
     port: 2222
   web2: {address: 192.0.2.12}
 """
-AS_JSON = json.dumps(
+NATIVE_JSON = json.dumps(
     {
         "hosts": {
             "web1": {"address": "192.0.2.11", "user": "ops", "port": 2222},
@@ -59,7 +59,7 @@ CONTEXTS = (
     '{"Current":false,"Description":"","DockerEndpoint":"ssh://ops@192.0.2.11:2222","Name":"web1"}\n'
     '{"Current":false,"Description":"","DockerEndpoint":"ssh://192.0.2.12","Name":"web2"}\n'
 )
-INSPECTED = json.dumps(
+INSPECTED_CONTEXTS = json.dumps(
     [
         {
             "Name": "web1",
@@ -69,20 +69,20 @@ INSPECTED = json.dumps(
     ]
 )
 FORMATS = {
-    "own": OWN,
-    "json": AS_JSON,
+    "own": NATIVE_YAML,
+    "json": NATIVE_JSON,
     "ansible": ANSIBLE,
     "ssh": SSH,
     "contexts": CONTEXTS,
-    "inspected": INSPECTED,
+    "inspected": INSPECTED_CONTEXTS,
 }
-LIST = "# Büro\nweb1\n\nssh://ops@192.0.2.2:2222/  # the other\n[fe80::1]\n"
-LISTED = (
+HOST_LIST_TEXT = "# Büro\nweb1\n\nssh://ops@192.0.2.2:2222/  # the other\n[fe80::1]\n"
+LISTED_HOSTS = (
     Host("web1", Access("web1")),
     Host("192.0.2.2", Access("192.0.2.2", "ops", 2222)),
     Host("fe80::1", Access("fe80::1")),
 )
-SAVED = {
+FILE_ENCODERS = {
     "plain": str.encode,
     "with a byte-order mark": lambda text: text.encode("utf-8-sig"),
     "by PowerShell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
@@ -96,14 +96,14 @@ SAVED = {
 }
 
 
-@pytest.mark.parametrize("how", SAVED)
+@pytest.mark.parametrize("how", FILE_ENCODERS)
 @pytest.mark.parametrize("name", [*FORMATS, "list"])
-def test_a_format_is_read_however_it_was_saved(name, how, tmp_path):
-    text, hosts = (LIST, LISTED) if name == "list" else (FORMATS[name], TWO)
+def test_every_format_is_read_across_encodings_and_line_endings(name, how, tmp_path):
+    text, hosts = (HOST_LIST_TEXT, LISTED_HOSTS) if name == "list" else (FORMATS[name], EXPECTED_HOSTS)
     file = tmp_path / "hosts"
-    file.write_bytes(SAVED[how](text))
+    file.write_bytes(FILE_ENCODERS[how](text))
     assert load_fleet(file).hosts == hosts
-    assert read_text(file.read_bytes()).choose(()).hosts == hosts
+    assert load_piped_inventory(file.read_bytes()).choose(()).hosts == hosts
 
 
 @pytest.mark.parametrize(
@@ -116,24 +116,24 @@ def test_a_format_is_read_however_it_was_saved(name, how, tmp_path):
         "'web1';\n'web2';\n'web3';\n",
     ],
 )
-def test_a_list_has_what_h_takes_and_the_marks_of_other_programs(text):
+def test_host_list_accepts_ranges_commas_quotes_and_semicolons(text):
     assert parse_fleet(text).names == ("web1", "web2", "web3")
 
 
-def test_words_of_which_there_are_few_may_have_capitals():
+def test_enum_values_are_case_insensitive():
     fleet = parse_fleet("{hosts: [a], backend: Swarm, networks: {lan: {driver: ' Bridge '}}}")
     assert (fleet.backend, (fleet.networks or ())[0].driver) == ("swarm", "bridge")
 
 
-@pytest.mark.parametrize("text", [AS_JSON, ANSIBLE, INSPECTED])
-def test_json_may_have_tabs_comments_and_a_comma_too_many(text):
+@pytest.mark.parametrize("text", [NATIVE_JSON, ANSIBLE, INSPECTED_CONTEXTS])
+def test_json_accepts_tabs_comments_and_trailing_commas(text):
     tabs = text.replace("    ", "\t").replace("\n ", "\n\t")
-    assert parse_fleet(tabs).hosts == TWO
-    assert parse_fleet(f"// mine: {{}}\n/* two\nlines */ {text} # end").hosts == TWO
-    assert parse_fleet(text.replace("}", ",}").replace(",,", ",")).hosts == TWO
+    assert parse_fleet(tabs).hosts == EXPECTED_HOSTS
+    assert parse_fleet(f"// mine: {{}}\n/* two\nlines */ {text} # end").hosts == EXPECTED_HOSTS
+    assert parse_fleet(text.replace("}", ",}").replace(",,", ",")).hosts == EXPECTED_HOSTS
 
 
-def test_what_is_no_text_is_told_by_line_and_character():
+def test_invalid_utf8_and_nul_are_reported_with_position():
     with pytest.raises(InventoryError) as caught:
         decode_text(b"web1\n# M\xfcnchen\n")
     assert str(caught.value) == (
@@ -145,12 +145,12 @@ def test_what_is_no_text_is_told_by_line_and_character():
 
 
 @pytest.mark.parametrize("between", ["\n", "# remark\n\n", " \t\n", "\r\n"])
-def test_blank_lines_and_comments_before_the_first_key_take_no_time(between):
-    """30 of them took longer than anybody waits."""
+def test_many_leading_blank_or_comment_lines_do_not_hang_parser(between):
+    """The parser used to hang on as few as 30 such lines."""
     assert parse_fleet(between * 10_000 + "hosts: [web1]\n").names == ("web1",)
 
 
-TYPED = """\
+AMBIGUOUS_SCALARS_YAML = """\
 hosts:
   no: {port: 0022}
   1:
@@ -176,8 +176,8 @@ networks:
 """
 
 
-def test_text_stays_as_it_was_typed_and_numbers_are_decimal():
-    fleet = parse_fleet(TYPED)
+def test_yaml_strings_are_not_coerced_and_numbers_are_decimal():
+    fleet = parse_fleet(AMBIGUOUS_SCALARS_YAML)
     assert (fleet.networks or ())[0].labels == {
         "version": "1.10",
         "room": "0125",
@@ -193,7 +193,7 @@ def test_text_stays_as_it_was_typed_and_numbers_are_decimal():
     assert fleet.store.backup.every == "23:30"
 
 
-def test_text_in_json_stays_as_it_was_typed():
+def test_json_label_values_keep_literal_spelling():
     labels = '{"version": 1.10, "big": 10000000000000000000000001, "is": true, "team": "\\ud83d\\ude80 web"}'
     text = f'{{"hosts": {{"a": {{}}}}, "networks": {{"shop": {{"driver": "bridge", "labels": {labels}}}}}}}'
     assert (parse_fleet(text).networks or ())[0].labels == {
@@ -204,7 +204,7 @@ def test_text_in_json_stays_as_it_was_typed():
     }
 
 
-def test_what_is_handed_on_to_a_program_has_its_types():
+def test_store_options_keep_yaml_types():
     options = (
         "{leave_on_terminate: yes, log_level: warn, port: 25, rate: 1.5, id: '25', none: ~, in: [off, 0125]}"
     )
@@ -219,7 +219,7 @@ def test_what_is_handed_on_to_a_program_has_its_types():
     }
 
 
-def test_a_section_without_anything_in_it_is_as_none():
+def test_empty_section_equals_omitted_section():
     assert parse_fleet(
         "hosts: {a: {user: ~}}\nstore:\n  # kind: etcd\nnetworks:\nssh: null\n"
     ) == parse_fleet("hosts: [a]")
@@ -306,7 +306,7 @@ def test_a_section_without_anything_in_it_is_as_none():
         (" \n", "is empty\n  -> an inventory has at least `hosts:`; see `fab inventory-example`"),
     ],
 )
-def test_what_can_not_be_read_is_told_by_its_place(text, said, tmp_path):
+def test_malformed_inventory_is_reported_with_file_and_position(text, said, tmp_path):
     file = tmp_path / "hosts"
     file.write_text(text)
     with pytest.raises(UsageError) as caught:
@@ -316,38 +316,39 @@ def test_what_can_not_be_read_is_told_by_its_place(text, said, tmp_path):
     )
 
 
-def test_blanks_around_a_word_are_nobodys():
+def test_whitespace_around_values_is_stripped():
     text = json.dumps(
         {"hosts": {"web1": {"address": "192.0.2.11\u00a0", "user": " ops ", "zone": "rack1\t"}}}
     )
     assert parse_fleet(text).hosts == (Host("web1", Access("192.0.2.11", "ops"), zone="rack1"),)
 
 
-def test_an_address_may_have_its_port():
+def test_port_in_address_overrides_default_ssh_port():
     fleet = parse_fleet("{ssh: {port: 22}, hosts: {web1: {address: '127.0.0.1:2222'}, web2: }}")
     assert [host.access.port for host in fleet.hosts] == [2222, 22]
 
 
 @pytest.mark.parametrize("name", ["büro1", "zu\u0308rich", "東京1", "a" * 253, "web_1.example.org", "1"])
-def test_what_is_a_name_in_an_inventory_is_one_with_h_and_the_other_way_round(name):
+def test_inventory_and_hosts_option_accept_same_names(name):
     assert parse_fleet(json.dumps({"hosts": {name: {}}})).names == (name,)
-    assert read_text(name.encode()).choose((name,)).names == (name,)
+    assert load_piped_inventory(name.encode()).choose((name,)).names == (name,)
 
 
 @pytest.mark.parametrize("name", ["a" * 254, "-a", "a;b", "$(id)", "a\u200bb", "a/b"])
-def test_what_is_no_name_is_none_in_both(name):
+def test_inventory_and_hosts_option_reject_same_names(name):
     with pytest.raises(UsageError):
         parse_fleet(json.dumps({"hosts": {name: {}}}))
     with pytest.raises(UsageError):
-        read_text(b"web1").choose((name,))
+        load_piped_inventory(b"web1").choose((name,))
 
 
-def test_nobody_is_told_to_remove_a_line_of_another_tools_list():
-    assert lines_of(OWN, "web1") == (3, 6, False)
-    assert [lines_of(text, "web1") for text in (ANSIBLE, SSH, CONTEXTS, LIST)] == [None] * 4
+def test_host_lines_are_located_only_in_native_inventory():
+    assert find_host_lines(NATIVE_YAML, "web1") == (3, 6, False)
+    assert [find_host_lines(text, "web1") for text in (ANSIBLE, SSH, CONTEXTS, HOST_LIST_TEXT)] == [None] * 4
 
 
-def test_one_machine_under_two_names_is_told_before_it_waits_for_itself(tmp_path):
+def test_same_machine_under_two_names_is_refused(tmp_path):
+    """Otherwise the machine would wait for itself."""
     file = tmp_path / "hosts.yml"
     file.write_text("hosts:\n  master: {address: 192.0.2.11, port: 22}\n  nfs: {address: 192.0.2.11}\n")
     with pytest.raises(UsageError) as caught:
@@ -355,7 +356,7 @@ def test_one_machine_under_two_names_is_told_before_it_waits_for_itself(tmp_path
     assert str(caught.value) == (
         "master and nfs are one machine: both are 192.0.2.11 port 22\n  -> leave one of them out"
     )
-    assert read_file(file).choose(["nfs"]).names == ("nfs",)
+    assert load_inventory_file(file).choose(["nfs"]).names == ("nfs",)
 
 
 JSON = st.recursive(
@@ -365,7 +366,7 @@ JSON = st.recursive(
 
 
 @given(JSON, JSON, JSON)
-def test_whatever_a_tool_says_ends_in_a_fleet_or_in_an_error_of_ours(one, two, three):
+def test_arbitrary_tool_json_yields_fleet_or_usage_error(one, two, three):
     for data in (
         one,
         {"hosts": one, "groups": two, "ssh": three},
@@ -378,13 +379,13 @@ def test_whatever_a_tool_says_ends_in_a_fleet_or_in_an_error_of_ours(one, two, t
             parse_fleet(json.dumps(data))
 
 
-def test_the_schema_takes_the_example_and_no_unknown_key():
-    made = schema()
-    jsonschema.Draft202012Validator.check_schema(made)
+def test_schema_accepts_example_and_rejects_unknown_keys():
+    inventory_schema = build_json_schema()
+    jsonschema.Draft202012Validator.check_schema(inventory_schema)
     example = yaml.safe_load(EXAMPLE.read_text())
-    jsonschema.validate(example, made)
+    jsonschema.validate(example, inventory_schema)
     plain = {"hosts": {"a": {}}, "networks": {"b": {"driver": "bridge", "labels": {"n": 1, "yes": True}}}}
-    jsonschema.validate(plain, made)
+    jsonschema.validate(plain, inventory_schema)
     for wrong in ({"hosts": {}}, {"hosts": {"a": {"adress": "x"}}}, example | {"netwrok": {}}):
         with pytest.raises(jsonschema.ValidationError):
-            jsonschema.validate(wrong, made)
+            jsonschema.validate(wrong, inventory_schema)

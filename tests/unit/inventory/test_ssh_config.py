@@ -1,4 +1,4 @@
-"""A file for `ssh -F` means to us what it means to ssh, which is asked."""
+"""Tests of using a file for `ssh -F` as an inventory. The ssh program itself interprets the file."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from overweave.core.model import Access, Host
 from overweave.inventory.load import parse_fleet
 
 HOME = Path.home()
-OF_ACCOUNT = Path(pwd.getpwuid(os.getuid()).pw_dir)
+ACCOUNT_HOME = Path(pwd.getpwuid(os.getuid()).pw_dir)
 """The home that ssh itself expands, whatever $HOME says."""
-VAGRANT = """\
+VAGRANT_SSH_CONFIG = """\
 Host host1
   HostName 192.168.121.88
   User vagrant
@@ -36,9 +36,9 @@ Host host2
 """
 
 
-def test_what_vagrant_prints_is_a_fleet():
+def test_vagrant_ssh_config_is_parsed_as_fleet():
     key = Path("/srv/vm/.vagrant/machines/host1/libvirt/private_key")
-    assert parse_fleet(VAGRANT).hosts == (
+    assert parse_fleet(VAGRANT_SSH_CONFIG).hosts == (
         Host("host1", Access("192.168.121.88", "vagrant", 22, key)),
         Host("host2", Access("127.0.0.1", "vagrant", 2200, known_hosts=Path("/srv/vm/known_hosts"))),
     )
@@ -56,12 +56,12 @@ def test_what_vagrant_prints_is_a_fleet():
         ),
         (
             "UserKnownHostsFile ~/A '/tmp/B C'",
-            Access("web1", known_hosts=OF_ACCOUNT / "A", more_known_hosts=(Path("/tmp/B C"),)),
+            Access("web1", known_hosts=ACCOUNT_HOME / "A", more_known_hosts=(Path("/tmp/B C"),)),
         ),
         ("IdentityFile ${HOME}/.ssh/web", Access("web1", key=HOME / ".ssh/web")),
         (
             "UserKnownHostsFile %d/of-%h ${HOME}/all",
-            Access("web1", known_hosts=OF_ACCOUNT / "of-web1", more_known_hosts=(HOME / "all",)),
+            Access("web1", known_hosts=ACCOUNT_HOME / "of-web1", more_known_hosts=(HOME / "all",)),
         ),
         ("UserKnownHostsFile none", Access("web1")),
         ("ProxyJump ops@192.0.2.1,second:2222", Access("web1", jump="ops@192.0.2.1,second:2222")),
@@ -75,24 +75,24 @@ def test_what_vagrant_prints_is_a_fleet():
         ("port=2222\n  USER = ops", Access("web1", "ops", 2222)),
     ],
 )
-def test_a_value_is_what_ssh_makes_of_it(said, access):
+def test_ssh_config_values_are_interpreted_as_by_openssh(said, access):
     assert parse_fleet(f"Host web1\n  {said}\n").hosts == (Host("web1", access),)
 
 
-def test_options_may_stand_before_the_first_host():
+def test_global_options_before_first_host_apply():
     assert parse_fleet("ServerAliveInterval 30\nUser ops\n\nHost web1 # mine\n").hosts == (
         Host("web1", Access("web1", "ops")),
     )
 
 
-def test_two_names_of_a_machine_are_one_host():
+def test_aliases_of_same_machine_become_single_host():
     assert parse_fleet("Host web1 web1.example.org\n  HostName 192.0.2.11\n").hosts == (
         Host("web1", Access("192.0.2.11")),
     )
     assert parse_fleet("Host web1 web2 *.internal !bad\n  User ops\n").names == ("web1", "web2")
 
 
-def test_hosts_of_included_files_count(tmp_path):
+def test_hosts_from_included_files_are_read(tmp_path):
     (tmp_path / "one.conf").write_text("Host web1\n  HostName 192.0.2.11\n")
     (tmp_path / "two.conf").write_text("Host web2\n  HostName 192.0.2.12\n")
     assert [host.access.address for host in parse_fleet(f"Include {tmp_path}/*.conf\n").hosts] == [
@@ -120,13 +120,13 @@ def test_hosts_of_included_files_count(tmp_path):
         ),
     ],
 )
-def test_what_can_not_be_used_is_told(text, said):
+def test_invalid_hostless_or_oversized_ssh_config_is_refused(text, said):
     with pytest.raises(UsageError) as caught:
         parse_fleet(text)
     assert str(caught.value) == said
 
 
-def test_where_there_is_no_ssh_it_is_told(tmp_path, monkeypatch):
+def test_missing_ssh_program_is_reported_with_install_hint(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(UsageError) as caught:
         parse_fleet("Host web1\n")

@@ -1,5 +1,7 @@
-"""What Vagrant says becomes hosts, and what it can't do is told. A stand-in says what Vagrant 2.3.4 was heard
-to say; scripts/test-vagrant runs the real one."""
+"""Tests that Vagrant's output becomes hosts and that its failures are reported.
+
+A fake replays output recorded from Vagrant 2.3.4; scripts/test-vagrant runs the real program.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,14 @@ from pathlib import Path
 import pytest
 
 from overweave.core.errors import CommandFailed, LabUnavailable, UsageError
-from overweave.inventory.vagrant import Machine, add_box, boxes, choose_machines, machines, reach
+from overweave.inventory.vagrant import (
+    VagrantMachine,
+    add_box,
+    choose_machines,
+    parse_boxes,
+    parse_machines,
+    read_ssh_access,
+)
 
 STATUS = """\
 1795387711,host1,metadata,provider,libvirt
@@ -47,13 +56,13 @@ Host {name}
   LogLevel FATAL
 
 """
-HOST1, HOST2, HOST3 = machines(STATUS)
+HOST1, HOST2, HOST3 = parse_machines(STATUS)
 FOLDER = Path("vagrant")
 
 
 @pytest.fixture
 def vagrant(tmp_path, monkeypatch):
-    """Makes a program of that name the only one; gives what it was called with."""
+    """A function that puts a fake vagrant script first on PATH and returns a reader of the script's calls."""
     programs, called = tmp_path / "bin", tmp_path / "called"
     programs.mkdir()
     monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
@@ -66,30 +75,34 @@ def vagrant(tmp_path, monkeypatch):
     return make
 
 
-def answering(**said):
-    """A script that says something for each first word."""
-    cases = "".join(f"{word.replace('_', '-')}) cat <<'X'\n{text}X\n;;\n" for word, text in said.items())
+def make_reply_script(**outputs):
+    """Return a shell script that prints a fixed output for each subcommand."""
+    cases = "".join(f"{word.replace('_', '-')}) cat <<'X'\n{text}X\n;;\n" for word, text in outputs.items())
     return f'cat() {{ while IFS= read -r line; do echo "$line"; done; }}\ncase $1 in\n{cases}esac\n'
 
 
-def test_machines_are_those_that_have_a_provider_and_a_state():
+def test_status_output_is_parsed_into_machines_with_provider_and_state():
     assert (
-        Machine("host1", "libvirt", "running"),
-        Machine("host2", "libvirt", "shutoff"),
-        Machine("host3", "libvirt", "not_created"),
+        VagrantMachine("host1", "libvirt", "running"),
+        VagrantMachine("host2", "libvirt", "shutoff"),
+        VagrantMachine("host3", "libvirt", "not_created"),
     ) == (HOST1, HOST2, HOST3)
-    assert machines("") == machines("1795387711,,ui,error,nothing of use\nno line of its kind\n") == ()
+    assert (
+        parse_machines("")
+        == parse_machines("1795387711,,ui,error,nothing of use\nno line of its kind\n")
+        == ()
+    )
 
 
-def test_boxes_are_told_apart_by_name_provider_and_version():
-    assert boxes(BOXES) == {
+def test_box_list_is_parsed_into_name_provider_and_version():
+    assert parse_boxes(BOXES) == {
         ("overweave/bullseye", "libvirt", "20261122.225346.0"),
         ("debian/bullseye64", "virtualbox", "11.20241217.1"),
     }
-    assert boxes("1795387711,,ui,warn,There are no installed boxes!\n") == frozenset()
+    assert parse_boxes("1795387711,,ui,warn,There are no installed boxes!\n") == frozenset()
 
 
-def test_those_that_were_never_made_are_no_hosts():
+def test_uncreated_machines_are_not_selected():
     assert choose_machines([HOST1, HOST3], [], FOLDER) == (HOST1,)
     assert choose_machines([HOST1, HOST2, HOST3], ["host1"], FOLDER) == (HOST1,)
 
@@ -113,24 +126,24 @@ def test_those_that_were_never_made_are_no_hosts():
         ([], [], "no machine of vagrant was made\n  -> make them: (cd vagrant && vagrant up)"),
     ],
 )
-def test_machines_that_do_not_run_are_told(found, wanted, message):
+def test_stopped_or_uncreated_machines_are_reported(found, wanted, message):
     with pytest.raises(LabUnavailable) as caught:
         choose_machines(found, wanted, FOLDER)
     assert (str(caught.value), caught.value.exit_code) == (message, 4)
 
 
 @pytest.mark.parametrize(("found", "has"), [([HOST2, HOST1], "host1, host2"), ([], "none")])
-def test_a_machine_that_there_is_not_is_refused(found, has):
+def test_unknown_machine_is_refused(found, has):
     with pytest.raises(UsageError) as caught:
         choose_machines(found, ["web1"], FOLDER)
     assert str(caught.value) == f"vagrant has no machine 'web1'\n  -> it has {has}"
 
 
-def test_hosts_are_reached_as_vagrant_says_and_have_keys_of_their_own(vagrant, tmp_path):
+def test_hosts_use_vagrant_ssh_config_and_separate_known_hosts(vagrant, tmp_path):
     both = CONFIG.format(name="host1", number=11) + CONFIG.format(name="host2", number=12)
-    called = vagrant(answering(status=STATUS.replace("shutoff", "running"), ssh_config=both))
+    called = vagrant(make_reply_script(status=STATUS.replace("shutoff", "running"), ssh_config=both))
     kept = tmp_path / ".vagrant/machines"
-    assert reach(tmp_path, environment={}) == {
+    assert read_ssh_access(tmp_path, environment={}) == {
         name: {
             "address": f"192.168.121.{number}",
             "user": "vagrant",
@@ -141,23 +154,23 @@ def test_hosts_are_reached_as_vagrant_says_and_have_keys_of_their_own(vagrant, t
         for name, number in (("host1", 11), ("host2", 12))
     }
     assert called() == [f"{tmp_path} status --machine-readable", f"{tmp_path} ssh-config host1 host2"]
-    elsewhere = reach(tmp_path, ["host2"], {"VAGRANT_DOTFILE_PATH": "/var/tmp/machines"})
+    elsewhere = read_ssh_access(tmp_path, ["host2"], {"VAGRANT_DOTFILE_PATH": "/var/tmp/machines"})
     assert elsewhere["host2"]["known_hosts"] == "/var/tmp/machines/machines/host2/libvirt/known_hosts"
 
 
-def test_where_there_is_no_vagrant_it_is_named(tmp_path, monkeypatch):
+def test_missing_vagrant_program_is_reported_with_install_hint(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(LabUnavailable) as caught:
-        reach(tmp_path)
+        read_ssh_access(tmp_path)
     assert str(caught.value) == (
         "there is no program 'vagrant' on this machine\n  -> apt-get install vagrant vagrant-libvirt"
     )
 
 
-def test_what_vagrant_refuses_is_told_in_its_words(vagrant, tmp_path):
+def test_vagrant_failure_is_reported_with_stderr(vagrant, tmp_path):
     vagrant("echo 'The provider libvirt could not be found.' >&2; exit 1")
     with pytest.raises(CommandFailed) as caught:
-        reach(tmp_path)
+        read_ssh_access(tmp_path)
     assert str(caught.value) == (
         "`vagrant status --machine-readable` ended with exit code 1:\n"
         "    The provider libvirt could not be found.\n"
@@ -165,8 +178,8 @@ def test_what_vagrant_refuses_is_told_in_its_words(vagrant, tmp_path):
     )
 
 
-def test_a_box_is_added_once(vagrant, tmp_path):
-    called = vagrant(answering(box=BOXES))
+def test_box_is_added_only_if_version_is_missing(vagrant, tmp_path):
+    called = vagrant(make_reply_script(box=BOXES))
     catalog = tmp_path / "catalog.json"
     assert not add_box("overweave/bullseye", "20261122.225346.0", catalog)
     assert add_box("overweave/bullseye", "20270101.000000.0", catalog)

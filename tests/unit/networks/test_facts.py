@@ -1,4 +1,4 @@
-"""What is asked of a host for `fab networks`: captured answers, answers that are none, and lies."""
+"""Fact gathering for `fab networks`, with captured, failed and malformed answers."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ import subprocess
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.unit.networks.engine_answers import CAPTURED, Told, looked
+from tests.unit.networks.engine_answers import CAPTURED, CapturedHost, gather_captured_networks
 
-from overweave.core.render import script
-from overweave.remote.facts import networks
-from overweave.remote.facts.namespaces import HOST
-from overweave.remote.facts.networks import NetworkEndpoint, parse_inodes, parse_name_servers
+from overweave.core.render import read_bundled_script
+from overweave.remote.facts.docker import networks
+from overweave.remote.facts.docker.networks import NetworkEndpoint, parse_inodes, parse_name_servers
+from overweave.remote.facts.net.namespaces import HOST_NAMESPACE
 
 
-def test_the_captured_answers_of_a_host():
-    seen = looked()
+def test_captured_answers_parse_into_networks_and_containers():
+    seen = gather_captured_networks()
     assert seen.problems == ()
     assert [n.fact.name for n in seen.networks] == [
         "bridge",
@@ -40,15 +40,15 @@ def test_the_captured_answers_of_a_host():
     assert (web.key, web.pid, web.shares) == ("46af1713ddd3", 1465, "")
     assert (sidecar.key, sidecar.pid, sidecar.shares) == (web.key, 1552, "web")
     assert seen.inodes[web.pid] == seen.inodes[sidecar.pid] == seen.namespaces[web.key].inode
-    assert seen.inodes[by_name["bare"].pid] == seen.own.inode
+    assert seen.inodes[by_name["bare"].pid] == seen.host_namespace.inode
     assert (old.running, old.pid, old.key, [e.id for e in old.endpoints]) == (False, 0, "", [""])
     assert seen.name_servers[web.resolv] == ("127.0.0.11",)
     assert seen.name_servers[by_name["lone"].resolv] == ("8.8.8.8", "8.8.4.4")
     assert by_name["bare"].resolv not in seen.name_servers
 
 
-def test_the_endpoints_of_other_hosts_have_no_holder():
-    (overlay,) = (n for n in looked().networks if n.fact.name == "overweave")
+def test_remote_endpoints_have_no_owning_container():
+    (overlay,) = (n for n in gather_captured_networks().networks if n.fact.name == "overweave")
     held = {p.name: bool(p.holder) for p in overlay.plugs}
     assert held == {
         "overweave-anchor-overweave-host1": True,
@@ -59,25 +59,25 @@ def test_the_endpoints_of_other_hosts_have_no_holder():
     assert overlay.fact.options == {}, "the VNI is the kernel's to tell"
 
 
-def test_it_is_one_round_trip_and_devices_are_asked_for_on_demand():
-    told = Told()
-    assert set(networks.gather_networks(told, devices=False).namespaces) == {"1-9df9a7e162"}
-    assert told.trips == 1
-    assert {HOST, "46af1713ddd3", "1-9df9a7e162"} < set(
-        networks.gather_networks(told, devices=True).namespaces
+def test_gathering_takes_single_round_trip_and_devices_are_optional():
+    session = CapturedHost()
+    assert set(networks.gather_networks(session, devices=False).namespaces) == {"1-9df9a7e162"}
+    assert session.trips == 1
+    assert {HOST_NAMESPACE, "46af1713ddd3", "1-9df9a7e162"} < set(
+        networks.gather_networks(session, devices=True).namespaces
     )
-    assert told.trips == 2
+    assert session.trips == 2
 
 
-STOPPED = "its engine does not run: `systemctl status docker` there says why"
-AWAY = "did not list its networks within 10 s: is its store away? `fab store-status` shows it"
+ENGINE_STOPPED_MESSAGE = "its engine does not run: `systemctl status docker` there says why"
+LIST_TIMEOUT_MESSAGE = "did not list its networks within 10 s: is its store away? `fab store-status` shows it"
 
 
 @pytest.mark.parametrize(
     ("answers", "problems"),
     [
-        ({"networks": (3, "", ""), "containers": (3, "", "")}, (STOPPED,)),
-        ({"networks": (124, "", "")}, (f"its engine {AWAY}",)),
+        ({"networks": (3, "", ""), "containers": (3, "", "")}, (ENGINE_STOPPED_MESSAGE,)),
+        ({"networks": (124, "", "")}, (f"its engine {LIST_TIMEOUT_MESSAGE}",)),
         (
             {"networks": (1, "", "Cannot connect to the Docker daemon\nat unix:///\x1b[31m")},
             ("its engine does not list its networks: Cannot connect to the Docker daemon at unix:/// [31m",),
@@ -104,23 +104,23 @@ AWAY = "did not list its networks within 10 s: is its store away? `fab store-sta
         ),
     ],
 )
-def test_what_a_host_does_not_tell_is_a_value_with_its_reason(answers, problems):
-    seen = looked(**answers)
+def test_failed_query_is_recorded_as_problem_with_reason(answers, problems):
+    seen = gather_captured_networks(**answers)
     assert seen.problems == problems
     assert (seen.networks is None) == ("networks" in answers)
     assert (seen.containers is None) == ("containers" in answers)
 
 
-def test_a_container_whose_owner_is_gone_has_what_it_tells_itself():
+def test_sidecar_of_removed_container_has_no_sandbox_or_endpoints():
     lines = CAPTURED["host1"]["containers"].partition("MARK")[0].splitlines()
     alone = next(line for line in lines if '"/sidecar"' in line)
-    seen = looked(containers=f"{alone}\nMARK\nMARK\n")
+    seen = gather_captured_networks(containers=f"{alone}\nMARK\nMARK\n")
     (sidecar,) = seen.containers
     assert (sidecar.shares, sidecar.endpoints, sidecar.key) == ("", (), "")
     assert sidecar.mode.startswith("container:66fd4ca3b957")
 
 
-def test_lines_that_are_no_inode_or_no_name_server_are_left_out():
+def test_malformed_inode_and_nameserver_lines_are_skipped():
     assert parse_inodes("4026532315 /proc/1060/ns/net\nx /proc/1/ns/net\n7 /proc/../x\n") == {
         1060: 4026532315
     }
@@ -144,9 +144,9 @@ anything = st.recursive(
 
 @settings(max_examples=25)
 @given(st.lists(anything, max_size=3), st.lists(anything, max_size=3), st.text(), st.text())
-def test_any_answer_at_all_is_a_value(networks_told, containers_told, inodes, servers):
+def test_gathering_never_raises_on_arbitrary_answers(networks_told, containers_told, inodes, servers):
     parts = ["\n".join(map(json.dumps, containers_told)), inodes, servers]
-    looked(
+    gather_captured_networks(
         networks="\n".join(map(json.dumps, networks_told)),
         containers="MARK\n".join(parts),
         overlays=servers,
@@ -154,7 +154,7 @@ def test_any_answer_at_all_is_a_value(networks_told, containers_told, inodes, se
     )
 
 
-def test_a_plug_of_odd_words_is_one_line():
+def test_control_characters_in_endpoint_name_become_spaces():
     raw = {"Id": "1", "Name": "n", "Containers": {"ep-1": {"Name": "a\x1b[2J\nb", "EndpointID": None}}}
     (seen,) = networks.parse_networks(json.dumps(raw))
     assert seen.plugs == (NetworkEndpoint("", "a [2J b", "", "", ""),)
@@ -162,14 +162,14 @@ def test_a_plug_of_odd_words_is_one_line():
 
 @pytest.fixture
 def stub(tmp_path):
-    """Runs a script of ours with programs of the test's in front: (script, arguments, programs) -> result."""
+    """Return a function that runs one of our scripts with stub programs first on the PATH."""
 
     def run(name, *arguments, **programs):
         for program, text in programs.items():
             (tmp_path / program).write_text(f"#!/bin/sh\n{text}\n")
             (tmp_path / program).chmod(0o755)
         return subprocess.run(
-            ["sh", "-c", script(name), "sh", *arguments],
+            ["sh", "-c", read_bundled_script(f"remote/facts/docker/{name}"), "sh", *arguments],
             env={"PATH": f"{tmp_path}:{os.environ['PATH']}", "HERE": str(tmp_path)},
             capture_output=True,
             text=True,
@@ -182,14 +182,15 @@ SCRIPTS = [("inspect-networks.sh", ["10"]), ("inspect-containers.sh", ["MARK", "
 
 
 @pytest.mark.parametrize(("name", "arguments"), SCRIPTS)
-def test_a_stopped_engine_is_not_called_for_that_would_start_it(stub, tmp_path, name, arguments):
+def test_inspect_scripts_do_not_call_stopped_engine(stub, tmp_path, name, arguments):
+    """Calling a stopped engine would start it."""
     ran = stub(name, *arguments, systemctl="exit 3", docker='touch "$HERE/called"')
     assert (ran.returncode, ran.stdout) == (3, "")
     assert not (tmp_path / "called").exists()
 
 
 @pytest.mark.parametrize(("name", "arguments"), SCRIPTS)
-def test_an_engine_that_does_not_answer_is_not_waited_for(stub, name, arguments):
+def test_inspect_scripts_time_out_on_hung_engine(stub, name, arguments):
     slow = [*arguments[:-1], "0.1"]
     assert stub(name, *slow, systemctl="exit 0", docker="exec sleep 60").returncode == 124
     half = 'case "$*" in *inspect*) exec sleep 60 ;; *) echo 1 ;; esac'
@@ -197,7 +198,7 @@ def test_an_engine_that_does_not_answer_is_not_waited_for(stub, name, arguments)
 
 
 @pytest.mark.parametrize(("name", "arguments"), SCRIPTS)
-def test_one_that_went_in_this_moment_takes_none_of_the_others_along(stub, name, arguments):
+def test_inspect_scripts_keep_other_results_when_object_vanishes(stub, name, arguments):
     docker = 'case "$*" in *inspect*) printf "0\\t/none\\t{}\\n"; exit 1 ;; *) echo 1; echo 2 ;; esac'
     ran = stub(name, *arguments, systemctl="exit 0", docker=docker)
     assert (ran.returncode, "{}" in ran.stdout) == (0, True)
@@ -205,12 +206,12 @@ def test_one_that_went_in_this_moment_takes_none_of_the_others_along(stub, name,
     assert stub(name, *arguments, systemctl="exit 0", docker=gone).returncode == 1
 
 
-def test_an_engine_without_containers_tells_all_three_parts(stub):
+def test_container_script_prints_all_sections_without_containers(stub):
     ran = stub("inspect-containers.sh", "MARK", "10", systemctl="exit 0", docker="exit 0")
     assert (ran.returncode, ran.stdout) == (0, "MARK\nMARK\n")
 
 
-def test_of_a_containers_resolv_conf_little_is_read(stub, tmp_path):
+def test_container_resolv_conf_reading_is_bounded_and_validated(stub, tmp_path):
     paths = [tmp_path / name for name in ("good", "long", "odd", "many", "dir")]
     paths[0].write_text("search x\nnameserver 127.0.0.11\nnameserver fe80::1\n")
     paths[1].write_text("nameserver 10.0.0.1\n" + "x" * 20_000)

@@ -1,4 +1,4 @@
-"""The networks of a fleet as people and as programs read them."""
+"""The text and JSON reports of `fab networks`."""
 
 from __future__ import annotations
 
@@ -13,57 +13,81 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
-from tests.unit.cli.report.test_data import REFERENCE, strict
-from tests.unit.networks.engine_answers import CAPTURED, fleet, host, looked, network, plug, with_links
+from tests.unit.cli.report.test_data import REFERENCE, forbid_unknown_keys
+from tests.unit.networks.engine_answers import (
+    CAPTURED,
+    build_fleet_overview,
+    gather_captured_networks,
+    make_endpoint,
+    make_host_networks,
+    make_network,
+    replace_links,
+)
 from tests.unit.networks.test_facts import anything
 
-from overweave.cli.report import networks_data, networks_text
-from overweave.cli.report.networks_text import endpoints
+from overweave.cli.report.networks import networks_data, networks_text
+from overweave.cli.report.networks.networks_text import format_endpoint_counts
 from overweave.cli.report.terminal import SafeConsole
-from overweave.remote.facts.networks import HostNetworks
+from overweave.remote.facts.docker.networks import HostNetworks
 
 GOLDEN = Path(__file__).parent / "golden"
 SCHEMA = json.loads((REFERENCE / "networks.schema.json").read_text())
-VALIDATOR = Draft202012Validator(strict(SCHEMA))
+VALIDATOR = Draft202012Validator(forbid_unknown_keys(SCHEMA))
 OVERLAY = "1-9df9a7e162"
 
 
-def printed(result, *, tree=False, width=10_000, encoding="utf-8"):
-    """In a pipe lines are as long as they are."""
+def render_networks_report(result, *, tree=False, width=10_000, encoding="utf-8"):
+    """Return the text report. The default width stands for a pipe, where lines are not wrapped."""
     file = io.TextIOWrapper(io.BytesIO(), encoding=encoding)
-    SafeConsole(file=file, width=width).print(networks_text.networks(result, tree=tree))
+    SafeConsole(file=file, width=width).print(networks_text.render_networks(result, tree=tree))
     file.flush()
-    told = file.buffer.getvalue().decode(encoding)
-    return "".join(f"{line.rstrip()}\n" for line in told.splitlines())
+    output = file.buffer.getvalue().decode(encoding)
+    return "".join(f"{line.rstrip()}\n" for line in output.splitlines())
 
 
-def broken():
-    """host1 with one veth pair cut, and host2 with its engine stopped."""
+def make_broken_overview():
+    """Return an overview in which host1 has a cut veth pair and host2 a stopped engine."""
 
     def cut(link):
         return None if link.name == "veth1" else link
 
     stopped = HostNetworks("host2", None, None, problems=("its engine does not run",))
-    return fleet(with_links(looked(), OVERLAY, cut), stopped)
+    return build_fleet_overview(replace_links(gather_captured_networks(), OVERLAY, cut), stopped)
 
 
 @pytest.mark.parametrize(
     ("name", "result", "how"),
     [
-        ("table", fleet(looked(), looked("host2")), {}),
-        ("table-80", fleet(looked(), looked("host2")), {"width": 80}),
-        ("tree", fleet(looked(), looked("host2")), {"tree": True}),
-        ("tree-80", fleet(looked(), looked("host2")), {"tree": True, "width": 80}),
-        ("tree-ascii", fleet(looked(), network="overweave"), {"tree": True, "encoding": "ascii"}),
-        ("swarm-table", fleet(looked("swarm1")), {}),
-        ("swarm-tree", fleet(looked("swarm1")), {"tree": True}),
-        ("broken", broken(), {"tree": True}),
-        ("broken-table", broken(), {}),
+        ("table", build_fleet_overview(gather_captured_networks(), gather_captured_networks("host2")), {}),
+        (
+            "table-80",
+            build_fleet_overview(gather_captured_networks(), gather_captured_networks("host2")),
+            {"width": 80},
+        ),
+        (
+            "tree",
+            build_fleet_overview(gather_captured_networks(), gather_captured_networks("host2")),
+            {"tree": True},
+        ),
+        (
+            "tree-80",
+            build_fleet_overview(gather_captured_networks(), gather_captured_networks("host2")),
+            {"tree": True, "width": 80},
+        ),
+        (
+            "tree-ascii",
+            build_fleet_overview(gather_captured_networks(), network="overweave"),
+            {"tree": True, "encoding": "ascii"},
+        ),
+        ("swarm-table", build_fleet_overview(gather_captured_networks("swarm1")), {}),
+        ("swarm-tree", build_fleet_overview(gather_captured_networks("swarm1")), {"tree": True}),
+        ("broken", make_broken_overview(), {"tree": True}),
+        ("broken-table", make_broken_overview(), {}),
     ],
 )
-def test_the_report_is_as_it_was_looked_at(name, result, how):
+def test_networks_report_matches_golden_file(name, result, how):
     file = GOLDEN / f"{name}.txt"
-    told = printed(result, **how)
+    told = render_networks_report(result, **how)
     if os.environ.get("OVERWEAVE_GOLDEN") == "write":
         file.parent.mkdir(exist_ok=True)
         file.write_text(told)
@@ -71,22 +95,22 @@ def test_the_report_is_as_it_was_looked_at(name, result, how):
     assert max(map(len, told.splitlines())) <= how.get("width", 10_000)
 
 
-def test_25_hosts_are_told_in_few_words():
+def test_table_collapses_25_hosts_into_ranges():
     hosts = [
-        host(
+        make_host_networks(
             f"host{n}",
-            network(
+            make_network(
                 "blue",
                 "a" * 64,
                 driver="overlay",
                 scope="swarm",
-                plugs=[plug(n * 10 + k) for k in range(2 if n in (3, 9) else 1)],
+                plugs=[make_endpoint(n * 10 + k) for k in range(2 if n in (3, 9) else 1)],
             ),
-            network("bridge", f"{n:064x}", subnets=("10.1.0.0/24" if n == 7 else "172.17.0.0/16",)),
+            make_network("bridge", f"{n:064x}", subnets=("10.1.0.0/24" if n == 7 else "172.17.0.0/16",)),
         )
         for n in range(1, 26)
     ]
-    assert printed(fleet(*hosts, devices=False), width=80).splitlines() == [
+    assert render_networks_report(build_fleet_overview(*hosts, devices=False), width=80).splitlines() == [
         "network  driver   scope  subnets               VNI  flags  endpoints",
         "blue     overlay  swarm  172.17.0.0/16         -    -      2 on host[3,9],",
         "                                                           1 on",
@@ -103,108 +127,122 @@ def test_25_hosts_are_told_in_few_words():
 @pytest.mark.parametrize(
     "subnets", [("192.168.100.128/25",), ("192.168.100.128/25", "fd00:1234:5678:9abc::/64")]
 )
-def test_names_and_addresses_stay_whole_in_80_columns(name, subnets):
-    hosts = (host(f"host{n}", network(name, "a" * 64, subnets=subnets, plugs=[plug(n)])) for n in (1, 2))
-    shown = printed(fleet(*hosts, devices=False), width=80)
+def test_names_and_subnets_are_not_split_at_80_columns(name, subnets):
+    hosts = (
+        make_host_networks(
+            f"host{n}", make_network(name, "a" * 64, subnets=subnets, plugs=[make_endpoint(n)])
+        )
+        for n in (1, 2)
+    )
+    shown = render_networks_report(build_fleet_overview(*hosts, devices=False), width=80)
     assert {name, *subnets, "host[1-2]"} <= {word.strip(",;") for word in shown.split()}
     assert max(map(len, shown.splitlines())) <= 80
 
 
-def test_counts_are_told_the_most_first_and_what_nobody_knows_too():
-    (row,) = fleet(
-        host("host1", network("n", "a" * 64, plugs=[plug(1)])),
-        host("host2", network("n", "b" * 64, plugs=[plug(2), plug(3)])),
+def test_endpoint_counts_are_sorted_descending_with_unknown_after():
+    (row,) = build_fleet_overview(
+        make_host_networks("host1", make_network("n", "a" * 64, plugs=[make_endpoint(1)])),
+        make_host_networks("host2", make_network("n", "b" * 64, plugs=[make_endpoint(2), make_endpoint(3)])),
         devices=False,
     ).rows
     unknown = replace(row.hosts["host1"], endpoints=None)
     more = replace(row, hosts=row.hosts | {"host3": unknown}, elsewhere=("x",))
-    assert endpoints(more) == ["2 on host2", "1 on host1", "? on host3", "1 elsewhere"]
+    assert format_endpoint_counts(more) == ["2 on host2", "1 on host1", "? on host3", "1 elsewhere"]
 
 
-def test_more_than_a_few_broken_things_are_counted():
-    ghosts = [plug(n << 240, "", f"g{n}") for n in range(1, 14)]
-    lines = printed(fleet(host("h1", network("shop", "a" * 64, plugs=ghosts)), devices=False)).splitlines()
+def test_report_lists_ten_faults_and_gives_total():
+    ghosts = [make_endpoint(n << 240, "", f"g{n}") for n in range(1, 14)]
+    lines = render_networks_report(
+        build_fleet_overview(
+            make_host_networks("h1", make_network("shop", "a" * 64, plugs=ghosts)), devices=False
+        )
+    ).splitlines()
     assert sum(line.startswith("BROKEN: h1: endpoint ") for line in lines) == 10
     assert lines[-1] == "13 things are not as they should be: `fab doctor` looks for the cause"
 
 
-def test_no_host_that_told_is_told():
+def test_report_shows_reason_when_no_host_reported_networks():
     silent = HostNetworks("h1", None, None, problems=("its engine does not run",))
-    assert printed(fleet(silent)) == "no host reported a network\nh1: its engine does not run\n"
-    assert printed(fleet(silent), tree=True) == "h1: its engine does not run\n"
+    assert (
+        render_networks_report(build_fleet_overview(silent))
+        == "no host reported a network\nh1: its engine does not run\n"
+    )
+    assert render_networks_report(build_fleet_overview(silent), tree=True) == "h1: its engine does not run\n"
 
 
-def test_names_are_safe_on_any_terminal():
-    odd = network("n\u00e9", "a" * 64, plugs=[plug(1, "ingress-sbox", "\u202e\u4e2d")])
+def test_report_contains_no_escape_or_bidi_characters():
+    odd = make_network("n\u00e9", "a" * 64, plugs=[make_endpoint(1, "ingress-sbox", "\u202e\u4e2d")])
     for encoding in ("ascii", "utf-8"):
         for tree in (False, True):
-            told = printed(fleet(host("h\u00e9", odd)), tree=tree, encoding=encoding)
+            told = render_networks_report(
+                build_fleet_overview(make_host_networks("h\u00e9", odd)), tree=tree, encoding=encoding
+            )
             assert "\x1b" not in told
             assert "\u202e" not in told
 
 
-def paths(value, way=()):
-    """Of all that is in it."""
+def walk_json_paths(value, prefix=()):
+    """Yield the key path of every nested value."""
     inner = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
-    for key, its in inner:
-        yield (*way, key)
-        yield from paths(its, (*way, key))
+    for key, child in inner:
+        yield (*prefix, key)
+        yield from walk_json_paths(child, (*prefix, key))
 
 
-REAL = {
+CAPTURED_JSON = {
     "networks": [json.loads(line) for line in CAPTURED["host1"]["networks"].splitlines()],
     "containers": [json.loads(li) for li in CAPTURED["host1"]["containers"].split("MARK")[0].splitlines()],
     "links": json.loads(CAPTURED["host1"]["links"].split("MARK\n")[1]),
 }
-PLACES = [(what, way) for what, its in REAL.items() for way in paths(its)]
+JSON_LOCATIONS = [(what, way) for what, its in CAPTURED_JSON.items() for way in walk_json_paths(its)]
 
 
 @settings(max_examples=20)
-@given(st.sampled_from(PLACES), anything)
-def test_one_lie_anywhere_in_a_real_answer_is_told_as_a_value(place, lie):
-    what, way = place
-    told = copy.deepcopy(REAL[what])
-    at = told
-    for key in way[:-1]:
-        at = at[key]
-    at[way[-1]] = lie
-    if what == "links":
+@given(st.sampled_from(JSON_LOCATIONS), anything)
+def test_reports_render_with_any_field_of_host_answer_corrupted(place, lie):
+    topic, key_path = place
+    corrupted = copy.deepcopy(CAPTURED_JSON[topic])
+    parent = corrupted
+    for key in key_path[:-1]:
+        parent = parent[key]
+    parent[key_path[-1]] = lie
+    if topic == "links":
         parts = CAPTURED["host1"]["links"].split("MARK\n")
-        answer = "MARK\n".join([parts[0], json.dumps(told), *parts[2:]])
+        answer = "MARK\n".join([parts[0], json.dumps(corrupted), *parts[2:]])
     else:
-        rest = "MARK" + CAPTURED["host1"][what].partition("MARK")[2] if what == "containers" else ""
-        answer = "\n".join(map(json.dumps, told)) + f"\n{rest}"
-    found = fleet(looked(**{what: answer}))
+        rest = "MARK" + CAPTURED["host1"][topic].partition("MARK")[2] if topic == "containers" else ""
+        answer = "\n".join(map(json.dumps, corrupted)) + f"\n{rest}"
+    found = build_fleet_overview(gather_captured_networks(**{topic: answer}))
     for tree in (False, True):
-        assert printed(found, tree=tree, width=80)
-    VALIDATOR.validate(written(found))
+        assert render_networks_report(found, tree=tree, width=80)
+    VALIDATOR.validate(to_json_report(found))
 
 
-def written(result):
-    return json.loads(json.dumps(networks_data.networks(result)))
+def to_json_report(result):
+    return json.loads(json.dumps(networks_data.networks_to_json(result)))
 
 
-def test_the_schema_is_one():
+def test_networks_schema_is_valid_json_schema():
     Draft202012Validator.check_schema(SCHEMA)
 
 
 @pytest.mark.parametrize(
     "result",
     [
-        fleet(looked(), looked("host2")),
-        fleet(looked(), devices=False),
-        fleet(looked(networks=(124, "", ""))),
-        fleet(looked("swarm1")),
-        broken(),
-        fleet(HostNetworks("h1", None, None, problems=("x",))),
+        build_fleet_overview(gather_captured_networks(), gather_captured_networks("host2")),
+        build_fleet_overview(gather_captured_networks(), devices=False),
+        build_fleet_overview(gather_captured_networks(networks=(124, "", ""))),
+        build_fleet_overview(gather_captured_networks("swarm1")),
+        make_broken_overview(),
+        build_fleet_overview(HostNetworks("h1", None, None, problems=("x",))),
     ],
 )
-def test_what_json_has_is_what_the_schema_says(result):
-    VALIDATOR.validate(written(result))
+def test_networks_json_conforms_to_schema(result):
+    VALIDATOR.validate(to_json_report(result))
 
 
-def test_a_key_that_is_gone_is_seen_and_so_is_one_too_many():
-    good = written(broken())
+def test_strict_schema_rejects_missing_and_extra_keys():
+    good = to_json_report(make_broken_overview())
     web = good["trees"][0]["networks"][0]
     places = [good, good["networks"][0], good["networks"][0]["hosts"]["host1"], good["trees"][0], web]
     places += [good["wrong"][0], web["endpoints"][0], web["vxlans"][0], web["bridges"][0]]
@@ -221,8 +259,8 @@ def test_a_key_that_is_gone_is_seen_and_so_is_one_too_many():
     assert Draft202012Validator(SCHEMA).is_valid(copy.deepcopy(good) | {"new": 1})
 
 
-def test_the_values_that_programs_read():
-    found = written(broken())
+def test_networks_json_reports_faults_and_null_for_unknown_values():
+    found = to_json_report(make_broken_overview())
     assert (found["version"], found["kind"], found["complete"]) == (1, "networks", False)
     assert found["problems"] == {"host2": ["its engine does not run"]}
     assert found["wrong"] == [
@@ -238,18 +276,18 @@ def test_the_values_that_programs_read():
         "eth0",
         ["eth0 of web: its other end is not where br0 is"],
     )
-    away = written(fleet(looked(networks=(124, "", ""))))
+    away = to_json_report(build_fleet_overview(gather_captured_networks(networks=(124, "", ""))))
     (shop,) = (row for row in away["networks"] if row["name"] == "shop")
     assert (shop["driver"], shop["scope"]) == (None, None)
-    assert written(fleet(looked(), devices=False))["trees"] is None
+    assert to_json_report(build_fleet_overview(gather_captured_networks(), devices=False))["trees"] is None
 
 
-def test_the_reference_names_every_key_of_it():
+def test_reference_documents_networks_json_keys():
     row = next(
         line
         for line in (REFERENCE / "reports.md").read_text().splitlines()
         if line.startswith("| `networks` ")
     )
-    found = written(broken())
+    found = to_json_report(make_broken_overview())
     keys = {*found, *found["networks"][0], *found["trees"][0]} - {"version", "kind"}
     assert {key for key in keys if f"`{key}`" not in row} == set()

@@ -1,28 +1,35 @@
-"""One table of all networks of all hosts: what is one row, and what is told below it."""
+"""The table of all hosts' networks: how they are grouped into rows, and the notes below the table."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 import pytest
-from tests.unit.networks.engine_answers import CAPTURED, fleet, host, looked, network, plug
+from tests.unit.networks.engine_answers import (
+    CAPTURED,
+    build_fleet_overview,
+    gather_captured_networks,
+    make_endpoint,
+    make_host_networks,
+    make_network,
+)
 
 from overweave.core.errors import UsageError
-from overweave.remote.facts.networks import HostNetworks
+from overweave.remote.facts.docker.networks import HostNetworks
 
 OVERLAY = "a" * 64
 VNI = {"com.docker.network.driver.overlay.vxlanid_list": "4097,4098"}
-BOTH = fleet(looked("host1"), looked("host2"))
+TWO_HOST_OVERVIEW = build_fleet_overview(gather_captured_networks("host1"), gather_captured_networks("host2"))
 
 
-def rows(*hosts, **more):
-    return fleet(*hosts, devices=False, **more).rows
+def build_table_rows(*hosts, **more):
+    return build_fleet_overview(*hosts, devices=False, **more).rows
 
 
-def test_the_rows_of_two_real_hosts():
+def test_captured_hosts_merge_into_row_per_network():
     told = [
         (row.name, row.driver, row.scope, {h: its.endpoints for h, its in row.hosts.items()})
-        for row in BOTH.rows
+        for row in TWO_HOST_OVERVIEW.rows
     ]
     assert told == [
         ("overweave", "overlay", "global", {"host1": 2, "host2": 1}),
@@ -32,38 +39,38 @@ def test_the_rows_of_two_real_hosts():
         ("host", "host", "local", {"host1": 2, "host2": 1}),
         ("none", "null", "local", {"host1": 1, "host2": 0}),
     ]
-    overweave = BOTH.rows[0]
+    overweave = TWO_HOST_OVERVIEW.rows[0]
     assert {its.vnis for its in overweave.hosts.values()} == {(256,)}
     assert len({its.id for its in overweave.hosts.values()}) == 1
-    assert len({its.id for its in BOTH.rows[2].hosts.values()}) == 2
+    assert len({its.id for its in TWO_HOST_OVERVIEW.rows[2].hosts.values()}) == 2
     assert overweave.elsewhere == ("overweave-anchor-overweave-host3",)
-    assert (BOTH.complete, BOTH.wrong) == (True, ())
-    assert BOTH.notes == (
+    assert (TWO_HOST_OVERVIEW.complete, TWO_HOST_OVERVIEW.wrong) == (True, ())
+    assert TWO_HOST_OVERVIEW.notes == (
         "overweave: 1 endpoint on none of these hosts (overweave-anchor-overweave-host3): on others, or "
         "stale; `fab doctor` over all hosts knows",
     )
 
 
-def test_25_hosts_with_the_same_networks_are_as_many_rows_as_one():
+def test_identical_networks_of_25_hosts_share_rows():
     hosts = [
-        host(
+        make_host_networks(
             f"host{n}",
-            network("bridge", f"{n:064x}"),
-            network("blue", OVERLAY, driver="overlay", scope="swarm"),
+            make_network("bridge", f"{n:064x}"),
+            make_network("blue", OVERLAY, driver="overlay", scope="swarm"),
         )
         for n in range(1, 26)
     ]
-    told = rows(*hosts)
+    told = build_table_rows(*hosts)
     assert [row.name for row in told] == ["blue", "bridge"]
     assert all(list(row.hosts) == [f"host{n}" for n in range(1, 26)] for row in told)
 
 
-def test_local_networks_of_one_name_that_are_not_alike_are_rows_of_their_own():
-    told = rows(
-        host("h1", network("shop", "1" * 64)),
-        host("h2", network("shop", "2" * 64, internal=True)),
-        host("h3", network("shop", "3" * 64, driver="macvlan")),
-        host("h4", network("shop", "4" * 64, subnets=("10.0.0.0/24",))),
+def test_same_name_with_different_driver_or_flags_gets_separate_rows():
+    told = build_table_rows(
+        make_host_networks("h1", make_network("shop", "1" * 64)),
+        make_host_networks("h2", make_network("shop", "2" * 64, internal=True)),
+        make_host_networks("h3", make_network("shop", "3" * 64, driver="macvlan")),
+        make_host_networks("h4", make_network("shop", "4" * 64, subnets=("10.0.0.0/24",))),
     )
     assert [(row.driver, row.flags, list(row.hosts)) for row in told] == [
         ("bridge", (), ["h1", "h4"]),
@@ -73,8 +80,8 @@ def test_local_networks_of_one_name_that_are_not_alike_are_rows_of_their_own():
     assert [its.subnets for its in told[0].hosts.values()] == [("172.17.0.0/16",), ("10.0.0.0/24",)]
 
 
-def test_what_a_swarm_tells_of_its_networks():
-    ingress = network(
+def test_swarm_network_row_shows_flags_and_vnis():
+    ingress = make_network(
         "ingress",
         OVERLAY,
         driver="overlay",
@@ -82,16 +89,16 @@ def test_what_a_swarm_tells_of_its_networks():
         options=VNI | {"encrypted": ""},
         attachable=True,
         ingress=True,
-        plugs=[plug(1)],
+        plugs=[make_endpoint(1)],
     )
-    (row,) = rows(host("h1", ingress))
+    (row,) = build_table_rows(make_host_networks("h1", ingress))
     assert row.flags == ("attachable", "encrypted", "ingress")
     assert row.hosts["h1"].vnis == (4097, 4098)
     assert (row.hosts["h1"].endpoints, row.elsewhere) == (1, ())
 
 
-def test_the_networks_of_a_real_swarm():
-    found = fleet(looked("swarm1"))
+def test_captured_swarm_yields_expected_rows_without_faults():
+    found = build_fleet_overview(gather_captured_networks("swarm1"))
     told = {
         row.name: (row.scope, row.flags, row.hosts["swarm1"].vnis, row.hosts["swarm1"].endpoints)
         for row in found.rows
@@ -108,10 +115,10 @@ def test_the_networks_of_a_real_swarm():
     assert (found.notes, found.wrong) == ((), ())
 
 
-def test_two_networks_of_many_hosts_with_one_name_are_told_apart():
-    found = fleet(
-        host("h1", network("blue", OVERLAY, driver="overlay", scope="global")),
-        host("h2", network("blue", "b" * 64, driver="overlay", scope="global")),
+def test_distinct_overlays_with_same_name_get_separate_rows_and_note():
+    found = build_fleet_overview(
+        make_host_networks("h1", make_network("blue", OVERLAY, driver="overlay", scope="global")),
+        make_host_networks("h2", make_network("blue", "b" * 64, driver="overlay", scope="global")),
         devices=False,
     )
     assert [list(row.hosts) for row in found.rows] == [["h1"], ["h2"]]
@@ -121,13 +128,27 @@ def test_two_networks_of_many_hosts_with_one_name_are_told_apart():
     )
 
 
-def test_an_endpoint_that_another_host_has_is_counted_there():
+def test_overlay_endpoint_is_counted_only_on_owning_host():
     overlay = {"driver": "overlay", "scope": "global"}
-    found = fleet(
-        host(
-            "h1", network("blue", OVERLAY, plugs=[plug(1), plug(2, "", "b"), plug(3, "", "gone")], **overlay)
+    found = build_fleet_overview(
+        make_host_networks(
+            "h1",
+            make_network(
+                "blue",
+                OVERLAY,
+                plugs=[make_endpoint(1), make_endpoint(2, "", "b"), make_endpoint(3, "", "gone")],
+                **overlay,
+            ),
         ),
-        host("h2", network("blue", OVERLAY, plugs=[plug(1, ""), plug(2), plug(3, "", "gone")], **overlay)),
+        make_host_networks(
+            "h2",
+            make_network(
+                "blue",
+                OVERLAY,
+                plugs=[make_endpoint(1, ""), make_endpoint(2), make_endpoint(3, "", "gone")],
+                **overlay,
+            ),
+        ),
         devices=False,
     )
     (row,) = found.rows
@@ -135,41 +156,46 @@ def test_an_endpoint_that_another_host_has_is_counted_there():
     assert row.elsewhere == ("gone",)
 
 
-def test_many_endpoints_that_are_elsewhere_are_some_names():
-    plugs = [plug(n, "", f"c{n}") for n in range(1, 6)]
-    blue = network("blue", OVERLAY, driver="overlay", scope="global", plugs=plugs)
-    (note,) = fleet(host("h1", blue), devices=False).notes
+def test_note_truncates_long_list_of_remote_endpoints():
+    plugs = [make_endpoint(n, "", f"c{n}") for n in range(1, 6)]
+    blue = make_network("blue", OVERLAY, driver="overlay", scope="global", plugs=plugs)
+    (note,) = build_fleet_overview(make_host_networks("h1", blue), devices=False).notes
     assert note.startswith("blue: 5 endpoints on none of these hosts (c1, c2, c3 and 2 more): on others,")
 
 
-def test_an_endpoint_of_nobody_on_a_network_of_one_host_is_broken():
-    found = fleet(host("h1", network("shop", OVERLAY, plugs=[plug(7, "", "web")])), devices=False)
+def test_orphan_endpoint_on_local_network_is_reported_broken():
+    found = build_fleet_overview(
+        make_host_networks("h1", make_network("shop", OVERLAY, plugs=[make_endpoint(7, "", "web")])),
+        devices=False,
+    )
     assert found.wrong == (("h1", "endpoint 000000000000 (web): no container has it"),)
     assert found.rows[0].hosts["h1"].endpoints == 1
 
 
 def test_a_running_container_without_an_endpoint_is_broken():
-    seen = looked("host1")
+    seen = gather_captured_networks("host1")
     was = next(c for c in seen.containers if c.name == "db")
     without = replace(was, endpoints=tuple(replace(e, id="", address="", mac="") for e in was.endpoints))
 
-    def told(container):
+    def build_overview_with(container):
         others = [c for c in seen.containers if c.name != "db"]
         networks = tuple(replace(n, plugs=()) for n in seen.networks if n.fact.name in ("shop", "bridge"))
-        return fleet(replace(seen, containers=(*others, container), networks=networks), devices=False)
+        return build_fleet_overview(
+            replace(seen, containers=(*others, container), networks=networks), devices=False
+        )
 
-    assert told(without).wrong == (
+    assert build_overview_with(without).wrong == (
         ("host1", "db runs and has no endpoint on bridge"),
         ("host1", "db runs and has no endpoint on shop"),
     )
     # One that restarts over and over has no process at this moment.
-    assert told(replace(without, pid=0)).wrong == ()
+    assert build_overview_with(replace(without, pid=0)).wrong == ()
 
 
-def test_a_network_that_its_engine_does_not_list_is_known_by_its_containers():
-    """As while the store of a key-value overlay is away."""
+def test_network_unlisted_by_engine_is_inferred_from_containers():
+    """This happens while the store of a key-value overlay is unreachable."""
     local = "\n".join(line for line in CAPTURED["host1"]["networks"].splitlines() if '"global"' not in line)
-    found = fleet(looked("host1", networks=local))
+    found = build_fleet_overview(gather_captured_networks("host1", networks=local))
     (row,) = (row for row in found.rows if row.name == "overweave")
     its = row.hosts["host1"]
     assert (row.driver, row.scope, its.listed, its.endpoints, its.vnis) == ("overlay", "", False, 2, (256,))
@@ -179,13 +205,19 @@ def test_a_network_that_its_engine_does_not_list_is_known_by_its_containers():
     )
     # Another host that lists it tells what it is.
     (row,) = (
-        r for r in fleet(looked("host1", networks=local), looked("host2")).rows if r.name == "overweave"
+        r
+        for r in build_fleet_overview(
+            gather_captured_networks("host1", networks=local), gather_captured_networks("host2")
+        ).rows
+        if r.name == "overweave"
     )
     assert (row.driver, row.scope, list(row.hosts)) == ("overlay", "global", ["host1", "host2"])
 
 
-def test_of_an_engine_that_lists_no_networks_those_of_its_containers_are_told():
-    found = fleet(looked("host1", networks=(124, "", "")), looked("host2"))
+def test_rows_come_from_containers_when_network_listing_times_out():
+    found = build_fleet_overview(
+        gather_captured_networks("host1", networks=(124, "", "")), gather_captured_networks("host2")
+    )
     told = {(row.name, row.driver, row.scope): list(row.hosts) for row in found.rows}
     assert told == {
         ("overweave", "overlay", "global"): ["host1", "host2"],
@@ -199,40 +231,52 @@ def test_of_an_engine_that_lists_no_networks_those_of_its_containers_are_told():
     assert not any("does not list it" in note for note in found.notes), "its problem has told that"
 
 
-def test_hosts_are_known_by_the_addresses_that_no_other_has():
-    assert BOTH.names["10.96.1.11"] == "host1"
-    assert BOTH.names["10.96.1.12"] == "host2"
+def test_only_unique_addresses_map_to_host_names():
+    assert TWO_HOST_OVERVIEW.names["10.96.1.11"] == "host1"
+    assert TWO_HOST_OVERVIEW.names["10.96.1.12"] == "host2"
     # docker0's.
-    assert "172.17.0.1" not in BOTH.names
+    assert "172.17.0.1" not in TWO_HOST_OVERVIEW.names
 
 
-def test_a_host_that_tells_nothing_takes_no_other_along():
+def test_host_with_stopped_engine_does_not_hide_other_hosts():
     silent = HostNetworks("host1", None, None, problems=("its engine does not run",))
-    found = fleet(silent, looked("host2"))
+    found = build_fleet_overview(silent, gather_captured_networks("host2"))
     assert (found.complete, found.hosts) == (False, ("host1", "host2"))
     assert found.problems == {"host1": ("its engine does not run",)}
     assert [tree.host for tree in found.trees] == ["host2"]
     assert all(list(row.hosts) == ["host2"] for row in found.rows)
 
 
-def test_one_network_by_name_or_by_the_begin_of_its_id():
-    assert [row.name for row in rows(looked(), looked("host2"), network="bridge")] == ["bridge"]
-    id = BOTH.rows[0].hosts["host1"].id
-    assert [row.name for row in rows(looked(), looked("host2"), network=id[:6])] == ["overweave"]
-    (host1, host2) = fleet(looked(), looked("host2"), network="shop").trees
+def test_network_filter_accepts_name_or_id_prefix():
+    assert [
+        row.name
+        for row in build_table_rows(
+            gather_captured_networks(), gather_captured_networks("host2"), network="bridge"
+        )
+    ] == ["bridge"]
+    id = TWO_HOST_OVERVIEW.rows[0].hosts["host1"].id
+    assert [
+        row.name
+        for row in build_table_rows(
+            gather_captured_networks(), gather_captured_networks("host2"), network=id[:6]
+        )
+    ] == ["overweave"]
+    (host1, host2) = build_fleet_overview(
+        gather_captured_networks(), gather_captured_networks("host2"), network="shop"
+    ).trees
     assert [n.name for n in host1.networks] == ["shop"]
     assert [m.name for s in host1.sandboxes for m in s.members] == ["db"]
     assert (host2.networks, host2.sandboxes) == ((), ())
 
 
-def test_a_network_that_no_host_has():
+def test_unknown_network_filter_raises_usage_error_with_hint():
     with pytest.raises(UsageError) as caught:
-        rows(looked(), network="shp")
+        build_table_rows(gather_captured_networks(), network="shp")
     assert str(caught.value) == "there is no network 'shp'\n  -> did you mean shop?"
     with pytest.raises(UsageError) as caught:
-        rows(looked(), network="9df")
+        build_table_rows(gather_captured_networks(), network="9df")
     assert str(caught.value) == "there is no network '9df'\n  -> `fab networks` lists all networks"
     silent = HostNetworks("host2", None, None, problems=("its engine does not run",))
     with pytest.raises(UsageError) as caught:
-        rows(looked(), silent, network="blue")
+        build_table_rows(gather_captured_networks(), silent, network="blue")
     assert caught.value.message == "there is no network 'blue'; host2: its engine does not run"

@@ -5,15 +5,18 @@ from __future__ import annotations
 import pytest
 
 from overweave.core.errors import UsageError
-from overweave.overlay.converge import ROUNDS, NotConverged, converge
+from overweave.overlay.converge import MAX_ROUNDS, NotConverged, converge
 from overweave.remote.steps import Plan, PutKeys, Stage
 
-ONE, TWO = (Plan((Stage("networks", (PutKeys("h", "w", f"write network {n}", ()),)),)) for n in "ab")
+PLAN_A, PLAN_B = (Plan((Stage("networks", (PutKeys("h", "w", f"write network {n}", ()),)),)) for n in "ab")
 
 
-def run(*plans, answers=()):
-    """The result, and what happened. ``plans`` are made one after the other; ``answers`` say whether a person
-    had to answer each question."""
+def run_converge(*plans, answers=()):
+    """Run `converge` and return its result and the recorded events.
+
+    The planner returns ``plans`` in turn. ``answers`` says for each confirmation whether a person had to
+    answer.
+    """
     plans, answers, events = iter(plans), iter(answers), []
 
     def confirm(plan):
@@ -24,34 +27,37 @@ def run(*plans, answers=()):
     return done, events
 
 
-def test_nothing_is_asked_where_nothing_is_missing():
-    assert run(Plan()) == (Plan(), [])
+def test_empty_plan_needs_no_confirmation():
+    assert run_converge(Plan()) == (Plan(), [])
 
 
-def test_each_plan_is_shown_and_the_result_has_all_of_them():
-    done, events = run(ONE, TWO, Plan())
-    assert done == Plan(ONE.stages + TWO.stages)
-    assert events == [("shown", ONE), ("did", ONE), ("shown", TWO), ("did", TWO)]
+def test_converge_shows_each_plan_and_returns_all_stages():
+    done, events = run_converge(PLAN_A, PLAN_B, Plan())
+    assert done == Plan(PLAN_A.stages + PLAN_B.stages)
+    assert events == [("shown", PLAN_A), ("did", PLAN_A), ("shown", PLAN_B), ("did", PLAN_B)]
 
 
-def test_after_an_answer_it_plans_again_and_does_only_what_was_shown():
-    assert run(ONE, ONE, Plan(), answers=[True]) == (ONE, [("shown", ONE), ("did", ONE)])
-    events = [("shown", ONE), ("shown", TWO), ("did", TWO)]
-    assert run(ONE, TWO, TWO, Plan(), answers=[True, True]) == (TWO, events)
-    assert run(ONE, Plan(), answers=[True]) == (Plan(), [("shown", ONE)])
+def test_converge_replans_after_prompt_and_applies_only_shown_plan():
+    assert run_converge(PLAN_A, PLAN_A, Plan(), answers=[True]) == (
+        PLAN_A,
+        [("shown", PLAN_A), ("did", PLAN_A)],
+    )
+    events = [("shown", PLAN_A), ("shown", PLAN_B), ("did", PLAN_B)]
+    assert run_converge(PLAN_A, PLAN_B, PLAN_B, Plan(), answers=[True, True]) == (PLAN_B, events)
+    assert run_converge(PLAN_A, Plan(), answers=[True]) == (Plan(), [("shown", PLAN_A)])
 
 
-def test_a_no_changes_nothing():
+def test_declined_plan_is_not_applied():
     def no(plan):
         raise UsageError("not confirmed: nothing was changed")
 
     with pytest.raises(UsageError):
-        converge(ONE, lambda plan: pytest.fail("it was done"), lambda: ONE, confirm=no)
+        converge(PLAN_A, lambda plan: pytest.fail("it was done"), lambda: PLAN_A, confirm=no)
 
 
-def test_it_ends_with_what_is_still_missing():
+def test_converge_fails_with_remaining_steps_after_last_round():
     with pytest.raises(NotConverged) as caught:
-        run(*[ONE] * (ROUNDS + 1))
+        run_converge(*[PLAN_A] * (MAX_ROUNDS + 1))
     assert caught.value.message == (
         "after the changes the hosts still differ from what is wanted:\n    h: write network a (w)"
     )

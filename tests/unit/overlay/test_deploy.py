@@ -1,4 +1,4 @@
-"""What the pipeline refuses by itself; the rest of it runs in tests/lab."""
+"""Refusals and rolling restart plans of the deployment pipeline. tests/lab covers the rest."""
 
 from __future__ import annotations
 
@@ -7,47 +7,47 @@ from types import SimpleNamespace
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import IN_A_SWARM, settle
-from tests.unit.sessions import Fleet
+from tests.golden.test_plans import SWARM_SETTINGS, converge_site
+from tests.unit.sessions import FakeSessionFleet
 
-from overweave.core.errors import ConnectionProblem, FleetError, Refused, UsageError, refuse
-from overweave.core.model import SWARM, Archive
-from overweave.core.not_asked import NotAsked
+from overweave.core.errors import ConnectionProblem, FleetError, Refused, UsageError, raise_refusals
+from overweave.core.model import SWARM, ImageArchive
+from overweave.core.not_asked import UnreachableHosts
 from overweave.hosts.destroy import make_teardown
-from overweave.overlay.images import missing_archives
+from overweave.overlay.engines.images import refuse_missing_archives
+from overweave.overlay.engines.rolling_restart import make_rolling_restart, make_rolling_upgrade
 from overweave.overlay.proof.choice import OVERLAY_ONLY
-from overweave.overlay.rolling_restart import make_rolling_restart, make_rolling_upgrade
 from overweave.overlay.validate import validate
 from overweave.remote.steps import AwaitLeader, JoinGossip, PassGate, RestartEngine, UpgradeEngine
 
 
-def test_archives_that_are_needed_and_not_there_are_refused(tmp_path):
+def test_missing_archive_is_refused_only_for_needed_image(tmp_path):
     fleet = Site().fleet
     (tmp_path / "busybox.tar").touch()
     archives = {
-        "consul:1.8.7": Archive(tmp_path / "consul.tar"),
-        "busybox:1.36": Archive(tmp_path / "busybox.tar"),
-        "not-used:1": Archive(tmp_path / "other.tar"),
+        "consul:1.8.7": ImageArchive(tmp_path / "consul.tar"),
+        "busybox:1.36": ImageArchive(tmp_path / "busybox.tar"),
+        "not-used:1": ImageArchive(tmp_path / "other.tar"),
     }
-    found = missing_archives(replace(fleet, images=replace(fleet.images, archives=archives)))
+    found = refuse_missing_archives(replace(fleet, images=replace(fleet.images, archives=archives)))
     assert [str(e) for e in found] == [
         f"image archive {tmp_path}/consul.tar for consul:1.8.7: no such file\n"
         "  -> create it with `docker save -o consul.tar consul:1.8.7`"
     ]
 
 
-def test_no_refusal_is_no_error_one_is_itself_and_several_are_one():
-    refuse([])
+def test_refuse_raises_single_error_directly_and_groups_several():
+    raise_refusals([])
     one, two = Refused("x", host="a"), Refused("y", host="b")
     with pytest.raises(Refused) as caught:
-        refuse([one])
+        raise_refusals([one])
     assert caught.value is one
     with pytest.raises(FleetError, match=r"^a: x\nb: y$"):
-        refuse([one, two])
+        raise_refusals([one, two])
 
 
-class Rolling:
-    """Three hosts, the first with the store, or the only manager of a swarm."""
+class RollingSite:
+    """Three hosts, of which the first is the only store server or swarm manager."""
 
     def __init__(self, swarm=False):
         of_swarm = {"backend": SWARM, "swarm": {"managers": 1}, "store": {}}
@@ -60,8 +60,8 @@ class Rolling:
         return make_rolling_upgrade(self.session(), self.site.facts(), "apt-get install it", version)
 
 
-def test_engines_are_restarted_in_turn_the_stores_last():
-    rolling = Rolling()
+def test_rolling_restart_takes_store_servers_last():
+    rolling = RollingSite()
     plans = make_rolling_restart(rolling.session(), rolling.site.facts())
     assert [[type(step) for step in plan.steps] for plan in plans] == [
         [RestartEngine, JoinGossip, PassGate],
@@ -71,8 +71,8 @@ def test_engines_are_restarted_in_turn_the_stores_last():
     assert [plan.steps[0].host for plan in plans] == ["host2", "host3", "host1"]
 
 
-def test_engines_of_a_swarm_are_restarted_its_managers_last_and_have_no_gossip_of_ours():
-    rolling = Rolling(swarm=True)
+def test_swarm_rolling_restart_takes_managers_last_without_gossip_join():
+    rolling = RollingSite(swarm=True)
     plans = make_rolling_restart(rolling.session(), rolling.site.facts())
     assert [plan.steps[0] for plan in plans] == [
         RestartEngine(name, "it was asked for") for name in ("host2", "host3", "host1")
@@ -80,8 +80,8 @@ def test_engines_of_a_swarm_are_restarted_its_managers_last_and_have_no_gossip_o
     assert [[type(step) for step in plan.steps[1:]] for plan in plans] == [[PassGate]] * 3
 
 
-def test_an_upgrade_goes_on_behind_the_hosts_that_have_it():
-    rolling = Rolling()
+def test_rolling_upgrade_skips_hosts_at_target_version():
+    rolling = RollingSite()
     rolling.site.boxes["host2"].version = "20.10.24+dfsg1"
     plans = rolling.upgrade("20.10.24")
     assert [plan.steps[0] for plan in plans] == [
@@ -91,23 +91,23 @@ def test_an_upgrade_goes_on_behind_the_hosts_that_have_it():
     assert rolling.upgrade("20.10") == []
 
 
-def test_an_upgrade_to_an_engine_without_a_store_and_to_no_version_is_refused():
+def test_upgrade_refuses_invalid_version_or_engine_without_cluster_store():
     with pytest.raises(Refused) as refused:
-        Rolling().upgrade("26.1")
+        RollingSite().upgrade("26.1")
     assert str(refused.value) == (
         "Docker 26.1 has no cluster store, and would not start with the flags for it\n"
         "  -> `fab runbook.leave-cluster-store` moves the fleet to a swarm first"
     )
-    assert len(Rolling(swarm=True).upgrade("26.1")) == 3
+    assert len(RollingSite(swarm=True).upgrade("26.1")) == 3
     with pytest.raises(UsageError) as wrong:
-        Rolling().upgrade("latest")
+        RollingSite().upgrade("latest")
     assert str(wrong.value) == "--to latest: this is not a version of Docker\n  -> for example --to 20.10.24"
 
 
-@pytest.mark.parametrize("wanted", [{}, IN_A_SWARM])
-def test_a_teardown_is_refused_while_containers_of_users_are_on_the_network(wanted):
+@pytest.mark.parametrize("wanted", [{}, SWARM_SETTINGS])
+def test_teardown_is_refused_while_user_containers_are_attached(wanted):
     site = Site(inventory_of(3, **wanted))
-    settle(site)
+    converge_site(site)
     session = SimpleNamespace(fleet=site.fleet)
     for name in ("web", "db", "a", "b", "c", "d"):
         site.boxes["host1"].containers[name] = ["nginx", True, {}, ("bridge", "overweave")]
@@ -132,8 +132,8 @@ def test_a_teardown_is_refused_while_containers_of_users_are_on_the_network(want
     assert make_teardown(session, site.facts())
 
 
-def test_where_no_network_is_nothing_is_brought_along_to_prove_it():
-    fleet = Fleet()
+def test_validate_refuses_missing_network_before_providing_images():
+    fleet = FakeSessionFleet()
     with pytest.raises(Refused) as refused:
         validate(fleet.session(), OVERLAY_ONLY)
     assert str(refused.value) == (
@@ -143,20 +143,20 @@ def test_where_no_network_is_nothing_is_brought_along_to_prove_it():
     assert not any("image" in what for _, what in fleet.said)
 
 
-@pytest.mark.parametrize("wanted", [{}, IN_A_SWARM])
-def test_a_proof_needs_two_hosts(wanted):
+@pytest.mark.parametrize("wanted", [{}, SWARM_SETTINGS])
+def test_validate_refuses_single_host(wanted):
     with pytest.raises(UsageError) as refused:
-        validate(Fleet(3, **wanted).session("host1"), OVERLAY_ONLY)
+        validate(FakeSessionFleet(3, **wanted).session("host1"), OVERLAY_ONLY)
     assert refused.value.exit_code == 2
     assert str(refused.value) == (
         "a proof needs two hosts, and host1 is the only one here\n  -> name more hosts, as in -H host1,host2"
     )
 
 
-def test_a_proof_whose_other_hosts_do_not_answer_says_that():
-    session = Fleet(3).session("host1")
+def test_validate_fails_when_only_single_host_is_reachable():
+    session = FakeSessionFleet(3).session("host1")
     gone = {n: ConnectionProblem("no answer", host=n) for n in ("host2", "host3")}
-    session.not_asked = NotAsked(("host1", "host2", "host3"), gone)
+    session.not_asked = UnreachableHosts(("host1", "host2", "host3"), gone)
     with pytest.raises(FleetError) as refused:
         validate(session, OVERLAY_ONLY)
     assert refused.value.exit_code == 3

@@ -1,4 +1,4 @@
-"""What `fab status` sums up."""
+"""The fleet summary that `fab status` shows."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 
 from overweave.overlay.status import HostState, summarize
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 
 
-def state(site):
+def summarize_site(site):
     return summarize(site.facts())
 
 
-def test_a_deployed_fleet_is_healthy():
-    found = state(deployed())
+def test_deployed_fleet_is_healthy():
+    found = summarize_site(make_deployed_site())
     assert found.healthy
     assert found.hosts == tuple(
         HostState(f"host{n}", "20.10.5+dfsg1 up", f"10.0.0.1{n}", True, 2, store)
@@ -30,8 +30,8 @@ def test_a_deployed_fleet_is_healthy():
     assert found.networks == ("overweave 10.211.0.0/16 (global, id id of overwe)",)
 
 
-def test_a_clean_fleet_has_nothing():
-    found = state(Site())
+def test_undeployed_fleet_has_no_store_or_networks():
+    found = summarize_site(Site())
     assert not found.healthy
     assert (found.store, found.islands, found.networks) == ("none runs", (), ())
 
@@ -46,46 +46,46 @@ def test_a_clean_fleet_has_nothing():
         ({"interfaces": {"lo": [1, "10.9.9.9/32"]}}, "advertise", ""),
     ],
 )
-def test_one_host_that_is_not_well_makes_the_fleet_unhealthy(change, attribute, expected):
-    site = deployed()
+def test_single_unhealthy_host_makes_fleet_unhealthy(change, attribute, expected):
+    site = make_deployed_site()
     for key, value in change.items():
         setattr(site.boxes["host3"], key, value)
-    found = state(site)
+    found = summarize_site(site)
     assert not found.healthy
     assert getattr(found.hosts[2], attribute) == expected
 
 
-def test_islands_and_a_store_without_a_leader_are_told():
-    site = deployed()
+def test_status_reports_gossip_partitions_and_leaderless_store():
+    site = make_deployed_site()
     site.islands, site.leader = [["host1"], ["host2", "host3"]], False
-    found = state(site)
+    found = summarize_site(site)
     assert not found.healthy
     assert found.store == "Consul on host1, no leader"
     assert found.islands == (("host2", "host3"), ("host1",))
     assert [host.sees for host in found.hosts] == [0, 1, 1]
 
 
-def test_a_network_that_only_some_engines_show_says_which():
-    site = deployed()
+def test_status_names_hosts_of_partially_visible_network():
+    site = make_deployed_site()
     site.boxes["host3"].arguments = ["dockerd"]
-    assert state(site).networks == (
+    assert summarize_site(site).networks == (
         "overweave 10.211.0.0/16 (global, id id of overwe), only on host1, host2",
     )
 
 
-def test_a_stopped_store_is_told():
-    site = deployed()
+def test_status_reports_stopped_store():
+    site = make_deployed_site()
     site.boxes["host1"].containers["consul"][1] = False
-    found = state(site)
+    found = summarize_site(site)
     assert (found.hosts[0].store, found.store) == ("consul:1.8.7 STOPPED", "none runs")
 
 
-def in_a_swarm(count=3, **swarm):
-    return deployed(inventory_of(count, backend="swarm", store={}, swarm=swarm))
+def deploy_swarm_site(count=3, **swarm):
+    return make_deployed_site(inventory_of(count, backend="swarm", store={}, swarm=swarm))
 
 
-def test_a_swarm_that_is_whole_is_healthy():
-    found = state(in_a_swarm(3, managers=1))
+def test_deployed_swarm_is_healthy():
+    found = summarize_site(deploy_swarm_site(3, managers=1))
     assert found.healthy
     assert found.hosts == tuple(
         HostState(f"host{n}", "20.10.5+dfsg1 up", f"10.0.0.1{n}", True, 2, role)
@@ -99,14 +99,14 @@ def test_a_swarm_that_is_whole_is_healthy():
     )
 
 
-def test_a_nodes_certificate_that_is_not_renewed_is_told_with_the_day_of_its_end():
-    site = in_a_swarm(3, managers=1)
+def test_status_reports_expiry_date_of_unrenewed_node_certificate():
+    site = deploy_swarm_site(3, managers=1)
     facts, day = site.facts(), timedelta(days=1)
     begins = datetime(2026, 1, 1, tzinfo=UTC)
     hosts = dict(facts.hosts)
-    for name, left in (("host1", 40), ("host2", 2), ("host3", 5)):
-        its = NodeCertificate(begins, begins + 90 * day, begins + (90 - left) * day)
-        hosts[name] = replace(hosts[name], node_certificate=its)
+    for name, days_left in (("host1", 40), ("host2", 2), ("host3", 5)):
+        certificate = NodeCertificate(begins, begins + 90 * day, begins + (90 - days_left) * day)
+        hosts[name] = replace(hosts[name], node_certificate=certificate)
     found = summarize(replace(facts, hosts=hosts))
     assert found.store.endswith("3 of 3 nodes ready, the certificate of host2 expires on 2026-04-01")
     hosts["host3"] = replace(hosts["host3"], node_certificate=NodeCertificate(begins, begins, begins + day))
@@ -114,15 +114,15 @@ def test_a_nodes_certificate_that_is_not_renewed_is_told_with_the_day_of_its_end
     assert found.store.endswith("nodes ready, the certificate of host3 expired on 2026-01-01")
 
 
-def test_a_manager_that_is_down_is_told():
-    site = in_a_swarm()
-    assert [host.store for host in state(site).hosts] == [
+def test_status_reports_stopped_manager():
+    site = deploy_swarm_site()
+    assert [host.store for host in summarize_site(site).hosts] == [
         "manager leads",
         "manager reachable",
         "manager reachable",
     ]
     site.boxes["host1"].running = False
-    found = state(site)
+    found = summarize_site(site)
     assert not found.healthy
     assert found.store == "swarm, leader host2, 2 of 3 nodes ready"
     assert [(host.engine, host.registered, host.sees, host.store) for host in found.hosts] == [
@@ -132,10 +132,10 @@ def test_a_manager_that_is_down_is_told():
     ]
 
 
-def test_a_manager_that_is_locked_is_told():
-    site = in_a_swarm()
+def test_status_reports_locked_manager():
+    site = deploy_swarm_site()
     site.boxes["host1"].member["state"] = "locked"
-    found = state(site)
+    found = summarize_site(site)
     assert not found.healthy
     assert [(host.registered, host.store) for host in found.hosts] == [
         (False, "manager LOCKED"),
@@ -144,47 +144,47 @@ def test_a_manager_that_is_locked_is_told():
     ]
 
 
-def test_nodes_that_are_no_host_of_the_fleet_count_for_the_swarm_and_not_for_its_hosts():
-    site = in_a_swarm(2, managers=1)
+def test_nodes_outside_fleet_count_in_swarm_total_but_not_as_peers():
+    site = deploy_swarm_site(2, managers=1)
     site.nodes |= {
         "x": {"name": "elsewhere", "role": "worker"},
         "y": {"name": "z", "role": "worker", "gone": 1},
     }
-    found = state(site)
+    found = summarize_site(site)
     assert found.store == "swarm, leader host1, 3 of 4 nodes ready"
     assert [host.sees for host in found.hosts] == [1, 1]
 
 
-def test_a_swarm_without_a_manager_that_answers():
-    site = in_a_swarm(2, managers=1)
+def test_swarm_without_responding_manager_is_unhealthy():
+    site = deploy_swarm_site(2, managers=1)
     site.boxes["host1"].running = False
-    found = state(site)
+    found = summarize_site(site)
     assert not found.healthy
     assert found.store == "no manager of a swarm answers"
     assert [host.store for host in found.hosts] == ["-", "-"]
 
 
-def test_a_clean_fleet_that_is_to_be_a_swarm_has_none():
-    found = state(Site(inventory_of(2, backend="swarm", store={})))
+def test_undeployed_swarm_has_no_manager_or_networks():
+    found = summarize_site(Site(inventory_of(2, backend="swarm", store={})))
     assert not found.healthy
     assert (found.store, found.networks) == ("no manager of a swarm answers", ())
 
 
-def seen_by_managers(site, **changes):
-    """Facts of a site whose managers list some nodes otherwise."""
+def summarize_with_nodes(site, **changes):
+    """Return a site's status after applying ``changes``, by node id, to the managers' node list."""
     facts = site.facts()
     nodes = {i: replace(node, **changes.get(i, {})) for i, node in facts.swarm.nodes.items()}
     return summarize(replace(facts, swarm=SwarmFacts(nodes)))
 
 
-def test_a_swarm_without_a_leader_is_told():
-    found = seen_by_managers(in_a_swarm(), n1={"leader": False})
+def test_status_reports_leaderless_swarm():
+    found = summarize_with_nodes(deploy_swarm_site(), n1={"leader": False})
     assert found.store == "swarm, no leader, 3 of 3 nodes ready"
     assert [host.store for host in found.hosts] == ["manager reachable"] * 3
 
 
-def test_a_manager_whom_the_others_do_not_reach_is_no_node_that_is_ready():
-    found = seen_by_managers(in_a_swarm(), n2={"manager": "unreachable"})
+def test_unreachable_manager_does_not_count_as_ready():
+    found = summarize_with_nodes(deploy_swarm_site(), n2={"manager": "unreachable"})
     assert not found.healthy
     assert found.store == "swarm, leader host1, 2 of 3 nodes ready"
     assert [(host.registered, host.sees, host.store) for host in found.hosts] == [
@@ -194,16 +194,16 @@ def test_a_manager_whom_the_others_do_not_reach_is_no_node_that_is_ready():
     ]
 
 
-def test_a_worker_that_is_down_for_its_managers_says_so():
-    found = seen_by_managers(in_a_swarm(3, managers=1), n3={"state": "down"})
+def test_status_reports_worker_marked_down_by_managers():
+    found = summarize_with_nodes(deploy_swarm_site(3, managers=1), n3={"state": "down"})
     assert (found.hosts[2].registered, found.hosts[2].store) == (False, "worker down")
     assert [host.sees for host in found.hosts] == [1, 1, 0]
 
 
-def test_a_host_that_is_not_in_the_swarm_of_the_others_is_told():
-    site = in_a_swarm(3, managers=1)
+def test_status_reports_host_outside_swarm():
+    site = deploy_swarm_site(3, managers=1)
     site.boxes["host3"].member = {}
-    found = state(site)
+    found = summarize_site(site)
     assert not found.healthy
     assert [(host.registered, host.sees, host.store) for host in found.hosts] == [
         (True, 1, "manager leads"),
@@ -213,14 +213,14 @@ def test_a_host_that_is_not_in_the_swarm_of_the_others_is_told():
     assert "overweave 10.211.0.0/16 (swarm, id id of overwe), only on host1, host2" in found.networks
 
 
-def test_a_host_without_docker_is_in_no_swarm():
-    site = in_a_swarm(3, managers=1)
+def test_host_without_docker_has_no_swarm_role():
+    site = deploy_swarm_site(3, managers=1)
     site.boxes["host3"].installed = False
-    host = state(site).hosts[2]
+    host = summarize_site(site).hosts[2]
     assert (host.engine, host.registered, host.store) == ("no Docker", False, "-")
 
 
-def test_a_swarm_of_one_host_is_whole():
-    found = state(in_a_swarm(1))
+def test_single_host_swarm_is_healthy():
+    found = summarize_site(deploy_swarm_site(1))
     assert found.healthy
     assert (found.store, found.hosts[0].sees) == ("swarm, leader host1, 1 of 1 nodes ready", 0)

@@ -8,118 +8,123 @@ import subprocess
 import sys
 
 import pytest
-from tests.unit.remote.facts.streams import Place
+from tests.unit.remote.facts.streams import ScriptedStreamHost
 
 from overweave.core.errors import ConnectionProblem, Interrupted
-from overweave.core.parallel import Cancel
-from overweave.remote.agent import FIND_PYTHON, SEND_SECONDS, Program, bundle
+from overweave.core.parallel import CancelFlag
+from overweave.remote.agent import FIND_PYTHON, SEND_SECONDS, AgentProgram, bundle_program
 
 
-class Lines(list):
-    """A report that keeps what it is told."""
+class RecordingReport(list):
+    """A report that stores every line that it receives."""
 
     read = list.append
 
 
-def program(place, **more):
-    made = Program(place, "path_mtu", "t", (1, 51820), Lines(), seconds=9, **more)
-    return made, made.report
+def start_program(place, **more):
+    agent = AgentProgram(place, "path_mtu", "t", (1, 51820), RecordingReport(), seconds=9, **more)
+    return agent, agent.report
 
 
-def talk(*chunks, seconds=5, cancel=None):
-    place = Place(*chunks)
-    made, lines = program(place)
-    return made, lines, made.listen(lambda said: ["ready"] in said, seconds, place.clock, cancel or Cancel())
+def listen_for_ready(*chunks, seconds=5, cancel=None):
+    """Return a program that prints ``chunks``, its parsed lines, and whether "ready" arrived."""
+    place = ScriptedStreamHost(*chunks)
+    agent, lines = start_program(place)
+    return (
+        agent,
+        lines,
+        agent.listen(lambda received: ["ready"] in received, seconds, place.clock, cancel or CancelFlag()),
+    )
 
 
-def test_lines_come_in_pieces_and_with_noise_around_them():
-    _, lines, came = talk(b"Last login: today\r\nt rea", TimeoutError(), b"dy\nmore")
+def test_agent_lines_are_reassembled_and_noise_is_ignored():
+    _, lines, came = listen_for_ready(b"Last login: today\r\nt rea", TimeoutError(), b"dy\nmore")
     assert came
     assert lines == [["ready"]]
 
 
-def test_a_line_without_its_end_is_none():
-    _, lines, came = talk(b"t ready")
+def test_unterminated_line_is_ignored():
+    _, lines, came = listen_for_ready(b"t ready")
     assert not came
     assert lines == []
 
 
-def test_a_program_that_says_nothing_is_given_up_after_its_time():
-    made, _, came = talk(*[TimeoutError()] * 1000)
-    assert not came
-    assert not made.ended
+def test_listening_to_silent_agent_times_out():
+    agent, _, is_ready = listen_for_ready(*[TimeoutError()] * 1000)
+    assert not is_ready
+    assert not agent.ended
 
 
-def test_a_program_that_ends_is_noticed():
-    made, _, came = talk(b"sh: 1: nsenter: not found\n")
-    assert not came
-    assert made.ended
+def test_agent_exit_is_detected():
+    agent, _, is_ready = listen_for_ready(b"sh: 1: nsenter: not found\n")
+    assert not is_ready
+    assert agent.ended
 
 
-def test_a_program_without_an_end_is_cut_off():
+def test_endless_agent_output_is_cut_off_at_limit():
     chunks = itertools.repeat(b"x" * (1 << 16), 1000)
-    made, _, came = talk(*chunks)
-    assert not came
-    assert made.ended
-    assert made._read == (1 << 20) + (1 << 16)
+    agent, _, is_ready = listen_for_ready(*chunks)
+    assert not is_ready
+    assert agent.ended
+    assert agent._read == (1 << 20) + (1 << 16)
 
 
-def test_a_connection_that_breaks_off_is_a_connection_problem():
+def test_broken_socket_raises_connection_problem():
     with pytest.raises(ConnectionProblem) as caught:
-        talk(OSError("Socket is closed"))
+        listen_for_ready(OSError("Socket is closed"))
     assert str(caught.value) == (
         "host1: the measurement broke off: Socket is closed\n"
         "  -> is the host up? Then run the same command again"
     )
 
 
-def test_ctrl_c_ends_it():
-    cancel = Cancel()
+def test_cancellation_interrupts_listening():
+    cancel = CancelFlag()
     cancel.set()
     with pytest.raises(Interrupted):
-        talk(TimeoutError(), cancel=cancel)
+        listen_for_ready(TimeoutError(), cancel=cancel)
 
 
-def test_what_is_told_goes_as_lines_and_does_not_wait_for_ever():
-    place = Place()
-    made, _ = program(place)
-    made.tell(["one", "two words"])
+def test_agent_input_is_sent_as_lines_with_timeout():
+    place = ScriptedStreamHost()
+    agent, _ = start_program(place)
+    agent.send_lines(["one", "two words"])
     assert place.said.sent == b"one\ntwo words\n"
     assert place.said.seconds == SEND_SECONDS
 
 
-def test_what_can_not_be_told_is_seen_as_the_end_of_what_it_says():
-    place = Place(refuses=OSError("Socket is closed"))
-    made, _ = program(place)
-    made.tell(["one"])
-    assert not made.listen(lambda said: False, 5, place.clock, Cancel())
-    assert made.ended
+def test_failed_send_shows_as_end_of_agent_output():
+    place = ScriptedStreamHost(refuses=OSError("Socket is closed"))
+    agent, _ = start_program(place)
+    agent.send_lines(["one"])
+    assert not agent.listen(lambda said: False, 5, place.clock, CancelFlag())
+    assert agent.ended
 
 
-def test_closing_twice_and_a_stream_that_can_not_be_closed():
-    place = Place(refuses=OSError("Socket is closed"))
-    made, _ = program(place)
-    made.close()
-    made.close()
+def test_close_is_idempotent_and_ignores_stream_errors():
+    place = ScriptedStreamHost(refuses=OSError("Socket is closed"))
+    agent, _ = start_program(place)
+    agent.close()
+    agent.close()
     assert not place.said.open
 
 
-def test_its_text_goes_by_standard_input_and_its_words_as_arguments():
-    place = Place()
-    program(place, namespace="/proc/7/ns/net")
+def test_agent_source_goes_to_stdin_and_parameters_to_argv():
+    place = ScriptedStreamHost()
+    start_program(place, namespace="/proc/7/ns/net")
     namespace, _, *words = place.command.words[4:]
-    assert place.command.stdin == bundle("path_mtu").encode()
+    assert place.command.stdin == bundle_program("path_mtu").encode()
     assert (namespace, words) == ("/proc/7/ns/net", ["9", str(len(place.command.stdin)), "t", "1", "51820"])
 
 
-def test_a_host_without_python_says_so(tmp_path):
-    place = Place()
-    program(place)
+def test_missing_python_on_host_is_detected(tmp_path):
+    place = ScriptedStreamHost()
+    start_program(place)
     for name in ("sh", "cat"):
         (tmp_path / name).symlink_to(shutil.which(name))
-    said = subprocess.check_output(place.command.words, input=b"", env={"PATH": str(tmp_path)})
-    made, lines, came = talk(said, TimeoutError())
-    assert (made.no_python, made.ended, lines, came) == (True, True, [], False)
+    stdout = subprocess.check_output(place.command.words, input=b"", env={"PATH": str(tmp_path)})
+    agent, lines, is_ready = listen_for_ready(stdout, TimeoutError())
+    assert (agent.no_python, agent.ended, lines, is_ready) == (True, True, [], False)
 
 
 @pytest.mark.parametrize(
@@ -132,17 +137,18 @@ def test_a_host_without_python_says_so(tmp_path):
     ],
     ids=["none", "current", "too old", "too old, and a later one"],
 )
-def test_the_python_that_a_host_uses(tmp_path, programs, found):
-    assert python_among(programs, tmp_path / "bin") == found
+def test_python_lookup_picks_supported_interpreter_or_none(tmp_path, programs, found):
+    assert find_python_among(programs, tmp_path / "bin") == found
 
 
-def test_a_shim_that_does_not_run_is_skipped(tmp_path):
+def test_python_lookup_skips_broken_shim(tmp_path):
     assert (
-        python_among({"python3.8": "/bin/false", "python3": sys.executable}, tmp_path / "shims") == "python3"
+        find_python_among({"python3.8": "/bin/false", "python3": sys.executable}, tmp_path / "shims")
+        == "python3"
     )
 
 
-def python_among(programs, folder):
+def find_python_among(programs, folder):
     folder.mkdir()
     for name, target in programs.items():
         (folder / name).symlink_to(target)

@@ -1,4 +1,4 @@
-"""Tests how plans are carried out in a fake world with a state (tests/contract compares it to a real one)."""
+"""Tests how plans are applied to stateful fake hosts, which tests/contract compares with real ones."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 
 import pytest
-from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, saved_image
+from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, write_saved_image
 from tests.contract.gossip import GossipStream, Memberlist
 
-from overweave.agent.memberlist import Member
+from overweave.agent.gossip.memberlist import GossipMember
 from overweave.core.errors import (
     CommandFailed,
     DeadlineExceeded,
@@ -21,15 +21,15 @@ from overweave.core.errors import (
     OverweaveError,
     Refused,
 )
-from overweave.core.model import Access, Archive, Host
-from overweave.core.parallel import Cancel
+from overweave.core.model import Access, Host, ImageArchive
+from overweave.core.parallel import CancelFlag
 from overweave.lab.waiting import wait_for
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
-from overweave.remote.facts.before import PATH as RECORD_PATH
-from overweave.remote.facts.before import Before
-from overweave.remote.facts.store.address_mask import parse_mask, value_of, with_taken
-from overweave.remote.gossip.exchange import PORT, Left, view
+from overweave.remote.facts.store.address_mask import encode_mask, mark_assigned, parse_mask
+from overweave.remote.facts.system.before import PATH as RECORD_PATH
+from overweave.remote.facts.system.before import Before
+from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, fetch_gossip_view
 from overweave.remote.steps import (
     AnnounceLeft,
     AwaitLeader,
@@ -65,8 +65,8 @@ DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
 NETWORK = {"Name": "n", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}, "Options": {}}
 
 
-class Hosts:
-    """Hosts a, b, c of a fake world, and what was said while something was done to them."""
+class FakeFleet:
+    """Fake hosts a, b and c, with the progress messages of the steps applied to them."""
 
     def __init__(self, folder):
         self.said = []
@@ -74,7 +74,7 @@ class Hosts:
             name: FakeHost(Host(name, Access(f"10.0.0.{i}")), folder / name)
             for i, name in enumerate("abc", 1)
         }
-        self.clock, self.store, self.cancel = FakeClock(), FakeStore(), Cancel()
+        self.clock, self.store, self.cancel = FakeClock(), FakeStore(), CancelFlag()
         self.gossip = {}
 
     def __getitem__(self, name):
@@ -94,7 +94,7 @@ class Hosts:
         )
 
     def speak(self, *names):
-        """Let the engines of these hosts gossip, each alone."""
+        """Start gossip on these hosts, with each engine knowing only itself."""
         for name in names:
             engine = Memberlist(f"node-{name}", IPv4Address(self[name].reached_at))
             self.gossip[name] = engine
@@ -106,30 +106,34 @@ class Hosts:
 
 @pytest.fixture
 def hosts(tmp_path):
-    return Hosts(tmp_path)
+    return FakeFleet(tmp_path)
 
 
-def mode(path):
+def read_file_mode(path):
     return oct(stat.S_IMODE(path.stat().st_mode))
 
 
-def error_of(call, kind=OverweaveError):
+def capture_error(call, kind=OverweaveError):
     with pytest.raises(kind) as caught:
         call()
     return str(caught.value)
 
 
-def test_files_are_written_whole_with_their_folder_and_changed_in_place(hosts):
+def test_write_file_creates_folder_and_overwrites_without_leftovers(hosts):
     content = "[Service]\nExecStart=/x '$Y' \"ü\" `z` \\\n"
     hosts.do(WriteFile("a", "why", DROP_IN, content))
     path = hosts["a"].path(DROP_IN)
-    assert (path.read_text(), mode(path), mode(path.parent)) == (content, "0o644", "0o755")
+    assert (path.read_text(), read_file_mode(path), read_file_mode(path.parent)) == (
+        content,
+        "0o644",
+        "0o755",
+    )
     hosts.do(WriteFile("a", "why", DROP_IN, "new", content))
     assert path.read_text() == "new"
     assert list(path.parent.iterdir()) == [path], "nothing half-written stays"
 
 
-def test_a_drop_in_with_a_new_name_replaces_the_former_one_and_restarts_nothing(hosts):
+def test_renamed_drop_in_replaces_former_file_without_restart(hosts):
     former = f"{DROP_IN.rpartition('/')[0]}/90-overweave.conf"
     hosts.do(WriteFile("a", "why", former, "old"))
     hosts.do(WriteFile("a", "why", DROP_IN, "new", "old", replaces=former))
@@ -138,14 +142,18 @@ def test_a_drop_in_with_a_new_name_replaces_the_former_one_and_restarts_nothing(
     assert (hosts["a"].root / "systemctl.log").read_text() == "daemon-reload\n"
 
 
-def test_the_record_is_for_root_only(hosts):
+def test_prior_state_record_is_readable_only_by_root(hosts):
     before = Before(frozenset({"bridge"}), frozenset(), True)
     hosts.do(RecordBefore("b", "why", before))
     path = hosts["b"].path(RECORD_PATH)
-    assert (path.read_text(), mode(path), mode(path.parent)) == (before.text(), "0o600", "0o700")
+    assert (path.read_text(), read_file_mode(path), read_file_mode(path.parent)) == (
+        before.text(),
+        "0o600",
+        "0o700",
+    )
 
 
-def test_a_file_that_can_not_be_written_is_an_error_of_its_host(hosts):
+def test_failed_file_write_error_names_host(hosts):
     hosts["a"].path("/etc").mkdir(parents=True)
     hosts["a"].path("/etc/systemd").touch()
     with pytest.raises(CommandFailed, match=r"^a: `sh -c .*") as caught:
@@ -157,7 +165,7 @@ def test_a_file_that_can_not_be_written_is_an_error_of_its_host(hosts):
     ("with_folder", "others", "left"),
     [(False, (), ["d"]), (True, (), []), (True, ("10-proxy.conf",), ["d", "d/10-proxy.conf"])],
 )
-def test_a_file_goes_and_its_folder_only_where_that_is_asked_and_empty(hosts, with_folder, others, left):
+def test_remove_file_deletes_folder_only_when_requested_and_empty(hosts, with_folder, others, left):
     folder = hosts["a"].path("/d")
     folder.mkdir(parents=True)
     for name in ("ours.conf", "ours.conf.new", *others):
@@ -168,8 +176,8 @@ def test_a_file_goes_and_its_folder_only_where_that_is_asked_and_empty(hosts, wi
         assert found == left
 
 
-def test_a_restart_reloads_units_lifts_the_start_limit_and_hangs_up(hosts):
-    hosts.do(RestartEngine("a", "why"), run_container(hosts, "a"))
+def test_engine_restart_reloads_units_resets_start_limit_and_reconnects(hosts):
+    hosts.do(RestartEngine("a", "why"), prepare_run_step(hosts, "a"))
     assert (hosts["a"].root / "systemctl.log").read_text().splitlines() == [
         "daemon-reload",
         "reset-failed docker.service",
@@ -179,17 +187,17 @@ def test_a_restart_reloads_units_lifts_the_start_limit_and_hangs_up(hosts):
     assert hosts["b"].restarts == 0
 
 
-def run_container(hosts, name, **more):
+def prepare_run_step(hosts, name, **more):
     hosts[name].engine.load_image(
-        "x:1", Archive(saved_image(hosts[name].root / "x.tar", "x:1")), lambda *_: None
+        "x:1", ImageArchive(write_saved_image(hosts[name].root / "x.tar", "x:1")), lambda *_: None
     )
     return RunContainer(name, "why", "c", {"Image": "x:1", **more})
 
 
-def test_an_engine_that_does_not_start_says_its_last_words(hosts):
+def test_engine_start_failure_quotes_journal(hosts):
     (hosts["a"].root / "wont-start").write_text("unable to configure the Docker daemon\nfailed\n")
-    said = error_of(lambda: hosts.do(RestartEngine("a", "why")))
-    assert said == (
+    message = capture_error(lambda: hosts.do(RestartEngine("a", "why")))
+    assert message == (
         "a: the engine does not start:\n"
         "    unable to configure the Docker daemon\n"
         "    failed\n"
@@ -197,8 +205,8 @@ def test_an_engine_that_does_not_start_says_its_last_words(hosts):
     )
 
 
-class Packaged(FakeEngine):
-    """Has the version that its program had when it was started; ``program`` is a file with that."""
+class UpgradableEngine(FakeEngine):
+    """An engine that reports the version that the file ``program`` held at its last start."""
 
     def __init__(self, where, program):
         super().__init__(where)
@@ -217,32 +225,32 @@ class Packaged(FakeEngine):
 def packaged(hosts):
     program = hosts["a"].root / "dockerd"
     program.write_text("20.10.5+dfsg1")
-    hosts["a"].engine = Packaged("a", program)
+    hosts["a"].engine = UpgradableEngine("a", program)
     return hosts, program
 
 
-def upgrade(program, by):
-    return UpgradeEngine("a", "why", f"printf {by} > {program}", "20.10.24")
+def make_upgrade_step(program, installed_version):
+    return UpgradeEngine("a", "why", f"printf {installed_version} > {program}", "20.10.24")
 
 
-def test_an_engine_that_its_command_does_not_restart_is_restarted(packaged):
+def test_upgrade_restarts_engine_still_running_old_version(packaged):
     hosts, program = packaged
-    hosts.do(upgrade(program, "20.10.24+dfsg1"))
+    hosts.do(make_upgrade_step(program, "20.10.24+dfsg1"))
     assert "restart docker.service" in (hosts["a"].root / "systemctl.log").read_text()
     assert hosts["a"].engine.version()["Version"] == "20.10.24+dfsg1"
 
 
-def test_an_engine_that_its_command_has_restarted_is_left_alone(packaged):
+def test_upgrade_skips_restart_when_engine_runs_new_version(packaged):
     hosts, program = packaged
     program.write_text("20.10.24+dfsg1")
     hosts["a"].engine.restart()
-    hosts.do(upgrade(program, "20.10.24+dfsg1"))
+    hosts.do(make_upgrade_step(program, "20.10.24+dfsg1"))
     assert not (hosts["a"].root / "systemctl.log").exists()
 
 
-def test_a_command_that_fails_or_brings_another_version_ends_the_upgrade(packaged):
+def test_upgrade_fails_on_command_error_or_wrong_version(packaged):
     hosts, program = packaged
-    assert error_of(lambda: hosts.do(upgrade(program, "20.10.7"))) == (
+    assert capture_error(lambda: hosts.do(make_upgrade_step(program, "20.10.7"))) == (
         f"a: after `printf 20.10.7 > {program}` the engine is Docker 20.10.7, not 20.10.24\n"
         "  -> run the command by hand on the host to see what it does, then give one that installs 20.10.24"
     )
@@ -252,13 +260,13 @@ def test_a_command_that_fails_or_brings_another_version_ends_the_upgrade(package
 
 def test_images_are_pulled_or_uploaded(hosts, tmp_path):
     hosts["a"].engine = FakeEngine("a", registry=["x:1"])
-    archive = Archive(saved_image(tmp_path / "y.tar", "y:1"))
+    archive = ImageArchive(write_saved_image(tmp_path / "y.tar", "y:1"))
     hosts.do(ProvideImage("a", "why", "x:1"), ProvideImage("a", "why", "y:1", archive))
     assert [image["RepoTags"] for image in hosts["a"].engine.images()] == [["x:1"], ["y:1"]]
 
 
-def test_an_image_that_can_not_be_pulled_is_refused_with_the_way_out(hosts):
-    assert error_of(lambda: hosts.do(ProvideImage("b", "why", "x:1")), Refused) == (
+def test_failed_image_pull_suggests_archive(hosts):
+    assert capture_error(lambda: hosts.do(ProvideImage("b", "why", "x:1")), Refused) == (
         "b: image x:1 is neither on the host nor in an archive of the inventory, and can't be pulled: "
         "Get https://registry-1.docker.io/v2/: dial tcp: lookup registry-1.docker.io\n"
         "  -> run `docker save -o FILE x:1` on a machine that has the image, and add "
@@ -266,8 +274,8 @@ def test_an_image_that_can_not_be_pulled_is_refused_with_the_way_out(hosts):
     )
 
 
-class Uploads(FakeEngine):
-    """An engine that takes an archive in ten parts of a size."""
+class UploadProgressEngine(FakeEngine):
+    """An engine that reports an upload of ``size`` bytes in ten parts."""
 
     def __init__(self, size):
         super().__init__()
@@ -278,9 +286,9 @@ class Uploads(FakeEngine):
             sent(part * self.size // 10, self.size)
 
 
-def test_a_large_upload_tells_how_far_it_is_and_a_small_one_does_not(hosts, tmp_path):
-    step = ProvideImage("a", "why", "x:1", Archive(tmp_path / "x.tar"))
-    hosts["a"].engine = Uploads(20_000_000)
+def test_only_large_image_upload_reports_progress(hosts, tmp_path):
+    step = ProvideImage("a", "why", "x:1", ImageArchive(tmp_path / "x.tar"))
+    hosts["a"].engine = UploadProgressEngine(20_000_000)
     hosts.do(step)
     assert [text for _, text in hosts.said[1:]] == [
         "upload image x:1: 30 % of 20 MB",
@@ -289,17 +297,17 @@ def test_a_large_upload_tells_how_far_it_is_and_a_small_one_does_not(hosts, tmp_
         "upload image x:1: 100 % of 20 MB",
     ]
     hosts.said.clear()
-    hosts["a"].engine = Uploads(1_000_000)
+    hosts["a"].engine = UploadProgressEngine(1_000_000)
     hosts.do(step)
     assert hosts.said == [("a", "upload image x:1")]
 
 
-def test_containers_run_start_are_replaced_and_go(hosts):
-    run = run_container(hosts, "a")
+def test_container_steps_run_replace_start_and_remove_container(hosts):
+    run = prepare_run_step(hosts, "a")
     engine = hosts["a"].engine
     hosts.do(run)
     first = engine.container("c")["Id"]
-    assert error_of(lambda: hosts.do(run), EngineError).startswith("a: creating container c: Conflict.")
+    assert capture_error(lambda: hosts.do(run), EngineError).startswith("a: creating container c: Conflict.")
     hosts.do(RunContainer("a", "why", "c", run.spec, replace=True))
     second = engine.container("c")
     assert (second["Id"] != first, second["State"]["Running"]) == (True, True)
@@ -316,29 +324,29 @@ def test_containers_run_start_are_replaced_and_go(hosts):
 ANCHOR = "overweave-anchor-n-a"
 
 
-def left_behind(hosts, *names):
-    """A network with endpoints of containers that are gone."""
+def create_stale_endpoints(hosts, *names):
+    """Create a network with endpoints of deleted containers, and return its engine."""
     hosts["a"].engine = FakeEngine("a", registry=["x:1"])
     hosts.do(CreateNetwork("a", "why", "n", NETWORK), ProvideImage("a", "why", "x:1"))
     hosts["a"].engine.left_behind |= {("n", name) for name in names}
     return hosts["a"].engine
 
 
-def test_an_endpoint_that_a_container_has_left_does_not_keep_its_name_from_the_next(hosts):
-    engine = left_behind(hosts, ANCHOR, "db")
+def test_run_container_clears_stale_endpoint_with_same_name(hosts):
+    engine = create_stale_endpoints(hosts, ANCHOR, "db")
     hosts.do(RunContainer("a", "why", ANCHOR, {"Image": "x:1", "HostConfig": {"NetworkMode": "n"}}))
     assert engine.container(ANCHOR)["State"]["Running"]
     assert engine.left_behind == {("n", "db")}
 
 
-def test_a_network_goes_with_the_endpoints_that_containers_of_ours_have_left(hosts):
-    engine = left_behind(hosts, ANCHOR, "overweave-probe-0123abcd-b")
+def test_remove_network_clears_stale_overweave_endpoints(hosts):
+    engine = create_stale_endpoints(hosts, ANCHOR, "overweave-probe-0123abcd-b")
     hosts.do(RemoveNetwork("a", "why", "n"))
     assert "n" not in [network["Name"] for network in engine.networks()]
 
 
-def test_the_bridge_of_overlays_goes_with_what_containers_have_left_on_it(hosts):
-    """They leave it while their engine can't reach its store."""
+def test_gwbridge_is_removed_despite_stale_gateway_endpoints(hosts):
+    """Containers leave such endpoints behind while their engine can't reach its store."""
     engine = hosts["a"].engine
     bridge = {**NETWORK, "Name": "docker_gwbridge", "Driver": "bridge"}
     hosts.do(CreateNetwork("a", "why", "docker_gwbridge", bridge))
@@ -347,38 +355,38 @@ def test_the_bridge_of_overlays_goes_with_what_containers_have_left_on_it(hosts)
     assert "docker_gwbridge" not in [network["Name"] for network in engine.networks()]
 
 
-def test_a_network_stays_while_an_endpoint_of_somebody_else_is_on_it(hosts):
-    engine = left_behind(hosts, "db")
-    assert error_of(lambda: hosts.do(RemoveNetwork("a", "why", "n")), EngineError) == (
+def test_remove_network_fails_on_foreign_stale_endpoint(hosts):
+    engine = create_stale_endpoints(hosts, "db")
+    assert capture_error(lambda: hosts.do(RemoveNetwork("a", "why", "n")), EngineError) == (
         "a: removing network n: error while removing network: network n has active endpoints\n"
         "  -> `docker network inspect n` lists its containers: disconnect or remove them first"
     )
     assert engine.left_behind == {("n", "db")}
 
 
-def test_a_leader_is_awaited(hosts):
+def test_await_leader_polls_until_election(hosts):
     hosts.store = FakeStore(elects_after=5)
     hosts.do(AwaitLeader("a", "why"))
     assert len(hosts.clock.pauses) == 5
 
 
-def test_a_store_without_a_leader_is_given_up(hosts):
+def test_await_leader_times_out_when_store_is_down(hosts):
     hosts.store = FakeStore(up=False)
-    assert error_of(lambda: hosts.do(AwaitLeader("a", "why")), DeadlineExceeded) == (
+    assert capture_error(lambda: hosts.do(AwaitLeader("a", "why")), DeadlineExceeded) == (
         f"a: the store has elected no leader: not within {LEADER_SECONDS:g} s\n"
         "  -> see `docker logs consul` on the host"
     )
 
 
-def test_a_network_that_is_there_again_is_not_made_twice(hosts):
+def test_create_network_is_idempotent(hosts):
     step = CreateNetwork("a", "why", "n", NETWORK)
     hosts.do(step)
-    made = hosts["a"].engine.network("n")["Id"]
+    network_id = hosts["a"].engine.network("n")["Id"]
     hosts.do(step)
-    assert hosts["a"].engine.network("n")["Id"] == made
+    assert hosts["a"].engine.network("n")["Id"] == network_id
 
 
-def test_what_is_gone_already_is_no_error(hosts):
+def test_removal_steps_ignore_missing_resources(hosts):
     hosts.do(
         RemoveNetwork("a", "why", "n"),
         RemoveContainer("a", "why", "c"),
@@ -388,18 +396,18 @@ def test_what_is_gone_already_is_no_error(hosts):
     )
 
 
-def test_a_network_in_use_is_not_removed_and_the_way_out_is_told(hosts):
-    run = run_container(hosts, "a", HostConfig={"NetworkMode": "n"})
+def test_removing_network_in_use_fails_with_hint(hosts):
+    run = prepare_run_step(hosts, "a", HostConfig={"NetworkMode": "n"})
     hosts.do(CreateNetwork("a", "why", "n", NETWORK), run)
-    assert error_of(lambda: hosts.do(RemoveNetwork("a", "why", "n")), EngineError) == (
+    assert capture_error(lambda: hosts.do(RemoveNetwork("a", "why", "n")), EngineError) == (
         "a: removing network n: error while removing network: network n has active endpoints\n"
         "  -> `docker network inspect n` lists its containers: disconnect or remove them first"
     )
 
 
-def test_a_network_that_an_engine_lets_go_of_late_is_removed(hosts):
+def test_remove_network_retries_until_endpoints_are_released(hosts):
     hosts.do(
-        CreateNetwork("a", "why", "n", NETWORK), run_container(hosts, "a", HostConfig={"NetworkMode": "n"})
+        CreateNetwork("a", "why", "n", NETWORK), prepare_run_step(hosts, "a", HostConfig={"NetworkMode": "n"})
     )
     engine, pause = hosts["a"].engine, hosts.clock.pause
 
@@ -412,8 +420,8 @@ def test_a_network_that_an_engine_lets_go_of_late_is_removed(hosts):
     assert [network["Name"] for network in engine.networks() if network["Name"] == "n"] == []
 
 
-def test_volumes_and_images_in_use_are_errors(hosts):
-    hosts.do(run_container(hosts, "a", HostConfig={"Binds": ["v:/data"]}))
+def test_removing_volume_or_image_in_use_fails(hosts):
+    hosts.do(prepare_run_step(hosts, "a", HostConfig={"Binds": ["v:/data"]}))
     for step in (RemoveVolume("a", "why", "v"), RemoveImage("a", "why", "x:1")):
         with pytest.raises(EngineError) as caught:
             hosts.do(step)
@@ -422,7 +430,7 @@ def test_volumes_and_images_in_use_are_errors(hosts):
     assert (hosts["a"].engine.volumes(), hosts["a"].engine.images()) == ([], [])
 
 
-def test_stages_wait_for_each_other_and_steps_of_a_host_keep_their_order(hosts):
+def test_stages_run_sequentially_and_keep_step_order_per_host(hosts):
     files = [WriteFile(n, "why", f"/{k}", n) for k in "12" for n in "abc"]
     done = hosts.stages(files, [RestartEngine(n, "why") for n in "ab"], [RemoveFile("c", "why", "/1")])
     assert set(done.steps[:6]) == set(files)
@@ -434,7 +442,7 @@ def test_stages_wait_for_each_other_and_steps_of_a_host_keep_their_order(hosts):
     assert ("c", "remove /1") in hosts.said
 
 
-def test_hosts_of_a_stage_work_side_by_side(hosts):
+def test_hosts_in_same_stage_run_in_parallel(hosts):
     together = threading.Barrier(3, timeout=10)
     for name in "abc":
         engine = hosts[name].engine
@@ -443,7 +451,7 @@ def test_hosts_of_a_stage_work_side_by_side(hosts):
     assert len(hosts.do(*(ProvideImage(n, "why", "x:1") for n in "abc")).steps) == 3
 
 
-def test_files_are_written_while_an_image_comes_and_the_engine_restarts_after_both(hosts):
+def test_file_write_overlaps_image_pull_and_restart_waits_for_both(hosts):
     def pull(image):
         wait_for(hosts["a"].path(DROP_IN).exists, 10, "the file")
 
@@ -454,15 +462,15 @@ def test_files_are_written_while_an_image_comes_and_the_engine_restarts_after_bo
 
 
 @pytest.mark.parametrize(("image", "path", "made"), [("y:1", "/b", "/a /b /c"), ("x:1", "/a/b", "/a x:1")])
-def test_an_image_or_a_file_that_fails_stops_its_host_when_the_other_has_ended(hosts, image, path, made):
+def test_failed_pull_or_write_stops_host_after_concurrent_steps_finish(hosts, image, path, made):
     hosts["a"].engine = FakeEngine("a", registry=["x:1"])
-    files = (WriteFile("a", "why", one, "new") for one in ("/a", path, "/c"))
+    files = (WriteFile("a", "why", file_path, "new") for file_path in ("/a", path, "/c"))
     steps, done = (ProvideImage("a", "why", image), *files, RestartEngine("a", "why", ())), Done()
-    assert error_of(lambda: apply(make_plan(Stage("", steps)), hosts.world(), done)).startswith("a: ")
+    assert capture_error(lambda: apply(make_plan(Stage("", steps)), hosts.world(), done)).startswith("a: ")
     assert [str(step).split()[-1] for step in done.steps] == made.split()
 
 
-def test_an_error_stops_its_host_lets_the_others_finish_and_stops_later_stages(hosts):
+def test_step_error_stops_host_and_later_stages_but_other_hosts_finish(hosts):
     (hosts["b"].root / "wont-start").touch()
     with pytest.raises(OverweaveError, match=r"^b: the engine does not start:"):
         hosts.stages(
@@ -473,7 +481,7 @@ def test_an_error_stops_its_host_lets_the_others_finish_and_stops_later_stages(h
     assert not any(hosts[n].path("/later").exists() for n in "abc")
 
 
-def test_errors_of_several_hosts_are_all_told(hosts):
+def test_fleet_error_lists_every_failed_host(hosts):
     hosts["a"].gone = hosts["c"].gone = True
     with pytest.raises(FleetError) as caught:
         hosts.do(*(WriteFile(n, "why", "/x", "x") for n in "abc"))
@@ -481,7 +489,7 @@ def test_errors_of_several_hosts_are_all_told(hosts):
     assert caught.value.exit_code == 3
 
 
-class Stuck(FakeEngine):
+class StuckNamespaceEngine(FakeEngine):
     """An engine with a half made namespace of its network."""
 
     def start_container(self, name):
@@ -491,26 +499,26 @@ class Stuck(FakeEngine):
         )
 
 
-def test_a_cause_that_is_known_is_told_with_the_error_where_nothing_is_taken_back(hosts):
+def test_step_error_without_rollback_includes_known_cause(hosts):
     cause = "cause on {0}: the engine is stuck with a namespace of that network that it has made only half of"
     error = '{0}: starting container c: failed to create bridge "ov-000100-d2641": file exists'
-    see = "  -> see `journalctl -u docker` on the host"
-    way_out = "  -> `fab repair` restarts the engine, if you let it"
-    hosts["a"].engine = Stuck("a")
-    assert error_of(lambda: hosts.do(StartContainer("a", "why", "c"))).splitlines() == [
+    journal_hint = "  -> see `journalctl -u docker` on the host"
+    repair_hint = "  -> `fab repair` restarts the engine, if you let it"
+    hosts["a"].engine = StuckNamespaceEngine("a")
+    assert capture_error(lambda: hosts.do(StartContainer("a", "why", "c"))).splitlines() == [
         error.format("a"),
-        see,
+        journal_hint,
         "  " + cause.format("a"),
-        "  " + way_out,
+        "  " + repair_hint,
     ]
-    hosts["b"].engine = Stuck("b")
-    both = error_of(lambda: hosts.do(StartContainer("a", "why", "c"), StartContainer("b", "why", "c")))
+    hosts["b"].engine = StuckNamespaceEngine("b")
+    both = capture_error(lambda: hosts.do(StartContainer("a", "why", "c"), StartContainer("b", "why", "c")))
     assert both.splitlines() == [
         error.format("a"),
-        see,
+        journal_hint,
         error.format("b"),
-        see,
-        *("  " + line for name in "ab" for line in (cause.format(name), way_out)),
+        journal_hint,
+        *("  " + line for name in "ab" for line in (cause.format(name), repair_hint)),
     ]
 
 
@@ -521,13 +529,13 @@ def test_a_cancelled_run_changes_nothing(hosts):
     assert not hosts["a"].path("/x").exists()
 
 
-def test_a_whole_gossip_is_left_alone(hosts):
+def test_join_gossip_does_not_wait_without_partition(hosts):
     hosts.speak("a")
     assert hosts.do(hosts.join("a")).islands == []
     assert hosts.clock.pauses == []
 
 
-def test_a_split_gossip_is_healed_at_once_and_its_islands_are_told(hosts):
+def test_join_gossip_heals_and_reports_partitions(hosts):
     hosts.speak("a", "b", "c")
     hosts.gossip["b"].merge(hosts.gossip["c"].members())
     hosts.gossip["c"].merge(hosts.gossip["b"].members())
@@ -545,14 +553,14 @@ def test_a_split_gossip_is_healed_at_once_and_its_islands_are_told(hosts):
     assert len(hosts.clock.pauses) <= 2
 
 
-def test_one_that_was_buried_is_brought_back(hosts):
+def test_join_gossip_revives_member_marked_dead(hosts):
     hosts.speak("a", "b")
-    hosts.gossip["a"].known["node-b"] = Member("node-b", IPv4Address("10.0.0.2"), 7946, 7, 2)
+    hosts.gossip["a"].known["node-b"] = GossipMember("node-b", IPv4Address("10.0.0.2"), 7946, 7, 2)
     hosts.do(hosts.join("a", "b"))
     assert hosts.gossip["a"].seen() == ["node-b"]
 
 
-def test_an_engine_that_answers_late_is_waited_for(hosts):
+def test_join_gossip_waits_for_late_engine(hosts):
     hosts.speak("a", "b")
     listens = hosts["b"].listens
     late = dict(listens)
@@ -570,27 +578,27 @@ def test_an_engine_that_answers_late_is_waited_for(hosts):
     assert hosts.gossip["b"].seen() == ["node-a"]
 
 
-def test_engines_that_never_answer_are_named(hosts):
+def test_join_gossip_timeout_names_unresponsive_engines(hosts):
     hosts.speak("a")
-    assert error_of(lambda: hosts.do(hosts.join("a", "b", "c")), DeadlineExceeded) == (
+    assert capture_error(lambda: hosts.do(hosts.join("a", "b", "c")), DeadlineExceeded) == (
         f"not all engines see each other by gossip after {GOSSIP_SECONDS:g} s: no gossip from b, c\n"
         "  -> open TCP and UDP 7946 between all hosts, in both directions"
     )
 
 
-def test_engines_that_never_see_each_other_are_named(hosts):
+def test_join_gossip_timeout_names_partitioned_engines(hosts):
     hosts.speak("a", "b")
     for engine in hosts.gossip.values():
         engine.merge = lambda members: None
-    assert error_of(lambda: hosts.do(hosts.join("a", "b")), DeadlineExceeded) == (
+    assert capture_error(lambda: hosts.do(hosts.join("a", "b")), DeadlineExceeded) == (
         f"not all engines see each other by gossip after {GOSSIP_SECONDS:g} s: a does not see b; b does not "
         "see a\n"
         "  -> open TCP and UDP 7946 between all hosts, in both directions"
     )
 
 
-class HangsUp:
-    """A stream of an engine that hangs up when it is told something."""
+class HangUpOnPushStream:
+    """A gossip stream whose engine hangs up when members are pushed to it."""
 
     def __init__(self, memberlist):
         self.inner, self.told = GossipStream(memberlist), False
@@ -604,24 +612,24 @@ class HangsUp:
         return b"" if self.told else self.inner.recv(size)
 
 
-def test_an_engine_that_hangs_up_when_it_is_told_is_named(hosts):
+def test_join_gossip_timeout_names_engine_that_hangs_up_on_push(hosts):
     hosts.speak("a", "b")
     hosts.gossip["a"].merge(hosts.gossip["b"].members())
-    hosts["b"].listens[hosts["b"].reached_at, PORT] = lambda: HangsUp(hosts.gossip["b"])
-    said = error_of(lambda: hosts.do(hosts.join("a", "b")))
-    assert said.startswith("not all engines see each other by gossip after 45 s: b does not see a\n")
+    hosts["b"].listens[hosts["b"].reached_at, PORT] = lambda: HangUpOnPushStream(hosts.gossip["b"])
+    message = capture_error(lambda: hosts.do(hosts.join("a", "b")))
+    assert message.startswith("not all engines see each other by gossip after 45 s: b does not see a\n")
 
 
-def test_a_look_at_the_gossip(hosts):
+def test_gossip_view_lists_members_or_is_none_without_valid_reply(hosts):
     hosts.speak("a")
-    found = view(hosts["a"], "10.0.0.1")
+    found = fetch_gossip_view(hosts["a"], "10.0.0.1")
     assert (found.address, [m.name for m in found.members]) == (IPv4Address("10.0.0.1"), ["node-a"])
-    assert view(hosts["b"], "10.0.0.2") is None
-    hosts["b"].listens["10.0.0.2", PORT] = lambda: Garbage()
-    assert view(hosts["b"], "10.0.0.2") is None
+    assert fetch_gossip_view(hosts["b"], "10.0.0.2") is None
+    hosts["b"].listens["10.0.0.2", PORT] = lambda: NonGossipStream()
+    assert fetch_gossip_view(hosts["b"], "10.0.0.2") is None
 
 
-class Garbage:
+class NonGossipStream:
     def settimeout(self, seconds):
         pass
 
@@ -635,13 +643,13 @@ class Garbage:
         pass
 
 
-MASK = (
+ADDRESS_MASK = (
     b'{"id":"GlobalDefault/10.9.0.0/24","sequence":"AAAAAAAAAQAAAAAAAAAA/cAAAAAAAAAAAAAAAQAA'
     b'AAAAAAAAAAAABgAAAAEAAAAAAAAAAQ=="}'
 )
 
 
-def test_a_container_joins_its_network_again_with_its_names(hosts):
+def test_rejoin_reserves_given_address_and_assigns_new_address(hosts):
     hosts["a"].engine = FakeEngine("a", registry=["x:1"])
     hosts.do(
         CreateNetwork("a", "why", "n", NETWORK),
@@ -649,20 +657,23 @@ def test_a_container_joins_its_network_again_with_its_names(hosts):
         RunContainer("a", "why", "web", {"Image": "x:1", "HostConfig": {"NetworkMode": "n"}}),
     )
     before = hosts["a"].engine.container("web")["NetworkSettings"]["Networks"]["n"]["IPAddress"]
-    hosts.store.put("k", MASK)
+    hosts.store.put("k", ADDRESS_MASK)
     keep = HoldAddresses("a", "why", "k", "10.9.0.0/24", ("10.9.0.7",))
     hosts.do(RejoinNetwork("a", "why", "web", "n", "n", keep))
-    assert parse_mask(hosts.store.get("k")).taken(7)
+    assert parse_mask(hosts.store.get("k")).is_assigned(7)
     after = hosts["a"].engine.container("web")["NetworkSettings"]["Networks"]["n"]["IPAddress"]
     assert after != before
 
 
-ENDPOINT = DisconnectEndpoint("a", "why", "e1", "db", "n", "n")
+DISCONNECT_STEP = DisconnectEndpoint("a", "why", "e1", "db", "n", "n")
 ENDPOINT_KEY = "docker/network/v1.0/endpoint/n/e1/"
 
 
-class Prefixes(FakeEngine):
-    """Knows a container by the beginning of its id, as engines do. ``off`` are names it let go of."""
+class IdPrefixEngine(FakeEngine):
+    """An engine that finds a container by an ID prefix, as real ones do.
+
+    ``off`` lists the endpoints that it has disconnected.
+    """
 
     def __init__(self, *names):
         super().__init__("a")
@@ -677,23 +688,23 @@ class Prefixes(FakeEngine):
         self.off.append(endpoint)
 
 
-def test_a_stale_endpoint_is_disconnected_by_its_name(hosts):
-    hosts["a"].engine = Prefixes()
+def test_stale_endpoint_is_disconnected_by_name(hosts):
+    hosts["a"].engine = IdPrefixEngine()
     hosts.store.put(ENDPOINT_KEY, b"{}")
-    hosts.do(ENDPOINT)
+    hosts.do(DISCONNECT_STEP)
     assert hosts["a"].engine.off == ["db"]
 
 
-def test_an_endpoint_that_the_store_has_no_more_is_not_disconnected(hosts):
-    hosts["a"].engine = Prefixes("db")
-    hosts.do(ENDPOINT)
+def test_disconnect_skips_endpoint_missing_from_store(hosts):
+    hosts["a"].engine = IdPrefixEngine("db")
+    hosts.do(DISCONNECT_STEP)
     assert hosts["a"].engine.off == []
 
 
-def test_an_endpoint_is_not_taken_for_a_container_whose_id_begins_like_its_name(hosts):
-    hosts["a"].engine = Prefixes("db")
+def test_disconnect_refuses_endpoint_name_matching_container_id_prefix(hosts):
+    hosts["a"].engine = IdPrefixEngine("db")
     hosts.store.put(ENDPOINT_KEY, b"{}")
-    assert error_of(lambda: hosts.do(ENDPOINT), Refused) == (
+    assert capture_error(lambda: hosts.do(DISCONNECT_STEP), Refused) == (
         "a: endpoint db of network n can't be disconnected here: the engine takes that name for its "
         "container web (dbdbdbdbdbdb)\n"
         "  -> `docker network disconnect -f n db` on a host that has no container of that name, and none "
@@ -702,8 +713,11 @@ def test_an_endpoint_is_not_taken_for_a_container_whose_id_begins_like_its_name(
     assert hosts["a"].engine.off == []
 
 
-class Rejoins(FakeEngine):
-    """Has one container ``web`` on ``n``. Fails to connect ``fails`` times, once with ``error``."""
+class FlakyConnectEngine(FakeEngine):
+    """An engine with container ``web`` on network ``n``.
+
+    Connecting first raises ``error``, if given, and then fails ``fails`` times.
+    """
 
     def __init__(self, fails=0, error=None):
         super().__init__("a")
@@ -738,30 +752,30 @@ class Rejoins(FakeEngine):
         self.on = True
 
 
-KEPT = {
+PRESERVED_SETTINGS = {
     "Aliases": ["www"],
     "Links": ["db:database"],
     "DriverOpts": {"k": "v"},
     "IPAMConfig": {"IPv4Address": "10.9.0.5"},
 }
 REJOIN = RejoinNetwork("a", "why", "web", "n", "n")
-BY_HAND = (
+MANUAL_RECONNECT_HINT = (
     "run `docker network connect --alias www --link db:database --driver-opt k=v --ip 10.9.0.5 n web` "
     "on the host"
 )
 
 
 @pytest.mark.parametrize("fails", [0, 1, 3])
-def test_a_container_has_its_names_and_options_at_every_try_to_join_again(hosts, fails):
-    hosts["a"].engine = Rejoins(fails)
+def test_rejoin_preserves_aliases_and_options_on_every_retry(hosts, fails):
+    hosts["a"].engine = FlakyConnectEngine(fails)
     hosts.do(REJOIN)
     assert hosts["a"].engine.on
-    assert hosts["a"].engine.settings == [KEPT] * (fails + 1)
+    assert hosts["a"].engine.settings == [PRESERVED_SETTINGS] * (fails + 1)
 
 
 @pytest.mark.parametrize("there", [None, "another"])
-def test_a_container_that_is_another_by_now_is_let_be(hosts, there):
-    class Other(Rejoins):
+def test_rejoin_skips_removed_or_replaced_container(hosts, there):
+    class Other(FlakyConnectEngine):
         def container(self, name):
             if there is None:
                 raise EngineError("No such container: web", status=404)
@@ -772,67 +786,73 @@ def test_a_container_that_is_another_by_now_is_let_be(hosts, there):
     assert hosts["a"].engine.settings == []
 
 
-def test_a_stage_that_fails_holds_nothing_up_where_the_rest_is_to_go_on(hosts):
+def test_continue_on_error_runs_later_stages_and_reports_all_failures(hosts):
     done = Done()
-    rows = Stage("rows", (WriteFile("a", "why", DROP_IN, "x"),))
-    plan = make_plan(*(Stage(str(n), (StartContainer("a", "why", f"gone{n}"),)) for n in (1, 2)), rows)
-    said = error_of(lambda: apply(plan, hosts.world(), done, go_on=True))
-    assert said.startswith("a: starting container gone1: No such container: gone1")
-    assert "\n  and then: a: starting container gone2: No such container: gone2" in said
-    assert done.steps == list(rows.steps)
+    last_stage = Stage("rows", (WriteFile("a", "why", DROP_IN, "x"),))
+    plan = make_plan(*(Stage(str(n), (StartContainer("a", "why", f"gone{n}"),)) for n in (1, 2)), last_stage)
+    message = capture_error(lambda: apply(plan, hosts.world(), done, go_on=True))
+    assert message.startswith("a: starting container gone1: No such container: gone1")
+    assert "\n  and then: a: starting container gone2: No such container: gone2" in message
+    assert done.steps == list(last_stage.steps)
     assert hosts["a"].path(DROP_IN).read_text() == "x"
 
 
-def test_a_container_joins_again_where_its_address_can_not_be_held_and_that_is_told(hosts):
-    hosts["a"].engine = Rejoins()
+def test_rejoin_reconnects_and_reports_failed_address_reservation(hosts):
+    hosts["a"].engine = FlakyConnectEngine()
     keep = HoldAddresses("a", "why", "k", "10.9.0.0/24", ("10.9.0.7",))
-    said = error_of(lambda: hosts.do(RejoinNetwork("a", "why", "web", "n", "n", keep)))
-    assert said.startswith("a: the store can't mark addresses of 10.9.0.0/24 as taken: it is gone\n")
+    message = capture_error(lambda: hosts.do(RejoinNetwork("a", "why", "web", "n", "n", keep)))
+    assert message.startswith("a: the store can't mark addresses of 10.9.0.0/24 as taken: it is gone\n")
     assert hosts["a"].engine.on
 
 
-def test_a_container_that_can_not_join_again_is_told_with_the_way_back(hosts):
-    hosts["a"].engine = Rejoins(fails=1000)
-    assert error_of(lambda: hosts.do(REJOIN)) == f"a: web is disconnected from n: no store\n  -> {BY_HAND}"
+def test_failed_rejoin_suggests_manual_connect_command(hosts):
+    hosts["a"].engine = FlakyConnectEngine(fails=1000)
+    assert (
+        capture_error(lambda: hosts.do(REJOIN))
+        == f"a: web is disconnected from n: no store\n  -> {MANUAL_RECONNECT_HINT}"
+    )
 
 
-def test_an_interrupted_run_puts_the_container_back_first(hosts):
-    class Cancels(Rejoins):
+def test_interrupted_rejoin_reconnects_container_before_exiting(hosts):
+    class Cancels(FlakyConnectEngine):
         def disconnect(self, network, endpoint):
             super().disconnect(network, endpoint)
             hosts.cancel.set()
 
     hosts["a"].engine = Cancels(error=Interrupted("interrupted"))
-    assert error_of(lambda: hosts.do(REJOIN), Interrupted) == "a: interrupted"
+    assert capture_error(lambda: hosts.do(REJOIN), Interrupted) == "a: interrupted"
     assert hosts["a"].engine.on
-    assert hosts["a"].engine.settings == [KEPT] * 2
+    assert hosts["a"].engine.settings == [PRESERVED_SETTINGS] * 2
 
 
-def test_an_interrupted_run_that_can_not_put_it_back_tells_the_way(hosts):
-    hosts["a"].engine = Rejoins(fails=1000, error=Interrupted("interrupted"))
-    said = error_of(lambda: hosts.do(REJOIN), Interrupted)
-    assert said == f"a: interrupted: web is disconnected from n\n  -> {BY_HAND}"
-    assert hosts.said[-1] == ("a", f"web is disconnected from n: {BY_HAND[4:].removesuffix(' on the host')}")
+def test_interrupted_rejoin_suggests_command_when_reconnect_fails(hosts):
+    hosts["a"].engine = FlakyConnectEngine(fails=1000, error=Interrupted("interrupted"))
+    message = capture_error(lambda: hosts.do(REJOIN), Interrupted)
+    assert message == f"a: interrupted: web is disconnected from n\n  -> {MANUAL_RECONNECT_HINT}"
+    assert hosts.said[-1] == (
+        "a",
+        f"web is disconnected from n: {MANUAL_RECONNECT_HINT[4:].removesuffix(' on the host')}",
+    )
 
 
-def test_addresses_are_held_once_and_whatever_another_engine_writes_meanwhile_stays(hosts):
+def test_address_reservation_is_idempotent_and_keeps_concurrent_writes(hosts):
     class Busy(FakeStore):
         """Another engine gives out 10.9.0.9 between the read and the first write."""
 
         def swap(self, key, old, new):
             if not self.others:
                 self.others = True
-                mask = with_taken(parse_mask(self.get(key)), [9])
-                self.put(key, value_of(mask))
+                mask = mark_assigned(parse_mask(self.get(key)), [9])
+                self.put(key, encode_mask(mask))
             return super().swap(key, old, new)
 
     hosts.store = Busy()
     hosts.store.others = False
-    hosts.store.put("k", MASK)
+    hosts.store.put("k", ADDRESS_MASK)
     hold = HoldAddresses("a", "why", "k", "10.9.0.0/24", ("10.9.0.7", "10.9.0.8"))
     hosts.do(hold)
     mask = parse_mask(hosts.store.get("k"))
-    assert [n for n in range(256) if mask.taken(n)] == [0, 1, 7, 8, 9, 255]
+    assert [n for n in range(256) if mask.is_assigned(n)] == [0, 1, 7, 8, 9, 255]
     assert mask.free == 250
     value = hosts.store.get("k")
     hosts.do(hold)
@@ -844,35 +864,35 @@ def test_addresses_are_held_once_and_whatever_another_engine_writes_meanwhile_st
     [
         (None, "10.9.0.7", "it is gone"),
         (b"no mask", "10.9.0.7", "Expecting value: line 1 column 1 (char 0)"),
-        (MASK, "10.8.0.1", "10.8.0.1 is not in 10.9.0.0/24"),
+        (ADDRESS_MASK, "10.8.0.1", "10.8.0.1 is not in 10.9.0.0/24"),
     ],
 )
-def test_addresses_that_can_not_be_held_are_an_error_with_its_reason(hosts, value, address, why):
+def test_failed_address_reservation_reports_reason(hosts, value, address, why):
     if value is not None:
         hosts.store.put("k", value)
-    text = error_of(lambda: hosts.do(HoldAddresses("a", "why", "k", "10.9.0.0/24", (address,))))
+    text = capture_error(lambda: hosts.do(HoldAddresses("a", "why", "k", "10.9.0.0/24", (address,))))
     assert text == (
         f"a: the store can't mark addresses of 10.9.0.0/24 as taken: {why}\n"
         "  -> run `fab doctor`: containers have these addresses, and others may get them too"
     )
 
 
-KEYS = (KeyWrite("k/new", None, b"1"), KeyWrite("k/old", b"1", b"2"), KeyWrite("k/gone", b"3", None))
+KEY_WRITES = (KeyWrite("k/new", None, b"1"), KeyWrite("k/old", b"1", b"2"), KeyWrite("k/gone", b"3", None))
 
 
-def test_keys_are_written_in_their_order_and_a_second_time_nothing(hosts):
+def test_put_keys_creates_updates_and_deletes_idempotently(hosts):
     hosts.store.put("k/old", b"1")
     hosts.store.put("k/gone", b"3")
     for _ in range(2):
-        hosts.do(PutKeys("a", "why", "write", KEYS))
+        hosts.do(PutKeys("a", "why", "write", KEY_WRITES))
         assert hosts.store.tree("k/") == {"k/new": b"1", "k/old": b"2"}
 
 
 @pytest.mark.parametrize("other", [b"7", None])
-def test_a_key_that_somebody_has_changed_meanwhile_stays_as_it_is(hosts, other):
+def test_put_keys_refuses_to_overwrite_concurrent_change(hosts, other):
     if other is not None:
         hosts.store.put("k/old", other)
-    text = error_of(lambda: hosts.do(PutKeys("a", "why", "write", KEYS)))
+    text = capture_error(lambda: hosts.do(PutKeys("a", "why", "write", KEY_WRITES)))
     assert text == (
         "a: somebody else has changed k/old in the store in the meantime\n"
         "  -> run the same command again: it goes on with what is still missing"
@@ -881,7 +901,7 @@ def test_a_key_that_somebody_has_changed_meanwhile_stays_as_it_is(hosts, other):
     assert hosts.store.get("k/new") == b"1"
 
 
-def test_an_agent_that_is_gone_leaves_the_store_and_a_second_time_nothing(hosts):
+def test_forget_agent_removes_store_member_idempotently(hosts):
     hosts.store.join("host3", "10.0.0.3", server=True)
     assert [peer["ID"] for peer in hosts.store.servers()][1:] == ["id of host3"]
     step = ForgetAgent("a", "why", "host3", "id of host3")
@@ -892,17 +912,17 @@ def test_an_agent_that_is_gone_leaves_the_store_and_a_second_time_nothing(hosts)
     hosts.do(ForgetAgent("a", "why", "nobody"))
 
 
-def test_an_agent_that_stays_is_told(hosts):
-    """It answers, and says so at once."""
+def test_forget_agent_times_out_when_agent_stays_listed(hosts):
+    """An agent that is still running announces itself again at once."""
     hosts.store.join("host3", "10.0.0.3")
     hosts.store.force_leave = lambda node: None
-    assert error_of(lambda: hosts.do(ForgetAgent("a", "why", "host3")), DeadlineExceeded) == (
+    assert capture_error(lambda: hosts.do(ForgetAgent("a", "why", "host3")), DeadlineExceeded) == (
         f"a: the store still lists its agent host3: not within {FORGET_SECONDS:g} s\n"
         "  -> does that host still run? `fab store-status` shows it"
     )
 
 
-def test_a_container_leaves_a_network_for_good(hosts):
+def test_leave_network_disconnects_container_idempotently(hosts):
     engine = hosts["a"].engine
     engine.create_network(NETWORK)
     engine._images.add("busybox:latest")
@@ -917,8 +937,10 @@ def test_a_container_leaves_a_network_for_good(hosts):
     assert hosts.clock.pauses == []
 
 
-def test_an_engine_that_says_nothing_can_not_be_told_what_is_gone(hosts):
-    gone = (Left("10.0.0.3", "a" * 64, "b" * 64, "10.9.0.2", "255.255.255.0", "02:42:0a:09:00:02"),)
-    assert error_of(lambda: hosts.do(AnnounceLeft("a", "why", "10.0.0.1", gone))).startswith(
+def test_announce_left_fails_when_gossip_port_is_unreachable(hosts):
+    gone = (
+        DepartedEndpoint("10.0.0.3", "a" * 64, "b" * 64, "10.9.0.2", "255.255.255.0", "02:42:0a:09:00:02"),
+    )
+    assert capture_error(lambda: hosts.do(AnnounceLeft("a", "why", "10.0.0.1", gone))).startswith(
         "a: no connection to 10.0.0.1 port 7946 from the host"
     )

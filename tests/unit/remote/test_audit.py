@@ -14,22 +14,33 @@ from tests.contract.fakes import FakeHost
 
 from overweave.core.errors import Interrupted
 from overweave.core.model import Access, Host
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.remote import audit
-from overweave.remote.audit import FOLDER, KEPT, LINE_LIMIT, ROTATE_AT, Audit, Run, Silent, line
+from overweave.remote.audit import (
+    FOLDER,
+    MAX_LINE_BYTES,
+    MAX_ROTATED_FILES,
+    ROTATE_AT_BYTES,
+    Audit,
+    NullAudit,
+    Run,
+    format_audit_line,
+)
 
 RUN = Run("20261121T150000Z-ab12", "ann@laptop", "root-ann", "0.1.0", "deploy-overlay")
-AT = datetime(2026, 11, 21, 15, 0, 0, 123456, tzinfo=UTC)
+START_TIME = datetime(2026, 11, 21, 15, 0, 0, 123456, tzinfo=UTC)
 TEXT = st.text(st.characters(codec=None))
 
 
-class Place:
+class AuditedHosts:
+    """Two fake hosts, with access to their audit logs and to the warnings raised while writing them."""
+
     def __init__(self, folder):
         self.hosts = {
             name: FakeHost(Host(name, Access(f"10.0.0.{i}")), folder / name) for i, name in enumerate("ab", 1)
         }
         self.warned = []
-        self.time = AT
+        self.time = START_TIME
 
     def audit(self, **more):
         def now():
@@ -39,7 +50,7 @@ class Place:
         return Audit(
             self.hosts,
             RUN,
-            cancel=Cancel(),
+            cancel=CancelFlag(),
             warn=lambda host, what: self.warned.append((host, what)),
             **{"now": now} | more,
         )
@@ -53,20 +64,20 @@ class Place:
 
 @pytest.fixture
 def place(tmp_path):
-    return Place(tmp_path)
+    return AuditedHosts(tmp_path)
 
 
-def mode(path):
+def read_file_mode(path):
     return oct(stat.S_IMODE(path.stat().st_mode))
 
 
-def test_a_run_is_a_begin_its_steps_and_an_end(place):
+def test_run_is_logged_as_begin_step_and_end_entries(place):
     log = place.audit()
     log.begin("a", "sha256:12", ["write /x", "restart the engine"])
     log.step("a", "write /x", audit.OK, 0.01234)
     log.step("a", "restart the engine", audit.FAILED, 2, "it does not start\n    the journal\n")
     log.end("a", audit.FAILED)
-    of_run = {
+    run_fields = {
         "run": RUN.id,
         "from": "",
         "who": "ann@laptop",
@@ -77,9 +88,9 @@ def test_a_run_is_a_begin_its_steps_and_an_end(place):
     found = place.entries("a")
     assert [e.pop("time") for e in found] == [f"2026-11-21T15:00:00.{n}Z" for n in (124, 125, 126, 127)]
     assert found == [
-        of_run | {"kind": "begin", "plan": "sha256:12", "steps": ["write /x", "restart the engine"]},
-        of_run | {"kind": "step", "step": "write /x", "outcome": "ok", "seconds": 0.012},
-        of_run
+        run_fields | {"kind": "begin", "plan": "sha256:12", "steps": ["write /x", "restart the engine"]},
+        run_fields | {"kind": "step", "step": "write /x", "outcome": "ok", "seconds": 0.012},
+        run_fields
         | {
             "kind": "step",
             "step": "restart the engine",
@@ -87,53 +98,53 @@ def test_a_run_is_a_begin_its_steps_and_an_end(place):
             "seconds": 2,
             "error": "it does not start",
         },
-        of_run | {"kind": "end", "outcome": "failed"},
+        run_fields | {"kind": "end", "outcome": "failed"},
     ]
     assert not place.file("b").exists()
     assert place.warned == []
 
 
-def test_only_root_can_read_it(place):
+def test_audit_log_is_readable_only_by_root(place):
     folder = place.file("a").parent
     folder.mkdir(parents=True, mode=0o755)
     (folder / audit.FILE).touch(mode=0o644)
     place.audit().begin("a", "", [])
-    assert (mode(folder), mode(place.file("a"))) == ("0o700", "0o600")
+    assert (read_file_mode(folder), read_file_mode(place.file("a"))) == ("0o700", "0o600")
     place.audit().begin("b", "", [])
-    assert (mode(place.file("b").parent), mode(place.file("b"))) == ("0o700", "0o600")
+    assert (read_file_mode(place.file("b").parent), read_file_mode(place.file("b"))) == ("0o700", "0o600")
 
 
-def test_a_step_of_the_whole_fleet_stands_on_every_host(place):
+def test_fleet_wide_step_is_logged_on_every_host(place):
     place.audit().step("", "make the gossip whole", audit.OK, 1)
     assert [place.entries(host)[0]["step"] for host in "ab"] == ["make the gossip whole"] * 2
 
 
-def test_words_of_a_step_are_neither_shell_nor_format_nor_the_marker(place):
+def test_step_text_with_shell_and_format_characters_is_logged_verbatim(place):
     hostile = "%s %n \\n $(id) `id` ' \" @FROM@ ünï | ; &"
     place.audit().step("a", hostile, audit.OK, 0)
     assert place.entries("a")[0]["step"] == hostile
 
 
-def test_it_grows_and_is_rotated_without_losing_a_line(place):
+def test_full_audit_log_is_rotated_keeping_newest_files(place):
     log = place.audit()
     log.end("a", "first")
-    for n in range(KEPT + 2):
+    for n in range(MAX_ROTATED_FILES + 2):
         with place.file("a").open("a") as file:
-            file.write(("x" * 999 + "\n") * (ROTATE_AT // 1000 + 1))
+            file.write(("x" * 999 + "\n") * (ROTATE_AT_BYTES // 1000 + 1))
         log.end("a", str(n))
     names = sorted(path.name for path in place.file("a").parent.iterdir())
-    assert names == [audit.FILE, *(f"{audit.FILE}.{n}" for n in range(1, KEPT + 1))]
-    assert [e["outcome"] for e in place.entries("a")] == [str(KEPT + 1)]
-    for n in range(1, KEPT + 1):
+    assert names == [audit.FILE, *(f"{audit.FILE}.{n}" for n in range(1, MAX_ROTATED_FILES + 1))]
+    assert [e["outcome"] for e in place.entries("a")] == [str(MAX_ROTATED_FILES + 1)]
+    for n in range(1, MAX_ROTATED_FILES + 1):
         text = place.file("a", f".{n}").read_text()
-        assert json.loads(text.splitlines()[0])["outcome"] == str(KEPT + 1 - n)
-        assert mode(place.file("a", f".{n}")) == "0o600"
+        assert json.loads(text.splitlines()[0])["outcome"] == str(MAX_ROTATED_FILES + 1 - n)
+        assert read_file_mode(place.file("a", f".{n}")) == "0o600"
 
 
-def test_two_writers_lose_no_line_also_while_it_is_rotated(place):
+def test_concurrent_writers_lose_no_entries_during_rotation(place):
     place.audit().end("a", "first")
     with place.file("a").open("a") as file:
-        file.write("x" * (ROTATE_AT - 2000) + "\n")
+        file.write("x" * (ROTATE_AT_BYTES - 2000) + "\n")
 
     def write(name):
         log = place.audit()
@@ -166,17 +177,18 @@ def test_two_writers_lose_no_line_also_while_it_is_rotated(place):
     assert alone == ["stat"], "only the one that rotates asks for no tail"
 
 
-def test_half_a_line_of_a_full_disk_does_not_spoil_the_next(place):
+def test_truncated_line_does_not_corrupt_next_entry(place):
+    """A full disk leaves such a truncated line."""
     place.audit().end("a", audit.OK)
     with place.file("a").open("a") as file:
         file.write('{"time": "20')
     place.audit().end("a", audit.OK)
-    *_, half, whole = place.file("a").read_text().splitlines()
-    assert half == '{"time": "20'
-    assert json.loads(whole)["kind"] == "end"
+    *_, truncated_line, next_line = place.file("a").read_text().splitlines()
+    assert truncated_line == '{"time": "20'
+    assert json.loads(next_line)["kind"] == "end"
 
 
-def test_a_log_that_can_not_be_written_is_one_warning_a_host(place):
+def test_unwritable_audit_log_warns_once_per_host(place):
     place.file("a").parent.parent.mkdir(parents=True)
     place.file("a").parent.write_text("a file where the folder should be")
     log = place.audit()
@@ -191,7 +203,7 @@ def test_a_log_that_can_not_be_written_is_one_warning_a_host(place):
     assert [e["kind"] for e in place.entries("b")] == ["begin", "step"]
 
 
-def test_a_connection_that_is_gone_hides_no_other_error(place):
+def test_audit_write_on_lost_connection_warns_instead_of_raising(place):
     place.hosts["a"].gone = True
     place.audit().end("a", audit.FAILED)
     assert place.warned == [
@@ -199,7 +211,7 @@ def test_a_connection_that_is_gone_hides_no_other_error(place):
     ]
 
 
-def test_an_interruption_goes_through(place):
+def test_audit_write_propagates_interruption(place):
     class Cancelled:
         def do(self, change):
             raise Interrupted("interrupted")
@@ -212,8 +224,8 @@ def test_an_interruption_goes_through(place):
         log.end("", audit.OK)
 
 
-def test_the_silent_one_says_nothing_anywhere():
-    log = Silent()
+def test_silent_audit_accepts_entries_without_error():
+    log = NullAudit()
     log.begin("a", "", ["x"])
     log.step("", "x", audit.OK, 1)
     log.end("a", audit.OK)
@@ -226,34 +238,36 @@ def test_the_silent_one_says_nothing_anywhere():
     ),
     st.lists(TEXT, max_size=50) | st.integers(0, 3000).map(lambda n: ["step \U0001f600" * (n % 97)] * n),
 )
-def test_a_line_is_one_line_of_json_and_bounded_whatever_is_in_it(run, texts, steps):
-    text = line(AT, run, "begin", texts | {"steps": steps})
-    assert len(text) < LINE_LIMIT - 100
+def test_any_audit_entry_is_single_bounded_ascii_json_line(run, texts, steps):
+    text = format_audit_line(START_TIME, run, "begin", texts | {"steps": steps})
+    assert len(text) < MAX_LINE_BYTES - 100
     assert text.isascii()
     assert text.isprintable()
-    assert text.index(audit.FROM) == text.index('"from": "') + len('"from": "')
+    assert text.index(audit.CLIENT_ADDRESS_PLACEHOLDER) == text.index('"from": "') + len('"from": "')
     read = json.loads(text)
     assert read["kind"] == "begin"
     assert len(read["steps"]) <= len(steps)
 
 
-def test_what_does_not_fit_is_counted():
-    read = json.loads(line(AT, RUN, "begin", {"steps": [f"step {n}" for n in range(1000)]}))
+def test_long_step_list_is_truncated_with_omitted_count():
+    read = json.loads(
+        format_audit_line(START_TIME, RUN, "begin", {"steps": [f"step {n}" for n in range(1000)]})
+    )
     assert read["steps"][0] == "step 0"
     assert read["steps"][-1] == f"… and {1001 - len(read['steps'])} more"
 
 
-def test_time_is_utc():
-    local = AT.astimezone(timezone(timedelta(hours=5, minutes=30)))
-    assert json.loads(line(local, RUN, "end", {}))["time"] == "2026-11-21T15:00:00.123Z"
+def test_audit_timestamp_is_converted_to_utc():
+    local = START_TIME.astimezone(timezone(timedelta(hours=5, minutes=30)))
+    assert json.loads(format_audit_line(local, RUN, "end", {}))["time"] == "2026-11-21T15:00:00.123Z"
 
 
-def test_lines_that_are_written_together_keep_their_order_and_outlast_an_interruption(place):
-    cancel = Cancel()
+def test_batched_entries_keep_order_and_survive_interruption(place):
+    cancel = CancelFlag()
     log = Audit(place.hosts, RUN, cancel=cancel, warn=print)
 
     def write(*steps):
-        with log.together("a"):
+        with log.batch_lines("a"):
             for step in steps:
                 log.step("a", step, audit.OK, 0)
 

@@ -1,4 +1,4 @@
-"""Tests what a host's file should contain, with real certificates that are checked as a peer would."""
+"""Tests the content of each host's TLS file, with real certificates that are verified as a peer would."""
 
 from __future__ import annotations
 
@@ -13,31 +13,33 @@ from cryptography.x509.verification import PolicyBuilder, Store, VerificationErr
 
 from overweave.remote import certificates
 from overweave.remote.certificates import (
+    CertificateSpec,
     Issuer,
-    Wanted,
-    authority,
-    fingerprint,
-    new_ca,
+    compute_fingerprint,
+    generate_ca,
+    parse_ca,
     parse_certificate,
     resolve_ca,
 )
 
 NOW = datetime(2026, 11, 22, 12, tzinfo=UTC)
-SERVER = Wanted("host1", "10.0.0.11", "server.dc1.consul")
-CLIENT = Wanted("host2", "10.0.0.12")
-FIRST, SECOND = new_ca(NOW), new_ca(NOW + timedelta(minutes=1))
+SERVER = CertificateSpec("host1", "10.0.0.11", "server.dc1.consul")
+CLIENT = CertificateSpec("host2", "10.0.0.12")
+FIRST, SECOND = generate_ca(NOW), generate_ca(NOW + timedelta(minutes=1))
 
 
-def issuer(files=None, authority=FIRST, at=NOW, issued=None):
+def make_issuer(files=None, authority=FIRST, at=NOW, issued=None):
     parsed = {host: parse_certificate(text) for host, text in (files or {}).items()}
     return Issuer(authority, parsed, at, {} if issued is None else issued)
 
 
-def issued_files(*wanted, authority=FIRST, at=NOW):
-    return {one.host: issuer(authority=authority, at=at).file(one).reveal() for one in wanted}
+def issue_tls_files(*wanted, authority=FIRST, at=NOW):
+    return {
+        request.host: make_issuer(authority=authority, at=at).file(request).reveal() for request in wanted
+    }
 
 
-def names(text):
+def read_alt_names(text):
     found = (
         parse_certificate(text)
         .certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -46,39 +48,42 @@ def names(text):
     return {*found.get_values_for_type(x509.DNSName), *map(str, found.get_values_for_type(x509.IPAddress))}
 
 
-def verified(text, name, by, at=NOW):
+def verify_certificate(text, name, by, at=NOW):
+    """Verify the certificate in ``text`` for ``name`` against the CAs that the TLS file ``by`` trusts."""
     store = Store(parse_certificate(by).trusted)
     verifier = PolicyBuilder().store(store).time(at).build_server_verifier(name)
     return verifier.verify(parse_certificate(text).certificate, [])
 
 
-def test_hosts_know_each_other_and_a_client_can_not_pass_for_a_server():
-    files = issued_files(SERVER, CLIENT)
+def test_hosts_verify_each_other_and_client_cannot_impersonate_server():
+    files = issue_tls_files(SERVER, CLIENT)
     server, client = files["host1"], files["host2"]
-    assert names(server) == {"server.dc1.consul", "localhost", "127.0.0.1", "10.0.0.11"}
-    assert names(client) == {"localhost", "127.0.0.1", "10.0.0.12"}
-    assert verified(server, x509.DNSName("server.dc1.consul"), by=client)
-    assert verified(client, x509.IPAddress(IPv4Address("10.0.0.12")), by=server)
+    assert read_alt_names(server) == {"server.dc1.consul", "localhost", "127.0.0.1", "10.0.0.11"}
+    assert read_alt_names(client) == {"localhost", "127.0.0.1", "10.0.0.12"}
+    assert verify_certificate(server, x509.DNSName("server.dc1.consul"), by=client)
+    assert verify_certificate(client, x509.IPAddress(IPv4Address("10.0.0.12")), by=server)
     with pytest.raises(VerificationError):
-        verified(client, x509.DNSName("server.dc1.consul"), by=server)
+        verify_certificate(client, x509.DNSName("server.dc1.consul"), by=server)
     with pytest.raises(VerificationError):
-        verified(
-            issued_files(SERVER, authority=SECOND)["host1"], x509.DNSName("server.dc1.consul"), by=client
+        verify_certificate(
+            issue_tls_files(SERVER, authority=SECOND)["host1"], x509.DNSName("server.dc1.consul"), by=client
         )
 
 
-def test_a_host_with_a_long_name_in_any_script_gets_a_certificate():
-    certificate = parse_certificate(issuer().file(Wanted("東京" * 20, "10.0.0.11")).reveal()).certificate
+def test_long_non_ascii_host_name_is_truncated_in_common_name():
+    certificate = parse_certificate(
+        make_issuer().file(CertificateSpec("東京" * 20, "10.0.0.11")).reveal()
+    ).certificate
     assert certificate.subject.rfc4514_string() == f"CN={'東京' * 10}東"
 
 
-def test_a_certificate_is_good_for_a_year_and_a_bit_and_for_clocks_that_are_late():
-    file = parse_certificate(issued_files(CLIENT)["host2"])
+def test_certificate_is_backdated_and_lasts_397_days_or_until_ca_expiry():
+    file = parse_certificate(issue_tls_files(CLIENT)["host2"])
     assert file.expires == NOW + timedelta(days=397)
     assert file.certificate.not_valid_before_utc == NOW - timedelta(hours=1)
     late = NOW + timedelta(days=3640)
     assert (
-        parse_certificate(issued_files(CLIENT, at=late)["host2"]).expires
+        parse_certificate(issue_tls_files(CLIENT, at=late)["host2"]).expires
         == FIRST.certificate.not_valid_after_utc
     )
     with pytest.raises(ExtensionNotFound):
@@ -87,9 +92,9 @@ def test_a_certificate_is_good_for_a_year_and_a_bit_and_for_clocks_that_are_late
     assert (constraints.critical, constraints.value.ca) == (True, False)
 
 
-def test_what_is_there_and_fits_stays_to_the_byte():
-    files = issued_files(SERVER, CLIENT)
-    assert {w.host: issuer(files).file(w).reveal() for w in (SERVER, CLIENT)} == files
+def test_valid_existing_tls_files_are_unchanged():
+    files = issue_tls_files(SERVER, CLIENT)
+    assert {w.host: make_issuer(files).file(w).reveal() for w in (SERVER, CLIENT)} == files
 
 
 @pytest.mark.parametrize(
@@ -103,84 +108,100 @@ def test_what_is_there_and_fits_stays_to_the_byte():
     ],
     ids=["another address", "it becomes a server", "30 days before its end", "behind its end", "too early"],
 )
-def test_what_does_not_fit_is_made_anew_and_once(wanted, at):
-    files, issued = issued_files(SERVER, CLIENT), {}
-    new = issuer(files, at=at, issued=issued).file(wanted)
+def test_mismatched_or_out_of_date_certificate_is_reissued_once(wanted, at):
+    files, issued = issue_tls_files(SERVER, CLIENT), {}
+    new = make_issuer(files, at=at, issued=issued).file(wanted)
     assert new.reveal() != files["host2"]
-    assert issuer(files, at=at, issued=issued).file(wanted) == new
-    assert authority(FIRST.text.reveal()).fits(parse_certificate(new.reveal()).certificate, wanted, at)
+    assert make_issuer(files, at=at, issued=issued).file(wanted) == new
+    assert parse_ca(FIRST.text.reveal()).is_certificate_current(
+        parse_certificate(new.reveal()).certificate, wanted, at
+    )
 
 
 @pytest.mark.parametrize(
     "odd", ["", "x", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", "\0é"]
 )
-def test_what_can_not_be_read_is_not_there(odd):
+def test_unparsable_tls_file_is_treated_as_missing(odd):
     file = parse_certificate(odd)
     assert (file.certificate, file.trusted, file.fingerprint, file.expires) == (None, (), "", None)
-    assert authority(odd) is None
-    assert parse_certificate(issuer({"host2": odd}).file(CLIENT).reveal()).certificate is not None
+    assert parse_ca(odd) is None
+    assert parse_certificate(make_issuer({"host2": odd}).file(CLIENT).reveal()).certificate is not None
 
 
-def test_a_key_that_is_another_certificates_does_not_work():
-    one, other = issued_files(CLIENT)["host2"], issued_files(CLIENT)["host2"]
-    key, rest = one.partition("-----BEGIN CERTIFICATE")[0], other[other.index("-----BEGIN CERTIFICATE") :]
+def test_certificate_with_mismatched_key_is_treated_as_missing():
+    first_file, second_file = issue_tls_files(CLIENT)["host2"], issue_tls_files(CLIENT)["host2"]
+    key, rest = (
+        first_file.partition("-----BEGIN CERTIFICATE")[0],
+        second_file[second_file.index("-----BEGIN CERTIFICATE") :],
+    )
     assert parse_certificate(key + rest).certificate is None
 
 
-def test_an_authority_takes_over_in_three_rounds():
-    """Whoever is behind by one round still knows the others."""
-    old = issued_files(SERVER, CLIENT)
-    trust = {w.host: issuer(old, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}
-    assert {h: fingerprint(t) for h, t in trust.items()} == {h: fingerprint(t) for h, t in old.items()}
+def test_ca_rotation_adds_trust_then_reissues_then_drops_old_ca():
+    """A host that is one round behind can still verify the others."""
+    old = issue_tls_files(SERVER, CLIENT)
+    trust = {w.host: make_issuer(old, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}
+    assert {h: compute_fingerprint(t) for h, t in trust.items()} == {
+        h: compute_fingerprint(t) for h, t in old.items()
+    }
     assert [parse_certificate(t).trusted for t in trust.values()] == [
         (SECOND.certificate, FIRST.certificate)
     ] * 2
 
-    one = {**trust, "host1": issuer(trust, SECOND).file(SERVER).reveal()}
-    assert SECOND.signed(parse_certificate(one["host1"]).certificate)
-    for text in (one["host1"], trust["host1"]):
-        assert verified(text, x509.DNSName("server.dc1.consul"), by=trust["host2"])
-    assert issuer(one, SECOND).shown == {fingerprint(one["host1"])}
+    server_reissued = {**trust, "host1": make_issuer(trust, SECOND).file(SERVER).reveal()}
+    assert SECOND.has_signed(parse_certificate(server_reissued["host1"]).certificate)
+    for text in (server_reissued["host1"], trust["host1"]):
+        assert verify_certificate(text, x509.DNSName("server.dc1.consul"), by=trust["host2"])
+    assert make_issuer(server_reissued, SECOND).shown == {compute_fingerprint(server_reissued["host1"])}
 
-    both = {**one, "host2": issuer(one, SECOND).file(CLIENT).reveal()}
-    assert SECOND.signed(parse_certificate(both["host2"]).certificate)
+    both_reissued = {**server_reissued, "host2": make_issuer(server_reissued, SECOND).file(CLIENT).reveal()}
+    assert SECOND.has_signed(parse_certificate(both_reissued["host2"]).certificate)
 
-    last = {w.host: issuer(both, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}
-    assert {h: fingerprint(t) for h, t in last.items()} == {h: fingerprint(t) for h, t in both.items()}
+    last = {w.host: make_issuer(both_reissued, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}
+    assert {h: compute_fingerprint(t) for h, t in last.items()} == {
+        h: compute_fingerprint(t) for h, t in both_reissued.items()
+    }
     assert [parse_certificate(t).trusted for t in last.values()] == [(SECOND.certificate,)] * 2
-    assert {w.host: issuer(last, SECOND).file(w).reveal() for w in (SERVER, CLIENT)} == last
+    assert {w.host: make_issuer(last, SECOND).file(w).reveal() for w in (SERVER, CLIENT)} == last
 
 
-def test_no_host_gets_a_new_authoritys_certificate_before_all_trust_it():
-    old = issued_files(SERVER, CLIENT)
-    half = {**old, "host1": issuer(old, SECOND).file(SERVER).reveal()}
-    assert fingerprint(issuer(half, SECOND).file(SERVER).reveal()) == fingerprint(old["host1"])
+def test_reissue_waits_until_all_hosts_trust_new_ca():
+    old = issue_tls_files(SERVER, CLIENT)
+    half = {**old, "host1": make_issuer(old, SECOND).file(SERVER).reveal()}
+    assert compute_fingerprint(make_issuer(half, SECOND).file(SERVER).reveal()) == compute_fingerprint(
+        old["host1"]
+    )
 
 
-def test_the_only_server_waits_for_its_engines():
-    old = issued_files(SERVER, CLIENT)
-    trust = {w.host: issuer(old, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}
-    assert fingerprint(issuer(trust, SECOND).file(SERVER, later=True).reveal()) == fingerprint(old["host1"])
-    assert fingerprint(issuer(trust, SECOND).file(SERVER).reveal()) != fingerprint(old["host1"])
+def test_deferred_server_keeps_old_certificate_during_ca_rotation():
+    """A store's only server has to wait for its engines."""
+    old = issue_tls_files(SERVER, CLIENT)
+    trust = {w.host: make_issuer(old, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}
+    assert compute_fingerprint(
+        make_issuer(trust, SECOND).file(SERVER, later=True).reveal()
+    ) == compute_fingerprint(old["host1"])
+    assert compute_fingerprint(make_issuer(trust, SECOND).file(SERVER).reveal()) != compute_fingerprint(
+        old["host1"]
+    )
 
 
-def test_a_host_that_joins_gets_its_certificate_at_once():
-    files = issued_files(SERVER)
-    file = parse_certificate(issuer(files).file(CLIENT).reveal())
-    assert FIRST.signed(file.certificate)
+def test_joining_host_gets_certificate_immediately():
+    files = issue_tls_files(SERVER)
+    file = parse_certificate(make_issuer(files).file(CLIENT).reveal())
+    assert FIRST.has_signed(file.certificate)
     assert file.trusted == (FIRST.certificate,)
 
 
-def test_an_authority_that_is_lost_is_followed_by_another_one_in_the_same_way():
-    """The last server's host is gone with the key; what hosts have goes on till they trust the new one."""
-    old = issued_files(SERVER, CLIENT)
+def test_lost_ca_is_replaced_through_normal_rotation():
+    """The CA key was lost with the last server. Hosts keep their certificates until they trust the new CA."""
+    old = issue_tls_files(SERVER, CLIENT)
     new = resolve_ca([], NOW)
-    text = issuer(old, new).file(CLIENT).reveal()
-    assert fingerprint(text) == fingerprint(old["host2"])
+    text = make_issuer(old, new).file(CLIENT).reveal()
+    assert compute_fingerprint(text) == compute_fingerprint(old["host2"])
     assert parse_certificate(text).trusted == (new.certificate, FIRST.certificate)
 
 
-def test_the_newest_authority_counts_so_that_a_change_which_was_broken_off_goes_on():
+def test_newest_valid_ca_is_chosen_so_interrupted_rotation_resumes():
     texts = [FIRST.text.reveal(), "", SECOND.text.reveal(), FIRST.text.reveal()]
     at = NOW + timedelta(days=2)
     assert resolve_ca(texts, at).text == SECOND.text
@@ -190,15 +211,17 @@ def test_the_newest_authority_counts_so_that_a_change_which_was_broken_off_goes_
     assert resolve_ca([], NOW).text != resolve_ca([], NOW).text
 
 
-def test_an_authority_with_anothers_key_is_none():
+def test_ca_with_mismatched_key_is_rejected():
     key = FIRST.text.reveal().partition("-----BEGIN CERTIFICATE")[0]
     rest = SECOND.text.reveal().partition("-----END PRIVATE KEY-----\n")[2]
-    assert authority(key + rest) is None
-    assert authority(FIRST.text.reveal()) == FIRST
+    assert parse_ca(key + rest) is None
+    assert parse_ca(FIRST.text.reveal()) == FIRST
 
 
-def test_no_key_is_shown():
-    shown = repr((FIRST, parse_certificate(issued_files(CLIENT)["host2"]), issuer(issued_files(CLIENT))))
+def test_repr_hides_private_keys():
+    shown = repr(
+        (FIRST, parse_certificate(issue_tls_files(CLIENT)["host2"]), make_issuer(issue_tls_files(CLIENT)))
+    )
     assert "PRIVATE" not in shown
 
 

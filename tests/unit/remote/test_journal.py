@@ -13,16 +13,16 @@ from hypothesis import strategies as st
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError
 from overweave.remote.facts.store.service import UNIT_FILE
 from overweave.remote.journal import (
-    LATELY,
+    LOGS_SINCE_CHANGE_QUERY,
+    RECENT_LINES_MARKER,
     SIGNATURES,
-    SINCE_THE_CHANGE,
-    STORE_ENDED,
-    STORE_LOG,
-    causes,
-    causes_of_error,
+    STORE_EXITED_MARKER,
+    STORE_LOG_MARKER,
+    find_error_causes,
+    find_logged_causes,
 )
 
-LINES = {
+CAUSE_BY_LINE = {
     "unable to configure the Docker daemon with file /etc/docker/daemon.json: the following directives are "
     "specified both as a flag and in the configuration file: cluster-store: (from flag: "
     "consul://10.96.0.11:8500, from file: consul://10.0.0.1:8500)": (
@@ -105,92 +105,99 @@ LINES = {
 }
 
 
-@pytest.mark.parametrize(("line", "cause"), LINES.items())
-def test_a_line_has_exactly_this_cause(line, cause):
-    found = causes(f"Starting Docker Application Container Engine...\n{line}\nStopped.\n")
+@pytest.mark.parametrize(("line", "cause"), CAUSE_BY_LINE.items())
+def test_known_journal_line_yields_expected_cause_with_remedy(line, cause):
+    found = find_logged_causes(f"Starting Docker Application Container Engine...\n{line}\nStopped.\n")
     assert [known.text for known in found] == [cause]
     assert found[0].remedy
     assert "{" not in found[0].remedy
 
 
-def test_every_signature_is_proven_by_a_line():
-    assert len({causes(line)[0].text for line in LINES}) >= len(SIGNATURES)
+@pytest.mark.parametrize("signature", SIGNATURES, ids=lambda signature: signature.cause)
+def test_every_signature_is_first_cause_of_a_sample_line(signature, monkeypatch):
+    first_causes = {line: find_logged_causes(line)[0] for line in CAUSE_BY_LINE}
+    monkeypatch.setattr("overweave.remote.journal.SIGNATURES", (signature,))
+    assert any(find_logged_causes(line) == (cause,) for line, cause in first_causes.items())
 
 
-def test_the_most_telling_comes_first():
+def test_specific_cause_is_listed_before_systemd_start_limit():
     lines = "start-limit-hit\nStart request repeated too quickly\nunknown flag: --x\n"
-    assert [cause.text for cause in causes(lines)] == [
+    assert [cause.text for cause in find_logged_causes(lines)] == [
         "the engine does not know the flag --x",
         "systemd gave up: the unit was started too often in a short time",
     ]
 
 
-def test_an_uneventful_journal_has_none():
-    assert causes('level=info msg="API listen on /run/docker.sock"\nStarted Docker.\n') == ()
+def test_healthy_journal_yields_no_causes():
+    assert find_logged_causes('level=info msg="API listen on /run/docker.sock"\nStarted Docker.\n') == ()
 
 
 @given(st.text(max_size=300))
 def test_any_text_gives_printable_causes(text):
     for line in (text, f"unknown flag: --{text}", f"error initializing graphdriver: {text}"):
-        for cause in causes(line):
+        for cause in find_logged_causes(line):
             assert (cause.text + cause.remedy).isprintable()
 
 
-def since_the_change(folder, programs, seconds="5", unit_file="/nowhere"):
-    """What the query prints on a host with these programs."""
+def run_journal_query(folder, programs, seconds="5", unit_file="/nowhere"):
+    """Return the output of the journal query on a host with these stub programs."""
     for name, text in programs.items():
         (folder / name).write_text(f"#!/bin/sh\n{text}\n")
         (folder / name).chmod(0o755)
     replaced = {"10": seconds, UNIT_FILE: unit_file}
-    words = [replaced.get(word, word) for word in SINCE_THE_CHANGE.words]
+    words = [replaced.get(word, word) for word in LOGS_SINCE_CHANGE_QUERY.words]
     environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
-    ran = subprocess.run(words, capture_output=True, text=True, timeout=30, env=environment)
-    return ran.stdout
+    result = subprocess.run(words, capture_output=True, text=True, timeout=30, env=environment)
+    return result.stdout
 
 
-def test_an_engine_that_answers_nobody_holds_no_search_for_causes_up(tmp_path):
+def test_hanging_docker_cli_does_not_block_journal_query(tmp_path):
     """systemd listens for an engine that it is about to start again, and a CLI waits until it does."""
     programs = {"docker": "exec sleep 60", "journalctl": "echo the journal"}
-    assert since_the_change(tmp_path, programs, "1") == f"the journal\n{LATELY}\nthe journal\n"
+    assert run_journal_query(tmp_path, programs, "1") == f"the journal\n{RECENT_LINES_MARKER}\nthe journal\n"
 
 
 # Docker 20.10.5, whose store is a container that is made when the engine is up. Not all of its lines.
-BEFORE_THE_STORE = r"""
+LOG_BEFORE_STORE = r"""
 time="2026-12-18T17:54:05.300682Z" level=info msg="Starting up"
 time="2026-12-18T17:54:06.052454Z" level=error msg="discovery error: Get \"https://10.96.90.11:8501/v1/kv/docker/nodes?consistent=\": dial tcp 10.96.90.11:8501: connect: connection refused"
 time="2026-12-18T17:54:06.052722Z" level=error msg="discovery error: Unexpected watch error"
 time="2026-12-18T17:54:06.578137Z" level=info msg="Daemon has completed initialization"
 time="2026-12-18T17:54:08.053305Z" level=error msg="discovery error: Get \"https://10.96.90.11:8501/v1/kv/docker/nodes?consistent=\": dial tcp 10.96.90.11:8501: connect: connection refused"
 """  # noqa: E501
-WITH_THE_STORE = r"""
+LOG_WITH_STORE = r"""
 time="2026-12-18T17:54:12.655081Z" level=error msg="discovery error: Unexpected response code: 403"
 time="2026-12-18T17:54:14.668120Z" level=info msg="2026/12/18 17:54:14 [INFO] serf: EventMemberJoin: host1 10.96.90.11\n"
 time="2026-12-18T17:54:14.845680Z" level=error msg="joining serf neighbor 10.96.90.12 failed: Failed to join the cluster at neigh IP 10.96.90.12: 1 error occurred:\n\t* Failed to join 10.96.90.12: dial tcp 10.96.90.12:7946: connect: connection refused\n\n"
 time="2026-12-18T17:54:14.849603Z" level=info msg="2026/12/18 17:54:14 [INFO] serf: EventMemberJoin: host2 10.96.90.12\n"
 """  # noqa: E501
 # Docker 20.10.24 and etcd.
-OF_ETCD = r"""
+LOG_WITH_ETCD = r"""
 time="2026-12-18T18:00:45.592014282Z" level=error msg="discovery error: client: etcd cluster is unavailable or misconfigured; error #0: dial tcp 10.96.92.11:2379: connect: connection refused\n"
 time="2026-12-18T18:00:47.618708299Z" level=info msg="2026/12/18 18:00:47 [INFO] serf: EventMemberJoin: host1 10.96.92.11\n"
 """  # noqa: E501
-REFUSED = "the engine does not reach the store at 10.96.90.11:8501 (moby#29316)"
+STORE_UNREACHABLE = "the engine does not reach the store at 10.96.90.11:8501 (moby#29316)"
 
 
-def texts_of_causes(journal):
-    return [cause.text for cause in causes(journal)]
+def list_cause_texts(journal):
+    return [cause.text for cause in find_logged_causes(journal)]
 
 
-def test_what_an_engine_said_before_its_store_ran_is_no_cause_of_what_fails_later():
-    assert texts_of_causes(BEFORE_THE_STORE) == [REFUSED]
-    assert texts_of_causes(BEFORE_THE_STORE + WITH_THE_STORE) == []
-    assert texts_of_causes(OF_ETCD) == []
+def test_store_errors_are_ignored_once_engine_joins_gossip():
+    assert list_cause_texts(LOG_BEFORE_STORE) == [STORE_UNREACHABLE]
+    assert list_cause_texts(LOG_BEFORE_STORE + LOG_WITH_STORE) == []
+    assert list_cause_texts(LOG_WITH_ETCD) == []
 
 
-def test_an_engine_that_is_silent_about_its_store_reaches_it():
-    """It says every 2 s that it does not. Behind a moment without a store nothing else tells of it."""
-    assert texts_of_causes(f"{BEFORE_THE_STORE}{LATELY}\n") == []
-    assert texts_of_causes(f"{BEFORE_THE_STORE}{LATELY}{BEFORE_THE_STORE}") == [REFUSED]
-    assert texts_of_causes(f"{LATELY}\n{WITH_THE_STORE}{BEFORE_THE_STORE}") == [REFUSED]
+def test_store_errors_count_only_when_recent():
+    """An engine logs an unreachable store every 2 s. After a short outage, only silence shows recovery."""
+    assert list_cause_texts(f"{LOG_BEFORE_STORE}{RECENT_LINES_MARKER}\n") == []
+    assert list_cause_texts(f"{LOG_BEFORE_STORE}{RECENT_LINES_MARKER}{LOG_BEFORE_STORE}") == [
+        STORE_UNREACHABLE
+    ]
+    assert list_cause_texts(f"{RECENT_LINES_MARKER}\n{LOG_WITH_STORE}{LOG_BEFORE_STORE}") == [
+        STORE_UNREACHABLE
+    ]
 
 
 @pytest.mark.parametrize(
@@ -204,58 +211,58 @@ def test_an_engine_that_is_silent_about_its_store_reaches_it():
         'certificate signed by unknown authority"',
     ],
 )
-def test_what_else_an_engine_does_not_reach_is_not_its_store(line):
-    assert texts_of_causes(line) == []
+def test_registry_and_log_driver_errors_are_not_blamed_on_store(line):
+    assert list_cause_texts(line) == []
 
 
-def test_what_kept_an_engine_from_starting_is_over_when_it_has_started():
+def test_startup_failures_are_ignored_after_successful_start():
     failed = "unknown flag: --x\ndocker.service: Start request repeated too quickly.\n"
-    assert len(texts_of_causes(failed)) == 2
-    assert texts_of_causes(f"{failed}{BEFORE_THE_STORE}{WITH_THE_STORE}") == []
+    assert len(list_cause_texts(failed)) == 2
+    assert list_cause_texts(f"{failed}{LOG_BEFORE_STORE}{LOG_WITH_STORE}") == []
 
 
-def test_what_an_engine_is_stuck_with_is_over_when_it_starts_anew():
-    """It may say so while it starts its containers, before it is up."""
+def test_vxlan_conflict_cause_is_cleared_by_engine_restart():
+    """The engine may log the conflict while starting its containers, before it is fully up."""
     stuck = "error creating vxlan interface: file exists\n"
     up = 'msg="Daemon has completed initialization"\n'
-    assert len(texts_of_causes(f"{stuck}{up}")) == 1
-    assert texts_of_causes(f'{stuck}msg="Starting up"\n{up}') == []
+    assert len(list_cause_texts(f"{stuck}{up}")) == 1
+    assert list_cause_texts(f'{stuck}msg="Starting up"\n{up}') == []
 
 
 @pytest.mark.parametrize(
     "word", ["discovery error: ", "https://1.1.1.1:1/v1/kv", "error #1: dial tcp 1", "x509: "]
 )
-def test_a_line_of_any_length_is_read_in_no_time(word):
+def test_very_long_journal_lines_are_scanned_quickly(word):
     started = time.process_time()
-    causes(word * (200_000 // len(word)))
-    causes(f"{word * (3990 // len(word))}\n" * 50)
+    find_logged_causes(word * (200_000 // len(word)))
+    find_logged_causes(f"{word * (3990 // len(word))}\n" * 50)
     assert time.process_time() - started < 5
 
 
-def test_a_store_that_is_not_there_yet_explains_only_who_waited_for_it():
+def test_unreachable_store_explains_only_timeout_of_waiting_host():
     late = DeadlineExceeded("host1: the engine is not registered in the store after 20 s")
-    assert [cause.text for cause in causes_of_error(late, "host1", BEFORE_THE_STORE)] == [REFUSED]
-    assert causes_of_error(late, "host2", BEFORE_THE_STORE) == []
+    assert [cause.text for cause in find_error_causes(late, "host1", LOG_BEFORE_STORE)] == [STORE_UNREACHABLE]
+    assert find_error_causes(late, "host2", LOG_BEFORE_STORE) == []
     why = "creating container consul: cannot share the host's network namespace"
     refused = EngineError(why, host="host1")
-    assert causes_of_error(refused, "host1", BEFORE_THE_STORE) == []
+    assert find_error_causes(refused, "host1", LOG_BEFORE_STORE) == []
     assert (
-        causes_of_error(FleetError([refused, EngineError(why, host="host2")]), "host1", BEFORE_THE_STORE)
+        find_error_causes(FleetError([refused, EngineError(why, host="host2")]), "host1", LOG_BEFORE_STORE)
         == []
     )
     full = "write /var/lib/docker/tmp/x: no space left on device"
-    assert [cause.text for cause in causes_of_error(refused, "host1", full)] == ["a disk is full"]
+    assert [cause.text for cause in find_error_causes(refused, "host1", full)] == ["a disk is full"]
 
 
 # Consul 1.8.7, which Docker starts again and again.
-REFUSES_SETTING = """\
+INVALID_CONFIG_LOG = """\
 ==> failed to parse /etc/overweave/consul.json: 1 error occurred:
 \t* invalid config key no_such_key
 
 
 """
 NO_LEADER = DeadlineExceeded("the store has elected no leader: not within 30 s", host="host1")
-DOCKER = """\
+DOCKER_STUB = """\
 case "$*" in
 *RestartCount*consul) echo {restarts} ;;
 # It is at its next start when it is asked first.
@@ -265,51 +272,54 @@ case "$*" in
 esac"""
 
 
-def journal_of_store_host(folder, log, *, restarts):
-    """The journal of a host whose engine has not reached its store since that was replaced."""
+def make_store_host_journal(folder, log, *, restarts):
+    """Return the journal of a host whose engine has not reached the store since the store was replaced."""
     (folder / "log").write_text(log)
-    (folder / "engine").write_text(BEFORE_THE_STORE)
+    (folder / "engine").write_text(LOG_BEFORE_STORE)
     programs = {
-        "docker": DOCKER.format(restarts=restarts, folder=folder),
+        "docker": DOCKER_STUB.format(restarts=restarts, folder=folder),
         "journalctl": f"cat {folder}/engine",
         "sleep": "",
     }
-    return since_the_change(folder, programs)
+    return run_journal_query(folder, programs)
 
 
-def test_a_store_that_refuses_its_settings_says_why_it_has_no_leader(tmp_path):
-    journal = journal_of_store_host(tmp_path, REFUSES_SETTING * 8, restarts=8)
-    assert [cause.text for cause in causes_of_error(NO_LEADER, "host1", journal)] == [
+def test_invalid_store_config_explains_missing_leader(tmp_path):
+    journal = make_store_host_journal(tmp_path, INVALID_CONFIG_LOG * 8, restarts=8)
+    assert [cause.text for cause in find_error_causes(NO_LEADER, "host1", journal)] == [
         "the store does not stay up: failed to parse /etc/overweave/consul.json: 1 error occurred: "
         "* invalid config key no_such_key"
     ]
     refused = EngineError("pulling image app: not found", host="host1")
-    assert causes_of_error(refused, "host1", journal) == []
+    assert find_error_causes(refused, "host1", journal) == []
 
 
-def test_a_store_that_runs_as_a_service_says_so_too(tmp_path):
-    (tmp_path / "engine").write_text(BEFORE_THE_STORE)
+def test_crashing_store_service_explains_missing_leader(tmp_path):
+    (tmp_path / "engine").write_text(LOG_BEFORE_STORE)
     (tmp_path / "log").write_text("==> Error starting agent: the data are of another version\n")
     programs = {
         "docker": "exit 1",
         "journalctl": f"case $1 in _SYSTEMD_UNIT=*) cat {tmp_path}/log ;; *) cat {tmp_path}/engine ;; esac",
         "systemctl": 'case "$*" in *NRestarts*) echo NRestarts=9 ;; *) echo SubState=auto-restart ;; esac',
     }
-    journal = since_the_change(tmp_path, programs, unit_file=str(tmp_path / "log"))
-    assert [cause.text for cause in causes_of_error(NO_LEADER, "host1", journal)] == [
+    journal = run_journal_query(tmp_path, programs, unit_file=str(tmp_path / "log"))
+    assert [cause.text for cause in find_error_causes(NO_LEADER, "host1", journal)] == [
         "the store does not stay up: Error starting agent: the data are of another version"
     ]
 
 
-def test_an_engine_whose_store_was_just_replaced_tells_no_cause(tmp_path):
+def test_engine_errors_after_store_swap_do_not_explain_missing_leader(tmp_path):
     log = "    2026-12-18T17:54:12.655Z [INFO]  agent: Synced node info\n"
-    journal = journal_of_store_host(tmp_path, log, restarts=0)
-    assert causes_of_error(NO_LEADER, "host1", journal) == []
+    journal = make_store_host_journal(tmp_path, log, restarts=0)
+    assert find_error_causes(NO_LEADER, "host1", journal) == []
 
 
-def test_a_known_cause_of_a_store_that_ends_is_told_once():
+def test_known_cause_of_store_crash_is_reported_once():
     taken = "==> Error starting agent: listen tcp :8300: bind: address already in use\n"
-    journal = f"{BEFORE_THE_STORE}{LATELY}\n{BEFORE_THE_STORE}{STORE_LOG}\n{taken}\n{STORE_ENDED}\n"
-    assert [cause.text for cause in causes_of_error(NO_LEADER, "host1", journal)] == [
+    journal = (
+        f"{LOG_BEFORE_STORE}{RECENT_LINES_MARKER}\n{LOG_BEFORE_STORE}"
+        f"{STORE_LOG_MARKER}\n{taken}\n{STORE_EXITED_MARKER}\n"
+    )
+    assert [cause.text for cause in find_error_causes(NO_LEADER, "host1", journal)] == [
         "the port is taken: :8300"
     ]

@@ -16,29 +16,29 @@ from tests.contract.fakes import FakeClock, FakeHost
 from overweave.core.command import change_script
 from overweave.core.errors import ConnectionProblem, OverweaveError, Refused
 from overweave.core.model import Access, Host
-from overweave.core.parallel import Cancel
-from overweave.core.render import script
+from overweave.core.parallel import CancelFlag
+from overweave.core.render import read_bundled_script
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.remote import undo
 from overweave.remote.audit import Run
 from overweave.remote.lock import (
-    NEWS,
-    PATH,
-    READERS_SECONDS,
+    LOCK_PATH,
+    PROGRESS_BY_STATUS,
+    READER_WAIT_SECONDS,
     ROLLBACK_SECONDS,
     Locked,
-    Turns,
-    do_restarting,
-    hold,
+    ReaderTurns,
+    hold_fleet_lock,
+    run_with_restart_lock,
 )
 from overweave.remote.ssh.silence import SILENCE_SECONDS
 
 
-class Fleet:
+class LockableFleet:
     def __init__(self, folder):
         self.folder = folder
-        self.cancel = Cancel()
+        self.cancel = CancelFlag()
         self.clock = SystemClock(self.cancel)
         self.said = []
         self.runs = map(str, count())
@@ -48,7 +48,7 @@ class Fleet:
         }
 
     def hold(self, names="abc", *, who="kim@desk", task="deploy-overlay", wait=0.0, clock=None, changes=True):
-        return hold(
+        return hold_fleet_lock(
             self.only(names),
             Run(next(self.runs), who, "", "0.1.0", task),
             wait_seconds=wait,
@@ -63,7 +63,7 @@ class Fleet:
 
     def turns(self, task="preflight"):
         run = Run(next(self.runs), "kim@desk", "", "0.1.0", task)
-        return Turns(run, self.clock, self.cancel, lambda host, what: self.said.append(what))
+        return ReaderTurns(run, self.clock, self.cancel, lambda host, what: self.said.append(what))
 
     def only(self, names):
         return {name: self.hosts[name] for name in names}
@@ -84,16 +84,17 @@ class Fleet:
 
 @pytest.fixture
 def fleet(tmp_path):
-    return Fleet(tmp_path)
+    return LockableFleet(tmp_path)
 
 
-def start_program(host, mode, *, patience=20):
-    program = script("came-from.sh") + script("hold-lock.sh")
-    return host.start(change_script(program, PATH, "{}", str(patience), mode, "id", *undo.ROLL_BACK))
+def start_lock_script(host, mode, *, patience=20):
+    program = read_bundled_script("remote/came-from.sh") + read_bundled_script("remote/hold-lock.sh")
+    return host.start(change_script(program, LOCK_PATH, "{}", str(patience), mode, "id", *undo.ROLLBACK_ARGV))
 
 
-def refusal(holding):
-    """Why the locks are not given, up to the holder's task; "" if they are."""
+def try_lock(holding):
+    """Return why the locks were refused, up to the holder's task, or an empty string if they were
+    acquired."""
     try:
         with holding:
             return ""
@@ -101,22 +102,22 @@ def refusal(holding):
         return e.message.partition(" by kim")[0]
 
 
-def test_it_is_free_again_after_a_run(fleet):
+def test_lock_is_released_after_run(fleet):
     for _ in range(2):
         with fleet.hold() as held:
             assert sorted(held.streams) == ["a", "b", "c"]
             assert not fleet.is_free("b")
     assert fleet.is_free("b")
-    assert not fleet.hosts["b"].path(f"{PATH}.by").exists()
+    assert not fleet.hosts["b"].path(f"{LOCK_PATH}.by").exists()
 
 
-def test_it_is_free_again_after_an_error(fleet):
+def test_lock_is_released_after_error(fleet):
     with pytest.raises(ZeroDivisionError), fleet.hold():
         raise ZeroDivisionError
     assert fleet.is_free("a")
 
 
-def test_the_other_is_named(fleet):
+def test_lock_conflict_names_holder_and_leaves_no_partial_locks(fleet):
     with fleet.hold("bc"), pytest.raises(Locked) as caught, fleet.hold("abc", who="other"):
         pass
     assert re.fullmatch(
@@ -132,12 +133,12 @@ def test_the_other_is_named(fleet):
     [(("a", "nfs"), "a and nfs"), (("b", "c", "nfs", "a"), "nfs and a"), (("db", "b", "nfs"), "db and nfs")],
 )
 @pytest.mark.parametrize("changes", [True, False])
-def test_one_machine_under_two_names_is_refused_at_once(fleet, names, twins, changes):
+def test_locking_same_machine_under_two_names_is_refused_immediately(fleet, names, twins, changes):
     """Asked at the same time, the second name may still find the note of an earlier run."""
     fleet.name_again("a", "nfs", "db")
     with fleet.hold("a"):
-        stale = fleet.hosts["a"].path(f"{PATH}.by").read_text()
-    fleet.hosts["a"].path(f"{PATH}.by").write_text(stale)
+        stale = fleet.hosts["a"].path(f"{LOCK_PATH}.by").read_text()
+    fleet.hosts["a"].path(f"{LOCK_PATH}.by").write_text(stale)
     clock = FakeClock()
     with pytest.raises(Refused) as caught, fleet.hold(names, wait=100, clock=clock, changes=changes):
         pass
@@ -146,26 +147,26 @@ def test_one_machine_under_two_names_is_refused_at_once(fleet, names, twins, cha
     assert all(map(fleet.is_free, "abc"))
 
 
-def test_clones_are_two_machines(fleet):
+def test_cloned_machine_with_copied_holder_file_can_be_locked(fleet):
     """A machine that was cloned while a run had its lock has that run's note, and no lock."""
     with fleet.hold("a"):
-        note = fleet.hosts["a"].path(f"{PATH}.by").read_text()
-        fleet.hosts["b"].path(PATH).parent.mkdir(parents=True)
-        fleet.hosts["b"].path(f"{PATH}.by").write_text(note)
+        note = fleet.hosts["a"].path(f"{LOCK_PATH}.by").read_text()
+        fleet.hosts["b"].path(LOCK_PATH).parent.mkdir(parents=True)
+        fleet.hosts["b"].path(f"{LOCK_PATH}.by").write_text(note)
         with fleet.hold("b"):
             pass
 
 
 @pytest.mark.parametrize("text", ["", "junk", "10.0.0.9 [1]", "10.0.0.9 {}", "x" * 5000, "\x1b[2J \x00"])
-def test_one_who_says_nothing_that_can_be_understood(fleet, text):
+def test_unparsable_holder_file_is_reported_as_unknown_run(fleet, text):
     with fleet.hold("a"):
-        fleet.hosts["a"].path(f"{PATH}.by").write_text(text)
+        fleet.hosts["a"].path(f"{LOCK_PATH}.by").write_text(text)
         with pytest.raises(Locked) as caught, fleet.hold("a"):
             pass
     assert caught.value.message == "a in use: by an unknown run"
 
 
-def test_waiting_for_the_other(fleet):
+def test_waiting_run_acquires_lock_after_holder_ends(fleet):
     class Ends(FakeClock):
         """Time in which the other comes to its end."""
 
@@ -182,25 +183,25 @@ def test_waiting_for_the_other(fleet):
         ]
 
 
-def test_waiting_has_an_end(fleet):
+def test_waiting_for_lock_times_out(fleet):
     clock = FakeClock()
     with fleet.hold("a"), pytest.raises(Locked), fleet.hold("a", wait=1, clock=clock):
         pass
     assert clock.now - clock.started >= 1
 
 
-def noted(fleet, name):
-    """A change on a host that is noted and done, as in the middle of a run."""
+def write_pending_undo(fleet, name):
+    """Write an undo record on a host, as in the middle of a run, and return the undo folder."""
     host = fleet.hosts[name]
-    host.path(undo.LINK).parent.mkdir(parents=True, exist_ok=True)
-    host.do(undo.write_record(undo.UndoRecord("file", 'echo "back" >> "$0.log"\n')))
+    host.path(undo.UNIT_LINK).parent.mkdir(parents=True, exist_ok=True)
+    host.do(undo.build_write_record_command(undo.UndoRecord("file", 'echo "back" >> "$0.log"\n')))
     return host.path(undo.UNDO_FOLDER)
 
 
-def test_a_run_that_died_is_taken_back_before_the_next(fleet):
+def test_dead_run_is_rolled_back_before_next_run(fleet):
     held = fleet.hold("a")
     lock = held.__enter__()
-    notes = noted(fleet, "a")
+    notes = write_pending_undo(fleet, "a")
     lock.streams["a"].close()
     with fleet.hold("a", wait=10):
         assert not notes.exists()
@@ -208,11 +209,12 @@ def test_a_run_that_died_is_taken_back_before_the_next(fleet):
     held.__exit__(None, None, None)
 
 
-UNTIL_ENDED = ': > "$ROOT/begun"; until [ -e "$ROOT/end" ]; do timeout 0.05 tail -f /dev/null; done; true'
+BLOCKING_SCRIPT = ': > "$ROOT/begun"; until [ -e "$ROOT/end" ]; do timeout 0.05 tail -f /dev/null; done; true'
 
 
-def next_run_waits(fleet, news, *, changes=True):
-    """While `UNTIL_ENDED` runs on host a, without --wait-lock."""
+def assert_next_run_waits(fleet, news, *, changes=True):
+    """Assert that a run without --wait-lock reports ``news`` and waits while `BLOCKING_SCRIPT` runs on host
+    a."""
     root = fleet.hosts["a"].root
 
     def run():
@@ -230,51 +232,51 @@ def next_run_waits(fleet, news, *, changes=True):
 
 
 @pytest.mark.parametrize("changes", [True, False])
-def test_the_next_run_waits_for_the_engine_restart_of_one_that_died(fleet, changes):
+def test_next_run_waits_for_engine_restart_of_dead_run(fleet, changes):
     host = fleet.hosts["a"]
     with ThreadPoolExecutor(1) as pool:
         with fleet.hold("a"):
-            restart = pool.submit(do_restarting, host, change_script(UNTIL_ENDED))
+            restart = pool.submit(run_with_restart_lock, host, change_script(BLOCKING_SCRIPT))
             wait_for((host.root / "begun").exists, 30, "the restart")
-        next_run_waits(fleet, "a run that died is still restarting the engine", changes=changes)
+        assert_next_run_waits(fleet, "a run that died is still restarting the engine", changes=changes)
         restart.result()
 
 
-def test_the_next_run_waits_for_the_rollback_of_one_that_died_and_not_for_one_that_lives(fleet):
+def test_next_run_waits_for_dead_run_rollback_but_not_for_live_run(fleet):
     host = fleet.hosts["a"]
-    host.path(undo.LINK).parent.mkdir(parents=True)
+    host.path(undo.UNIT_LINK).parent.mkdir(parents=True)
     with fleet.hold("a") as held:
-        host.do(undo.write_record(undo.UndoRecord("file", UNTIL_ENDED)))
+        host.do(undo.build_write_record_command(undo.UndoRecord("file", BLOCKING_SCRIPT)))
         held.streams.pop("a").close()
     wait_for((host.root / "begun").exists, 30, "the rollback")
-    next_run_waits(fleet, "a run that died is still rolling back its changes")
+    assert_next_run_waits(fleet, "a run that died is still rolling back its changes")
     assert not host.path(undo.UNDO_FOLDER).exists()
     with fleet.hold("a"):
         assert not fleet.is_free("a")
 
 
-def test_what_a_run_before_the_last_boot_left_is_taken_back_first(fleet):
-    notes = noted(fleet, "a")
+def test_locking_rolls_back_undo_records_from_before_reboot(fleet):
+    notes = write_pending_undo(fleet, "a")
     with fleet.hold("a"):
         assert not notes.exists()
     assert fleet.said == ["rolling back the unfinished changes of a run that died"]
 
 
-def test_what_a_run_that_goes_on_has_noted_stays(fleet):
+def test_refused_lock_attempt_keeps_undo_records_of_live_run(fleet):
     with fleet.hold("a"):
-        notes = noted(fleet, "a")
+        notes = write_pending_undo(fleet, "a")
         assert not fleet.is_free("a")
         assert notes.exists()
-        fleet.hosts["a"].do(undo.forget())
+        fleet.hosts["a"].do(undo.build_commit_command())
 
 
-def test_a_host_misses_its_run(fleet):
+def test_missed_heartbeats_release_lock_and_roll_back(fleet):
     """A machine that lost its power closes no connection."""
     host = fleet.hosts["a"]
-    stream = start_program(host, "change", patience=1)
+    stream = start_lock_script(host, "change", patience=1)
     try:
         assert stream.recv(100) == b"held\n"
-        notes = noted(fleet, "a")
+        notes = write_pending_undo(fleet, "a")
         assert not fleet.is_free("a")
         wait_for(lambda: fleet.is_free("a"), 10, "the end of a second without a beat")
         assert not notes.exists()
@@ -282,7 +284,7 @@ def test_a_host_misses_its_run(fleet):
         stream.close()
 
 
-def lost(held, host="a"):
+def get_lost_lock_error(held, host="a"):
     try:
         held.check(host)
     except ConnectionProblem as e:
@@ -290,31 +292,31 @@ def lost(held, host="a"):
     return ""
 
 
-LOST = (
+LOST_LOCK_MESSAGE = (
     "a: this run has lost its lock on the host: their connection was silent for too long\n"
     "  -> run the same command again"
 )
 
 
-def test_a_run_that_was_not_heard_for_too_long_changes_nothing_more(fleet):
+def test_lock_check_fails_after_long_silence_until_next_heartbeat(fleet):
     clock = FakeClock()
     with fleet.hold("a", clock=clock) as held:
-        assert not lost(held)
+        assert not get_lost_lock_error(held)
         clock.now += 15
-        assert lost(held) == LOST
-        held.beat()
-        wait_for(lambda: not lost(held), 10, "the answer to a beat")
+        assert get_lost_lock_error(held) == LOST_LOCK_MESSAGE
+        held.send_heartbeats()
+        wait_for(lambda: not get_lost_lock_error(held), 10, "the answer to a beat")
 
 
-def test_a_lock_whose_program_has_ended_is_lost_at_once(fleet):
+def test_lock_is_lost_when_lock_script_exits(fleet):
     with fleet.hold("ab") as held:
         held.streams["a"].sendall(b"q")
-        wait_for(lambda: lost(held) == LOST, 10, "the end of the program")
-        assert not lost(held, "b")
+        wait_for(lambda: get_lost_lock_error(held) == LOST_LOCK_MESSAGE, 10, "the end of the program")
+        assert not get_lost_lock_error(held, "b")
 
 
-def test_one_who_only_looks_leaves_what_a_dead_run_left(fleet):
-    notes = noted(fleet, "a")
+def test_read_only_run_warns_of_dead_run_without_rolling_back(fleet):
+    notes = write_pending_undo(fleet, "a")
     with fleet.hold("a", changes=False):
         pass
     assert notes.exists()
@@ -323,10 +325,10 @@ def test_one_who_only_looks_leaves_what_a_dead_run_left(fleet):
     ]
 
 
-def test_what_can_not_be_taken_back_is_told(fleet):
+def test_failed_rollback_of_dead_run_warns(fleet):
     host = fleet.hosts["a"]
-    host.path(undo.LINK).parent.mkdir(parents=True)
-    host.do(undo.write_record(undo.UndoRecord("file", "false\n")))
+    host.path(undo.UNIT_LINK).parent.mkdir(parents=True)
+    host.do(undo.build_write_record_command(undo.UndoRecord("file", "false\n")))
     with fleet.hold("a"):
         pass
     assert fleet.said == [
@@ -335,19 +337,19 @@ def test_what_can_not_be_taken_back_is_told(fleet):
     ]
 
 
-def test_a_host_that_can_not_be_locked(fleet):
-    path = fleet.hosts["b"].path(PATH)
+def test_flock_failure_is_reported_and_releases_other_hosts(fleet):
+    path = fleet.hosts["b"].path(LOCK_PATH)
     path.mkdir(parents=True)
     with pytest.raises(OverweaveError) as caught, fleet.hold():
         pass
     assert str(caught.value) == (
-        f"b: the host can't be locked: `flock` on {PATH} failed\n"
+        f"b: the host can't be locked: `flock` on {LOCK_PATH} failed\n"
         "  -> install util-linux (flock) and coreutils (timeout), and check that /run is writable"
     )
     assert fleet.is_free("a")
 
 
-class Silent:
+class SilentStream:
     """A stream to a program that says only its ``first`` words, while time passes."""
 
     def __init__(self, clock, first=b""):
@@ -370,26 +372,26 @@ class Silent:
         pass
 
 
-def silent_from(fleet, clock, first):
-    fleet.hosts["a"].start = lambda command: Silent(clock, first)
+def make_host_silent(fleet, clock, first):
+    fleet.hosts["a"].start = lambda command: SilentStream(clock, first)
 
 
-ANSWER = "answer whether another run has locked it"
-TAKE_BACK = "roll back the changes of a run that died"
+LOCK_QUERY_TASK = "answer whether another run has locked it"
+ROLLBACK_TASK = "roll back the changes of a run that died"
 
 
 @pytest.mark.parametrize(
     ("first", "seconds", "task"),
     [
-        ("", SILENCE_SECONDS, ANSWER),
-        ("left", SILENCE_SECONDS, ANSWER),
-        ("back", ROLLBACK_SECONDS, TAKE_BACK),
+        ("", SILENCE_SECONDS, LOCK_QUERY_TASK),
+        ("left", SILENCE_SECONDS, LOCK_QUERY_TASK),
+        ("back", ROLLBACK_SECONDS, ROLLBACK_TASK),
     ],
     ids=["from the start", "after its news", "taking back"],
 )
-def test_a_host_that_does_not_answer_is_named_and_given_up(fleet, first, seconds, task):
+def test_locking_unresponsive_host_times_out_with_host_name(fleet, first, seconds, task):
     clock = FakeClock()
-    silent_from(fleet, clock, f"{first}\n".encode() if first else b"")
+    make_host_silent(fleet, clock, f"{first}\n".encode() if first else b"")
     with pytest.raises(OverweaveError) as caught, fleet.hold("a", clock=clock):
         pass
     assert str(caught.value) == (
@@ -397,22 +399,22 @@ def test_a_host_that_does_not_answer_is_named_and_given_up(fleet, first, seconds
         "  -> log in with `ssh`: does it hang, or is its disk full? Then run the same command again"
     )
     assert clock.now - clock.started == seconds
-    assert fleet.said == [*([NEWS[first]] if first else []), f"waiting for the host to {task}"]
+    assert fleet.said == [*([PROGRESS_BY_STATUS[first]] if first else []), f"waiting for the host to {task}"]
 
 
-def test_a_host_that_does_not_release_its_lock_is_named_and_given_up(fleet):
+def test_lock_release_stops_waiting_for_unresponsive_host(fleet):
     clock = FakeClock()
-    silent_from(fleet, clock, b"held\n")
+    make_host_silent(fleet, clock, b"held\n")
     with fleet.hold("a", clock=clock):
         before = clock.now
     assert clock.now - before == SILENCE_SECONDS
     assert fleet.said == ["waiting for the host to release its lock"]
 
 
-def test_readers_that_come_at_once_all_get_in_and_leave_nothing(fleet):
+def test_concurrent_readers_share_lock_and_leave_no_reader_files(fleet):
     inside = threading.Barrier(6)
     with fleet.hold():
-        do_restarting(fleet.hosts["a"], change_script("true"))
+        run_with_restart_lock(fleet.hosts["a"], change_script("true"))
 
     def read(_):
         with fleet.read() as held:
@@ -422,73 +424,73 @@ def test_readers_that_come_at_once_all_get_in_and_leave_nothing(fleet):
     with ThreadPoolExecutor(inside.parties) as pool:
         assert all(pool.map(read, range(inside.parties)))
     assert fleet.said == []
-    assert not list(fleet.hosts["b"].path(PATH).parent.glob("lock.reader.*"))
+    assert not list(fleet.hosts["b"].path(LOCK_PATH).parent.glob("lock.reader.*"))
     assert fleet.is_free("a")
 
 
-def test_a_reader_is_refused_during_a_change(fleet):
+def test_reader_is_refused_while_writer_holds_lock(fleet):
     with fleet.hold("b"):
-        assert refusal(fleet.read()) == "b in use: deploy-overlay"
+        assert try_lock(fleet.read()) == "b in use: deploy-overlay"
     assert fleet.said == []
 
 
-def test_a_change_waits_for_readers_and_nobody_overtakes_it(fleet):
+def test_writer_waits_for_readers_and_blocks_later_runs(fleet):
     with ThreadPoolExecutor(1) as pool:
         with fleet.read("bc"):
-            change = pool.submit(refusal, fleet.hold())
+            change = pool.submit(try_lock, fleet.hold())
             wait_for(lambda: fleet.said, 30, "the change's first words")
-            assert refusal(fleet.read("c")) == "c in use: deploy-overlay"
-            assert refusal(fleet.hold("b", task="repair")) == "b in use: deploy-overlay"
+            assert try_lock(fleet.read("c")) == "c in use: deploy-overlay"
+            assert try_lock(fleet.hold("b", task="repair")) == "b in use: deploy-overlay"
             assert not change.done()
         assert change.result() == ""
-    (said,) = fleet.said
-    assert said.startswith("waiting for a read-only run to end: check by kim@desk from ")
-    assert refusal(fleet.read()) == ""
+    (message,) = fleet.said
+    assert message.startswith("waiting for a read-only run to end: check by kim@desk from ")
+    assert try_lock(fleet.read()) == ""
 
 
-def test_a_change_gives_up_on_a_reader_that_stays_and_names_it(fleet):
+def test_writer_times_out_and_names_long_running_reader(fleet):
     class Hurried(FakeClock):
         def monotonic(self):
-            return self.now + READERS_SECONDS * len(fleet.said)
+            return self.now + READER_WAIT_SECONDS * len(fleet.said)
 
     with fleet.read("a", task="bench-overlay"):
-        assert refusal(fleet.read("a")) == ""
-        assert refusal(fleet.hold("a", clock=Hurried())) == "a in use: bench-overlay"
-        wait_for(lambda: not refusal(fleet.read("a")), 10, "a way in for readers")
+        assert try_lock(fleet.read("a")) == ""
+        assert try_lock(fleet.hold("a", clock=Hurried())) == "a in use: bench-overlay"
+        wait_for(lambda: not try_lock(fleet.read("a")), 10, "a way in for readers")
 
 
 @pytest.mark.parametrize("closes", [True, False], ids=["killed", "lost its power"])
-def test_a_change_that_dies_while_it_waits_keeps_no_reader_out(fleet, closes):
-    with fleet.read("a"), closing(start_program(fleet.hosts["a"], "change", patience=1)) as stream:
+def test_dead_waiting_writer_does_not_block_readers(fleet, closes):
+    with fleet.read("a"), closing(start_lock_script(fleet.hosts["a"], "change", patience=1)) as stream:
         assert stream.recv(5) == b"wait "
         if closes:
             stream.close()
-        wait_for(lambda: not refusal(fleet.read("a")), 10, "a way in for readers")
+        wait_for(lambda: not try_lock(fleet.read("a")), 10, "a way in for readers")
 
 
-RELEASED = (Path(__file__).parents[2] / "released/hold-lock.sh").read_text()
+RELEASED_LOCK_SCRIPT = (Path(__file__).parents[2] / "released/hold-lock.sh").read_text()
 
 
-def released_version(host, mode):
+def start_released_lock_script(host, mode):
     who = '{"who": "kim@desk", "since": "noon", "task": "doctor"}'
-    program = script("came-from.sh") + RELEASED
-    return closing(host.start(change_script(program, PATH, who, "20", mode, *undo.ROLL_BACK)))
+    program = read_bundled_script("remote/came-from.sh") + RELEASED_LOCK_SCRIPT
+    return closing(host.start(change_script(program, LOCK_PATH, who, "20", mode, *undo.ROLLBACK_ARGV)))
 
 
 @pytest.mark.parametrize("changes", [True, False])
 @pytest.mark.parametrize("mode", ["change", "look"])
-def test_a_released_version_excludes_and_is_excluded(fleet, changes, mode):
+def test_current_and_released_lock_scripts_exclude_each_other(fleet, changes, mode):
     host = fleet.hosts["a"]
     with fleet.hold("a", task="ours", changes=changes):
-        refusal(fleet.read("a"))
-        with released_version(host, mode) as stream:
+        try_lock(fleet.read("a"))
+        with start_released_lock_script(host, mode) as stream:
             assert re.match(rb'busy .*"task": "ours"', stream.recv(4096))
-    with released_version(host, mode) as stream:
+    with start_released_lock_script(host, mode) as stream:
         assert stream.recv(100) == b"held\n"
-        assert refusal(fleet.hold("a", changes=changes)) == "a in use: doctor"
+        assert try_lock(fleet.hold("a", changes=changes)) == "a in use: doctor"
 
 
-def test_a_turn_is_waited_for_and_ends_with_its_block(fleet):
+def test_measurement_turn_blocks_other_run_until_released(fleet):
     first = fleet.turns()
 
     def follow():
@@ -503,11 +505,11 @@ def test_a_turn_is_waited_for_and_ends_with_its_block(fleet):
             assert not following.done()
             assert fleet.is_free("b"), "a turn is not the lock"
         assert following.result() is False
-    (said,) = fleet.said
-    assert said.startswith("waiting for another run's measurement: preflight by kim@desk from ")
+    (message,) = fleet.said
+    assert message.startswith("waiting for another run's measurement: preflight by kim@desk from ")
 
 
-def test_turns_never_overlap_whatever_the_order_of_the_hosts(fleet):
+def test_measurement_turns_never_overlap_in_any_host_order(fleet):
     """Other addresses of the same machines turn the order round."""
     fleet.name_again("b", "b2")
     fleet.name_again("a", "-", "a2")
@@ -527,7 +529,7 @@ def test_turns_never_overlap_whatever_the_order_of_the_hosts(fleet):
             fleet.cancel.set()
 
 
-def test_a_turn_on_one_machine_under_two_names_is_refused(fleet):
+def test_measurement_turn_refuses_same_machine_under_two_names(fleet):
     fleet.name_again("a", "nfs")
     with (
         pytest.raises(Refused, match="a and nfs are one machine"),

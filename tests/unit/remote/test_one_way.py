@@ -15,22 +15,25 @@ from overweave.core.model import Access, Host
 from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.clients.etcd import EtcdHttp
-from overweave.remote.clients.http import NOWHERE, StreamAdapter, StreamSession
+from overweave.remote.clients.http import PLACEHOLDER_HOST, StreamAdapter, StreamSession
 
 ANSWERS = {"/version": b'{"ApiVersion": "1.41"}', "/v1/status/leader": b'"10.0.0.1:8300"'}
-ELSEWHERE = b"HTTP/1.1 302 Found\r\nLocation: %s\r\nContent-Length: 0\r\n\r\n"
+REDIRECT_RESPONSE = b"HTTP/1.1 302 Found\r\nLocation: %s\r\nContent-Length: 0\r\n\r\n"
 
 
-class Heard:
-    """Answers on the other end of streams, and keeps what was asked. ``redirect``: where it sends all."""
+class RecordingHttpServer:
+    """A stream factory that answers HTTP requests and records their headers.
+
+    With ``redirect``, every request is redirected to that URL.
+    """
 
     def __init__(self, redirect=b""):
         self.heads, self._redirect = [], redirect
 
     def __call__(self):
-        ours, theirs = socket.socketpair()
-        threading.Thread(target=self._serve, args=(theirs,), daemon=True).start()
-        return ours
+        client_end, server_end = socket.socketpair()
+        threading.Thread(target=self._serve, args=(server_end,), daemon=True).start()
+        return client_end
 
     def _serve(self, theirs):
         with theirs, contextlib.suppress(OSError):
@@ -44,7 +47,7 @@ class Heard:
 
     def _answer(self, path):
         if self._redirect:
-            return ELSEWHERE % self._redirect
+            return REDIRECT_RESPONSE % self._redirect
         body = ANSWERS.get(path, b"[]")
         return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
 
@@ -55,7 +58,7 @@ def own(tmp_path, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.setblocking(False)
         place = f"127.0.0.1:{server.getsockname()[1]}"
-        names = ("localhost", "127.0.0.1", NOWHERE)
+        names = ("localhost", "127.0.0.1", PLACEHOLDER_HOST)
         (tmp_path / ".netrc").write_text("".join(f"machine {it} login ops password secret\n" for it in names))
         (tmp_path / ".netrc").chmod(0o600)
         (tmp_path / "config.json").write_text(
@@ -81,7 +84,7 @@ def own(tmp_path, monkeypatch):
         yield server
 
 
-def nobody_came(server):
+def assert_no_connection(server):
     with pytest.raises(BlockingIOError):
         server.accept()
 
@@ -96,39 +99,39 @@ CALLS = {
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_the_environment_changes_neither_the_way_nor_the_secrets(own, call):
-    heard = Heard()
+def test_clients_ignore_proxies_and_credentials_from_environment(own, call):
+    recorder = RecordingHttpServer()
     with contextlib.suppress(OverweaveError):
-        CALLS[call](heard)
-    assert heard.heads
-    told = "\n".join(heard.heads)
-    assert ("X-Consul-Token: the-fleets" in told) == (call == "consul")
-    assert "the-operators-own" not in told
-    assert "Authorization" not in told
-    assert {head.partition("Host: ")[2].partition("\r\n")[0] for head in heard.heads} == {"localhost"}
-    nobody_came(own)
+        CALLS[call](recorder)
+    assert recorder.heads
+    sent_headers = "\n".join(recorder.heads)
+    assert ("X-Consul-Token: the-fleets" in sent_headers) == (call == "consul")
+    assert "the-operators-own" not in sent_headers
+    assert "Authorization" not in sent_headers
+    assert {head.partition("Host: ")[2].partition("\r\n")[0] for head in recorder.heads} == {"localhost"}
+    assert_no_connection(own)
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("call", CALLS)
-def test_an_answer_can_not_send_a_call_elsewhere(own, call, scheme):
+def test_http_redirect_cannot_divert_client_to_other_server(own, call, scheme):
     place = f"{scheme}://127.0.0.1:{own.getsockname()[1]}/"
     with contextlib.suppress(OverweaveError):
-        CALLS[call](Heard(place.encode()))
-    nobody_came(own)
+        CALLS[call](RecordingHttpServer(place.encode()))
+    assert_no_connection(own)
 
 
 @pytest.mark.parametrize("proxies", [{}, {"http": "http://127.0.0.1:1"}])
-def test_each_way_in_which_requests_asks_for_a_connection_ends_at_the_stream(proxies):
+def test_both_adapter_connection_methods_return_stream_pool(proxies):
     """`get_connection` is what versions before 2.32 call."""
-    adapter = StreamAdapter(Heard(), timeout=1)
-    request = requests.Request("GET", f"http://{NOWHERE}/").prepare()
+    adapter = StreamAdapter(RecordingHttpServer(), timeout=1)
+    request = requests.Request("GET", f"http://{PLACEHOLDER_HOST}/").prepare()
     assert adapter.get_connection_with_tls_context(request, True, proxies=proxies) is adapter.pool
     with pytest.warns(DeprecationWarning, match="get_connection"):
         assert adapter.get_connection(request.url, proxies) is adapter.pool
 
 
-def test_a_way_that_is_not_known_here_ends_the_call():
-    session = StreamSession(StreamAdapter(Heard(), timeout=1))
+def test_unknown_pool_manager_method_raises_attribute_error():
+    session = StreamSession(StreamAdapter(RecordingHttpServer(), timeout=1))
     with pytest.raises(AttributeError):
         _ = session.get_adapter("https://other/").poolmanager.connection_from_elsewhere

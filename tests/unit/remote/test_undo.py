@@ -1,4 +1,4 @@
-"""Tests how changes are taken back, with real shells in a folder that stands for a host's disk."""
+"""Tests how changes are rolled back, with real shells in a folder that simulates a host's disk."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from tests.contract.fakes import FakeClock, FakeHost
 
 from overweave.core.command import Secret, change_script
 from overweave.core.errors import CommandFailed, OverweaveError
-from overweave.core.model import Access, Archive, Host
-from overweave.core.parallel import Cancel
+from overweave.core.model import Access, Host, ImageArchive
+from overweave.core.parallel import CancelFlag
 from overweave.remote import undo
 from overweave.remote.apply.run import apply
-from overweave.remote.facts.before import Before
+from overweave.remote.facts.system.before import Before
 from overweave.remote.steps import (
     AwaitLeader,
     ConnectContainer,
@@ -53,7 +53,7 @@ POOL = {
     "Gateway": "10.9.0.1",
     "AuxiliaryAddresses": {"router": "10.9.0.9"},
 }
-FORMER = {
+FORMER_NETWORK = {
     "Name": "lan",
     "Driver": "overlay",
     "IPAM": {"Config": [POOL]},
@@ -75,7 +75,7 @@ FORMER = {
             UndoRecord("engine", 'sh "${0%/*}/take-back" remove network lan "$0"\n'),
         ),
         (
-            RemoveNetwork("h", "w", "lan", FORMER),
+            RemoveNetwork("h", "w", "lan", FORMER_NETWORK),
             UndoRecord(
                 "engine",
                 'sh "${0%/*}/take-back" create --driver overlay --subnet 10.9.0.0/24 --ip-range 10.9.0.0/25 '
@@ -185,7 +185,7 @@ FORMER = {
             RestartEngine("h", "w", ("w", "db")),
             UndoRecord("restart", 'sh "${0%/*}/take-back" start w db\n'),
         ),
-        (ProvideImage("h", "w", "i:1", Archive("x")), UndoRecord("engine", _REMOVE_IMAGE.format("i:1"))),
+        (ProvideImage("h", "w", "i:1", ImageArchive("x")), UndoRecord("engine", _REMOVE_IMAGE.format("i:1"))),
         (
             RunContainer("h", "w", "c", {}, new_volumes=("v",)),
             UndoRecord(
@@ -209,19 +209,19 @@ FORMER = {
         (RemoveContainer("h", "w", "c"), None),
     ],
 )
-def test_how_each_step_is_taken_back(step, note):
+def test_each_step_produces_expected_undo_record(step, note):
     assert step.undo() == note
 
 
 @pytest.fixture
 def host(tmp_path):
-    made = FakeHost(Host("h", Access("10.0.0.1")), tmp_path)
+    fake_host = FakeHost(Host("h", Access("10.0.0.1")), tmp_path)
     for folder in ("/etc/systemd/system/multi-user.target.wants", "/var/lib"):
-        made.path(folder).mkdir(parents=True)
-    return made
+        fake_host.path(folder).mkdir(parents=True)
+    return fake_host
 
 
-def files(host):
+def read_host_files(host):
     root = host.path("/")
     return {
         str(p.relative_to(root)): p.read_text() if p.is_file() else p.is_symlink()
@@ -230,116 +230,116 @@ def files(host):
     }
 
 
-def note(host, step_or_note):
-    found = step_or_note if isinstance(step_or_note, UndoRecord) else step_or_note.undo()
-    host.do(undo.write_record(found))
+def write_undo_record(host, step_or_record):
+    record = step_or_record if isinstance(step_or_record, UndoRecord) else step_or_record.undo()
+    host.do(undo.build_write_record_command(record))
 
 
-def test_files_go_back_in_the_order_they_came_and_nothing_of_the_notes_stays(host):
+def test_rollback_restores_original_file_and_deletes_undo_records(host):
     path = host.path("/etc/x.conf")
     path.write_text(HOSTILE)
-    before = files(host)
+    before = read_host_files(host)
     for content, previous in (("one", HOSTILE), ("two", "one"), ("three", "two")):
-        note(host, WriteFile("h", "w", str(path), content, previous))
+        write_undo_record(host, WriteFile("h", "w", str(path), content, previous))
         path.write_text(content)
     assert path.read_text() == "three"
-    host.do(undo.roll_back())
-    assert files(host) == before
+    host.do(undo.build_rollback_command())
+    assert read_host_files(host) == before
     assert not host.path("/var/lib/overweave").exists()
 
 
-def test_a_drop_in_gets_its_former_name_back(host):
+def test_rollback_restores_former_drop_in_name(host):
     former, path = host.path("/etc/90-x.conf"), host.path("/etc/zz-x.conf")
     former.write_text(HOSTILE)
-    note(host, WriteFile("h", "w", str(path), "new", HOSTILE, replaces=str(former)))
+    write_undo_record(host, WriteFile("h", "w", str(path), "new", HOSTILE, replaces=str(former)))
     former.unlink()
     path.write_text("new")
-    host.do(undo.roll_back())
-    assert files(host) == {"etc/90-x.conf": HOSTILE}
+    host.do(undo.build_rollback_command())
+    assert read_host_files(host) == {"etc/90-x.conf": HOSTILE}
 
 
-def test_what_was_settled_stays(host):
+def test_committed_changes_survive_rollback(host):
     path = host.path("/etc/x.conf")
-    note(host, WriteFile("h", "w", str(path), "new"))
+    write_undo_record(host, WriteFile("h", "w", str(path), "new"))
     path.write_text("new")
-    host.do(undo.forget())
-    assert files(host) == {"etc/x.conf": "new"}
-    host.do(undo.forget())
-    host.do(undo.roll_back())
-    assert files(host) == {"etc/x.conf": "new"}
+    host.do(undo.build_commit_command())
+    assert read_host_files(host) == {"etc/x.conf": "new"}
+    host.do(undo.build_commit_command())
+    host.do(undo.build_rollback_command())
+    assert read_host_files(host) == {"etc/x.conf": "new"}
 
 
-def test_notes_are_for_root_only_and_there_before_the_unit_that_reads_them_at_boot(host):
-    note(host, RestartEngine("h", "w"))
+def test_undo_records_are_root_only_and_install_boot_rollback_unit(host):
+    write_undo_record(host, RestartEngine("h", "w"))
     notes = host.path(undo.UNDO_FOLDER)
     assert stat.S_IMODE(notes.stat().st_mode) == 0o700
     assert stat.S_IMODE(host.path(undo.UNIT).stat().st_mode) == 0o644
-    assert host.path(undo.LINK).is_symlink()
+    assert host.path(undo.UNIT_LINK).is_symlink()
     unit = host.path(undo.UNIT).read_text()
-    assert f"ExecStart=/bin/sh {undo.UNDO_FOLDER}/take-back boot {undo.UNIT} {undo.LINK}\n" in unit
+    assert f"ExecStart=/bin/sh {undo.UNDO_FOLDER}/take-back boot {undo.UNIT} {undo.UNIT_LINK}\n" in unit
     assert f"ConditionPathExists={undo.UNDO_FOLDER}/take-back\n" in unit
     subprocess.run(["sh", "-n", notes / "take-back"], check=True)
 
 
-def test_the_engine_is_restarted_only_where_that_was_tried(host):
+def test_rollback_restarts_engine_only_after_attempted_restart(host):
     path = host.path("/etc/x.conf")
-    note(host, WriteFile("h", "w", str(path), "new"))
-    host.do(undo.roll_back())
+    write_undo_record(host, WriteFile("h", "w", str(path), "new"))
+    host.do(undo.build_rollback_command())
     log = host.root / "systemctl.log"
     assert log.read_text() == "daemon-reload\n", "systemd may have read the unit with the file"
-    note(host, RestartEngine("h", "w"))
-    host.do(undo.roll_back())
+    write_undo_record(host, RestartEngine("h", "w"))
+    host.do(undo.build_rollback_command())
     assert [line for line in log.read_text().splitlines() if line.startswith("st")] == [
         "stop docker.service",
         "start docker.service",
     ]
 
 
-def test_what_can_not_be_taken_back_is_kept_and_tried_again(host):
-    note(host, UndoRecord("file", "test -e may-go\n"))
+def test_failed_undo_record_is_kept_and_retried(host):
+    write_undo_record(host, UndoRecord("file", "test -e may-go\n"))
     with pytest.raises(Exception, match="exit code 1"):
-        host.do(undo.roll_back())
+        host.do(undo.build_rollback_command())
     assert host.path(undo.UNDO_FOLDER).exists()
     host.do(change_script(": > may-go"))
-    host.do(undo.roll_back())
+    host.do(undo.build_rollback_command())
     assert not host.path(undo.UNDO_FOLDER).exists()
 
 
-def test_what_was_taken_back_is_not_taken_back_again(host):
-    note(host, UndoRecord("file", "test -e may-go\n"))
-    note(host, UndoRecord("file", "echo once >> said\n"))
+def test_retried_rollback_skips_completed_undo_records(host):
+    write_undo_record(host, UndoRecord("file", "test -e may-go\n"))
+    write_undo_record(host, UndoRecord("file", "echo once >> said\n"))
     for _ in range(2):
         with pytest.raises(Exception, match="exit code 1"):
-            host.do(undo.roll_back())
+            host.do(undo.build_rollback_command())
     # A note that is made meanwhile comes behind those that are left.
-    note(host, UndoRecord("file", "echo twice >> said; : > may-go\n"))
-    host.do(undo.roll_back())
+    write_undo_record(host, UndoRecord("file", "echo twice >> said; : > may-go\n"))
+    host.do(undo.build_rollback_command())
     assert (host.root / "said").read_text() == "once\ntwice\n"
     assert not host.path(undo.UNDO_FOLDER).exists()
 
 
-def test_an_engine_that_does_not_answer_keeps_what_needs_it(host):
-    note(host, UndoRecord("engine", "echo done >> said\n"))
+def test_engine_undo_records_are_kept_until_engine_responds(host):
+    write_undo_record(host, UndoRecord("engine", "echo done >> said\n"))
     (host.root / "wont-start").touch()
     with pytest.raises(Exception, match="exit code 1"):
-        host.do(undo.roll_back())
+        host.do(undo.build_rollback_command())
     assert not (host.root / "said").exists()
     (host.root / "wont-start").unlink()
-    host.do(undo.roll_back())
+    host.do(undo.build_rollback_command())
     assert (host.root / "said").read_text() == "done\n"
 
 
-def test_what_was_set_aside_goes_when_all_is_settled(host):
-    note(host, UndoRecord("settle", "echo removed >> said\n"))
-    host.do(undo.forget())
+def test_cleanup_record_runs_on_commit_but_not_on_rollback(host):
+    write_undo_record(host, UndoRecord("settle", "echo removed >> said\n"))
+    host.do(undo.build_commit_command())
     assert (host.root / "said").read_text() == "removed\n"
-    note(host, UndoRecord("settle", "echo removed >> said\n"))
-    host.do(undo.roll_back())
+    write_undo_record(host, UndoRecord("settle", "echo removed >> said\n"))
+    host.do(undo.build_rollback_command())
     assert (host.root / "said").read_text() == "removed\n"
     assert not host.path(undo.UNDO_FOLDER).exists()
 
 
-def test_what_a_store_ran_in_goes_when_its_move_is_settled():
+def test_committing_store_move_removes_old_container_or_service():
     def settled(step):
         _, note = step.set_aside()
         assert note.kind == "settle"
@@ -355,7 +355,7 @@ def test_what_a_store_ran_in_goes_when_its_move_is_settled():
     assert "rm -rf /etc/systemd/system/overweave-consul.service /var/lib/overweave/consul\n" in note.text
 
 
-def test_an_earlier_secret_is_set_aside_beside_itself_and_is_in_no_note(host, tmp_path):
+def test_replaced_secret_is_backed_up_in_sibling_file_and_restored(host, tmp_path):
     path = tmp_path / "secret"
     path.write_text("old")
     step = WriteSecret("h", "w", str(path), Secret("new"), there=True)
@@ -370,22 +370,22 @@ def test_an_earlier_secret_is_set_aside_beside_itself_and_is_in_no_note(host, tm
     assert (path.read_text(), (tmp_path / "secret.before").exists()) == ("old", False)
 
 
-def test_notes_that_lost_their_script_get_it_again(host):
-    note(host, UndoRecord("file", "echo first >> said\n"))
+def test_next_undo_record_restores_emptied_rollback_script(host):
+    write_undo_record(host, UndoRecord("file", "echo first >> said\n"))
     (host.path(undo.UNDO_FOLDER) / "take-back").write_text("")
-    note(host, UndoRecord("file", "echo second >> said\n"))
-    host.do(undo.roll_back())
+    write_undo_record(host, UndoRecord("file", "echo second >> said\n"))
+    host.do(undo.build_rollback_command())
     assert (host.root / "said").read_text() == "second\nfirst\n"
 
 
-def test_a_note_that_can_not_be_written_is_an_error_before_anything_changed(host):
+def test_unwritable_undo_record_fails_without_changing_host(host):
     host.path("/var/lib/overweave").write_text("in the way")
     with pytest.raises(Exception, match="overweave"):
-        note(host, RestartEngine("h", "w"))
-    assert files(host) == {"var/lib/overweave": "in the way"}
+        write_undo_record(host, RestartEngine("h", "w"))
+    assert read_host_files(host) == {"var/lib/overweave": "in the way"}
 
 
-def test_a_step_without_its_action_or_its_undo_can_not_be_made():
+def test_step_without_run_and_undo_cannot_be_instantiated():
     class Half(HostStep):
         def __str__(self):
             return "half a step"
@@ -394,7 +394,7 @@ def test_a_step_without_its_action_or_its_undo_can_not_be_made():
         Half("h", "w")
 
 
-def test_a_step_from_outside_the_package_is_run_and_rolled_back(host):
+def test_custom_step_is_run_and_rolled_back(host):
     class Mark(HostStep):
         def __str__(self):
             return "leave a mark"
@@ -406,13 +406,13 @@ def test_a_step_from_outside_the_package_is_run_and_rolled_back(host):
         def undo(self):
             return UndoRecord("file", "echo undone >> said\n")
 
-    world = StepContext({"h": host}, None, FakeClock(), Cancel(), lambda host, text: None)
+    world = StepContext({"h": host}, None, FakeClock(), CancelFlag(), lambda host, text: None)
     with pytest.raises(OverweaveError, match="and then it failed"):
         apply(make_plan(Stage("marks", (Mark("h", "w"),), guarded=True)), world)
     assert (host.root / "said").read_text() == "done\nundone\n"
 
 
-def test_hosts_leave_a_swarm_and_who_goes_on_forgets_them():
+def test_swarm_undo_leaves_swarm_and_removes_node_on_manager():
     join = JoinSwarm("h", "w", "10.0.0.2", "m", ("10.0.0.1:2377",), manager=False)
     call = 'sh "${0%/*}/take-back"'
     assert join.undo() == UndoRecord("engine", f'{call} leave "$0" wait\n')
@@ -423,7 +423,7 @@ def test_hosts_leave_a_swarm_and_who_goes_on_forgets_them():
     assert not CreateNetwork("m", "w", "bridge", {}).undone_by(begin)
 
 
-DOCKER = """\
+DOCKER_CONTAINER_STUB = """\
 #!/bin/sh
 case "$1 $2" in
 "version ") ;;
@@ -437,17 +437,17 @@ esac
 @pytest.mark.parametrize(
     ("hours", "removed"), [(-1, False), (0, True), (1, False)], ids=["before", "by it", "much later"]
 )
-def test_only_what_a_step_has_made_itself_is_removed(host, hours, removed):
+def test_rollback_removes_only_container_created_by_step(host, hours, removed):
     """A container of that name may have been there before, and be the reason why the step failed."""
-    (host.root / "bin" / "docker").write_text(DOCKER)
-    note(host, RunContainer("h", "w", "app", {"Image": "x"}))
+    (host.root / "bin" / "docker").write_text(DOCKER_CONTAINER_STUB)
+    write_undo_record(host, RunContainer("h", "w", "app", {"Image": "x"}))
     created = datetime.now(UTC) + timedelta(hours=hours)
     (host.root / "created").write_text(f'"{created:%Y-%m-%dT%H:%M:%S.%f}123Z"\n')
-    host.do(undo.roll_back())
+    host.do(undo.build_rollback_command())
     assert (host.root / "removed").exists() is removed
 
 
-NETWORKS = """\
+DOCKER_NETWORK_STUB = """\
 #!/bin/sh
 case "$1 $2" in
 "version ") ;;
@@ -464,21 +464,24 @@ esac
 
 
 @pytest.mark.parametrize("there", [False, True])
-def test_a_network_that_was_replaced_is_created_again_unless_there_is_one(host, there):
-    (host.root / "bin" / "docker").write_text(NETWORKS)
+def test_rollback_recreates_removed_network_only_when_missing(host, there):
+    (host.root / "bin" / "docker").write_text(DOCKER_NETWORK_STUB)
     (host.root / "bin" / "sleep").symlink_to(shutil.which("true"))
     network = host.root / "networks" / "lan"
     network.parent.mkdir()
     if there:
         network.touch()
-    note(host, RemoveNetwork("h", "w", "lan", FORMER))
-    host.do(undo.roll_back())
+    write_undo_record(host, RemoveNetwork("h", "w", "lan", FORMER_NETWORK))
+    host.do(undo.build_rollback_command())
     created = "network create --driver overlay --subnet 10.9.0.0/24"
-    assert network.read_text().startswith("" if there else created)
+    if there:
+        assert network.read_text() == ""
+    else:
+        assert network.read_text().startswith(created)
     assert (host.root / "tries").exists() is not there
 
 
-SWARM = """\
+DOCKER_SWARM_STUB = """\
 #!/bin/sh
 case "$1 $2" in
 "version ") ;;
@@ -493,32 +496,32 @@ case "$1 $2" in
   ;;
 esac
 """
-LATE = "context deadline exceeded"
-OUT = "This node is not part of a swarm"
+DEADLINE_ERROR = "context deadline exceeded"
+NOT_IN_SWARM_ERROR = "This node is not part of a swarm"
 
 
 @pytest.mark.parametrize(
     ("answers", "tries", "left"),
     [
         ([], 1, True),
-        ([LATE, LATE], 3, True),
-        ([LATE, OUT], 2, True),
-        ([LATE] * 9, 4, False),
+        ([DEADLINE_ERROR, DEADLINE_ERROR], 3, True),
+        ([DEADLINE_ERROR, NOT_IN_SWARM_ERROR], 2, True),
+        ([DEADLINE_ERROR] * 9, 4, False),
         (["no space left on device"] * 9, 1, False),
     ],
 )
-def test_a_busy_engine_is_asked_again_to_leave_the_swarm_that_is_taken_back(host, answers, tries, left):
+def test_rollback_retries_swarm_leave_only_on_deadline_errors(host, answers, tries, left):
     for program in ("date", "grep", "sed"):
         (host.root / "bin" / program).unlink(missing_ok=True)
         (host.root / "bin" / program).symlink_to(shutil.which(program))
-    (host.root / "bin" / "docker").write_text(SWARM)
+    (host.root / "bin" / "docker").write_text(DOCKER_SWARM_STUB)
     (host.root / "answers").write_text("".join(f"{answer}\n" for answer in answers))
-    note(host, InitSwarm("h", "w", "10.0.0.1", 4789))
+    write_undo_record(host, InitSwarm("h", "w", "10.0.0.1", 4789))
     (host.root / "swarm").mkdir()
     (host.root / "swarm" / "worker").touch()
     if left:
-        host.do(undo.roll_back())
+        host.do(undo.build_rollback_command())
     else:
         with pytest.raises(CommandFailed, match=answers[0]):
-            host.do(undo.roll_back())
+            host.do(undo.build_rollback_command())
     assert (host.root / "tries").read_text().count("try") == tries

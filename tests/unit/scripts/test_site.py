@@ -1,4 +1,4 @@
-"""The site is built as scripts/check builds it: what leads nowhere stops it."""
+"""Tests that broken links fail the documentation build, run as scripts/check runs it."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[3]
 
 
-def build(folder, page):
-    """(exit code, warnings) of a site with one page, in our configuration."""
+def build_site(folder, page):
+    """Build a one-page site with the project's configuration, and return the exit code and warnings."""
     (folder / "docs").mkdir()
     (folder / "docs/index.md").write_text(f"# Here\n\n{page}\n")
     settings = {
@@ -21,15 +21,15 @@ def build(folder, page):
         "nav": [{"Map": "index.md"}],
     }
     (folder / "mkdocs.yml").write_text(json.dumps(settings))
-    line = next(it for it in (ROOT / "scripts/check").read_text().splitlines() if "/mkdocs " in it)
+    line = next(text for text in (ROOT / "scripts/check").read_text().splitlines() if "/mkdocs " in text)
     _, *words = shlex.split(line)
     command = (sys.executable, "-m", "mkdocs", *words, "--config-file", str(folder / "mkdocs.yml"))
-    ran = subprocess.run(command, capture_output=True, text=True)
-    return ran.returncode, [it for it in ran.stderr.splitlines() if it.startswith("WARNING")]
+    result = subprocess.run(command, capture_output=True, text=True)
+    return result.returncode, [text for text in result.stderr.splitlines() if text.startswith("WARNING")]
 
 
-def test_links_that_lead_nowhere_stop_the_build(tmp_path):
-    status, warnings = build(tmp_path, "[x](nowhere.md) [y](#nope) [z](../src/nope.py)")
+def test_broken_links_fail_site_build(tmp_path):
+    status, warnings = build_site(tmp_path, "[x](nowhere.md) [y](#nope) [z](../src/nope.py)")
     assert status == 1
     for warning in (
         "contains a link 'nowhere.md', but the target is not found",
@@ -40,10 +40,10 @@ def test_links_that_lead_nowhere_stop_the_build(tmp_path):
     assert len(warnings) == 3
 
 
-def test_a_link_out_of_docs_is_told_by_its_path(tmp_path):
+def test_link_outside_docs_is_rendered_as_file_path(tmp_path):
     source = "../src/overweave/overlay/proof/rules.py"
     page = f"[the rules]({source}), [pyproject.toml](../pyproject.toml), [here](#here)"
-    assert build(tmp_path, page) == (0, [])
+    assert build_site(tmp_path, page) == (0, [])
     html = (tmp_path / "build/site/index.html").read_text()
     assert "the rules (<code>src/overweave/overlay/proof/rules.py</code>)" in html
     assert "<code>pyproject.toml</code>, <a " in html

@@ -7,19 +7,18 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE
-from overweave.core.engine_versions import version as version_of
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
 from overweave.core.errors import Refused
-from overweave.core.model import IMAGES, Fleet
-from overweave.overlay.addresses import known_addresses
+from overweave.core.model import DEFAULT_STORE_IMAGES, Fleet
 from overweave.overlay.driver.backend import OverlayDriverBackend
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import require_advertise_addresses
 from overweave.remote import certificates
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
 from . import deploy, gather, placement
-from .connection import refuse_without_consul, store_client
+from .connection import make_store_client, refuse_without_consul
 
 if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
     from overweave.overlay.interface.status import Status
 
 
-PROVEN = "overweave/proven/"
+PROOF_KEY_PREFIX = "overweave/proven/"
 """Store keys under which a proof is recorded, by network."""
 
 
@@ -36,9 +35,9 @@ class ClusterStoreBackend(OverlayDriverBackend):
     unique_names = needs_anchors = True
 
     gather_details = staticmethod(gather.gather_details)
-    gather = staticmethod(gather.gather)
-    plan_deploy = staticmethod(deploy.deployment)
-    store = staticmethod(store_client)
+    gather = staticmethod(gather.gather_cluster_facts)
+    plan_deploy = staticmethod(deploy.plan_store_deployment)
+    store = staticmethod(make_store_client)
 
     @cached_property
     def checks(self) -> Checks:
@@ -59,49 +58,59 @@ class ClusterStoreBackend(OverlayDriverBackend):
         return ClusterRemoval()
 
     def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-        if fleet.backend in IMAGES:
-            fleet = replace(fleet, store=fleet.store.of_kind(fleet.backend))
+        """Return the fleet with the kind of its store set, and the store's servers chosen."""
+        if fleet.backend in DEFAULT_STORE_IMAGES:
+            fleet = replace(fleet, store=fleet.store.with_default_kind(fleet.backend))
         return placement.mark_servers(fleet, hosts)
 
     def is_member(self, host: HostFacts) -> bool:
         return host.uses_store
 
     def creates_networks(self, host: HostFacts) -> bool:
+        """Return whether this host's engine can create overlays, which needs an advertised address."""
         return bool(host.advertised)
 
     def images(self, fleet: Fleet) -> tuple[str, ...]:
+        """Return the images that this backend runs: only the store's."""
         return (fleet.store.image,)
 
     def refuse_version(self, version: str) -> list[Refused]:
-        if version_of(version) < FIRST_WITHOUT_A_STORE:
+        """Return a refusal if this Docker version no longer supports a cluster store."""
+        if parse_docker_version(version) < FIRST_WITHOUT_A_STORE:
             return []
-        what = f"Docker {version} has no cluster store, and would not start with the flags for it"
-        return [Refused(what, hint="`fab runbook.leave-cluster-store` moves the fleet to a swarm first")]
+        message = f"Docker {version} has no cluster store, and would not start with the flags for it"
+        return [Refused(message, hint="`fab runbook.leave-cluster-store` moves the fleet to a swarm first")]
 
     def hides_networks(self, facts: FleetFacts) -> bool:
+        """Return whether the engines can't list their overlays, because their store has no leader."""
         return not facts.led_store and any(host.uses_store for host in facts.hosts.values())
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> None:
-        from .rotation import refuse_part
+        """Create a new CA for the store, and keep it in the session for the next plan. Raises `Refused` if
+        the certificates can't be rotated."""
+        from .rotation import require_ca_rotatable
 
-        if session.fleet.tunnel and session.fleet.store.in_etcd:
+        if session.fleet.tunnel and session.fleet.store.is_etcd:
             session.progress("", "`fab rotate-tunnel-keys` replaces the keys of the tunnel alone")
         refuse_without_consul(session.fleet)
-        refuse_part(facts)
-        session.remember(replace(facts, next_ca=certificates.new_ca(certificates.now())))
+        require_ca_rotatable(facts)
+        session.remember(replace(facts, next_ca=certificates.generate_ca(certificates.now())))
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        return {name: own.address for name, own in known_addresses(facts).items()}
+        """Return the gossip address of each engine, by host."""
+        return {name: advertise.address for name, advertise in require_advertise_addresses(facts).items()}
 
     def write_proof(self, session: Session, value: bytes) -> None:
+        """Record in the store that the network passed its proof, unless the store is external."""
         # We write nothing of our own into a store that somebody else runs.
         if session.found.store_at and not session.fleet.store.external:
-            store_client(session).put(PROVEN + session.fleet.network.name, value)
+            make_store_client(session).put(PROOF_KEY_PREFIX + session.fleet.network.name, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
+        """Return whether the store has this record of a passed proof for the network."""
         if not facts.led_store:
             return False
-        return store_client(session).get(PROVEN + session.fleet.network.name) == value
+        return make_store_client(session).get(PROOF_KEY_PREFIX + session.fleet.network.name) == value
 
 
 BACKEND = ClusterStoreBackend()

@@ -8,8 +8,8 @@ would be deleted for it.
 from __future__ import annotations
 
 from overweave.core.model import Fleet, Store
-from overweave.core.render import render, script
-from overweave.overlay import systemd_unit
+from overweave.core.render import read_bundled_script, render_template
+from overweave.overlay.units import systemd_unit
 from overweave.remote.facts.store.backup_timer import (
     FOLDER,
     SCRIPT,
@@ -20,47 +20,51 @@ from overweave.remote.facts.store.backup_timer import (
 )
 from overweave.remote.steps import Step
 
-WHY = "it backs up the store"
-LONGEST_DELAY = 1800
-"""The most seconds by which the servers' backups are spread."""
+INSTALL_REASON = "it backs up the store"
+MAX_DELAY_SECONDS = 1800
+"""The limit of the delay that spreads the servers' backups over time."""
 
 
-def files(store: Store) -> dict[str, str]:
-    """The text of the files on a host, by path."""
+def render_backup_timer_files(store: Store) -> dict[str, str]:
+    """Return the text of the backup script, its timer and its service, by path."""
     schedule = store.backup
-    delay = min(LONGEST_DELAY, (schedule.period or 1200) // 20)
+    delay = min(MAX_DELAY_SECONDS, (schedule.period_seconds or 1200) // 20)
     return {
-        SCRIPT: script("save-store.sh"),
-        UNIT_FILE: render("backup.timer.j2", calendar=schedule.calendar, delay=delay),
-        SERVICE_FILE: render(
-            "backup.service.j2",
+        SCRIPT: read_bundled_script("backends/cluster_store/save-store.sh"),
+        UNIT_FILE: render_template(
+            "backends/cluster_store/backup.timer.j2", calendar=schedule.calendar, delay=delay
+        ),
+        SERVICE_FILE: render_template(
+            "backends/cluster_store/backup.service.j2",
             script=SCRIPT,
             folder=schedule.folder,
             keep=schedule.keep,
             port=store.port,
-            form="" if store.in_engine else f" {store.run_as}",
+            form="" if store.runs_as_container else f" {store.run_as}",
         ),
     }
 
 
-def is_wanted(fleet: Fleet, host: str) -> bool:
-    """Whether a host needs the timer. Only Consul is backed up, not etcd."""
-    return fleet.store.backup.on and host in fleet.servers and not fleet.store.in_etcd
+def needs_backup_timer(fleet: Fleet, host: str) -> bool:
+    """Return whether a host needs the timer. Only Consul is backed up, not etcd."""
+    return fleet.store.backup.on and host in fleet.servers and not fleet.store.is_etcd
 
 
-def update(fleet: Fleet, host: str, backup_unit: BackupUnit) -> list[Step]:
-    """The step that installs, updates or removes the timer of a host; none if nothing differs."""
-    if is_wanted(fleet, host):
-        return systemd_unit.install(host, _installed(backup_unit), files(fleet.store), WHY)
+def plan_backup_timer(fleet: Fleet, host: str, backup_unit: BackupUnit) -> list[Step]:
+    """Return the step that installs, updates or removes a host's timer, or none if nothing differs."""
+    if needs_backup_timer(fleet, host):
+        return systemd_unit.plan_unit_install(
+            host, _to_installed_unit(backup_unit), render_backup_timer_files(fleet.store), INSTALL_REASON
+        )
     why = "it is switched off" if host in fleet.servers else "the host has no server of the store"
-    return remove(host, backup_unit, why)
+    return plan_backup_timer_removal(host, backup_unit, why)
 
 
-def remove(host: str, backup_unit: BackupUnit, why: str) -> list[Step]:
-    """The step that removes the timer; none if there is none. Its backups stay."""
+def plan_backup_timer_removal(host: str, backup_unit: BackupUnit, why: str) -> list[Step]:
+    """Return the step that removes the timer, if it is installed. Its backups stay."""
     stay = f"; its backups stay in {backup_unit.folder}" if backup_unit.newest else ""
-    return systemd_unit.remove(host, _installed(backup_unit), why + stay)
+    return systemd_unit.plan_unit_removal(host, _to_installed_unit(backup_unit), why + stay)
 
 
-def _installed(backup_unit: BackupUnit) -> systemd_unit.Installed:
-    return systemd_unit.Installed(UNIT, FOLDER, backup_unit.files, backup_unit.runs)
+def _to_installed_unit(backup_unit: BackupUnit) -> systemd_unit.InstalledUnit:
+    return systemd_unit.InstalledUnit(UNIT, FOLDER, backup_unit.files, backup_unit.runs)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.model import Batch, Fleet
-from overweave.overlay.addresses import Advertise
-from overweave.overlay.network import users_containers
+from overweave.overlay.planning.network import list_user_containers
+from overweave.overlay.underlay.addresses import Advertise
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitLeader, PassGate, Stage, Step
@@ -15,51 +15,57 @@ from . import agent_steps
 from . import host as cluster_host
 
 
-def in_batches(
+def plan_batched_restarts(
     facts: FleetFacts,
     advertise: Mapping[str, Advertise],
-    engines: Sequence[Step],
+    engine_steps: Sequence[Step],
     batch: Batch,
     *,
-    first: list[str],
+    already_restarted: list[str],
 ) -> list[Stage]:
-    """The restarts, with a gate after each batch. ``first``: hosts of the store, whose engines have already
-    restarted. If there is only one batch they share its gate, otherwise they have their own."""
-    hosts = list(dict.fromkeys(step.host for step in engines))
+    """Return the stages that restart the engines in batches, with a health gate after each.
+
+    ``already_restarted`` are hosts of the store whose engines have restarted before. If there is only one
+    batch they share its gate; otherwise they have their own.
+    """
+    hosts = list(dict.fromkeys(step.host for step in engine_steps))
     # Nobody reaches a host at its new address before its restart, so no other gate could be passed.
     hosts.sort(key=lambda name: facts.hosts[name].advertised in ("", advertise[name].address))
     size = batch.size(len(facts.fleet.hosts))
-    parts = _split(hosts, size, agent_steps.stopping(facts.fleet, facts.hosts, engines))
-    if len(parts) <= 1 and size >= len(hosts) + len(first):
-        groups = [first + hosts] if first or hosts else []
-        gates = health_gates(facts, advertise, groups)
-        restarts = Stage("engines", tuple(engines), guarded=True)
+    host_batches = _split_into_batches(
+        hosts, size, agent_steps.find_stopping_servers(facts.fleet, facts.hosts, engine_steps)
+    )
+    if len(host_batches) <= 1 and size >= len(hosts) + len(already_restarted):
+        groups = [already_restarted + hosts] if already_restarted or hosts else []
+        gates = build_health_gates(facts, advertise, groups)
+        restarts = Stage("engines", tuple(engine_steps), guarded=True)
         return [restarts, Stage("gate", tuple(gates))]
-    groups = [first, *parts] if first else parts
-    gates = health_gates(facts, advertise, groups, prove=True)
+    groups = [already_restarted, *host_batches] if already_restarted else host_batches
+    gates = build_health_gates(facts, advertise, groups, prove=True)
     stages = []
-    for number, (part, gate) in enumerate(zip(groups, gates, strict=True), 1):
-        steps = tuple(step for step in engines if step.host in part)
+    for number, (batch_hosts, gate) in enumerate(zip(groups, gates, strict=True), 1):
+        steps = tuple(step for step in engine_steps if step.host in batch_hosts)
         title = f"batch {number} of {len(groups)}"
         stages += [Stage(f"engines, {title}", steps, guarded=True), Stage(f"gate of {title}", (gate,))]
     return stages
 
 
-def _split(hosts: Sequence[str], size: int, servers: frozenset[str]) -> list[list[str]]:
-    """Batches of ``size``, with no more than a minority of the store's servers in each."""
-    few = max(1, (len(servers) - 1) // 2)
-    parts: list[list[str]] = []
+def _split_into_batches(hosts: Sequence[str], size: int, servers: frozenset[str]) -> list[list[str]]:
+    """Split the hosts into batches of ``size``, with no more than a minority of the store's servers in
+    each."""
+    max_servers = max(1, (len(servers) - 1) // 2)
+    batches: list[list[str]] = []
     for host in hosts:
-        for part in parts:
-            if len(part) < size and (host not in servers or len(servers.intersection(part)) < few):
-                part.append(host)
+        for batch in batches:
+            if len(batch) < size and (host not in servers or len(servers.intersection(batch)) < max_servers):
+                batch.append(host)
                 break
         else:
-            parts.append([host])
-    return parts
+            batches.append([host])
+    return batches
 
 
-def health_gates(
+def build_health_gates(
     facts: FleetFacts,
     advertise: Mapping[str, Advertise],
     groups: Sequence[Sequence[str]],
@@ -67,38 +73,47 @@ def health_gates(
     registered: bool = True,
     prove: bool = False,
 ) -> Iterator[PassGate]:
-    """A gate for each group of hosts that restart one after the other."""
+    """Yield a health gate for each group of hosts. The groups restart one after the other."""
     names = facts.fleet.names
     prove = prove and all(facts.hosts[name].network(facts.fleet.network.name) for name in names)
-    later = [name for group in groups for name in group]
+    pending_hosts = [name for group in groups for name in group]
     for group in groups:
-        later = later[len(group) :]
+        pending_hosts = pending_hosts[len(group) :]
         nodes, gossip = {}, {}
         if registered:
             nodes = {name: advertise[name].node for name in group}
             # Engines without flags can't gossip yet. All others must see the group, and be seen by it. Until
             # its own turn, an engine gossips at its present address.
             gossip = {
-                name: str(facts.views[name].address) if name in later else advertise[name].address
+                name: str(facts.views[name].address) if name in pending_hosts else advertise[name].address
                 for name in names
-                if name not in later or name in facts.views
+                if name not in pending_hosts or name in facts.views
             }
-        containers = {name: users_containers(facts.engines[name]) for name in group if name in facts.engines}
+        containers = {
+            name: list_user_containers(facts.engines[name]) for name in group if name in facts.engines
+        }
         yield PassGate("", "engines restart", tuple(group), nodes, gossip, containers, prove=prove)
 
 
-def in_order(host: HostFacts, restart: Sequence[Step], run: Sequence[Step]) -> list[Step]:
-    """The restart of the engine and the start of the store, in the better order.
+def order_engine_and_store_steps(
+    host: HostFacts, restart_steps: Sequence[Step], store_steps: Sequence[Step]
+) -> list[Step]:
+    """Return the engine's restart and the store's start in the better order.
 
     An engine that starts waits 60 s for its store, and then goes on without the containers on an overlay
     (measured). So the store starts first if the host has containers. Otherwise it starts after the engine,
     and only once.
     """
-    return [*run, *restart] if cluster_host.has_containers(host) else [*restart, *run]
+    return (
+        [*store_steps, *restart_steps]
+        if cluster_host.has_non_store_containers(host)
+        else [*restart_steps, *store_steps]
+    )
 
 
-def one_by_one(fleet: Fleet, restarts: Sequence[Step]) -> list[Stage]:
-    """Restart the engines of the store's hosts one by one, so that most of its servers always run."""
+def plan_serial_server_restarts(fleet: Fleet, restarts: Sequence[Step]) -> list[Stage]:
+    """Return the stages that restart the engines of the store's hosts one by one, so that most of its servers
+    always run."""
     title = "engine of the store"
     if len(fleet.servers) == 1:
         return [Stage(title, tuple(restarts), guarded=True)]

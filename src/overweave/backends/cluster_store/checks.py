@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.places import Places
     from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.preflight.needed_ports import Need
+    from overweave.overlay.preflight.needed_ports import RequiredPort
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.host import HostFacts
@@ -31,92 +31,129 @@ class ClusterStoreChecks(Checks):
     engines_register = True
 
     def preflight(self) -> Added[Check]:
-        from overweave.overlay.preflight import covered, exposed, identity, needed_ports, tunnel_move
+        """Return this backend's preflight checks, keyed by the shared check that they follow."""
+        from overweave.overlay.preflight import exposed, identity, needed_ports, subnet_overlaps, tunnel_move
 
         from . import lost_records
         from .preflight import engine, external_store, ports, store
 
         return {
-            tunnel_move.split_packets: (engine.store_support, engine.configurations),
-            covered.gateway_bridges: (
-                store.kinds,
-                store.elsewhere,
-                store.forwarding,
-                external_store.ours,
-                external_store.reached,
-                lost_records.records,
+            tunnel_move.check_tunnel_fragmentation: (engine.check_store_support, engine.check_engine_configs),
+            subnet_overlaps.check_gateway_bridge_subnet: (
+                store.check_store_kind,
+                store.check_servers_in_fleet,
+                store.check_ssh_forwarding,
+                external_store.check_no_managed_store,
+                external_store.check_reachable,
+                lost_records.check_lost_records,
             ),
-            identity.host_names: (store.place, store.programs),
-            exposed.ports: (store.servers, store.ports),
-            needed_ports.taken_ports: (ports.of_another_store,),
+            identity.check_unique_host_names: (store.check_store_placement, store.check_consul_binaries),
+            exposed.check_exposed_ports: (store.check_server_count, store.check_port_collisions),
+            needed_ports.check_required_ports_free: (ports.check_foreign_store,),
         }
 
     def doctor(self) -> Added[DoctorCheck]:
+        """Return this backend's doctor checks, keyed by the shared check that they follow."""
         from overweave.overlay.doctor import endpoints as shared
         from overweave.overlay.doctor import engines, forwarding, from_preflight, leftovers
 
         from .doctor import endpoints, gossip, maintenance, records, store
 
         return {
-            engines.running: (store.store, store.parts, store.registered, store.advertised),
-            engines.threads: (gossip.whole, gossip.silent, store.forgotten),
-            forwarding.entries: (gossip.remembered, endpoints.stale, endpoints.unrecorded),
-            shared.gateways: (endpoints.unheld,),
-            leftovers.namespaces: (
-                records.addresses,
-                records.values,
-                records.unreadable,
-                endpoints.unseen,
+            engines.check_engines_running: (
+                store.check_store_leader,
+                store.check_store_agents_running,
+                store.check_engine_registrations,
+                store.check_advertised_addresses,
             ),
-            from_preflight.preflight_findings: (maintenance.scheduled, maintenance.ending),
+            engines.check_stuck_threads: (
+                gossip.check_gossip_partitions,
+                gossip.check_gossip_answers,
+                store.check_lost_network_records,
+            ),
+            forwarding.check_forwarding_entries: (
+                gossip.check_outdated_peer_entries,
+                endpoints.check_stale_endpoints,
+                endpoints.check_unrecorded_endpoints,
+            ),
+            shared.check_gateway_conflicts: (endpoints.check_address_reservations,),
+            leftovers.check_leftover_namespaces: (
+                records.check_pool_usage,
+                records.check_value_sizes,
+                records.check_unreadable_values,
+                endpoints.report_unchecked_endpoints,
+            ),
+            from_preflight.run_preflight_checks: (
+                maintenance.check_scheduled_backups,
+                maintenance.check_certificate_expiry,
+            ),
         }
 
     def preflight_in_doctor(self) -> Sequence[Check]:
+        """Return this backend's preflight checks that doctor also runs."""
 
         from .preflight import engine
 
-        return (engine.configurations,)
+        return (engine.check_engine_configs,)
 
-    def ports(self, facts: FleetFacts) -> Sequence[Need]:
+    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
+        """Return the ports that the store needs open between hosts."""
         from .preflight import ports
 
-        return ports.needed(facts)
+        return ports.list_store_ports(facts)
 
-    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[Need]]:
+    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
+        """Return the needed ports for each host that runs a server of the store."""
         return dict.fromkeys(facts.fleet.servers, self.ports(facts))
 
     def logs_pings(self, host: HostFacts) -> bool:
-        """An agent does so if its gossip is encrypted."""
+        """Return whether the host's Consul agent would log a gossip ping from preflight, as it does if its
+        gossip is encrypted."""
         return consul.SECRETS in host.credentials.files
 
     def vnis(self, facts: FleetFacts) -> Vnis:
+        """Return the VNIs that a new store would assign. Nothing is known of those of a running store."""
         if facts.store:
             # Engines don't show the VNIs that a store has assigned.
             return Vnis()
         return Vnis(FIRST_VNI, {} if facts.fleet.store.external else {FIRST_VNI: facts.fleet.network.name})
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
+        """Return the conditions of advisories that this backend meets."""
         return frozenset({"store"})
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        own = facts.ipv4_addresses
-        return sorted({node.rpartition(":")[0] for node in facts.store.nodes} - own) if facts.store else []
+        """Return the addresses of engines that are registered in the store, but are on none of the fleet's
+        hosts."""
+        fleet_addresses = facts.ipv4_addresses
+        return (
+            sorted({node.rpartition(":")[0] for node in facts.store.nodes} - fleet_addresses)
+            if facts.store
+            else []
+        )
 
     def can_migrate(self, fleet: Fleet) -> bool:
-        return not fleet.store.in_etcd
+        return not fleet.store.is_etcd
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
         return bool(host.drop_in)
 
     def with_records(self, session: Session, live: Live) -> Live:
+        """Return the live state with the store's records added."""
         from .doctor import records
 
-        return records.with_records(session, live)
+        return records.gather_store_records(session, live)
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        from .doctor.gossip import outdated
+        """Return, by host, the addresses and MACs of the outdated peer entries that this backend's checks
+        already report."""
+        from .doctor.gossip import find_outdated_peer_entries
 
         return {
-            host: {word for _, gone in outdated(live, places, host) for word in (gone.address, gone.mac)}
+            host: {
+                word
+                for _, gone in find_outdated_peer_entries(live, places, host)
+                for word in (gone.address, gone.mac)
+            }
             for host in live.facts.views
         }

@@ -14,57 +14,64 @@ from overweave.remote.clients import etcd
 from overweave.remote.clients.tls import TlsStream
 
 
-def serving(session: Session) -> str:
-    """A host that runs the store, or will run it."""
+def get_store_host(session: Session) -> str:
+    """Return the name of a host that runs the store, or will run it."""
     return session.found.store_at or session.fleet.store_host.name
 
 
-def ask_through(session: Session, host: str) -> None:
-    """Make this host the `serving` one, until facts are gathered again."""
+def set_store_host(session: Session, host: str) -> None:
+    """Reach the store through this host, until facts are gathered again."""
     session.remember(replace(session.found, store_at=host))
 
 
-def store_client(session: Session, at: str = "") -> KeyValue:
-    return etcd_client(session, at) if session.fleet.store.in_etcd else consul_client(session, at)
+def make_store_client(session: Session, at: str = "") -> KeyValue:
+    """Return a client of the fleet's etcd or Consul, reached through the host ``at``, or any host that
+    runs it."""
+    return make_etcd_client(session, at) if session.fleet.store.is_etcd else make_consul_client(session, at)
 
 
-def etcd_client(session: Session, at: str = "", server: str = "") -> EtcdStore:
-    """etcd, reached through a host that runs a server of it: ``at``, or any. ``server``: the address of
-    another server, reached from that host."""
-    host, store = session.hosts[at or serving(session)], session.fleet.store
+def make_etcd_client(session: Session, at: str = "", server: str = "") -> EtcdStore:
+    """Return an etcd client that connects through the host ``at``, or any host that runs a server.
 
-    def reach() -> Stream:
+    ``server`` is the address of another server, to be reached from that host.
+    """
+    host, store = session.hosts[at or get_store_host(session)], session.fleet.store
+
+    def open_tls_stream() -> Stream:
         assert session.found.issuer is not None
         stream = host.stream(server or "127.0.0.1", store.port)
-        return TlsStream(stream, session.found.issuer.operator(), seconds=etcd.SECONDS)
+        return TlsStream(stream, session.found.issuer.build_operator_pem(), seconds=etcd.TIMEOUT_SECONDS)
 
-    where = f"etcd {f'at {server}, from' if server else 'on'} {host.host.name}"
-    return etcd.EtcdHttp(reach, where, session.record, store.logs)
+    description = f"etcd {f'at {server}, from' if server else 'on'} {host.host.name}"
+    return etcd.EtcdHttp(open_tls_stream, description, session.record, store.logs)
 
 
-def consul_client(session: Session, at: str = "") -> ClusterStore:
-    """Consul, reached through a host that runs it: ``at``, or any. An external store is reached from that
-    host. Raises like `refuse_without_consul`."""
+def make_consul_client(session: Session, at: str = "") -> ClusterStore:
+    """Return a Consul client that connects through the host ``at``, or any host that runs Consul.
+
+    An external store is reached from that host. Raises like `refuse_without_consul`.
+    """
     # Imported late: a fleet with etcd need not wait for py-consul.
     from overweave.remote.clients.consul import ConsulHttp
 
     refuse_without_consul(session.fleet)
-    host, store = session.hosts[at or serving(session)], session.fleet.store
-    where = f"at {store.place}, from" if store.external else "on"
+    host, store = session.hosts[at or get_store_host(session)], session.fleet.store
+    location = f"at {store.external_endpoint}, from" if store.external else "on"
     return ConsulHttp(
         lambda: host.stream(store.external or "127.0.0.1", store.port),
-        f"Consul {where} {host.host.name}",
+        f"Consul {location} {host.host.name}",
         session.record,
         # The credentials may be found only after this client is made.
-        lambda: session.found.credentials.best if session.found.credentials else None,
+        lambda: session.found.credentials.strongest_token if session.found.credentials else None,
         store.logs,
     )
 
 
 def refuse_without_consul(fleet: Fleet) -> None:
+    """Raise `Refused` unless the fleet has a store in Consul."""
     if not fleet.has_store:
         raise no_store(fleet)
-    if fleet.store.in_etcd:
+    if fleet.store.is_etcd:
         raise Refused(
             "these hosts have their store in etcd, and this task needs one in Consul",
             hint="run `fab store-status` or `fab doctor`, which work with etcd, too",

@@ -13,15 +13,15 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.overlay import anchor
-from overweave.overlay.addresses import addresses
-from overweave.overlay.images import provide_images
-from overweave.overlay.phases import make_plan_of
-from overweave.overlay.planner import create_network, remove_old_network, run_anchors
-from overweave.overlay.restarts import restart
-from overweave.remote.facts.engine import NetworkFact
+from overweave.overlay.engines.images import provide_images
+from overweave.overlay.engines.restarts import make_restart_step
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.overlay.planning.planner import create_network, remove_old_network, run_anchors
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.gossip.islands import unseen
+from overweave.remote.gossip.islands import find_unseen_peers
 from overweave.remote.steps import (
     AwaitAgent,
     AwaitLeader,
@@ -38,82 +38,104 @@ from overweave.remote.steps import (
 
 from . import agent_steps, batches, store_agent
 from . import host as cluster_host
-from .host_steps import HostSteps, Situation, host_steps
+from .host_steps import HostSteps, StoreDeployContext, plan_host_steps
 
 
 @frozen
-class StorePlanner(Situation):
+class StorePlanner(StoreDeployContext):
+    """The steps of all hosts for a deployment with a cluster store, from which the phases build their
+    stages."""
+
     batch: Batch = ALL_AT_ONCE
 
     @cached_property
     def hosts(self) -> list[HostSteps]:
-        return [host_steps(self, name) for name in self.fleet.names]
+        """The steps of each host, grouped by phase."""
+        return [plan_host_steps(self, name) for name in self.fleet.names]
 
     @cached_property
-    def configuration(self) -> list[Step]:
+    def configuration_steps(self) -> list[Step]:
+        """The steps of all hosts that write files, and that start the store where it may stop at once."""
         return [step for host in self.hosts for step in host.configuration]
 
     @property
     def leader(self) -> list[Step]:
+        """The steps that wait until the store has a leader."""
         return [step for host in self.hosts for step in host.leader]
 
     @cached_property
-    def late_engines(self) -> list[Step]:
+    def late_engine_steps(self) -> list[Step]:
+        """The restarts of those servers' engines that can start only when the store answers."""
         return [step for host in self.hosts for step in host.late_engine]
 
     @cached_property
     def engines(self) -> list[Step]:
+        """The engine restarts, and the steps that go with them, that run in batches."""
         return [step for host in self.hosts for step in host.engine]
 
     @property
     def access(self) -> list[Step]:
-        return grant_access(self.facts, new=self.store_is_new)
+        """The step that restricts the store to the fleet, if it is needed."""
+        return plan_store_access(self.facts, is_new_store=self.store_is_new)
 
     @property
-    def restarted(self) -> list[str]:
-        steps = (*self.configuration, *self.late_engines, *self.engines)
+    def restarting_hosts(self) -> list[str]:
+        """The hosts whose engines this deployment restarts."""
+        steps = (*self.configuration_steps, *self.late_engine_steps, *self.engines)
         return [step.host for step in steps if isinstance(step, RestartEngine)]
 
     @property
     def one_server_stops(self) -> bool:
         """Whether only one host waits for the leader, so that the others need no phase for it."""
-        return len(self.stop_together) == 1
+        return len(self.servers_stopping_together) == 1
 
     @property
-    def silent(self) -> list[str]:
+    def store_hosts_down(self) -> list[str]:
         """Hosts of the store whose engines are down, so that nobody knows if the store exists."""
-        return [n for n in self.fleet.agents if not store_agent.can_tell(self.fleet, self.facts.hosts[n])]
+        return [
+            n for n in self.fleet.agents if not store_agent.can_inspect_agent(self.fleet, self.facts.hosts[n])
+        ]
 
     @property
     def via(self) -> str:
+        """The host through which the network is created or removed."""
         return self.fleet.store_host.name
 
     def existing_networks(self) -> dict[str, NetworkFact]:
-        """A global network is removed once, a local one on its host."""
+        """Return the existing networks that have the fleet's network name, by the host that would remove
+        each.
+
+        A global network is removed once, a local one on its host.
+        """
         names = dict.fromkeys((self.via, *self.fleet.names))
         networks = {name: self.facts.hosts[name].network(self.fleet.network.name) for name in names}
         return {name: n for name, n in networks.items() if n and (name == self.via or n.scope != "global")}
 
     @property
     def anchors_are_gone(self) -> bool:
+        """Whether the anchor containers must be created anew, because their network is removed or the store
+        is new."""
         return bool(self.removals) or self.store_is_new
 
 
 def start_engines_of_store(planner: StorePlanner) -> Iterator[Stage]:
     """Start the engines that run the store: everything else needs it."""
-    silent = planner.silent
+    down_hosts = planner.store_hosts_down
     steps = tuple(
         step
-        for step in (*planner.configuration, *planner.engines)
-        if step.host in silent
+        for step in (*planner.configuration_steps, *planner.engines)
+        if step.host in down_hosts
         # This gate would confirm the first drop-in, which must not point at a store that never started.
         and not (isinstance(step, WriteFile) and not step.previous)
         # Nor do we know if the server starts with its engine: it may be gone.
         and not isinstance(step, AwaitAgent)
     )
-    yield Stage("engine of the store" if len(silent) == 1 else "engines of the store", steps, guarded=True)
     yield Stage(
-        "gate", tuple(batches.health_gates(planner.facts, planner.advertise, [silent], registered=False))
+        "engine of the store" if len(down_hosts) == 1 else "engines of the store", steps, guarded=True
+    )
+    yield Stage(
+        "gate",
+        tuple(batches.build_health_gates(planner.facts, planner.advertise, [down_hosts], registered=False)),
     )
 
 
@@ -126,7 +148,7 @@ def pull_images(planner: StorePlanner) -> Stage:
 
 def configure_hosts_and_start_store(planner: StorePlanner) -> Stage:
     """Write the files of all hosts, and start the store. Its engines restart first if they all may."""
-    steps = planner.configuration
+    steps = planner.configuration_steps
     if planner.one_server_stops:
         steps = [*steps, *planner.leader, *planner.access]
     return Stage("configuration and store", tuple(steps), guarded=True)
@@ -145,37 +167,39 @@ def let_engines_in(planner: StorePlanner) -> Stage:
 def check_moved_stores(planner: StorePlanner) -> Iterator[Stage]:
     """Check the hosts whose store became a service or a container, before its old form is removed."""
     engines = planner.engines
-    moved = [s.host for s in (*planner.configuration, *engines) if isinstance(s, MoveStore)]
+    moved = [s.host for s in (*planner.configuration_steps, *engines) if isinstance(s, MoveStore)]
     without_batch = [host for host in moved if host not in {step.host for step in engines}]
     if without_batch:
         yield Stage(
             "gate of the store",
-            tuple(batches.health_gates(planner.facts, planner.advertise, [without_batch])),
+            tuple(batches.build_health_gates(planner.facts, planner.advertise, [without_batch])),
         )
 
 
 def restart_engines_of_servers(planner: StorePlanner) -> Sequence[Stage]:
     """Restart the engines that need the store's leader to start, one after the other."""
-    return batches.one_by_one(planner.fleet, planner.late_engines)
+    return batches.plan_serial_server_restarts(planner.fleet, planner.late_engine_steps)
 
 
 def restart_engines_in_batches(planner: StorePlanner) -> Sequence[Stage]:
     """Restart the other engines in batches, with a health gate after each."""
-    in_engine = planner.fleet.store.in_engine
-    with_store = [host for host in planner.restarted if in_engine and host in planner.stop_together]
-    return batches.in_batches(
-        planner.facts, planner.advertise, planner.engines, planner.batch, first=with_store
+    in_engine = planner.fleet.store.runs_as_container
+    with_store = [
+        host for host in planner.restarting_hosts if in_engine and host in planner.servers_stopping_together
+    ]
+    return batches.plan_batched_restarts(
+        planner.facts, planner.advertise, planner.engines, planner.batch, already_restarted=with_store
     )
 
 
 def join_gossip(planner: StorePlanner) -> Stage:
     """Make the gossip of the engines complete, if no restart does that."""
     facts, why = planner.facts, ""
-    if planner.restarted:
+    if planner.restarting_hosts:
         return Stage("gossip", ())
-    if any(agent_steps.runs_store(step) for step in (*planner.configuration, *planner.engines)):
+    if any(agent_steps.is_store_run_step(step) for step in (*planner.configuration_steps, *planner.engines)):
         why = "the store restarts"
-    elif missing := unseen(facts.views):
+    elif missing := find_unseen_peers(facts.views):
         why = f"{len(missing)} engines do not see all others"
     elif (silent := len(facts.fleet.hosts) - len(facts.views)) > 0:
         why = f"{silent} engines don't answer on the gossip port"
@@ -193,12 +217,12 @@ def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
     fleet, facts = planner.fleet, planner.facts
     why = "its last container has left the old network (moby#39036)"
     restarts: dict[str, Step] = {
-        name: restart(name, why, facts.hosts[name].engine, same=True)
+        name: make_restart_step(name, why, facts.hosts[name].engine, same=True)
         for name in fleet.names
-        if anchor.existing_anchors(fleet, facts.hosts[name].engine)
+        if anchor.find_anchors(fleet, facts.hosts[name].engine)
     }
     joined = (JoinGossip("", "engines restart", planner.peers),) if restarts else ()
-    for name in fleet.servers if fleet.store.in_engine else ():
+    for name in fleet.servers if fleet.store.runs_as_container else ():
         if name in restarts:
             wait = AwaitLeader(name, f"{fleet.store.title} restarts with its engine")
             yield Stage("engine of the store", (restarts.pop(name), wait))
@@ -206,37 +230,38 @@ def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
     yield Stage("gossip after that", joined)
 
 
-def grant_access(facts: FleetFacts, *, new: bool = False) -> list[Step]:
-    """The step that restricts the store to the fleet. ``new``: earlier steps create the store."""
-    known = facts.led_store and facts.led_store.admits
-    if facts.credentials is None or (known and not new):
+def plan_store_access(facts: FleetFacts, *, is_new_store: bool = False) -> list[Step]:
+    """Return the step that restricts the store to the fleet, if it is needed. ``is_new_store`` means that
+    earlier steps create the store."""
+    has_access = facts.led_store and facts.led_store.admits
+    if facts.credentials is None or (has_access and not is_new_store):
         return []
     return [GrantAccess(facts.fleet.store_host.name, "nobody else may use it", facts.credentials)]
 
 
-def start_store(facts: FleetFacts) -> Plan:
-    """The plan that runs the store, and leaves engines and networks as they are."""
+def plan_store_start(facts: FleetFacts) -> Plan:
+    """Return the plan that runs the store, and leaves engines and networks as they are."""
     fleet = facts.fleet
-    advertise, _ = addresses(facts)
+    advertise, _ = choose_advertise_addresses(facts)
     steps: list[Step] = []
     waits: list[Step] = []
     for name in fleet.agents:
         host = facts.hosts[name]
-        if not store_agent.can_tell(fleet, host):
+        if not store_agent.can_inspect_agent(fleet, host):
             continue
-        config = cluster_host.store_config(facts, advertise, name)
-        run, wait = cluster_host.run_store(facts, host, config)
-        of_store = [step for step in provide_images(fleet, host) if step.image == fleet.store.image]
-        certificate = cluster_host.certificate(facts, host, advertise[name].address)
+        config = cluster_host.render_store_config(facts, advertise, name)
+        run, wait = cluster_host.plan_store_run(facts, host, config)
+        image_steps = [step for step in provide_images(fleet, host) if step.image == fleet.store.image]
+        certificate = cluster_host.issue_host_certificate(facts, host, advertise[name].address)
         steps += [
-            *cluster_host.write_store_config(host, config),
-            *cluster_host.write_credentials(facts, host, certificate),
-            *cluster_host.write_certificate(fleet, host, certificate),
-            *of_store,
+            *cluster_host.plan_store_config_write(host, config),
+            *cluster_host.plan_credential_writes(facts, host, certificate),
+            *cluster_host.plan_certificate_write(fleet, host, certificate),
+            *image_steps,
             *run,
         ]
         waits += wait if name in fleet.servers else []
-    access = grant_access(facts) if steps or waits else []
+    access = plan_store_access(facts) if steps or waits else []
     if len(fleet.servers) == 1:
         steps, waits, access = [*steps, *waits, *access], [], []
     return make_plan(
@@ -262,6 +287,8 @@ PHASES_WHILE_STORE_IS_DOWN = (start_engines_of_store,)
 """The other phases are planned when these engines run."""
 
 
-def deployment(facts: FleetFacts, batch: Batch = ALL_AT_ONCE) -> Plan:
+def plan_store_deployment(facts: FleetFacts, batch: Batch = ALL_AT_ONCE) -> Plan:
+    """Plan the deployment of an overlay with a cluster store. While engines of the store's hosts are down,
+    plan only their start."""
     planner = StorePlanner(facts, batch)
-    return make_plan_of(PHASES_WHILE_STORE_IS_DOWN if planner.silent else PHASES, planner)
+    return make_plan_of(PHASES_WHILE_STORE_IS_DOWN if planner.store_hosts_down else PHASES, planner)

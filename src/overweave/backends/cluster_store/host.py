@@ -8,53 +8,53 @@ from posixpath import basename
 
 from overweave.core.command import Secret
 from overweave.core.model import Fleet
-from overweave.core.render import render
-from overweave.overlay.addresses import Advertise
-from overweave.overlay.network import remove_anchors
-from overweave.overlay.planner import record_first_state
-from overweave.overlay.restarts import restart
-from overweave.remote.certificates import Wanted, fingerprint
-from overweave.remote.facts.credentials import (
-    CA_FILE,
-    ENVIRONMENT,
-    OPERATOR,
-    environment_of,
-    file_of,
-    operator_of,
-)
-from overweave.remote.facts.docker_unit import Unit
+from overweave.core.render import render_template
+from overweave.overlay.engines.restarts import make_restart_step
+from overweave.overlay.planning.network import remove_anchors
+from overweave.overlay.planning.planner import record_first_state
+from overweave.overlay.underlay.addresses import Advertise
+from overweave.remote.certificates import CertificateSpec, compute_fingerprint
+from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.installed.credentials import (
+    CA_FILE,
+    ENGINE_ENV_FILE,
+    OPERATOR_TOKEN_FILE,
+    render_engine_env_file,
+    render_operator_token_file,
+    render_secrets_file,
+)
 from overweave.remote.steps import AwaitLeader, RemoveFile, Step, WriteFile, WriteSecret
 from overweave.remote.stores import consul, etcd
 
 from . import agent_steps, drop_in, store_agent
 
 
-def heartbeat_and_ttl(hosts: int) -> tuple[int, int]:
-    """Seconds between heartbeats, and until the store forgets a silent engine.
+def compute_heartbeat_and_ttl(host_count: int) -> tuple[int, int]:
+    """Return the seconds between heartbeats, and the seconds until the store forgets a silent engine.
 
     2 and 20 are the shortest that work with Consul: it refuses sessions under 10 s, and the engine asks for
     half the TTL (measured). In a larger fleet the heartbeats are slower, so that the store gets about 16 a
     second.
     """
-    heartbeat = max(2, min(20, -(-hosts // 16)))
+    heartbeat = max(2, min(20, -(-host_count // 16)))
     return heartbeat, max(20, 6 * heartbeat)
 
 
-def flags(fleet: Fleet, servers: Sequence[str], advertise: Advertise) -> tuple[str, ...]:
-    """The engine's flags. ``servers``: the addresses of the store's servers.
+def build_cluster_flags(fleet: Fleet, servers: Sequence[str], advertise: Advertise) -> tuple[str, ...]:
+    """Return the engine's flags for the cluster store. ``servers`` are the addresses of the store's servers.
 
     An engine takes only one address of Consul. If there are several servers, it uses the agent on its own
     host.
     """
-    heartbeat, ttl = heartbeat_and_ttl(len(fleet.hosts))
-    port = fleet.store.https if fleet.https else fleet.store.port
-    if fleet.store.in_etcd:
-        url = etcd.url(servers, port)
+    heartbeat, ttl = compute_heartbeat_and_ttl(len(fleet.hosts))
+    port = fleet.store.https_port if fleet.https else fleet.store.port
+    if fleet.store.is_etcd:
+        url = etcd.format_store_url(servers, port)
     else:
         address = consul.LOOPBACK if len(fleet.servers) > 1 else servers[0]
-        url = consul.url(fleet.store.external or address, port)
+        url = consul.format_store_url(fleet.store.external or address, port)
     # If one of the three is missing, the engine uses none of them, and reports no error.
     files = ("kv.cacertfile", "kv.certfile", "kv.keyfile") if fleet.https else ()
     return (
@@ -66,37 +66,41 @@ def flags(fleet: Fleet, servers: Sequence[str], advertise: Advertise) -> tuple[s
     )
 
 
-def configure(
+def plan_engine_configuration(
     host: HostFacts,
-    wanted: tuple[str, ...],
+    wanted_flags: tuple[str, ...],
     facts: FleetFacts,
     advertise: Advertise,
     certificate: Secret | None,
     *,
     store_is_new: bool,
 ) -> tuple[list[Step], list[Step]]:
-    """The files to write, and the restart of the engine if it needs one."""
-    assert isinstance(host.unit, Unit)
+    """Return the steps that write the engine's files, and those that restart it if it needs that."""
+    assert isinstance(host.unit, DockerUnit)
     files = record_first_state(host)
-    content = render(
-        "docker.service.conf.j2", exec_start=host.unit.exec_start, flags=wanted, environment=ENVIRONMENT
+    content = render_template(
+        "backends/cluster_store/docker.service.conf.j2",
+        exec_start=host.unit.exec_start,
+        flags=wanted_flags,
+        environment=ENGINE_ENV_FILE,
     )
     if host.unit.drop_in != content:
         why = "the cluster flags differ" if host.unit.drop_in else "the engine needs the cluster flags"
-        files.append(drop_in.write(host, host.unit, why, content))
+        files.append(drop_in.plan_drop_in_write(host, host.unit, why, content))
     elif host.unit.overridden_by and not host.unit.always_overridden:
         why = f"{basename(host.unit.overridden_by)} overrides the cluster flags"
-        files.append(drop_in.write(host, host.unit, why, content))
+        files.append(drop_in.plan_drop_in_write(host, host.unit, why, content))
     store = facts.led_store
     reasons = {
         "the engine is down": not host.running,
-        "the running engine does not have the flags": not set(wanted) <= set(host.unit.arguments),
+        "the running engine does not have the flags": not set(wanted_flags) <= set(host.unit.arguments),
         "its unit changed": host.unit.drop_in != content,
         "the running engine does not have its token for the store": (
             facts.credentials and host.credentials.running != facts.credentials.engine
         ),
         "the running engine does not have its certificate for the store": (
-            certificate and host.credentials.certificate != _shown_fingerprint(facts.fleet, certificate)
+            certificate
+            and host.credentials.certificate != _compute_client_fingerprint(facts.fleet, certificate)
         ),
         "its store is gone with all data, and it would go on with what it remembers of it": store_is_new,
         f"threads of it are stuck in a network namespace that is gone: {host.unit.stray_threads} "
@@ -104,26 +108,27 @@ def configure(
         "the engine is not registered in the store": store and advertise.node not in store.nodes,
         "the engine takes no part in the gossip": store and host.name not in facts.views,
     }
-    why = next((reason for reason, holds in reasons.items() if holds), "")
+    why = next((reason for reason, applies in reasons.items() if applies), "")
     if not why:
         return files, []
     steps: list[Step] = []
     if store_is_new:
         # A starting engine waits 60 s for a container whose network is gone (measured).
         steps += remove_anchors(replace(facts, hosts={host.name: host}), "its network is gone")
-    step = restart(host.name, why, host.engine)
+    step = make_restart_step(host.name, why, host.engine)
     if host.advertised not in ("", advertise.address):
         peers = {name: str(view.address) for name, view in facts.views.items() if name != host.name}
         step = replace(step, former=host.advertised, peers=peers)
     return files, [*steps, step]
 
 
-def store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], host: str) -> str:
+def render_store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], host: str) -> str:
+    """Return the text of a host's configuration file for etcd or Consul."""
     fleet = facts.fleet
-    if fleet.store.in_etcd:
+    if fleet.store.is_etcd:
         servers = {name: advertise[name].address for name in fleet.servers}
-        return etcd.config(fleet.store, name=host, servers=servers)
-    return consul.config(
+        return etcd.render_config(fleet.store, name=host, servers=servers)
+    return consul.render_config(
         fleet.store,
         address=advertise[host].address,
         servers=[advertise[name].address for name in fleet.servers],
@@ -132,41 +137,48 @@ def store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], host: st
     )
 
 
-def write_store_config(host: HostFacts, wanted: str) -> list[Step]:
-    """``wanted`` comes from `store_config`."""
+def plan_store_config_write(host: HostFacts, wanted: str) -> list[Step]:
+    """Return the step that writes the store's configuration file if it differs from ``wanted``, which comes
+    from `render_store_config`."""
     if host.store_config == wanted:
         return []
     why = "the store's settings have changed" if host.store_config else "the store reads it"
-    path = etcd.CONFIG if etcd.is_config(wanted) else consul.CONFIG
+    path = etcd.CONFIG if etcd.is_etcd_config(wanted) else consul.CONFIG
     return [WriteFile(host.name, why, path, wanted, host.store_config, new_folder=True)]
 
 
-def run_store(facts: FleetFacts, host: HostFacts, config: str) -> tuple[list[Step], list[Step]]:
-    """The steps that run a host's part of the store, and the wait for its leader."""
-    if not store_agent.can_tell(facts.fleet, host):
+def plan_store_run(facts: FleetFacts, host: HostFacts, config: str) -> tuple[list[Step], list[Step]]:
+    """Return the steps that run a host's store server or agent, and those that wait for a leader."""
+    if not store_agent.can_inspect_agent(facts.fleet, host):
         return [], []
-    has_other_secrets = bool(facts.credentials) and _holds_other_secrets(facts, host)
-    if run := agent_steps.run(facts.fleet, host, config, anew=has_other_secrets):
+    has_other_secrets = bool(facts.credentials) and _has_outdated_secrets(facts, host)
+    if run := agent_steps.plan_store_agent(facts.fleet, host, config, force_restart=has_other_secrets):
         return run, [AwaitLeader(host.name, "the engines need a store that answers")]
     if facts.store and not facts.store.leader:
         return [], [AwaitLeader(host.name, "the store runs and has no leader")]
     return [], []
 
 
-def certificate(facts: FleetFacts, host: HostFacts, address: str) -> Secret | None:
-    """The text of the file with a host's certificate; None if the fleet issues none."""
+def issue_host_certificate(facts: FleetFacts, host: HostFacts, address: str) -> Secret | None:
+    """Return the text that a host's certificate file should have, or None if the fleet issues no
+    certificates."""
     fleet = facts.fleet
     if facts.issuer is None:
         return None
-    is_server = host.name in fleet.servers and not fleet.store.in_etcd
-    server = consul.server_name(fleet.store) if is_server else ""
+    is_server = host.name in fleet.servers and not fleet.store.is_etcd
+    server = consul.format_tls_server_name(fleet.store) if is_server else ""
     # Engines trust the CA that they read at their start, so a single server waits for them.
-    later = fleet.https and fleet.servers == (host.name,) and not _all_show_ours(facts, besides=host.name)
-    return facts.issuer.file(Wanted(host.name, address, server), later=later)
+    wait_for_engines = (
+        fleet.https
+        and fleet.servers == (host.name,)
+        and not _do_engines_use_fleet_ca(facts, ignored_host=host.name)
+    )
+    return facts.issuer.file(CertificateSpec(host.name, address, server), later=wait_for_engines)
 
 
-def write_certificate(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> list[Step]:
-    """``wanted`` comes from `certificate`."""
+def plan_certificate_write(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> list[Step]:
+    """Return the step that writes a host's certificate file if it differs, or if other users can read it.
+    ``wanted`` comes from `issue_host_certificate`."""
     current = host.credentials.files.get(consul.TLS)
     if wanted is None or (current == wanted and consul.TLS not in host.credentials.exposed):
         return []
@@ -174,29 +186,38 @@ def write_certificate(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> l
     if current is None:
         why = "agents and engines authenticate each other with certificates"
     elif current != wanted:
-        same = fingerprint(current.reveal()) == fingerprint(wanted.reveal())
+        same = compute_fingerprint(current.reveal()) == compute_fingerprint(wanted.reveal())
         why = "its CA differs from the fleet's" if same else "it needs another certificate"
     # etcd reads its certificate for each connection.
-    reload = not fleet.store.in_etcd and (current is not None or store_agent.find_part(host) is not None)
+    reload = not fleet.store.is_etcd and (current is not None or store_agent.find_agent(host) is not None)
     return [
         WriteSecret(host.name, why, consul.TLS, wanted, current is not None, new_folder=True, reload=reload)
     ]
 
 
-def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | None) -> list[Step]:
-    """The steps that write the tokens and keys for a host's engine and its part of the store."""
+def plan_credential_writes(facts: FleetFacts, host: HostFacts, certificate: Secret | None) -> list[Step]:
+    """Return the steps that write the tokens and keys for a host's engine and its part of the store, and
+    remove those that it should not have."""
     fleet = facts.fleet
-    if facts.credentials is None and not fleet.store.in_etcd:
+    if facts.credentials is None and not fleet.store.is_etcd:
         return []
-    wanted = {ENVIRONMENT: environment_of(facts.credentials, _shown_fingerprint(fleet, certificate))}
+    wanted = {
+        ENGINE_ENV_FILE: render_engine_env_file(
+            facts.credentials, _compute_client_fingerprint(fleet, certificate)
+        )
+    }
     if host.name in fleet.agents and facts.credentials:
-        wanted[consul.SECRETS] = file_of(facts.credentials, server=host.name in fleet.servers)
-    if host.name in fleet.servers and facts.credentials and (token := operator_of(facts.credentials)):
-        wanted[OPERATOR] = token
+        wanted[consul.SECRETS] = render_secrets_file(facts.credentials, server=host.name in fleet.servers)
+    if (
+        host.name in fleet.servers
+        and facts.credentials
+        and (token := render_operator_token_file(facts.credentials))
+    ):
+        wanted[OPERATOR_TOKEN_FILE] = token
     if host.name in fleet.servers and facts.issuer:
         wanted[CA_FILE] = facts.issuer.authority.text
-        if fleet.store.in_etcd:
-            wanted[etcd.TRUSTED] = facts.issuer.authorities
+        if fleet.store.is_etcd:
+            wanted[etcd.TRUSTED_CA_FILE] = facts.issuer.ca_bundle
     steps: list[Step] = [
         RemoveFile(host.name, "this host has no server of the store", path)
         for path in host.credentials.files
@@ -214,32 +235,33 @@ def write_credentials(facts: FleetFacts, host: HostFacts, certificate: Secret | 
     return steps
 
 
-def has_containers(host: HostFacts) -> bool:
+def has_non_store_containers(host: HostFacts) -> bool:
     return any(c.name not in (consul.CONTAINER, etcd.CONTAINER) for c in host.containers)
 
 
 def has_no_store(host: HostFacts) -> bool:
-    """Whether it is certain that a host has no store, and no data of one."""
-    return host.running and store_agent.find_part(host) is None and not store_agent.has_data(host)
+    """Return whether it is certain that a host has neither a store nor a store's data."""
+    return host.running and store_agent.find_agent(host) is None and not store_agent.has_data(host)
 
 
-def _holds_other_secrets(facts: FleetFacts, host: HostFacts) -> bool:
+def _has_outdated_secrets(facts: FleetFacts, host: HostFacts) -> bool:
     assert facts.credentials is not None
-    wanted = file_of(facts.credentials, server=host.name in facts.fleet.servers)
+    wanted = render_secrets_file(facts.credentials, server=host.name in facts.fleet.servers)
     return host.credentials.files.get(consul.SECRETS) != wanted
 
 
-def _all_show_ours(facts: FleetFacts, *, besides: str) -> bool:
-    """Whether all running engines show the store a certificate of the fleet's CA."""
+def _do_engines_use_fleet_ca(facts: FleetFacts, *, ignored_host: str) -> bool:
+    """Return whether every other running engine that presents a certificate to the store has it from the
+    fleet's CA."""
     assert facts.issuer is not None
-    ours = facts.issuer.shown
+    fleet_fingerprints = facts.issuer.shown
     return all(
-        not host.credentials.certificate or host.credentials.certificate in ours
+        not host.credentials.certificate or host.credentials.certificate in fleet_fingerprints
         for name, host in facts.hosts.items()
-        if name != besides
+        if name != ignored_host
     )
 
 
-def _shown_fingerprint(fleet: Fleet, certificate: Secret | None) -> str:
-    """The fingerprint of the certificate that an engine shows the store; "" without HTTPS."""
-    return fingerprint(certificate.reveal()) if certificate and fleet.https else ""
+def _compute_client_fingerprint(fleet: Fleet, certificate: Secret | None) -> str:
+    """Return the fingerprint of the certificate that an engine presents to the store, or "" without HTTPS."""
+    return compute_fingerprint(certificate.reveal()) if certificate and fleet.https else ""

@@ -7,41 +7,43 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay import address_unit, boot_unit
-from overweave.overlay.images import provide_images
-from overweave.overlay.network import remove_left_over_probes
-from overweave.overlay.planner import Planner
+from overweave.overlay.engines.images import provide_images
+from overweave.overlay.planning.network import remove_left_over_probes
+from overweave.overlay.planning.planner import Planner
+from overweave.overlay.units import address_unit, boot_unit
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, RecordBefore, Step
 from overweave.remote.stores import consul
 
 from . import backup_timer
 from . import host as cluster_host
-from .batches import in_order
-from .lost_records import networks_are_gone
+from .batches import order_engine_and_store_steps
+from .lost_records import has_lost_networks
 
 
 @frozen
-class Situation(Planner):
+class StoreDeployContext(Planner):
     """The facts of all hosts, and what follows from them for the store."""
 
     @property
     def peers(self) -> dict[str, str]:
+        """The address that each host's engine will advertise."""
         return {name: advertise.address for name, advertise in self.advertise.items()}
 
-    def config(self, name: str) -> str:
-        return cluster_host.store_config(self.facts, self.advertise, name)
+    def render_config(self, name: str) -> str:
+        """Return the text of the store's configuration file for the named host."""
+        return cluster_host.render_store_config(self.facts, self.advertise, name)
 
     @cached_property
     def store_is_new(self) -> bool:
         """Whether there is no store yet, or the store has lost its networks."""
         hosts = [self.facts.hosts[name] for name in self.fleet.servers]
-        return networks_are_gone(self.facts) or (
+        return has_lost_networks(self.facts) or (
             bool(hosts) and all(cluster_host.has_no_store(host) for host in hosts)
         )
 
     @property
-    def keeps_quorum(self) -> bool:
+    def must_keep_quorum(self) -> bool:
         """Whether the store has several servers and is live, so that only a minority of them may stop at
         once.
 
@@ -52,9 +54,9 @@ class Situation(Planner):
         return len(self.fleet.servers) > 1 and store is not None and store.admits
 
     @property
-    def stop_together(self) -> tuple[str, ...]:
+    def servers_stopping_together(self) -> tuple[str, ...]:
         """Hosts whose servers may all stop at once."""
-        return () if self.keeps_quorum else self.fleet.servers
+        return () if self.must_keep_quorum else self.fleet.servers
 
 
 @frozen
@@ -71,68 +73,81 @@ class HostSteps:
     """The engine, in its batch; also its server if the store keeps its quorum."""
 
 
-def host_steps(situation: Situation, name: str) -> HostSteps:
-    fleet, host = situation.fleet, situation.facts.hosts[name]
-    files, restart = _files_and_restart(situation, name)
-    run, wait = _run_and_wait(situation, name, restarts=bool(restart))
-    units = _units(situation, name)
+def plan_host_steps(context: StoreDeployContext, name: str) -> HostSteps:
+    """Return one host's deployment steps, sorted into the phases in which they can run."""
+    fleet, host = context.fleet, context.facts.hosts[name]
+    files, restart = _plan_files_and_restart(context, name)
+    run, wait = _plan_store_run_and_wait(context, name, engine_restarts=bool(restart))
+    units = _plan_boot_and_backup_units(context, name)
     # The boot unit starts with the engine, and takes a second of a processor to find that it has no overlay.
     if not restart or host.uses_store or not host.running:
         files, units = [*files, *units], []
     uploads = [step for step in provide_images(fleet, host) if not step.pulls]
-    if not fleet.store.in_engine:
-        if situation.keeps_quorum:
-            return HostSteps(_beside(uploads, files), engine=[*run, *wait, *restart, *units])
-        return HostSteps([*_beside(uploads, files), *run], leader=wait, engine=[*restart, *units])
-    if name not in situation.stop_together:
+    if not fleet.store.runs_as_container:
+        if context.must_keep_quorum:
+            return HostSteps(_insert_image_uploads(uploads, files), engine=[*run, *wait, *restart, *units])
+        return HostSteps(
+            [*_insert_image_uploads(uploads, files), *run], leader=wait, engine=[*restart, *units]
+        )
+    if name not in context.servers_stopping_together:
         # A server that restarts does not count for the quorum until it has found the leader.
-        return HostSteps(_beside(uploads, files), engine=[*in_order(host, restart, run), *units, *wait])
+        return HostSteps(
+            _insert_image_uploads(uploads, files),
+            engine=[*order_engine_and_store_steps(host, restart, run), *units, *wait],
+        )
     if not host.running:
         return HostSteps([*files, *restart])
     # The probe's image is uploaded while the store elects its leader.
-    first = [step for step in uploads if step.image == fleet.store.image]
-    last = [step for step in uploads if step not in first]
-    files = _beside(first, files)
-    if (first or run) and restart and _needs_leader_to_start(fleet, host):
-        return HostSteps([*files, *run, *last], leader=wait, late_engine=[*restart, *units])
-    return HostSteps([*files, *restart, *run, *last, *units], leader=wait)
+    store_uploads = [step for step in uploads if step.image == fleet.store.image]
+    other_uploads = [step for step in uploads if step not in store_uploads]
+    files = _insert_image_uploads(store_uploads, files)
+    if (store_uploads or run) and restart and _needs_leader_to_start(fleet, host):
+        return HostSteps([*files, *run, *other_uploads], leader=wait, late_engine=[*restart, *units])
+    return HostSteps([*files, *restart, *run, *other_uploads, *units], leader=wait)
 
 
-def _beside(uploads: Sequence[Step], files: Sequence[Step]) -> list[Step]:
-    """The files are written while an image goes up. The record of how the host was comes before both."""
-    after_record = next((at for at, step in enumerate(files, 1) if isinstance(step, RecordBefore)), 0)
+def _insert_image_uploads(uploads: Sequence[Step], files: Sequence[Step]) -> list[Step]:
+    """Put the image uploads before the file steps, so that files are written during the upload. The record of
+    the host's original state stays before both."""
+    after_record = next(
+        (position for position, step in enumerate(files, 1) if isinstance(step, RecordBefore)), 0
+    )
     return [*files[:after_record], *uploads, *files[after_record:]]
 
 
-def _units(situation: Situation, name: str) -> list[Step]:
-    host = situation.facts.hosts[name]
+def _plan_boot_and_backup_units(context: StoreDeployContext, name: str) -> list[Step]:
+    host = context.facts.hosts[name]
     return [
-        *boot_unit.install(name, host.boot, situation.advertise[name].address, situation.peers),
-        *backup_timer.update(situation.fleet, name, host.backup),
+        *boot_unit.plan_boot_unit_install(name, host.boot, context.advertise[name].address, context.peers),
+        *backup_timer.plan_backup_timer(context.fleet, name, host.backup),
     ]
 
 
-def _files_and_restart(situation: Situation, name: str) -> tuple[list[Step], list[Step]]:
-    fleet, facts, host = situation.fleet, situation.facts, situation.facts.hosts[name]
-    advertise = situation.advertise[name]
-    servers = [situation.peers[server.name] for server in fleet.store_hosts]
-    certificate = cluster_host.certificate(facts, host, advertise.address)
-    engine_files, restart = cluster_host.configure(
+def _plan_files_and_restart(context: StoreDeployContext, name: str) -> tuple[list[Step], list[Step]]:
+    fleet, facts, host = context.fleet, context.facts, context.facts.hosts[name]
+    advertise = context.advertise[name]
+    servers = [context.peers[server.name] for server in fleet.store_hosts]
+    certificate = cluster_host.issue_host_certificate(facts, host, advertise.address)
+    engine_files, restart = cluster_host.plan_engine_configuration(
         host,
-        cluster_host.flags(fleet, servers, advertise),
+        cluster_host.build_cluster_flags(fleet, servers, advertise),
         facts,
         advertise,
         certificate,
-        store_is_new=situation.store_is_new,
+        store_is_new=context.store_is_new,
     )
     files = [
         *remove_left_over_probes(host),
         *engine_files,
-        *address_unit.update(fleet.host(name), host.address_unit),
-        *(cluster_host.write_store_config(host, situation.config(name)) if name in fleet.agents else ()),
-        *cluster_host.write_credentials(facts, host, certificate),
+        *address_unit.plan_unit_update(fleet.host(name), host.address_unit),
+        *(
+            cluster_host.plan_store_config_write(host, context.render_config(name))
+            if name in fleet.agents
+            else ()
+        ),
+        *cluster_host.plan_credential_writes(facts, host, certificate),
     ]
-    write_certificate = cluster_host.write_certificate(fleet, host, certificate)
+    write_certificate = cluster_host.plan_certificate_write(fleet, host, certificate)
     if restart and host.credentials.certificate and consul.TLS in host.credentials.files:
         # The engine trusts what it read at its start, and would reject its agent's new certificate until it
         # restarts.
@@ -140,41 +155,44 @@ def _files_and_restart(situation: Situation, name: str) -> tuple[list[Step], lis
     return [*files, *write_certificate], restart
 
 
-def _run_and_wait(situation: Situation, name: str, *, restarts: bool) -> tuple[list[Step], list[Step]]:
-    """The steps that run the host's part of the store, and the wait before the next phase. ``restarts``:
-    whether its engine restarts."""
-    fleet, facts = situation.fleet, situation.facts
+def _plan_store_run_and_wait(
+    context: StoreDeployContext, name: str, *, engine_restarts: bool
+) -> tuple[list[Step], list[Step]]:
+    """Return the steps that run the host's store server or agent, and those that wait for it before the next
+    phase."""
+    fleet, facts = context.fleet, context.facts
     if name not in fleet.agents:
         return [], []
-    run, wait = cluster_host.run_store(facts, facts.hosts[name], situation.config(name))
+    run, wait = cluster_host.plan_store_run(facts, facts.hosts[name], context.render_config(name))
     if name not in fleet.servers:
         return run, []
-    address = situation.peers[name]
+    address = context.peers[name]
     if facts.store and facts.store.members.get(name, address) != address:
         via = next((server for server in fleet.servers if server != name), name)
         run = [MoveMember(name, "the other servers still use its old address", via, address), *run]
-    if situation.keeps_quorum and (run or restarts):
-        return run, _wait_for_quorum(situation, name, run) or wait
-    if restarts and not wait and fleet.store.in_engine and situation.store_is_new:
+    if context.must_keep_quorum and (run or engine_restarts):
+        return run, _plan_quorum_wait(context, name, run) or wait
+    if engine_restarts and not wait and fleet.store.runs_as_container and context.store_is_new:
         return run, [AwaitLeader(name, f"{fleet.store.title} restarts with its engine")]
     return run, wait
 
 
-def _wait_for_quorum(situation: Situation, name: str, run: Sequence[Step]) -> list[Step]:
-    """The wait before the next server may stop. This one restarts, by ``run`` or with its engine."""
-    fleet, facts = situation.fleet, situation.facts
+def _plan_quorum_wait(context: StoreDeployContext, name: str, store_steps: Sequence[Step]) -> list[Step]:
+    """Return the wait that must end before the next server may stop. This server restarts, through
+    ``store_steps`` or with its engine."""
+    fleet, facts = context.fleet, context.facts
     others = tuple(server for server in fleet.servers if server != name)
     servers_now = tuple(n for n in fleet.servers if consul.is_server(facts.hosts[n].store_config))
     why = "the next server stops only when this one has caught up"
-    if any(isinstance(step, MoveStore) for step in run):
+    if any(isinstance(step, MoveStore) for step in store_steps):
         return [AwaitAgent(name, why, others, votes=True)]
-    if fleet.store.in_etcd:
+    if fleet.store.is_etcd:
         # It answers only when it has everything that the quorum has.
         return [AwaitLeader(name, why)]
-    if run and name not in servers_now:
+    if store_steps and name not in servers_now:
         # If the leader is lost before the others can vote, the store is lost.
         return [AwaitAgent(name, "a server that does not vote is of no use", servers_now, votes=True)]
-    if fleet.store.in_engine:
+    if fleet.store.runs_as_container:
         # A server that was away for 10 s can't vote for the next 10 s (Consul's autopilot). In a drill, only
         # two voters were left, and one of them was stopped.
         return [AwaitAgent(name, why, tuple(n for n in others if n in servers_now), votes=True)]
@@ -182,7 +200,7 @@ def _wait_for_quorum(situation: Situation, name: str, run: Sequence[Step]) -> li
 
 
 def _needs_leader_to_start(fleet: Fleet, host: HostFacts) -> bool:
-    """Whether the engine would hang until the store answers: because of its containers on an overlay, or of
-    etcd servers that don't run yet (46 s, measured)."""
-    waits_for_store = host.uses_store and cluster_host.has_containers(host)
-    return waits_for_store or (fleet.store.in_etcd and len(fleet.servers) > 1)
+    """Return whether the engine would hang until the store answers: because of its containers on an overlay,
+    or of etcd servers that don't run yet (46 s, measured)."""
+    waits_for_store = host.uses_store and cluster_host.has_non_store_containers(host)
+    return waits_for_store or (fleet.store.is_etcd and len(fleet.servers) > 1)

@@ -1,7 +1,7 @@
-"""Take a host out of a cluster store, phase by phase. Pure.
+"""Plan the removal of a host from a cluster store, phase by phase. Pure.
 
-A host that answers is restored first. Then its traces are removed from the store and from the other hosts; of
-a dead host, that is all.
+A reachable host is restored first. Then its traces are removed from the store and from the other hosts. For a
+dead host, only the traces are removed.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from ipaddress import IPv4Address
 
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.overlay import boot_unit
 from overweave.overlay.doctor.forwarding import FLOOD_MAC
-from overweave.overlay.doctor.places import Places, find
+from overweave.overlay.doctor.places import Places, locate_containers
 from overweave.overlay.doctor.plan import plan_repair
-from overweave.overlay.images import forget_deployment
-from overweave.overlay.leaving import WHY, remove_own_containers, users_on_overlays
-from overweave.overlay.phases import make_plan_of
-from overweave.remote.facts.attachments import Attachment
+from overweave.overlay.engines.images import forget_deployment
+from overweave.overlay.planning.leaving import LEAVE_REASON, list_user_attachments, remove_own_containers
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.overlay.units import boot_unit
+from overweave.remote.facts.base.parsing import normalize_ipv4
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.namespaces import belongs
-from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.store.consul import ConsulMember, Peer
-from overweave.remote.facts.store.records import NODES, Endpoint
-from overweave.remote.gossip.exchange import Left
+from overweave.remote.facts.net.namespaces import belongs_to_overlay
+from overweave.remote.facts.store.consul import ConsulMember, RaftPeer
+from overweave.remote.facts.store.records import NODES_PREFIX, EndpointRecord
+from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
     AnnounceLeft,
     ForgetAgent,
@@ -46,29 +46,33 @@ from overweave.remote.steps import (
 from overweave.remote.stores import consul
 
 from . import deploy as cluster_store
-from .doctor.endpoints import stale
+from .doctor.endpoints import check_stale_endpoints
 from .placement import mark_servers
-from .remaining import endpoints_at, without_engine, without_host
-from .teardown import restore_host
+from .remaining import derive_remaining_fleet, exclude_engine, list_endpoints_at
+from .teardown import plan_host_restore
 
-ID = re.compile("[0-9a-f]{64}")
-MAC = re.compile("[0-9a-f]{2}(:[0-9a-f]{2}){5}")
+DOCKER_ID_PATTERN = re.compile("[0-9a-f]{64}")
+MAC_PATTERN = re.compile("[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 
 
-def leave(live: Live, name: str, address: str, known: Known, via: str) -> Plan:
-    """Takes out a host that answers. ``live`` includes it. See `Traces` for the others."""
-    others = without_host(live, [other for other in live.fleet.names if other != name])
-    endpoints = endpoints_at(others, address)
-    others = without_engine(others, address, {a.endpoint for a in live.hosts[name].attachments or ()})
+def plan_host_removal(
+    live: Live, name: str, address: str, membership: StoreMembership, store_host: str
+) -> Plan:
+    """Plan the removal of a reachable host, which ``live`` includes. See `HostTraces` for the other
+    parameters."""
+    others = derive_remaining_fleet(live, [other for other in live.fleet.names if other != name])
+    endpoints = list_endpoints_at(others, address)
+    others = exclude_engine(others, address, {a.endpoint for a in live.hosts[name].attachments or ()})
     return make_plan(
-        *restore_leaving_host(live, name),
-        *remove_traces(others, name, address, known, via, endpoints),
-        update_peers(others),
+        *plan_leaving_host_restore(live, name),
+        *plan_trace_removal(others, name, address, membership, store_host, endpoints),
+        plan_boot_peer_update(others),
     )
 
 
-def restore_leaving_host(live: Live, name: str) -> tuple[Stage, ...]:
-    """What restores a host that answers to its state before Overweave; empty if nothing is left to do."""
+def plan_leaving_host_restore(live: Live, name: str) -> tuple[Stage, ...]:
+    """Return the stages that restore a reachable host to its state before Overweave; empty if nothing is left
+    to do."""
     phases = (
         disconnect_containers,
         remove_anchor_and_probes,
@@ -79,10 +83,16 @@ def restore_leaving_host(live: Live, name: str) -> tuple[Stage, ...]:
     return make_plan_of(phases, LeavingHost(live, name)).stages
 
 
-def remove_traces(
-    live: Live, name: str, address: str, known: Known, via: str, endpoints: Sequence[Endpoint]
+def plan_trace_removal(
+    live: Live,
+    name: str,
+    address: str,
+    membership: StoreMembership,
+    store_host: str,
+    endpoints: Sequence[EndpointRecord],
 ) -> tuple[Stage, ...]:
-    """What removes all traces of a host from the store and the other hosts. See `Traces`."""
+    """Return the stages that remove all traces of a host from the store and the other hosts. See `HostTraces`
+    for the parameters."""
     phases = (
         remove_store_agent,
         remove_registration,
@@ -90,12 +100,12 @@ def remove_traces(
         disconnect_stale_endpoints,
         remove_fdb_entries,
     )
-    return make_plan_of(phases, Traces(live, name, address, known, via, endpoints)).stages
+    return make_plan_of(phases, HostTraces(live, name, address, membership, store_host, endpoints)).stages
 
 
 @frozen
 class LeavingHost:
-    """A host that leaves, and answers."""
+    """A reachable host that is being removed from the fleet."""
 
     live: Live
     name: str
@@ -106,20 +116,21 @@ class LeavingHost:
 
     @cached_property
     def users(self) -> tuple[Attachment, ...]:
-        return users_on_overlays(self.live, self.name)
+        """The overlay attachments of the users' containers on this host."""
+        return list_user_attachments(self.live, self.name)
 
     @cached_property
-    def restoration(self) -> list[Step]:
-        """The steps of `restore_host`. Containers without a restart policy must run again after a restart of
-        the engine, and a host that leaves needs no undo."""
-        steps = restore_host(self.host)
+    def restore_steps(self) -> list[Step]:
+        """The steps of `plan_host_restore`. Containers without a restart policy must run again after a
+        restart of the engine, and a host that leaves needs no undo."""
+        steps = plan_host_restore(self.host)
         return [replace(step, same=True) if isinstance(step, RestartEngine) else step for step in steps]
 
 
 def disconnect_containers(leaving: LeavingHost) -> Stage:
     """Disconnect the users' containers from the overlays."""
     steps = (
-        LeaveNetwork(leaving.name, WHY, a.container, a.network or a.network_name, a.network_name)
+        LeaveNetwork(leaving.name, LEAVE_REASON, a.container, a.network or a.network_name, a.network_name)
         for a in leaving.users
     )
     return Stage("containers off the overlay", tuple(steps))
@@ -132,13 +143,13 @@ def remove_anchor_and_probes(leaving: LeavingHost) -> Stage:
 
 def remove_store_and_configuration(leaving: LeavingHost) -> Stage:
     """Remove the host's part of the store, and restart the engine without the cluster flags."""
-    return Stage("store and configuration", tuple(leaving.restoration))
+    return Stage("store and configuration", tuple(leaving.restore_steps))
 
 
 def wait_for_engine(leaving: LeavingHost) -> Iterator[Stage]:
     """Wait until the engine and the users' containers run again."""
     disconnected = {a.container for a in leaving.users}
-    for step in leaving.restoration:
+    for step in leaving.restore_steps:
         if isinstance(step, RestartEngine):
             others = {step.host: tuple(name for name in step.stops if name not in disconnected)}
             yield Stage(
@@ -152,142 +163,161 @@ def remove_images_and_records(leaving: LeavingHost) -> Stage:
 
 
 @frozen
-class Known:
-    """What the store knows of a host that leaves: its agents, the voting servers, and the engines'
-    registration keys by ``address:port``."""
+class StoreMembership:
+    """The store's membership, in which a leaving host is looked up: the agents, the voting servers, and the
+    engines' registration keys by ``address:port``."""
 
     members: Sequence[ConsulMember] = ()
-    peers: Sequence[Peer] = ()
+    peers: Sequence[RaftPeer] = ()
     registered: Mapping[str, bytes] = field(default_factory=dict)
 
 
 @frozen
-class Traces:
+class HostTraces:
     """The traces of the host that was at ``address``. ``live`` describes the other hosts; ``via`` is one of
     them that runs the store; ``endpoints`` are those that the host had."""
 
     live: Live
     name: str
     address: str
-    known: Known
+    known: StoreMembership
     via: str
-    endpoints: Sequence[Endpoint]
+    endpoints: Sequence[EndpointRecord]
 
 
-def remove_store_agent(traces: Traces) -> Stage:
+def remove_store_agent(traces: HostTraces) -> Stage:
     """Remove the host's agent or server from the store."""
-    known, via, address = traces.known, traces.via, traces.address
-    servers = {peer.id for peer in known.peers if peer.address.rpartition(":")[0] == address}
-    ids = {m.id for m in known.members}
+    membership, store_host, address = traces.known, traces.via, traces.address
+    server_ids = {peer.id for peer in membership.peers if peer.address.rpartition(":")[0] == address}
+    member_ids = {m.id for m in membership.members}
     agents = (
-        ForgetAgent(via, WHY, m.name, m.id if m.id in servers else "")
-        for m in known.members
-        if m.address == address and (not m.gone or m.id in servers)
+        ForgetAgent(store_host, LEAVE_REASON, m.name, m.id if m.id in server_ids else "")
+        for m in membership.members
+        if m.address == address and (not m.gone or m.id in server_ids)
     )
     # A server that the gossip has forgotten may still have a vote.
-    unheard = (ForgetAgent(via, WHY, address, id_) for id_ in sorted(servers - ids))
-    return Stage("the store's agent", (*agents, *unheard))
+    forgotten_voters = (
+        ForgetAgent(store_host, LEAVE_REASON, address, id_) for id_ in sorted(server_ids - member_ids)
+    )
+    return Stage("the store's agent", (*agents, *forgotten_voters))
 
 
-def remove_registration(traces: Traces) -> Stage:
+def remove_registration(traces: HostTraces) -> Stage:
     """Remove the engine's registration from the store."""
     steps = []
     for node, value in sorted(traces.known.registered.items()):
         if node.rpartition(":")[0] == traces.address:
-            what = f"remove the registration of the engine at {node}"
-            steps.append(PutKeys(traces.via, WHY, what, (KeyWrite(NODES + node, value, None),)))
+            description = f"remove the registration of the engine at {node}"
+            steps.append(
+                PutKeys(traces.via, LEAVE_REASON, description, (KeyWrite(NODES_PREFIX + node, value, None),))
+            )
     return Stage("registration", tuple(steps))
 
 
-def announce_removed_endpoints(traces: Traces) -> Stage:
+def announce_removed_endpoints(traces: HostTraces) -> Stage:
     """Tell the other engines which containers are gone.
 
     An engine that leaves announces that of its own containers, but not the endpoints that other hosts remove
     for it.
     """
-    gone = endpoints_to_announce(traces)
+    removed_endpoints = list_endpoints_to_announce(traces)
     steps = (
-        AnnounceLeft(host, "no engine announces this", str(view.address), gone)
+        AnnounceLeft(host, "no engine announces this", str(view.address), removed_endpoints)
         for host, view in traces.live.facts.views.items()
     )
-    return Stage("news", tuple(steps) if gone else ())
+    return Stage("news", tuple(steps) if removed_endpoints else ())
 
 
-def endpoints_to_announce(traces: Traces) -> tuple[Left, ...]:
-    """The host's endpoints whose records make sense."""
+def list_endpoints_to_announce(traces: HostTraces) -> tuple[DepartedEndpoint, ...]:
+    """Return a leave announcement for each of the host's endpoints whose record is well formed."""
     return tuple(
-        Left(traces.address, e.network, e.id, e.address, str(subnet.subnet.netmask), e.mac)
+        DepartedEndpoint(traces.address, e.network, e.id, e.address, str(subnet.subnet.netmask), e.mac)
         for e in traces.endpoints
-        if ID.fullmatch(e.id) and ID.fullmatch(e.network) and MAC.fullmatch(e.mac) and ipv4(e.address)
+        if DOCKER_ID_PATTERN.fullmatch(e.id)
+        and DOCKER_ID_PATTERN.fullmatch(e.network)
+        and MAC_PATTERN.fullmatch(e.mac)
+        and normalize_ipv4(e.address)
         for subnet in traces.live.networks[e.network].subnets
         if IPv4Address(e.address) in subnet.subnet
     )
 
 
-def disconnect_stale_endpoints(traces: Traces) -> Sequence[Stage]:
+def disconnect_stale_endpoints(traces: HostTraces) -> Sequence[Stage]:
     """Remove the endpoints that the host has left in the store."""
     live, address = traces.live, traces.address
-    return plan_repair(live, stale(live, _stale_at(live, address)), gone=(address,)).stages
+    return plan_repair(
+        live, check_stale_endpoints(live, _locate_stale_endpoints_at(live, address)), gone=(address,)
+    ).stages
 
 
-def undeletable_endpoints(live: Live, address: str) -> list[Refused]:
-    """A refusal for each endpoint of a dead host that no other host can disconnect."""
-    faults = stale(live, _stale_at(live, address))
+def check_endpoints_deletable(live: Live, address: str) -> list[Refused]:
+    """Return a refusal for each endpoint of a dead host that no other host can disconnect."""
+    faults = check_stale_endpoints(live, _locate_stale_endpoints_at(live, address))
     return [fault.finding.refusal() for fault in faults if not fault.remedies]
 
 
-def _stale_at(live: Live, address: str) -> Places:
-    """All places, with only those stale endpoints that were at this address."""
-    places = find(live)
+def _locate_stale_endpoints_at(live: Live, address: str) -> Places:
+    """Return the locations of all endpoints, keeping of the stale ones only those that were at this
+    address."""
+    places = locate_containers(live)
     return replace(places, stale=tuple(e for e in places.stale if e.locator == address))
 
 
-def remove_fdb_entries(traces: Traces) -> Stage:
+def remove_fdb_entries(traces: HostTraces) -> Stage:
     """Remove the FDB and neighbour entries that lead to the host from all other hosts."""
     why = f"they lead to {traces.name}, which leaves"
-    return Stage("rows", tuple(entries_to(traces.live, traces.address, why)))
+    return Stage("rows", tuple(plan_vtep_entry_removal(traces.live, traces.address, why)))
 
 
-def entries_to(live: Live, address: str, why: str) -> list[RepairFdb]:
-    """Steps that delete every entry that leads to this VTEP, on all hosts."""
+def plan_vtep_entry_removal(live: Live, address: str, reason: str) -> list[RepairFdb]:
+    """Return the steps that delete, on all hosts, every FDB and neighbour entry that leads to this VTEP."""
     steps = []
     networks = live.networks.values()
-    for host, seen in live.hosts.items():
-        for name, space in seen.docker.items():
-            network = next((n.name for n in networks if belongs(name, n.id)), name)
-            for device in space.vxlans():
+    for host, host_state in live.hosts.items():
+        for name, namespace in host_state.docker.items():
+            network = next((n.name for n in networks if belongs_to_overlay(name, n.id)), name)
+            for device in namespace.vxlans():
                 fdb = [
-                    f for f in space.forwarding if f.device == device.name and f.vtep and f.mac != FLOOD_MAC
+                    f
+                    for f in namespace.forwarding
+                    if f.device == device.name and f.vtep and f.mac != FLOOD_MAC
                 ]
-                leads = tuple((f.mac, f.vtep) for f in fdb if f.vtep == address)
-                only_there = {mac for mac, _ in leads} - {f.mac for f in fdb if f.vtep != address}
+                vtep_entries = tuple((f.mac, f.vtep) for f in fdb if f.vtep == address)
+                exclusive_macs = {mac for mac, _ in vtep_entries} - {f.mac for f in fdb if f.vtep != address}
                 neighbours = tuple(
-                    n.address for n in space.neighbours if n.device == device.name and n.mac in only_there
+                    n.address
+                    for n in namespace.neighbours
+                    if n.device == device.name and n.mac in exclusive_macs
                 )
-                if leads:
-                    steps.append(RepairFdb(host, why, network, name, device.name, (), neighbours, leads))
+                if vtep_entries:
+                    steps.append(
+                        RepairFdb(host, reason, network, name, device.name, (), neighbours, vtep_entries)
+                    )
     return steps
 
 
-def update_peers(live: Live) -> Stage:
+def plan_boot_peer_update(live: Live) -> Stage:
     """Bring the list of peers in each boot unit in line with these hosts."""
     steps = (
         step
         for name, host in live.facts.hosts.items()
         if host.boot.files and name in live.chosen
-        for step in boot_unit.install(name, host.boot, live.chosen[name], dict(live.chosen))
+        for step in boot_unit.plan_boot_unit_install(name, host.boot, live.chosen[name], dict(live.chosen))
     )
     return Stage("boot units", tuple(steps))
 
 
-def settings_without_server(live: Live, address: str) -> Plan:
-    """Removes a dead server from the other hosts' store settings, and lets another host take its place if
-    there is one. Empty if no list has it. See `obstacles.changes_to_others`."""
+def plan_dead_server_removal(live: Live, address: str) -> Plan:
+    """Plan to remove a dead server from the other hosts' store settings, and to let another host take its
+    place if there is one.
+
+    The plan is empty if no host lists the server. See `obstacles.check_only_settings_change`.
+    """
     fleet = live.fleet
-    lists = [consul.servers_of(host.store_config) for host in live.facts.hosts.values()]
-    count = max((len(servers) for servers in lists if address in servers), default=0)
+    server_lists = [consul.parse_server_addresses(host.store_config) for host in live.facts.hosts.values()]
+    count = max((len(servers) for servers in server_lists if address in servers), default=0)
     if not count:
         return Plan()
     store = replace(fleet.store, servers=fleet.store.servers or min(count, len(fleet.hosts)))
-    wanted = mark_servers(replace(fleet, store=store), live.facts.hosts)
-    return cluster_store.deployment(live.facts.with_fleet(wanted))
+    wanted_fleet = mark_servers(replace(fleet, store=store), live.facts.hosts)
+    return cluster_store.plan_store_deployment(live.facts.with_fleet(wanted_fleet))

@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error
-from overweave.core.grouping import grouped
-from overweave.overlay.network import users_containers
-from overweave.remote.facts.attachments import Attachment
+from overweave.core.grouping import group_by_key
+from overweave.overlay.planning.network import list_user_containers
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import some
+from overweave.remote.steps import abbreviate_names
 
 from . import store_agent
 
 
-def unrecorded_on(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
-    """Running containers, by host, that are on an overlay or have an endpoint without a record in the store.
-    Empty while the store does not answer.
+def find_unrecorded_attachments(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
+    """Return, by host, the attachments of running containers whose overlay or endpoint has no record in the
+    store. The result is empty while the store does not answer.
 
     An engine lists its own networks, and those that the store has.
     """
-    networks, endpoints = recorded(facts)
+    networks, endpoints = get_recorded_ids(facts)
     if networks is None or endpoints is None:
         return {}
     unrecorded = {}
@@ -45,72 +45,86 @@ def unrecorded_on(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
     return unrecorded
 
 
-def recorded(facts: FleetFacts) -> tuple[frozenset[str] | None, frozenset[str] | None]:
-    """Ids of the networks and endpoints that the store has a record of; None while nobody knows."""
+def get_recorded_ids(facts: FleetFacts) -> tuple[frozenset[str] | None, frozenset[str] | None]:
+    """Return the ids of the networks and of the endpoints that the store has a record of; None for each while
+    unknown."""
     if store := facts.led_store:
         return store.networks, store.endpoints
-    if facts.store is None and data_are_gone(facts):
+    if facts.store is None and is_store_data_gone(facts):
         return frozenset(), frozenset()
     return None, None
 
 
-def data_are_gone(facts: FleetFacts) -> bool:
-    """Whether no host has a part of the store, or data of it. False while the engine of the store's host is
-    down, because nobody knows then."""
+def is_store_data_gone(facts: FleetFacts) -> bool:
+    """Return whether no host has a store agent or store data. False while the engine of the store's host is
+    down, because the answer is unknown then."""
     return facts.hosts[facts.fleet.store_host.name].running and not any(
-        store_agent.find_part(host) or store_agent.has_data(host) for host in facts.hosts.values()
+        store_agent.find_agent(host) or store_agent.has_data(host) for host in facts.hosts.values()
     )
 
 
-def networks_are_gone(facts: FleetFacts) -> bool:
+def has_lost_networks(facts: FleetFacts) -> bool:
     """Whether containers are on networks that the store has no record of. Their engines remember the subnets,
     and can create no network until they restart (``Pool overlaps with other one``, measured)."""
-    known = recorded(facts)[0] or frozenset()
-    return any(a.network not in known for attachments in unrecorded_on(facts).values() for a in attachments)
+    recorded_networks = get_recorded_ids(facts)[0] or frozenset()
+    return any(
+        a.network not in recorded_networks
+        for attachments in find_unrecorded_attachments(facts).values()
+        for a in attachments
+    )
 
 
-REBUILD = "`fab store-rebuild` writes what the hosts know"
-RESTORE = "`fab store-restore FILE` puts a backup back"
+REBUILD_HINT = "`fab store-rebuild` writes what the hosts know"
+RESTORE_HINT = "`fab store-restore FILE` puts a backup back"
 
 
-def records(facts: FleetFacts) -> Iterator[Finding]:
-    """Users' containers on overlays that the store has no record of, or no endpoint of theirs.
+def check_lost_records(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error for each overlay with users' containers whose network or endpoint record is missing from
+    the store.
 
     Overweave's own containers don't count: they are recreated.
     """
-    known, _ = recorded(facts)
-    for id_, attachments in grouped((a.network, (host, a)) for host, a in _confirmed(facts)).items():
+    recorded_networks, _ = get_recorded_ids(facts)
+    for network_id, attachments in group_by_key(
+        (a.network, (host, a)) for host, a in _iter_confirmed_unrecorded(facts)
+    ).items():
         users = [
             f"{a.container} on {host}"
             for host, a in attachments
-            if a.container in users_containers(facts.engines[host])
+            if a.container in list_user_containers(facts.engines[host])
         ]
         if not users:
             continue
         name = attachments[0][1].network_name
-        network = f"network {name} (id {id_[:12]}{_vnis(facts, id_)})"
-        if id_ in (known or ()):
-            seen = f"the store is older than what runs: it has no endpoint of {some(users)} on {network}"
+        network = f"network {name} (id {network_id[:12]}{_format_vni_suffix(facts, network_id)})"
+        if network_id in (recorded_networks or ()):
+            message = (
+                "the store is older than what runs: it has no endpoint of "
+                f"{abbreviate_names(users)} on {network}"
+            )
             matters = "other hosts don't know their names, and their addresses may be given away (moby#18841)"
-            fix = f"{REBUILD}; or, if you have a newer one, {RESTORE}"
-            yield error("store.older", seen, matters=matters, fix=fix)
+            fix = f"{REBUILD_HINT}; or, if you have a newer one, {RESTORE_HINT}"
+            yield error("store.older", message, matters=matters, fix=fix)
         else:
-            seen = f"the store has lost its data: it has no record of {network}, which {some(users)} "
-            seen += "uses" if len(users) == 1 else "use"
+            message = (
+                f"the store has lost its data: it has no record of {network}, "
+                f"which {abbreviate_names(users)} "
+            )
+            message += "uses" if len(users) == 1 else "use"
             matters = "a new network would have another id, and these containers would stay on the old one"
-            yield error("store.lost", seen, matters=matters, fix=f"{RESTORE}, or {REBUILD}")
+            yield error("store.lost", message, matters=matters, fix=f"{RESTORE_HINT}, or {REBUILD_HINT}")
 
 
-def _confirmed(facts: FleetFacts) -> Iterator[tuple[str, Attachment]]:
-    """The unrecorded attachments that a second pass found, too, if there was one. When a container ends, the
-    store forgets it a moment before its engine lists it as ended."""
-    for host, attachments in unrecorded_on(facts).items():
-        again = facts.remembered.get(host)
-        remaining = None if again is None else {joined.endpoint for joined in again.joined}
+def _iter_confirmed_unrecorded(facts: FleetFacts) -> Iterator[tuple[str, Attachment]]:
+    """Yield the unrecorded attachments that the second pass also found, if there was one. When a container
+    ends, the store forgets it a moment before its engine lists it as ended."""
+    for host, attachments in find_unrecorded_attachments(facts).items():
+        second_pass = facts.remembered.get(host)
+        remaining = None if second_pass is None else {joined.endpoint for joined in second_pass.joined}
         yield from ((host, a) for a in attachments if remaining is None or a.endpoint in remaining)
 
 
-def _vnis(facts: FleetFacts, network: str) -> str:
+def _format_vni_suffix(facts: FleetFacts, network: str) -> str:
     segments = [s for remembered in facts.remembered.values() for s in remembered.segments.get(network, ())]
     vnis = sorted({segment.vni for segment in segments})
-    return f", VNI {some(map(str, vnis))}" if vnis else ""
+    return f", VNI {abbreviate_names(map(str, vnis))}" if vnis else ""

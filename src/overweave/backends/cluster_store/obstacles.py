@@ -3,58 +3,71 @@
 from __future__ import annotations
 
 from overweave.core.errors import Refused
-from overweave.core.findings import refusals as as_errors
+from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Fleet
-from overweave.overlay import plan as overlay_plan
-from overweave.overlay.leaving import engine_down, in_use_by, users_on_overlays
+from overweave.overlay.planning import plan as overlay_plan
+from overweave.overlay.planning.leaving import (
+    check_no_attached_containers,
+    list_user_attachments,
+    make_engine_down_refusal,
+)
 from overweave.remote.facts.live import Live
-from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, RestartEngine, some
+from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, RestartEngine, abbreviate_names
 from overweave.remote.stores import consul, etcd
 
 from . import store_agent
-from .placement import all_known_servers
+from .placement import collect_server_addresses
 from .preflight import store
 
 
-def _has_server(live: Live, name: str) -> bool:
+def _has_store_server(live: Live, name: str) -> bool:
     host = live.facts.hosts[name]
-    ours = bool(host.store_config) or store_agent.find_our_part(host) is not None
+    is_managed = bool(host.store_config) or store_agent.find_managed_agent(host) is not None
     config = host.store_config
-    serves = not config or consul.is_server(config) or etcd.is_config(config)
-    return name in live.fleet.servers and ours and serves
+    is_server = not config or consul.is_server(config) or etcd.is_etcd_config(config)
+    return name in live.fleet.servers and is_managed and is_server
 
 
-def obstacles(live: Live, name: str, address: str, *, disconnect: bool) -> list[Refused]:
-    """What prevents the removal of a host that answers. ``live`` includes it; ``address`` is the one that the
-    other hosts know it by."""
-    if partial_fleet := as_errors(f for f in store.elsewhere(live.facts) if f.host == name):
+def check_host_can_leave(live: Live, name: str, address: str, *, disconnect: bool) -> list[Refused]:
+    """Return the refusals that prevent the removal of a reachable host. ``live`` includes the host;
+    ``address`` is the one that the other hosts know it by."""
+    if partial_fleet := findings_to_refusals(
+        f for f in store.check_servers_in_fleet(live.facts) if f.host == name
+    ):
         return partial_fleet
     if live.records is None:
-        return [no_store(name)]
-    if others := unnamed_engines(live, name, address):
+        return [make_no_leader_refusal(name)]
+    if others := check_no_unnamed_engines(live, name, address):
         return others
-    if _has_server(live, name):
-        return [server_on_host(live.fleet, name)]
+    if _has_store_server(live, name):
+        return [make_server_host_refusal(live.fleet, name)]
     if name not in live.facts.engines:
         return []
     if not live.facts.hosts[name].running:
-        return [engine_down(live.facts, name)]
-    return [] if disconnect else in_use_by(users_on_overlays(live, name), name)
+        return [make_engine_down_refusal(live.facts, name)]
+    return [] if disconnect else check_no_attached_containers(list_user_attachments(live, name), name)
 
 
-def unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:
-    """Refuses if engines of unnamed hosts are registered in the store. ``address`` is the leaving host's."""
-    own = {*live.vteps.values(), *live.chosen.values(), address}
+def check_no_unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:
+    """Return a refusal if engines of hosts that were not named are registered in the store. ``address`` is
+    the leaving host's."""
+    fleet_addresses = {*live.vteps.values(), *live.chosen.values(), address}
     nodes = live.records.nodes if live.records else frozenset[str]()
-    others = sorted(node for node in nodes if node.rpartition(":")[0] not in {*own, ""})
+    foreign_nodes = sorted(node for node in nodes if node.rpartition(":")[0] not in {*fleet_addresses, ""})
     hint = "name all hosts of the overlay, so that traces of this host are removed from each of them"
-    return [Refused(f"other engines use this store: {some(others)}", host=name, hint=hint)] if others else []
+    return (
+        [Refused(f"other engines use this store: {abbreviate_names(foreign_nodes)}", host=name, hint=hint)]
+        if foreign_nodes
+        else []
+    )
 
 
-def moved_server(live: Live, name: str, address: str) -> list[Refused]:
-    """Refuses if the dead machine had a server of the store and the new machine has another address: the
+def check_server_not_moved(live: Live, name: str, address: str) -> list[Refused]:
+    """Return a refusal if the dead machine, whose replacement has another address, ran a store server: the
     other servers know it by its address. ``live`` describes the other hosts."""
-    if not any(address in consul.servers_of(host.store_config) for host in live.facts.hosts.values()):
+    if not any(
+        address in consul.parse_server_addresses(host.store_config) for host in live.facts.hosts.values()
+    ):
         return []
     others = ",".join(live.facts.hosts)
     return [
@@ -67,7 +80,7 @@ def moved_server(live: Live, name: str, address: str) -> list[Refused]:
     ]
 
 
-def no_store(name: str) -> Refused:
+def make_no_leader_refusal(name: str) -> Refused:
     return Refused(
         "the store has no leader, so this host can't be removed from it",
         host=name,
@@ -75,29 +88,30 @@ def no_store(name: str) -> Refused:
     )
 
 
-def server_on_host(fleet: Fleet, name: str) -> Refused:
+def make_server_host_refusal(fleet: Fleet, name: str) -> Refused:
+    """Build the refusal to remove a host that runs a store server."""
     count = len(fleet.servers)
     if count == 1:
         grow = "set `store: {servers: 3}` and run `fab deploy-overlay` for more servers, or "
         return Refused(
             "the host has the store's only server: without it the overlay is lost on all hosts",
             host=name,
-            hint=grow * (not fleet.store.in_etcd) + "run `fab destroy-overlay` to remove the overlay",
+            hint=("" if fleet.store.is_etcd else grow) + "run `fab destroy-overlay` to remove the overlay",
         )
     return Refused(
         f"the host has one of the store's {count} servers: {count - 1} would be left",
         host=name,
         hint=f"run `fab store-replace-server {name}` first, which moves the server to another host"
-        if fleet.store.in_etcd
+        if fleet.store.is_etcd
         else f"run `fab store-remove-server {name}` or `fab store-replace-server {name}` first",
     )
 
 
-def dead_etcd_server(live: Live, name: str, address: str) -> list[Refused]:
-    """Refuses if the dead machine had a server of etcd: engines and servers know it by its address. ``live``
-    describes the other hosts."""
-    servers = all_known_servers(live.facts)
-    if not live.fleet.store.in_etcd or address not in servers:
+def check_not_etcd_server(live: Live, name: str, address: str) -> list[Refused]:
+    """Return a refusal if the dead machine ran an etcd server: engines and servers know it by its address.
+    ``live`` describes the other hosts."""
+    servers = collect_server_addresses(live.facts)
+    if not live.fleet.store.is_etcd or address not in servers:
         return []
     return [
         Refused(
@@ -110,10 +124,12 @@ def dead_etcd_server(live: Live, name: str, address: str) -> list[Refused]:
     ]
 
 
-def changes_to_others(plan: Plan) -> list[Refused]:
-    """Refuses each step that would do more to another host than change its store settings."""
+def check_only_settings_change(plan: Plan) -> list[Refused]:
+    """Return a refusal for each step that would do more to another host than change its store settings."""
     return [
-        Refused(f"this would change another host: {s} ({s.why})", host=s.host, hint=overlay_plan.HINT)
+        Refused(
+            f"this would change another host: {s} ({s.why})", host=s.host, hint=overlay_plan.DEPLOY_FLEET_HINT
+        )
         for s in plan.steps
         if isinstance(s, RestartEngine | CreateNetwork | RemoveNetwork)
     ]

@@ -5,17 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 
 from overweave.core.errors import Refused
-from overweave.overlay.addresses import ENGINE_PORT
-from overweave.remote.facts.credentials import file_of, fresh
+from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.installed.credentials import generate_credentials, render_secrets_file
 from overweave.remote.steps import GrantAccess, Plan, Stage, WriteSecret, make_plan
 from overweave.remote.stores.consul import SECRETS, TLS
 
-WHY = "the store's gossip gets a new key"
+NEW_KEY_REASON = "the store's gossip gets a new key"
 
 
-def gossip_key(facts: FleetFacts) -> Plan:
-    """First all agents switch to the new key and forget the old one. Then each host's file gets it for later
+def plan_gossip_key_rotation(facts: FleetFacts) -> Plan:
+    """Plan the rotation of the store's gossip key.
+
+    First all agents switch to the new key and forget the old one. Then each host's file gets it for later
     starts.
 
     With this order, an agent that doesn't answer stops the rotation before anything is written. After an
@@ -31,23 +33,30 @@ def gossip_key(facts: FleetFacts) -> Plan:
         )
     if credentials is None or not store.admits or not facts.hosts[fleet.store_host.name].credentials.known:
         raise Refused("the store has no gossip key yet", hint="run `fab deploy-overlay`, which creates one")
-    new = replace(credentials, gossip=fresh().gossip)
+    new_credentials = replace(credentials, gossip=generate_credentials().gossip)
     files = (
-        WriteSecret(name, WHY, SECRETS, file_of(new, server=name in fleet.servers), there=True)
+        WriteSecret(
+            name,
+            NEW_KEY_REASON,
+            SECRETS,
+            render_secrets_file(new_credentials, server=name in fleet.servers),
+            there=True,
+        )
         for name in fleet.agents
     )
     return make_plan(
-        Stage("key", (GrantAccess(fleet.store_host.name, WHY, new),)), Stage("files", tuple(files))
+        Stage("key", (GrantAccess(fleet.store_host.name, NEW_KEY_REASON, new_credentials),)),
+        Stage("files", tuple(files)),
     )
 
 
-def refuse_part(facts: FleetFacts) -> None:
-    """Raises `Refused` if there are no certificates to replace, or if some engines would be left with
-    certificates that the others no longer trust."""
+def require_ca_rotatable(facts: FleetFacts) -> None:
+    """Refuse a CA rotation if there are no certificates to replace, if the store has no leader, or if some
+    engines would be left with certificates that the others no longer trust."""
     fleet = facts.fleet
     if fleet.store.external:
         raise Refused(
-            f"the store at {fleet.store.place} is an external one",
+            f"the store at {fleet.store.external_endpoint} is an external one",
             hint="whoever runs it can replace its certificates",
         )
     if facts.led_store is None:
@@ -61,9 +70,9 @@ def refuse_part(facts: FleetFacts) -> None:
             f"these hosts have no certificate for the store: {', '.join(lacking)}",
             hint="run `fab deploy-overlay`, which gives each host one",
         )
-    own = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
-    if others := sorted(facts.led_store.nodes - own):
+    fleet_nodes = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
+    if foreign_nodes := sorted(facts.led_store.nodes - fleet_nodes):
         raise Refused(
-            f"other engines use this store: {', '.join(others)}",
+            f"other engines use this store: {', '.join(foreign_nodes)}",
             hint="name all hosts of the overlay: the others would no longer trust the store",
         )

@@ -2,68 +2,80 @@
 
 from __future__ import annotations
 
-from overweave.core.printable import one_line
-from overweave.overlay.addresses import addresses, own_addresses
+from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.status import Membership, Status, Words
+from overweave.overlay.underlay.addresses import choose_advertise_addresses, collect_fleet_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.gossip.islands import unseen
+from overweave.remote.gossip.islands import find_unseen_peers
 
 from . import store_agent
-from .placement import all_known_servers
+from .placement import collect_server_addresses
 
 
 class ClusterStatus(Status):
     words = Words("store", "server of the store", "has the store", "store: ", gossip=True)
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
-        advertise, unseen_by = addresses(facts)[0], unseen(facts.views)
+        """Return each host's membership: its registration, its gossip peers and the state of its store
+        agent."""
+        advertise, unseen_by = choose_advertise_addresses(facts)[0], find_unseen_peers(facts.views)
         nodes = facts.store.nodes if facts.store else frozenset()
         return {
             name: Membership(
                 name in advertise and advertise[name].node in nodes,
                 len(facts.views) - 1 - len(unseen_by.get(name, ())) if name in facts.views else 0,
-                _describe_store_part(facts.hosts[name]),
-                _part_of_store(facts, facts.hosts[name]),
+                _describe_store_agent(facts.hosts[name]),
+                _describe_membership_problem(facts, facts.hosts[name]),
             )
             for name in facts.fleet.names
         }
 
     def summary(self, facts: FleetFacts) -> str:
+        """Describe the store, its leader and the number of registered engines in one line."""
         fleet, store = facts.fleet, facts.store
         if store is None:
             return "none runs"
-        where = f"at {fleet.store.place}" if fleet.store.external else f"on {', '.join(fleet.servers)}"
+        location = (
+            f"at {fleet.store.external_endpoint}"
+            if fleet.store.external
+            else f"on {', '.join(fleet.servers)}"
+        )
         leader = f"leader {store.leader}, {len(store.nodes)} engines registered"
-        return f"{fleet.store.title} {where}, {leader if store.leader else 'no leader'}"
+        return f"{fleet.store.title} {location}, {leader if store.leader else 'no leader'}"
 
     def down(self, facts: FleetFacts) -> str:
+        """Return why the store is unusable, or "" if it has a leader."""
         if facts.led_store:
             return ""
         return "the store has no leader" if facts.store else "the store does not answer"
 
     def is_led_elsewhere(self, facts: FleetFacts) -> bool:
-        known = all_known_servers(facts)
-        silent = facts.store is None and not facts.fleet.store.external
-        return silent and bool(known) and not known & own_addresses(facts)
+        """Return whether the store does not answer because all its servers are outside the fleet."""
+        server_addresses = collect_server_addresses(facts)
+        is_silent = facts.store is None and not facts.fleet.store.external
+        return is_silent and bool(server_addresses) and not server_addresses & collect_fleet_addresses(facts)
 
     def unlisted(self, facts: FleetFacts) -> list[str]:
+        """Return a message for each address that is in the store but not in the inventory."""
         if facts.store is None or facts.fleet.store.external:
             return []
-        known = {node.rpartition(":")[0] for node in facts.store.nodes} | {*facts.store.members.values()}
+        store_addresses = {node.rpartition(":")[0] for node in facts.store.nodes} | {
+            *facts.store.members.values()
+        }
         return [
-            f"{one_line(address, 60)} is in the store and not in the inventory"
-            for address in sorted(known - own_addresses(facts))
+            f"{to_safe_line(address, 60)} is in the store and not in the inventory"
+            for address in sorted(store_addresses - collect_fleet_addresses(facts))
         ]
 
 
-def _describe_store_part(host: HostFacts) -> str:
-    part = store_agent.find_our_part(host)
+def _describe_store_agent(host: HostFacts) -> str:
+    part = store_agent.find_managed_agent(host)
     return f"{part.label} {'up' if part.running else 'STOPPED'}" if part else "-"
 
 
-def _part_of_store(facts: FleetFacts, host: HostFacts) -> str:
-    if (part := store_agent.find_our_part(host)) and not part.running:
+def _describe_membership_problem(facts: FleetFacts, host: HostFacts) -> str:
+    if (part := store_agent.find_managed_agent(host)) and not part.running:
         return "its part of the store is stopped"
     if facts.led_store and host.advertised not in {node.rpartition(":")[0] for node in facts.led_store.nodes}:
         return "the engine is not registered in the store"

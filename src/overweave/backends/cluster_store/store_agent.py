@@ -1,20 +1,23 @@
-"""A host's part of the store, a server or an agent of it: does the host have one, and does it run? Pure."""
+"""Find a host's store agent, which is a server or a client of the store, and tell whether it runs. Pure."""
 
 from __future__ import annotations
 
 from overweave.core.frozen import frozen
 from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL, Fleet
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store.service import UNIT
 from overweave.remote.stores import consul, etcd
 
 
 @frozen
-class Part:
-    """``run_as``: a container or a service, as in `Store`. ``ours``: Overweave made it. ``made_from``: the
+class StoreAgent:
+    """The server or client agent of the store on one host.
+
+    ``run_as``: a container or a service, as in `Store`. ``ours``: Overweave made it. ``made_from``: the
     digest of its settings, "" for a service that is stopped. ``label``: its name for people. ``container``:
-    the container's name, "" for a service."""
+    the container's name, "" for a service.
+    """
 
     run_as: str
     running: bool
@@ -24,22 +27,25 @@ class Part:
     container: str = ""
 
 
-def find_part(host: HostFacts) -> Part | None:
-    """None if the host has none, or if its engine is down. If it has a service and a container, the one that
-    runs counts."""
-    parts = [part for part in (_find_service(host), _find_container(host)) if part is not None]
-    return next((part for part in parts if part.running and part.ours), next(iter(parts), None))
+def find_agent(host: HostFacts) -> StoreAgent | None:
+    """Return the host's store agent; None if it has none, or if the agent is a container and the engine is
+    down. If the host has a service and a container, the one that runs counts."""
+    agents = [agent for agent in (_find_service(host), _find_container(host)) if agent is not None]
+    return next((agent for agent in agents if agent.running and agent.ours), next(iter(agents), None))
 
 
-def _find_service(host: HostFacts) -> Part | None:
+def _find_service(host: HostFacts) -> StoreAgent | None:
     if not host.service.unit:
         return None
-    return Part(SERVICE, host.service.running, True, host.service.made_from, UNIT)
+    return StoreAgent(SERVICE, host.service.running, True, host.service.made_from, UNIT)
 
 
-def _find_container(host: HostFacts) -> Part | None:
-    """A container named etcd counts only if Overweave made it: to a fleet without etcd, the name means
-    nothing."""
+def _find_container(host: HostFacts) -> StoreAgent | None:
+    """Return the store agent that runs as a container, if there is one.
+
+    A container named etcd counts only if Overweave made it: to a fleet without etcd, the name means
+    nothing.
+    """
     if not isinstance(host.engine, Engine):
         return None
     container = host.engine.container(etcd.CONTAINER)
@@ -48,38 +54,39 @@ def _find_container(host: HostFacts) -> Part | None:
     if container is None:
         return None
     digest = container.labels.get(SPEC_LABEL)
-    return Part(
+    return StoreAgent(
         CONTAINER, container.running, digest is not None, digest or "", container.image, container.name
     )
 
 
-def can_tell(fleet: Fleet, host: HostFacts) -> bool:
-    """Whether we can see if a host has a part of the store, and can run one there."""
+def can_inspect_agent(fleet: Fleet, host: HostFacts) -> bool:
+    """Return whether we can see if a host has a store agent, and can run one there."""
 
-    return host.running or (not fleet.store.in_engine and bool(host.service.unit))
-
-
-def find_our_part(host: HostFacts) -> Part | None:
-    part = find_part(host)
-    return part if part is not None and part.ours else None
+    return host.running or (not fleet.store.runs_as_container and bool(host.service.unit))
 
 
-def our_part_runs(host: HostFacts) -> bool:
-    part = find_our_part(host)
-    return part is not None and part.running
+def find_managed_agent(host: HostFacts) -> StoreAgent | None:
+    """Return the host's store agent if Overweave created it."""
+    agent = find_agent(host)
+    return agent if agent is not None and agent.ours else None
+
+
+def is_managed_agent_running(host: HostFacts) -> bool:
+    agent = find_managed_agent(host)
+    return agent is not None and agent.running
 
 
 def has_data(host: HostFacts) -> bool:
     """Whether a host has data of a server or an agent, as far as its engine answers."""
-    return host.service.data or bool(store_volumes(host))
+    return host.service.data or bool(list_store_volumes(host))
 
 
-def our_container(host: HostFacts) -> str:
+def get_managed_container_name(host: HostFacts) -> str:
     """The name of the store's container that Overweave made, also beside a service; "" for none."""
-    part = _find_container(host)
-    return part.container if part is not None and part.ours else ""
+    agent = _find_container(host)
+    return agent.container if agent is not None and agent.ours else ""
 
 
-def store_volumes(host: HostFacts) -> tuple[str, ...]:
+def list_store_volumes(host: HostFacts) -> tuple[str, ...]:
     volumes = host.engine.volumes if isinstance(host.engine, Engine) else frozenset()
     return tuple(name for name in (consul.VOLUME, etcd.VOLUME) if name in volumes)

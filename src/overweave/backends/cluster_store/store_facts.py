@@ -6,27 +6,27 @@ import contextlib
 from dataclasses import replace
 
 from overweave.core.errors import StoreError
-from overweave.overlay.addresses import ENGINE_PORT
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 
-from .connection import consul_client, etcd_client, serving
+from .connection import get_store_host, make_consul_client, make_etcd_client
 from .gather import gather_for_store
-from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize, summarize_etcd
+from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize_consul, summarize_etcd
 
 
-def status(session: Session) -> StoreState:
-    """The state of the store, as far as it answers. Changes nothing."""
+def gather_store_state(session: Session) -> StoreState:
+    """Gather the state of the store, as far as it answers. Changes nothing."""
     facts = gather_for_store(session)
-    in_etcd = session.fleet.store.in_etcd
+    in_etcd = session.fleet.store.is_etcd
     if facts.store is None:
-        return summarize_etcd(EtcdAnswers("")) if in_etcd else summarize(ConsulAnswers(""))
+        return summarize_etcd(EtcdAnswers("")) if in_etcd else summarize_consul(ConsulAnswers(""))
     issuer = facts.issuer
     answers = (EtcdAnswers if in_etcd else ConsulAnswers)(
-        store_at=serving(session),
+        store_at=get_store_host(session),
         leader=facts.store.leader,
         certificates={host: file.expires for host, file in issuer.files.items()} if issuer else {},
         authority=issuer.authority.certificate.not_valid_after_utc if issuer and issuer.files else None,
@@ -38,67 +38,73 @@ def status(session: Session) -> StoreState:
         },
     )
     if isinstance(answers, EtcdAnswers):
-        return _etcd_state(session, facts, answers)
-    return _consul_state(session, facts, answers)
+        return _gather_etcd_state(session, facts, answers)
+    return _gather_consul_state(session, facts, answers)
 
 
-def _consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -> StoreState:
-    store = consul_client(session)
+def _gather_consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -> StoreState:
+    store = make_consul_client(session)
     try:
-        members = store_facts.members(store)
+        members = store_facts.fetch_members(store)
     except StoreError as e:
-        return summarize(
+        return summarize_consul(
             ConsulAnswers(answers.store_at, answers.leader, silent={answers.store_at: e.message})
         )
     alive = (member.address for member in members if member.alive)
-    hosts = dict.fromkeys(n for a in alive for n, host in facts.hosts.items() if host.interfaces.holding(a))
-    asked = session.each(hosts, lambda name: store_facts.agent(consul_client(session, name)))
-    agents = {agent.id: agent for agent in asked.values.values()}
-    silent = {name: e.message for name, e in asked.errors.items()}
+    hosts = dict.fromkeys(
+        n for a in alive for n, host in facts.hosts.items() if host.interfaces.find_by_address(a)
+    )
+    outcome = session.each(
+        hosts, lambda name: store_facts.fetch_agent_info(make_consul_client(session, name))
+    )
+    agents = {agent.id: agent for agent in outcome.values.values()}
+    silent = {name: e.message for name, e in outcome.errors.items()}
     answers = replace(answers, members=members, agents=agents, silent=silent)
     if not answers.leader:
-        return summarize(answers)
+        return summarize_consul(answers)
     # If the leader is lost between two questions, only these answers are missing.
     with contextlib.suppress(StoreError):
         answers = replace(
             answers,
-            peers=store_facts.peers(store),
-            leases=store_facts.leases(store),
-            records=store_records.parse_records(store.tree(store_records.ROOT)),
+            peers=store_facts.fetch_raft_peers(store),
+            leases=store_facts.fetch_sessions(store),
+            records=store_records.parse_records(store.tree(store_records.ROOT_PREFIX)),
         )
-        return summarize(answers)
-    return summarize(replace(answers, leader=store.leader()))
+        return summarize_consul(answers)
+    return summarize_consul(replace(answers, leader=store.leader()))
 
 
-def _etcd_state(session: Session, facts: FleetFacts, answers: EtcdAnswers) -> StoreState:
-    store = etcd_client(session)
+def _gather_etcd_state(session: Session, facts: FleetFacts, answers: EtcdAnswers) -> StoreState:
+    store = make_etcd_client(session)
     try:
-        servers = servers_of_etcd(session, facts)
+        servers = gather_etcd_servers(session, facts)
     except StoreError as e:
         return summarize_etcd(replace(answers, silent=e.message))
     answers = replace(answers, servers=servers)
     if not answers.leader:
         return summarize_etcd(answers)
     with contextlib.suppress(StoreError):
-        return summarize_etcd(replace(answers, keys=etcd_facts.keys(store, store_records.ROOT)))
+        return summarize_etcd(replace(answers, keys=etcd_facts.dump_keys(store, store_records.ROOT_PREFIX)))
     return summarize_etcd(replace(answers, leader=store.leader()))
 
 
-def servers_of_etcd(
+def gather_etcd_servers(
     session: Session, facts: FleetFacts
 ) -> tuple[tuple[etcd_facts.EtcdMember, etcd_facts.ServerState | str], ...]:
-    """All servers of a store in etcd, each with its state or the reason why it does not answer. Raises
-    `StoreError` if no server lists them."""
-    members = etcd_facts.members(etcd_client(session))
+    """Return all etcd servers, each with its state or the reason why it does not answer. Raises `StoreError`
+    if no server lists them."""
+    members = etcd_facts.fetch_members(make_etcd_client(session))
 
-    def ask(id_: str) -> etcd_facts.ServerState:
+    def query_member(id_: str) -> etcd_facts.ServerState:
         address = next(member.client for member in members if member.id == id_)
         if not address:
             raise StoreError("it has never started")
         server_host = facts.host_at(address)
-        return etcd_facts.gather_server(
-            etcd_client(session, server_host) if server_host else etcd_client(session, server=address)
+        return etcd_facts.gather_server_state(
+            make_etcd_client(session, server_host)
+            if server_host
+            else make_etcd_client(session, server=address)
         )
 
-    outcome = session.each([member.id for member in members], ask)
+    outcome = session.each([member.id for member in members], query_member)
     return tuple((m, outcome.values.get(m.id) or outcome.errors[m.id].message) for m in members)

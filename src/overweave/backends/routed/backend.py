@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from overweave.agent.routed_config import FLANNEL
+from overweave.agent.model.routed_config import FLANNEL
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.base_backend import BaseBackend
-from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.routed import KEY
+from overweave.remote.facts.installed.routed import KEY
 from overweave.remote.steps import Plan, RemoveNetwork
 from overweave.remote.steps.policy import SetPolicy
 
@@ -37,8 +37,8 @@ class RoutedBackend(BaseBackend):
     convergence_seconds = 10.0
     instead_of_store = "`fab status` shows its slices; each host has the list of all"
 
-    assign_roles = staticmethod(deploy.with_settings)
-    gather_details = staticmethod(preflight.measure)
+    assign_roles = staticmethod(deploy.resolve_routed_settings)
+    gather_details = staticmethod(preflight.gather_probe_findings)
 
     @cached_property
     def checks(self) -> Checks:
@@ -59,13 +59,14 @@ class RoutedBackend(BaseBackend):
         return RoutedRemoval()
 
     def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
-        fleet, found = session.fleet, [host.routed for host in hosts.values()]
+        """Build the fleet's facts, adding those of BGP if the inventory or a host uses it."""
+        fleet, agents = session.fleet, [host.routed for host in hosts.values()]
         if (fleet.bgp and fleet.bgp.routers) or any(
-            one.has_bgp_files or (one.config and one.config.bgp) for one in found
+            agent.has_bgp_files or (agent.config and agent.config.bgp) for agent in agents
         ):
-            from .bgp import with_facts
+            from .bgp import gather_bgp_facts
 
-            hosts = with_facts(session, hosts)
+            hosts = gather_bgp_facts(session, hosts)
         return FleetFacts(fleet, hosts)
 
     def is_member(self, host: HostFacts) -> bool:
@@ -76,33 +77,37 @@ class RoutedBackend(BaseBackend):
 
     def vxlan_port(self, facts: FleetFacts) -> int:
         if facts.fleet.routed.mode == FLANNEL:
-            return flannel.vxlan_port(facts.fleet, facts.hosts, shared=True)
-        return facts.fleet.routed.port or deploy.PORT
+            return flannel.find_vxlan_port(facts.fleet, facts.hosts, shared=True)
+        return facts.fleet.routed.port or deploy.DEFAULT_VXLAN_PORT
 
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
-        return network.differences(facts, existing)
+        return network.list_differences(facts, existing)
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
-        return deploy.deployment(facts)
+        return deploy.plan_deployment(facts)
 
     def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
+        """Return the agents' shared key by its file's path. Raises `Refused` if an agent is not up to
+        date."""
         key = facts.fleet.routed.key
         assert key
         for name in facts.fleet.names:
             agent = facts.hosts[name].routed
-            if not agent.config or agent.key != key or deploy.run_agent(name, agent, agent.config):
+            if not agent.config or agent.key != key or deploy.plan_agent_update(name, agent, agent.config):
                 hint = "run `fab deploy-overlay` first"
                 raise Refused("its agent is not as this version deploys it", host=name, hint=hint)
         return {KEY: key}
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+        """Add reconnections if the plan replaces the network, and the connections that a new policy would
+        cut."""
         if any(isinstance(step, RemoveNetwork) for step in plan.steps):
             plan = add_reconnections(session, facts, plan)
         if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):
             return plan
-        from .cuts import with_cuts
+        from .cuts import add_cut_connections
 
-        return with_cuts(session, facts, plan)
+        return add_cut_connections(session, facts, plan)
 
 
 BACKEND = RoutedBackend()

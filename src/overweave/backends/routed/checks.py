@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from overweave.agent.routed_config import PEER_PORT
+from overweave.agent.model.routed_config import PEER_PORT
 from overweave.core.findings import Finding, Severity
 from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
-from overweave.overlay.preflight.needed_ports import PYTHON, Need
+from overweave.overlay.preflight.needed_ports import PYTHON_PROCESS_NAMES, RequiredPort
 from overweave.remote.facts.between.report import Port
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted
@@ -26,18 +26,18 @@ if TYPE_CHECKING:
     from overweave.remote.facts.live import Live
 
 
-def _bgp_findings(facts: FleetFacts) -> Iterator[Finding]:
+def _check_bgp_if_used(facts: FleetFacts) -> Iterator[Finding]:
     if uses_bgp(facts):
-        from .bgp_checks import findings
+        from .bgp_checks import check_bgp_preconditions
 
-        yield from findings(facts)
+        yield from check_bgp_preconditions(facts)
 
 
-def _bgp_faults(live: Live, places: Places) -> Iterator[Fault]:
+def _find_bgp_faults_if_used(live: Live, places: Places) -> Iterator[Fault]:
     if uses_bgp(live.facts):
-        from .bgp_checks import faults
+        from .bgp_checks import find_bgp_faults
 
-        yield from faults(live.facts)
+        yield from find_bgp_faults(live.facts)
 
 
 class RoutedChecks(Checks):
@@ -45,36 +45,61 @@ class RoutedChecks(Checks):
     not_joined = "has no slice of the routed network"
 
     def preflight(self) -> Added[Check]:
+        """Return the checks that a routed network adds to preflight."""
         return {
-            FIRST: (preflight.hosts, preflight.members, policy.findings, policy.foreign_marks, _bgp_findings)
+            FIRST: (
+                preflight.check_hosts,
+                preflight.check_members,
+                policy.check_policy_preconditions,
+                policy.check_packet_mark_conflicts,
+                _check_bgp_if_used,
+            )
         }
 
     def doctor(self) -> Added[DoctorCheck]:
+        """Return the checks that a routed network adds to doctor."""
         from . import doctor
 
-        return {FIRST: (doctor.hosts, doctor.peers, doctor.policies, doctor.check_slices, _bgp_faults)}
+        return {
+            FIRST: (
+                doctor.check_hosts,
+                doctor.check_peer_connections,
+                doctor.check_policies,
+                doctor.check_slices,
+                _find_bgp_faults_if_used,
+            )
+        }
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        return (flannel.faults, policy.foreign_marks, policy.check_wanted_selectors)
+        """Return the preflight-style checks that doctor runs as well."""
+        return (
+            flannel.check_deployed_network,
+            policy.check_packet_mark_conflicts,
+            policy.check_wanted_selectors,
+        )
 
-    def ports(self, facts: FleetFacts) -> Sequence[Need]:
+    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
+        """Return the port that the agents need between the hosts."""
         matters = "containers would not resolve the names of those on other hosts"
-        return (Need(Port("tcp", PEER_PORT), PYTHON, matters, everywhere=True),)
+        return (RequiredPort(Port("tcp", PEER_PORT), PYTHON_PROCESS_NAMES, matters, everywhere=True),)
 
     def vnis(self, facts: FleetFacts) -> Vnis:
+        """Return the advice for a VXLAN conflict, which is to choose another port."""
         return Vnis(other_port="give the network another port: `routed: {port: 8473}` in the inventory")
 
     def knows_all_members(self, facts: FleetFacts) -> bool:
         # An overlay beside the routed network shares the firewall's rules, and may have other hosts.
         has_overlay = any(host.member.there or host.uses_store for host in facts.hosts.values())
-        return not has_overlay and slices.newest(facts.fleet, facts.hosts) is not None
+        return not has_overlay and slices.find_newest_config(facts.fleet, facts.hosts) is not None
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        return [member.name for member in slices.unnamed(facts)]
+        """Return the names of the network's members that this run does not include."""
+        return [member.name for member in slices.list_unnamed_members(facts)]
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
+        """Plan the restarts of agents and BIRD that the faults call for, and that were not tried yet."""
         from overweave.remote.steps.bgp import RunBgp
 
         remedies = (step for fault in faults for step in fault.remedies)

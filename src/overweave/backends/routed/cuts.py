@@ -5,50 +5,67 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from overweave.agent.policy import Policy
-from overweave.core.grouping import grouped
+from overweave.agent.model.policy import Policy
+from overweave.core.grouping import group_by_key
 from overweave.networks.flows.gather import gather_flows
-from overweave.networks.flows.model import Flow, by_names
-from overweave.overlay import occupied
+from overweave.networks.flows.model import Flow, sum_flows_by_name
+from overweave.overlay.planning import network_in_use
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Step
-from overweave.remote.steps.policy import Cut, SetPolicy
+from overweave.remote.steps.policy import BlockedConnections, SetPolicy
 
 from . import slices
-from .policy import wanted_rules
+from .policy import resolve_wanted_rules
 
 
-def with_cuts(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-    """Asks the hosts only if the rules change for some container."""
-    network, rules = facts.fleet.network.name, wanted_rules(facts.fleet, facts.hosts)
-    config = slices.newest(facts.fleet, facts.hosts)
-    used = [name for name, engine in facts.engines.items() if occupied.users_on(engine, network)]
-    had = {name: its for name in used if (its := facts.hosts[name].routed.policy) != rules}
-    if not had or not config:
+def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
+    """Add to each `SetPolicy` step the connections that it would cut. The hosts are queried only if the rules
+    change for some container."""
+    network, rules = facts.fleet.network.name, resolve_wanted_rules(facts.fleet, facts.hosts)
+    config = slices.find_newest_config(facts.fleet, facts.hosts)
+    hosts_in_use = [
+        name
+        for name, engine in facts.engines.items()
+        if network_in_use.list_network_user_containers(engine, network)
+    ]
+    old_rules = {name: its for name in hosts_in_use if (its := facts.hosts[name].routed.policy) != rules}
+    if not old_rules or not config:
         return plan
     session.progress("", "looking for connections that the policy would cut")
-    seen = gather_flows(session, facts, rules)
-    policies = {its: Policy(its, config) for its in {*had.values()}}
-    before = {name: policies[its] for name, its in had.items()}
-    cuts = grouped(_cuts(seen.flows, before, Policy(rules, config)))
+    gathered = gather_flows(session, facts, rules)
+    policies = {host_rules: Policy(host_rules, config) for host_rules in {*old_rules.values()}}
+    before = {name: policies[host_rules] for name, host_rules in old_rules.items()}
+    cuts = group_by_key(_find_cut_connections(gathered.flows, before, Policy(rules, config)))
 
-    def filled(step: Step) -> Step:
-        if not isinstance(step, SetPolicy) or step.host not in had:
+    def annotate_step(step: Step) -> Step:
+        if not isinstance(step, SetPolicy) or step.host not in old_rules:
             return step
-        return replace(step, cuts=tuple(cuts.get(step.host, ())), unread=seen.unread.get(step.host, ""))
+        return replace(step, cuts=tuple(cuts.get(step.host, ())), unread=gathered.unread.get(step.host, ""))
 
-    return Plan(tuple(replace(stage, steps=tuple(map(filled, stage.steps))) for stage in plan.stages))
+    return Plan(tuple(replace(stage, steps=tuple(map(annotate_step, stage.steps))) for stage in plan.stages))
 
 
-def _cuts(flows: tuple[Flow, ...], before: Mapping[str, Policy], after: Policy) -> Iterator[tuple[str, Cut]]:
-    """Each with its host. ``before`` has only the hosts whose rules change. An idle connection that an
-    earlier policy has cut still looks open."""
+def _find_cut_connections(
+    flows: tuple[Flow, ...], before: Mapping[str, Policy], after: Policy
+) -> Iterator[tuple[str, BlockedConnections]]:
+    """Yield each connection that the old policy allows and the new one denies, with its host.
 
-    def passes(flow: Flow) -> bool:
-        return all(host in before and not flow.judged(before[host]).denial for host in flow.hosts)
+    ``before`` has only the hosts whose rules change. An idle connection that an earlier policy has cut still
+    looks open.
+    """
 
-    for flow in by_names(flow.judged(after) for flow in flows if flow.is_named and passes(flow)):
+    def was_allowed(flow: Flow) -> bool:
+        return all(
+            host in before and not flow.with_policy_verdict(before[host]).denial for host in flow.hosts
+        )
+
+    for flow in sum_flows_by_name(
+        flow.with_policy_verdict(after) for flow in flows if flow.is_named and was_allowed(flow)
+    ):
         if denial := flow.denial:
             ends = str(flow.client), str(flow.server)
-            yield flow.hosts[0], Cut(*ends, flow.ports, flow.connections, flow.open, denial.numbers)
+            yield (
+                flow.hosts[0],
+                BlockedConnections(*ends, flow.ports, flow.connections, flow.open, denial.numbers),
+            )

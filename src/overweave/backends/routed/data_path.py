@@ -8,31 +8,28 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from overweave.agent.policy import HOSTS, Policy
-from overweave.agent.routed_config import DEVICE, FLANNEL, PEER_PORT, VXLAN
-from overweave.core.model import (
-    MTU_OPTION,
-    OVERHEAD_LABEL,
-    ROUTED,
-    Fleet,
-)
+from overweave.agent.model.policy import HOSTS, Policy
+from overweave.agent.model.routed_config import DEVICE, FLANNEL, PEER_PORT, VXLAN
+from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED, Fleet
 from overweave.overlay.interface.data_path import DataPath, Transport
-from overweave.overlay.interface.ports import Need
+from overweave.overlay.interface.ports import RequiredPort
+from overweave.remote.facts.base.parsing import parse_uint
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.interfaces import Route
-from overweave.remote.facts.parsing import number
+from overweave.remote.facts.net.interfaces import Route
 from overweave.remote.steps import Plan
 
 
-def named_hosts(facts: FleetFacts) -> set[str]:
-    """Those that a rule tells from the others."""
+def find_hosts_named_in_policy(facts: FleetFacts) -> set[str]:
+    """Return the hosts that a policy rule singles out by name."""
     agents = {name: facts.hosts[name].routed for name in facts.fleet.names}
     rules = next((agent.policy for agent in agents.values() if agent.policy), ())
     named = {name for rule in rules for allow in rule.allow if allow.kind == HOSTS for name in allow.values}
-    return {name for name, agent in agents.items() if agent.config and agent.config.own.name in named}
+    return {
+        name for name, agent in agents.items() if agent.config and agent.config.local_member.name in named
+    }
 
 
 class RoutedDataPath(DataPath):
@@ -43,9 +40,9 @@ class RoutedDataPath(DataPath):
     probe_port = PEER_PORT
     no_overlay_hint = "the routed backend has only its own network: remove this one from `networks:`"
 
-    list_hosts_in_policy = staticmethod(named_hosts)
+    list_hosts_in_policy = staticmethod(find_hosts_named_in_policy)
 
-    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[Need]) -> str:
+    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[RequiredPort]) -> str:
         return next((need.matters for need in needs if need.port in blocked), "")
 
     def owns_network(self, network: NetworkFact) -> bool:
@@ -62,7 +59,7 @@ class RoutedDataPath(DataPath):
         return int(network.options.get(MTU_OPTION, 1500))
 
     def compute_underlay_mtu(self, network: NetworkFact) -> int:
-        return self.compute_container_mtu(network) + (number(network.labels.get(OVERHEAD_LABEL, "")) or 0)
+        return self.compute_container_mtu(network) + (parse_uint(network.labels.get(OVERHEAD_LABEL, "")) or 0)
 
     def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
         from overweave.overlay.proof import signs
@@ -79,7 +76,7 @@ class RoutedDataPath(DataPath):
         )
 
     def carries_network(self, host: HostFacts, network: str) -> bool:
-        return host.routed.is_of(network)
+        return host.routed.belongs_to_network(network)
 
     def is_installed(self, host: HostFacts) -> bool:
         return host.routed.there
@@ -93,7 +90,7 @@ class RoutedDataPath(DataPath):
         return host.routed.has_vxlan
 
     def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
-        if host.routed.is_of(network) or ((bridge := host.network(network)) and bridge.routed):
+        if host.routed.belongs_to_network(network) or ((bridge := host.network(network)) and bridge.routed):
             return [route for route in routes if not route.routed]
         return routes
 
@@ -104,7 +101,7 @@ class RoutedDataPath(DataPath):
         return bool(host.routed.policy)
 
     def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
-        agents = (host.routed for host in hosts if host.routed.is_of(network))
+        agents = (host.routed for host in hosts if host.routed.belongs_to_network(network))
         best = max(agents, key=lambda agent: (bool(agent.config), bool(agent.policy)), default=None)
         return Policy(best.policy, best.config) if best and best.config else None
 

@@ -6,142 +6,163 @@ from collections.abc import Iterator
 from dataclasses import replace
 from hashlib import sha256
 
-from overweave.agent.policy import CLOSED
-from overweave.agent.routed_config import FLANNEL, PEER_PORT, TUNNEL
+from overweave.agent.model.policy import DENY_ALL_RULES
+from overweave.agent.model.routed_config import FLANNEL, PEER_PORT, TUNNEL
 from overweave.core.findings import Finding, Outage, error, warning
 from overweave.overlay.address_use import count_address_use
-from overweave.overlay.doctor.endpoints import filling
-from overweave.overlay.doctor.engines import DEPLOY
+from overweave.overlay.doctor.endpoints import report_pool_usage
+from overweave.overlay.doctor.engines import DEPLOY_HINT
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
-from overweave.overlay.layers import OVERLAY
-from overweave.overlay.proof.place import running_anchors
-from overweave.remote.agent import NO_PYTHON, bundle
+from overweave.overlay.layers import OVERLAY_OUTAGE
+from overweave.overlay.proof.proof_target import find_running_anchors
+from overweave.remote.agent import NO_PYTHON, bundle_program
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.installed.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START
-from overweave.remote.steps import some
-from overweave.remote.steps.policy import gate_unit
+from overweave.remote.steps import abbreviate_names
+from overweave.remote.steps.policy import render_gate_unit
 
 from . import policy, slices
 from .clones import has_named_twin
-from .deploy import run_agent
+from .deploy import plan_agent_update
 
 RECONNECT_SECONDS = 7.0
 """An agent calls a silent peer every five seconds."""
 
 
-def hosts(live: Live, places: Places) -> Iterator[Fault]:
+def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
+    """Yield the faults of each host's agent, settings, Docker network and anchor."""
     facts, network = live.facts, live.fleet.network.name
-    configs, latest = slices.configs(facts.fleet, facts.hosts), slices.newest(facts.fleet, facts.hosts)
-    anchors = running_anchors(facts)
+    configs, latest = (
+        slices.collect_configs(facts.fleet, facts.hosts),
+        slices.find_newest_config(facts.fleet, facts.hosts),
+    )
+    anchors = find_running_anchors(facts)
     for name in facts.fleet.names:
         host, config = facts.hosts[name], configs.get(name)
         agent = host.routed
-        if agent.is_of(network) and (cause := _find_damage(facts, host) or _find_lost_address(facts, host)):
+        if agent.belongs_to_network(network) and (
+            cause := _find_damage(facts, host) or _find_lost_address(facts, host)
+        ):
             yield Fault(cause)
             continue
         if not (config and latest):
             continue
-        if agent.digests.get(PROGRAM) != sha256(bundle("routed").encode()).hexdigest():
-            seen = f"{PROGRAM} is not the program of this version"
-            yield Fault(warning("routed.program", seen, fix=DEPLOY, host=name))
-        restart = tuple(run_agent(name, agent, config))
-        repair = f"`fab repair` restarts the agent; `journalctl -u {NAME}` shows what it says"
+        if agent.digests.get(PROGRAM) != sha256(bundle_program("routed").encode()).hexdigest():
+            problem = f"{PROGRAM} is not the program of this version"
+            yield Fault(warning("routed.program", problem, fix=DEPLOY_HINT, host=name))
+        restart = tuple(plan_agent_update(name, agent, config))
+        repair_hint = f"`fab repair` restarts the agent; `journalctl -u {NAME}` shows what it says"
         if not agent.runs:
             matters = "its containers don't resolve those of other hosts"
             yield Fault(
-                error("routed.agent", "its agent does not run", matters=matters, fix=repair, host=name),
+                error("routed.agent", "its agent does not run", matters=matters, fix=repair_hint, host=name),
                 restart,
             )
         elif not agent.enabled:
             yield Fault(
-                warning("routed.agent", "its agent does not start at boot", fix=repair, host=name), restart
+                warning("routed.agent", "its agent does not start at boot", fix=repair_hint, host=name),
+                restart,
             )
-        for gap in agent.gaps:
-            yield Fault(error("routed.path", gap, fix=repair, host=name), restart)
+        for drift in agent.gaps:
+            yield Fault(error("routed.path", drift, fix=repair_hint, host=name), restart)
         for message in agent.errors:
             # A restart would not help: the agent keeps trying, and a new one might not get as far.
             fix = f"remove the cause, and the agent recovers by itself; see `journalctl -u {NAME}`"
             yield Fault(error("routed.error", f"its agent reports: {message}", fix=fix, host=name))
         if config.members != latest.members:
-            seen = (
+            problem = (
                 "it is outdated: its list of hosts is not that of the others, as it was away during a change"
             )
-            yield Fault(error("routed.settings", seen, fix=DEPLOY, host=name))
+            yield Fault(error("routed.settings", problem, fix=DEPLOY_HINT, host=name))
         if host.running and not host.network(network):
             yield Fault(
-                error("routed.network", f"its engine has no network {network}", fix=DEPLOY, host=name)
+                error("routed.network", f"its engine has no network {network}", fix=DEPLOY_HINT, host=name)
             )
         elif host.running and name not in anchors:
             matters = "`docker network prune` would remove the network"
             yield Fault(
-                warning("routed.network", "its anchor does not run", matters=matters, fix=DEPLOY, host=name)
+                warning(
+                    "routed.network", "its anchor does not run", matters=matters, fix=DEPLOY_HINT, host=name
+                )
             )
 
 
 def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
-    """Find what the agent lacks for its next start. One that still runs does not show that."""
+    """Find what the agent lacks for its next start. An agent that still runs shows no sign of the damage."""
     agent, check = host.routed, "routed.files"
     stops_engine = bool(agent.policy)
     if not agent.config:
-        check, seen = "routed.settings", f"its settings are damaged: {CONFIG}"
+        check, message = "routed.settings", f"its settings are damaged: {CONFIG}"
     elif host.python.missing:
-        seen = NO_PYTHON
+        message = NO_PYTHON
     elif not host.tunnel.tools.nft:
-        seen = "the host has no `nft`"
+        message = "the host has no `nft`"
     elif not agent.is_startable:
-        seen = f"{PROGRAM} or {START} is damaged"
-        seen += f": {agent.gaps[-1]}" if agent.gaps else ""
+        message = f"{PROGRAM} or {START} is damaged"
+        message += f": {agent.gaps[-1]}" if agent.gaps else ""
     elif agent.key != facts.fleet.routed.key:
-        seen, stops_engine = f"{KEY} is not the fleet's key, or others than root can read it", False
+        message, stops_engine = f"{KEY} is not the fleet's key, or others than root can read it", False
     else:
         return None
     matters = (
         "Docker can't start, because the policy would not hold" if stops_engine else "its agent needs it"
     )
-    finding = error(check, seen, matters=matters, fix=DEPLOY, host=host.name)
-    return replace(finding, breaks=OVERLAY | Outage.START if stops_engine else OVERLAY)
+    finding = error(check, message, matters=matters, fix=DEPLOY_HINT, host=host.name)
+    return replace(finding, breaks=OVERLAY_OUTAGE | Outage.START if stops_engine else OVERLAY_OUTAGE)
 
 
 def _find_lost_address(facts: FleetFacts, host: HostFacts) -> Finding | None:
     config = host.routed.config
-    if not config or config.mode == TUNNEL or host.interfaces.holding(config.own.address):
+    if not config or config.mode == TUNNEL or host.interfaces.find_by_address(config.local_member.address):
         return None
     if has_named_twin(facts, host.name):
-        return slices.report_taken_slice(host.name, config, config.own.name)
-    seen = f"its address has changed: the network knows it at {config.own.address}, which it no longer has"
-    return error("addresses.changed", seen, matters="the other hosts send there", fix=DEPLOY, host=host.name)
+        return slices.report_taken_slice(host.name, config, config.local_member.name)
+    message = (
+        f"its address has changed: the network knows it at {config.local_member.address}, "
+        "which it no longer has"
+    )
+    return error(
+        "addresses.changed", message, matters="the other hosts send there", fix=DEPLOY_HINT, host=host.name
+    )
 
 
-def policies(live: Live, places: Places) -> Iterator[Fault]:
+def check_policies(live: Live, places: Places) -> Iterator[Fault]:
+    """Yield a fault for each host whose policy or boot-time policy gate is not as wanted."""
     facts = live.facts
-    rules = policy.wanted_rules(facts.fleet, facts.hosts)
-    whose = "the others'" if facts.fleet.policy is None else "the inventory's"
-    configs = slices.configs(facts.fleet, facts.hosts)
-    for name in (name for name in policy.changes(facts) if name in configs):
+    rules = policy.resolve_wanted_rules(facts.fleet, facts.hosts)
+    reference = "the others'" if facts.fleet.policy is None else "the inventory's"
+    configs = slices.collect_configs(facts.fleet, facts.hosts)
+    for name in (name for name in policy.plan_policy_changes(facts) if name in configs):
         agent = facts.hosts[name].routed
         if agent.policy != rules:
-            seen = f"its policy is not {whose}"
-            if agent.policy == CLOSED:
-                seen += f": {POLICY} is missing or damaged, or allows nothing"
-            elif agent.revision < policy.newest_revision(facts.fleet, facts.hosts):
-                seen += ": the host is outdated, or somebody has edited its file"
-            finding = error("policy.differs", seen, fix=DEPLOY, host=name)
-        elif agent.gate_enabled and agent.digests.get(GATE_FILE) == sha256(gate_unit().encode()).hexdigest():
+            message = f"its policy is not {reference}"
+            if agent.policy == DENY_ALL_RULES:
+                message += f": {POLICY} is missing or damaged, or allows nothing"
+            elif agent.revision < policy.get_newest_revision(facts.fleet, facts.hosts):
+                message += ": the host is outdated, or somebody has edited its file"
+            finding = error("policy.differs", message, fix=DEPLOY_HINT, host=name)
+        elif (
+            agent.gate_enabled
+            and agent.digests.get(GATE_FILE) == sha256(render_gate_unit().encode()).hexdigest()
+        ):
             continue
         else:
-            seen = f"{GATE} is missing, changed or disabled"
+            message = f"{GATE} is missing, changed or disabled"
             matters = "if the agent fails during a boot, containers would start without the policy"
-            finding = warning("policy.gate", seen, matters=matters, fix=DEPLOY, host=name)
+            finding = warning("policy.gate", message, matters=matters, fix=DEPLOY_HINT, host=name)
         yield Fault(finding)
 
 
-def peers(live: Live, places: Places) -> Iterator[Fault]:
-    """A peer whose agent does not run has a finding of its own."""
+def check_peer_connections(live: Live, places: Places) -> Iterator[Fault]:
+    """Yield a fault for each agent that does not hear some of its peers.
+
+    A peer whose agent does not run has a finding of its own.
+    """
     facts = live.facts
-    configs = slices.configs(facts.fleet, facts.hosts)
+    configs = slices.collect_configs(facts.fleet, facts.hosts)
     names = {config.number: name for name, config in configs.items()}
     for name, config in configs.items():
         agent = facts.hosts[name].routed
@@ -149,27 +170,28 @@ def peers(live: Live, places: Places) -> Iterator[Fault]:
         if silent := [
             p for p in unheard if p.number not in names or facts.hosts[names[p.number]].routed.runs
         ]:
-            others = [names.get(peer.number, peer.name) for peer in silent]
+            silent_names = [names.get(peer.number, peer.name) for peer in silent]
             finding = error(
                 "routed.peers",
-                f"its agent does not hear those of {some(others)}",
+                f"its agent does not hear those of {abbreviate_names(silent_names)}",
                 matters=f"their containers' names don't resolve here ({agent.unheard[silent[0].number]})",
                 fix=f"let TCP {PEER_PORT} pass; if one is gone: `fab remove-host NAME --dead`",
                 host=name,
             )
             yield Fault(
-                replace(finding.about(others), follows=Outage.HOST | Outage.CONTROL), moment=RECONNECT_SECONDS
+                replace(finding.about(silent_names), follows=Outage.HOST | Outage.CONTROL),
+                moment=RECONNECT_SECONDS,
             )
 
 
 def check_slices(live: Live, places: Places) -> Iterator[Fault]:
     """Report slices that are full, or nearly so."""
-    configs = slices.configs(live.fleet, live.facts.hosts)
+    configs = slices.collect_configs(live.fleet, live.facts.hosts)
     for pool in count_address_use(live.facts):
         if config := configs.get(pool.host):
             setting = f"set `routed: {{slice: {config.length - 1}}}` in the inventory"
             if config.mode == FLANNEL:
                 setting = "lower flannel's SubnetLen"
-            enlarge = f"{setting} and run `fab deploy-overlay --replace-network`"
-            where = f"its slice {config.slices(config.number)[0]}"
-            yield from filling(where, pool.used, pool.size, enlarge, pool.host)
+            enlarge_hint = f"{setting} and run `fab deploy-overlay --replace-network`"
+            pool_label = f"its slice {config.slices(config.number)[0]}"
+            yield from report_pool_usage(pool_label, pool.used, pool.size, enlarge_hint, pool.host)

@@ -5,90 +5,120 @@ from __future__ import annotations
 from ipaddress import IPv4Network
 from typing import Any
 
-from overweave.agent.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, Config
-from overweave.core.engine_versions import version
-from overweave.core.ip import ipv4_networks
+from overweave.agent.model.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, RoutedConfig
+from overweave.core.engine_versions import parse_docker_version
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
-from overweave.core.printable import visible
-from overweave.overlay.network import container_mtu, kept_overlay, mtu_option, new_mtu, underlay_mtu
-from overweave.remote.facts.engine import Engine, NetworkFact
+from overweave.core.printable import quote_if_invisible
+from overweave.overlay.planning.network import (
+    choose_new_underlay_mtu,
+    compute_container_mtu,
+    compute_mtu_option,
+    compute_needed_underlay_mtu,
+    find_matching_overlay,
+)
+from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
-OPTION = "com.docker.network.bridge."
-OPEN = dict.fromkeys((f"{OPTION}gateway_mode_ipv4", f"{OPTION}gateway_mode_ipv6"), "nat-unprotected")
-"""Without these, Docker 28 drops what other hosts send to a container. Docker 27 refuses them, and earlier
-ones ignore them."""
-ICC = f"{OPTION}enable_icc"
+BRIDGE_OPTION_PREFIX = "com.docker.network.bridge."
+UNPROTECTED_OPTIONS = dict.fromkeys(
+    (f"{BRIDGE_OPTION_PREFIX}gateway_mode_ipv4", f"{BRIDGE_OPTION_PREFIX}gateway_mode_ipv6"),
+    "nat-unprotected",
+)
+"""The options that open the bridge to other hosts.
+
+Without these, Docker 28 drops what other hosts send to a container. Docker 27 refuses them, and earlier
+ones ignore them.
+"""
+ICC_OPTION = f"{BRIDGE_OPTION_PREFIX}enable_icc"
 """Lets the containers of one host reach each other. We set it, because `default-network-opts` may not."""
 OPTIONS_LABEL = "io.overweave.options"
 """Lists the keys of the inventory's options. Other options of a network may come from the engine."""
 
 
-def mode_of(fleet: Fleet) -> str:
-    """A network that was encrypted while it ran keeps VXLAN, inside the tunnel."""
+def get_effective_mode(fleet: Fleet) -> str:
+    """Return the mode that carries packets between the hosts.
+
+    A network that was encrypted while it ran keeps VXLAN, inside the tunnel.
+    """
     return TUNNEL if fleet.tunnel and not fleet.tunnel.keeping else fleet.routed.mode or VXLAN
 
 
-def _overhead(fleet: Fleet) -> int:
-    return VXLAN_OVERHEAD if mode_of(fleet) == VXLAN else 0
+def _get_vxlan_overhead(fleet: Fleet) -> int:
+    return VXLAN_OVERHEAD if get_effective_mode(fleet) == VXLAN else 0
 
 
-def sizes(facts: FleetFacts) -> tuple[int, int]:
-    """The MTU of containers, and the room that it leaves for VXLAN. A new host gets those of the others."""
-    if kept := kept_overlay(facts):
-        return container_mtu(kept), underlay_mtu(kept) - container_mtu(kept)
-    return mtu_option(facts, new_mtu(facts)) - _overhead(facts.fleet), _overhead(facts.fleet)
+def compute_mtu_and_overhead(facts: FleetFacts) -> tuple[int, int]:
+    """Return the MTU of containers, and the bytes that it leaves for VXLAN. A new host gets the values of the
+    others."""
+    if kept := find_matching_overlay(facts):
+        return compute_container_mtu(kept), compute_needed_underlay_mtu(kept) - compute_container_mtu(kept)
+    return compute_mtu_option(facts, choose_new_underlay_mtu(facts)) - _get_vxlan_overhead(
+        facts.fleet
+    ), _get_vxlan_overhead(facts.fleet)
 
 
-def _options(fleet: Fleet) -> dict[str, str]:
+def _build_driver_options(fleet: Fleet) -> dict[str, str]:
     # The engine's masquerade would hide the sender from other slices.
-    fixed = {f"{OPTION}name": BRIDGE, f"{OPTION}enable_ip_masquerade": "false"}
-    return {ICC: "true", **fleet.network.options, **fixed}
+    fixed = {f"{BRIDGE_OPTION_PREFIX}name": BRIDGE, f"{BRIDGE_OPTION_PREFIX}enable_ip_masquerade": "false"}
+    return {ICC_OPTION: "true", **fleet.network.options, **fixed}
 
 
-def spec(fleet: Fleet, config: Config, engine: Engine, overhead: int) -> dict[str, Any]:
-    """The body of ``POST /networks/create``."""
+def build_network_spec(fleet: Fleet, config: RoutedConfig, engine: Engine, overhead: int) -> dict[str, Any]:
+    """Build the body of ``POST /networks/create``."""
     pools = zip(config.slices(config.number), config.gateways(config.number), strict=True)
-    opening = {} if version(engine.version)[:1] == (27,) else OPEN
-    given = {OPTIONS_LABEL: " ".join(sorted(fleet.network.options))} if fleet.network.options else {}
+    gateway_options = {} if parse_docker_version(engine.version)[:1] == (27,) else UNPROTECTED_OPTIONS
+    options_label = {OPTIONS_LABEL: " ".join(sorted(fleet.network.options))} if fleet.network.options else {}
     return {
         "Name": config.network,
         "Driver": "bridge",
         "CheckDuplicate": True,
         "EnableIPv6": bool(config.subnet6),
-        "IPAM": {"Driver": "default", "Config": [{"Subnet": str(own), "Gateway": at} for own, at in pools]},
-        "Options": _options(fleet) | opening | {MTU_OPTION: str(config.mtu)},
-        "Labels": {ROUTED_LABEL: config.subnet, OVERHEAD_LABEL: str(overhead), **given},
+        "IPAM": {
+            "Driver": "default",
+            "Config": [{"Subnet": str(subnet), "Gateway": gateway} for subnet, gateway in pools],
+        },
+        "Options": _build_driver_options(fleet) | gateway_options | {MTU_OPTION: str(config.mtu)},
+        "Labels": {ROUTED_LABEL: config.subnet, OVERHEAD_LABEL: str(overhead), **options_label},
     }
 
 
-def differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
+def list_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
+    """Describe each way in which an existing Docker network differs from the wanted one."""
     fleet = facts.fleet
     if not network.routed:
         return [f"driver {network.driver} and scope {network.scope}, wanted a routed network"]
-    found = []
+    mismatches = []
     if network.routed != str(fleet.network.subnet):
-        found.append(f"subnet {visible(network.routed)}, wanted {fleet.network.subnet}")
-    own: list[IPv4Network] = list(ipv4_networks(network.subnets))
-    if own and fleet.routed.slice not in (None, own[0].prefixlen):
-        found.append(f"slices of /{own[0].prefixlen}, wanted /{fleet.routed.slice}")
-    elif own and mode_of(fleet) == FLANNEL:
+        mismatches.append(f"subnet {quote_if_invisible(network.routed)}, wanted {fleet.network.subnet}")
+    ipv4_subnets: list[IPv4Network] = list(parse_ipv4_subnets(network.subnets))
+    if ipv4_subnets and fleet.routed.slice not in (None, ipv4_subnets[0].prefixlen):
+        mismatches.append(f"slices of /{ipv4_subnets[0].prefixlen}, wanted /{fleet.routed.slice}")
+    elif ipv4_subnets and get_effective_mode(fleet) == FLANNEL:
         leases = (host.flannel.lease for host in facts.hosts.values() if network in host.networks)
-        found += (
-            f"slice {own[0]}, and flannel gives {it.subnet}" for it in leases if it and it.subnet != own[0]
+        mismatches += (
+            f"slice {ipv4_subnets[0]}, and flannel gives {lease.subnet}"
+            for lease in leases
+            if lease and lease.subnet != ipv4_subnets[0]
         )
-    if (has_ipv6 := len(network.subnets) > len(own)) != bool(fleet.network.ipv6):
-        found.append("IPv6, which is not wanted" if has_ipv6 else "no IPv6")
-    given = mtu_option(facts, fleet.network.mtu)
-    largest = given - _overhead(fleet)
-    is_exact = fleet.network.mtu and mode_of(fleet) != FLANNEL
-    if container_mtu(network) > largest or (is_exact and underlay_mtu(network) != given):
-        found.append(f"MTU {container_mtu(network)}, wanted {largest}")
+    if (has_ipv6 := len(network.subnets) > len(ipv4_subnets)) != bool(fleet.network.ipv6):
+        mismatches.append("IPv6, which is not wanted" if has_ipv6 else "no IPv6")
+    wanted_underlay_mtu = compute_mtu_option(facts, fleet.network.mtu)
+    max_mtu = wanted_underlay_mtu - _get_vxlan_overhead(fleet)
+    is_exact = fleet.network.mtu and get_effective_mode(fleet) != FLANNEL
+    if compute_container_mtu(network) > max_mtu or (
+        is_exact and compute_needed_underlay_mtu(network) != wanted_underlay_mtu
+    ):
+        mismatches.append(f"MTU {compute_container_mtu(network)}, wanted {max_mtu}")
     # The engine adds its `default-network-opts` to every new network, so only our own keys are compared.
-    options, wanted = {ICC: "true", **network.options}, _options(fleet)
-    keys = {*wanted, *network.labels.get(OPTIONS_LABEL, "").split()} - {*OPEN, MTU_OPTION}
-    found += (f"option {visible(key)}" for key in sorted(keys) if options.get(key) != wanted.get(key))
+    options, wanted = {ICC_OPTION: "true", **network.options}, _build_driver_options(fleet)
+    keys = {*wanted, *network.labels.get(OPTIONS_LABEL, "").split()} - {*UNPROTECTED_OPTIONS, MTU_OPTION}
+    mismatches += (
+        f"option {quote_if_invisible(key)}" for key in sorted(keys) if options.get(key) != wanted.get(key)
+    )
     engines = (engine for engine in facts.engines.values() if network in engine.networks)
-    if not OPEN.keys() <= network.options.keys() and any(version(e.version) >= (28,) for e in engines):
-        found.append("made by Docker 27, so that Docker 28 drops packets from other hosts")
-    return found
+    if not UNPROTECTED_OPTIONS.keys() <= network.options.keys() and any(
+        parse_docker_version(e.version) >= (28,) for e in engines
+    ):
+        mismatches.append("made by Docker 27, so that Docker 28 drops packets from other hosts")
+    return mismatches

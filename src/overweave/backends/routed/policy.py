@@ -8,65 +8,84 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import cache, partial
 
-from overweave.agent.policy import CLOSED, HOSTS, INGRESS, Allow, Rule, describe, policy_text, terms_of
+from overweave.agent.model.policy import (
+    DENY_ALL_RULES,
+    HOSTS,
+    INGRESS,
+    Allow,
+    Rule,
+    build_container_terms,
+    describe_selector,
+    format_policy_file,
+)
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.core.policy_access import SelectorIndex, list_new_access
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.overlay.preflight.kernel import advise_modules
-from overweave.remote.facts.engine import Container
+from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.routed import GATE_FILE, POLICY
-from overweave.remote.steps import some
-from overweave.remote.steps.policy import SetPolicy, gate_unit
+from overweave.remote.facts.installed.routed import GATE_FILE, POLICY
+from overweave.remote.steps import abbreviate_names
+from overweave.remote.steps.policy import SetPolicy, render_gate_unit
 
 from . import slices
 from .policy_mistakes import check_entries, check_selectors
 
 
-def wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:
-    """Those of the inventory, with the names by which the network knows the hosts. Without any, the hosts
-    keep the newest of theirs: a command line with -H must not open the network."""
+def resolve_wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:
+    """Return the inventory's rules, with the names by which the network knows the hosts. If the inventory has
+    no policy, return the hosts' newest: a command line with -H must not open the network."""
     if fleet.policy is None:
         return next(iter(_list_newest_policies(fleet, hosts)), ())
-    known = {name: config.own.name for name, config in slices.configs(fleet, hosts).items()}
+    member_names = {
+        name: config.local_member.name for name, config in slices.collect_configs(fleet, hosts).items()
+    }
 
-    def renamed(allow: Allow) -> Allow:
-        names = tuple(known.get(name, name) for name in allow.values)
+    def translate_host_names(allow: Allow) -> Allow:
+        names = tuple(member_names.get(name, name) for name in allow.values)
         return allow._replace(values=names) if allow.kind == HOSTS else allow
 
-    return tuple(rule._replace(allow=tuple(map(renamed, rule.allow))) for rule in fleet.policy)
+    return tuple(rule._replace(allow=tuple(map(translate_host_names, rule.allow))) for rule in fleet.policy)
 
 
-def newest_revision(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> int:
+def get_newest_revision(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> int:
     return max(hosts[name].routed.revision for name in fleet.names)
 
 
 def _list_newest_policies(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[tuple[Rule, ...]]:
-    """List those of the highest revision, the most common first, and that of a damaged file last."""
-    revision, agents = newest_revision(fleet, hosts), (hosts[name].routed for name in fleet.names)
-    found = Counter(one.policy for one in agents if one.revision == revision and (one.policy or revision))
-    return sorted(found, key=lambda rules: (rules == CLOSED, -found[rules]))
+    """List the hosts' policies of the highest revision: the most common first, and a damaged file's last."""
+    revision, agents = get_newest_revision(fleet, hosts), (hosts[name].routed for name in fleet.names)
+    counts = Counter(
+        agent.policy for agent in agents if agent.revision == revision and (agent.policy or revision)
+    )
+    return sorted(counts, key=lambda rules: (rules == DENY_ALL_RULES, -counts[rules]))
 
 
-def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
-    """The step of each host that does not have the wanted policy."""
-    rules = wanted_rules(facts.fleet, facts.hosts)
-    text = policy_text(rules) if rules else ""
-    files = {POLICY: text, GATE_FILE: gate_unit()} if rules else {}
-    wanted = {path: hashlib.sha256(content.encode()).hexdigest() for path, content in files.items()}
-    running = [(host, one.name, terms) for host, one, terms in _list_attached(facts) if one.running]
+def plan_policy_changes(facts: FleetFacts) -> dict[str, SetPolicy]:
+    """Return a step for each host that does not have the wanted policy."""
+    rules = resolve_wanted_rules(facts.fleet, facts.hosts)
+    text = format_policy_file(rules) if rules else ""
+    files = {POLICY: text, GATE_FILE: render_gate_unit()} if rules else {}
+    wanted_digests = {path: hashlib.sha256(content.encode()).hexdigest() for path, content in files.items()}
+    running = [
+        (host, attached.name, terms) for host, attached, terms in _list_attached(facts) if attached.running
+    ]
     compare = cache(partial(list_new_access, containers={terms for _, _, terms in running}))
-    revision = newest_revision(facts.fleet, facts.hosts)
+    revision = get_newest_revision(facts.fleet, facts.hosts)
     if (_list_newest_policies(facts.fleet, facts.hosts) or [()]) != [rules]:
         revision += 1
     steps = {}
     for name in facts.fleet.names:
         agent = facts.hosts[name].routed
-        found = {path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests}
-        if found != wanted or (rules and (not agent.gate_enabled or agent.revision != revision)):
-            why = _difference(agent.policy, rules)
+        installed_digests = {
+            path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests
+        }
+        if installed_digests != wanted_digests or (
+            rules and (not agent.gate_enabled or agent.revision != revision)
+        ):
+            why = _describe_policy_change(agent.policy, rules)
             steps[name] = SetPolicy(name, why, text, len(rules), bool(agent.policy), revision)
             if agent.there and agent.policy != rules:
                 local = {container: terms for host, container, terms in running if host == name}
@@ -84,10 +103,11 @@ def changes(facts: FleetFacts) -> dict[str, SetPolicy]:
 def _list_attached(facts: FleetFacts) -> list[tuple[str, Container, frozenset[str]]]:
     """List the users' containers on the network, each with its host and its terms."""
     return [
-        (name, one, terms)
+        (name, container, terms)
         for name in facts.fleet.names
-        for one in facts.hosts[name].containers
-        if facts.fleet.network.name in one.networks and (terms := terms_of(one.name, one.labels))
+        for container in facts.hosts[name].containers
+        if facts.fleet.network.name in container.networks
+        and (terms := build_container_terms(container.name, container.labels))
     ]
 
 
@@ -103,34 +123,46 @@ def _find_protected(rules: tuple[Rule, ...], containers: Mapping[str, frozenset[
     }
 
 
-def _difference(old: tuple[Rule, ...], new: tuple[Rule, ...]) -> str:
-    if old == CLOSED != new:
+def _describe_policy_change(old: tuple[Rule, ...], new: tuple[Rule, ...]) -> str:
+    if old == DENY_ALL_RULES != new:
         return "its file is missing or damaged, or allows nothing"
     if not old or not new:
         return "it has none" if new else "the inventory's is empty"
     before, after = set(old), set(new)
     added = [str(number) for number, rule in enumerate(new, 1) if rule not in before]
-    gone = [f"{rule.direction} {one_line(describe(rule.selector), 60)}" for rule in old if rule not in after]
-    parts = [f"new: rule {some(added)}"] * bool(added) + [f"gone: {some(gone)}"] * bool(gone)
+    removed = [
+        f"{rule.direction} {to_safe_line(describe_selector(rule.selector), 60)}"
+        for rule in old
+        if rule not in after
+    ]
+    parts = ([f"new: rule {abbreviate_names(added)}"] if added else []) + (
+        [f"gone: {abbreviate_names(removed)}"] if removed else []
+    )
     return "; ".join(parts) or "its files are not as wanted"
 
 
-def findings(facts: FleetFacts) -> Iterator[Finding]:
-    """Before a deployment."""
-    rules, network = wanted_rules(facts.fleet, facts.hosts), facts.fleet.network.name
-    others = slices.unnamed(facts)
+def check_policy_preconditions(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield what is wrong with the wanted policy or prevents applying it, before a deployment."""
+    rules, network = resolve_wanted_rules(facts.fleet, facts.hosts), facts.fleet.network.name
+    unnamed_members = slices.list_unnamed_members(facts)
     newest = _list_newest_policies(facts.fleet, facts.hosts)
-    if facts.fleet.policy is None and newest[1:] and newest_revision(facts.fleet, facts.hosts):
-        seen = "hosts got different policies while they could not be reached together"
-        yield error("policy.members", seen, fix="deploy with an inventory that has the right `policy:`")
+    if facts.fleet.policy is None and newest[1:] and get_newest_revision(facts.fleet, facts.hosts):
+        message = "hosts got different policies while they could not be reached together"
+        yield error("policy.members", message, fix="deploy with an inventory that has the right `policy:`")
     if (
-        others
+        unnamed_members
         and not facts.fleet.skip_unreachable
-        and any(facts.hosts[name].routed.policy != rules for name in slices.configs(facts.fleet, facts.hosts))
+        and any(
+            facts.hosts[name].routed.policy != rules
+            for name in slices.collect_configs(facts.fleet, facts.hosts)
+        )
     ):
-        seen = f"the policy changes, and {some(member.name for member in others)} would not learn of that"
+        message = (
+            f"the policy changes, and {abbreviate_names(member.name for member in unnamed_members)} would "
+            "not learn of that"
+        )
         fix = "name all hosts; if one is down, deploy-overlay and add-host take --skip-unreachable"
-        yield error("policy.members", seen, fix=fix)
+        yield error("policy.members", message, fix=fix)
     if not rules:
         return
     for name, machine in facts.machines.items():
@@ -140,12 +172,14 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
     yield from check_wanted_selectors(facts)
     yield from check_entries(rules, facts.fleet.network.subnet)
     selectors = SelectorIndex({rule.selector for rule in rules})
-    for name, one, terms in _list_attached(facts):
-        if len(one.networks) > 1 and selectors.find_matching(terms):
-            more = some(one_line(other, 60) for other in one.networks if other != network)
+    for name, container, terms in _list_attached(facts):
+        if len(container.networks) > 1 and selectors.find_matching(terms):
+            other_networks = abbreviate_names(
+                to_safe_line(other, 60) for other in container.networks if other != network
+            )
             yield warning(
                 "policy.networks",
-                f"a rule selects {one.name}, which is also on {more}",
+                f"a rule selects {container.name}, which is also on {other_networks}",
                 matters=f"the policy holds only on {network}",
                 fix="take the container off the other networks, unless that is intended",
                 host=name,
@@ -155,17 +189,18 @@ def findings(facts: FleetFacts) -> Iterator[Finding]:
 def check_wanted_selectors(facts: FleetFacts) -> Iterator[Finding]:
     """Report selectors without a container. A run that only keeps the hosts' policy is not refused."""
     return check_selectors(
-        wanted_rules(facts.fleet, facts.hosts),
+        resolve_wanted_rules(facts.fleet, facts.hosts),
         {terms for _, _, terms in _list_attached(facts)},
         facts.fleet.network.name,
         refuse=facts.fleet.policy is not None,
-        has_all_hosts=not slices.unnamed(facts) and all(host.running for host in facts.hosts.values()),
+        has_all_hosts=not slices.list_unnamed_members(facts)
+        and all(host.running for host in facts.hosts.values()),
     )
 
 
-def foreign_marks(facts: FleetFacts) -> Iterator[Finding]:
+def check_packet_mark_conflicts(facts: FleetFacts) -> Iterator[Finding]:
     """Warn of programs that overwrite the bits of the packet mark on which a policy relies."""
-    if not wanted_rules(facts.fleet, facts.hosts):
+    if not resolve_wanted_rules(facts.fleet, facts.hosts):
         return
     for name, machine in facts.machines.items():
         tables = machine.firewall.tables

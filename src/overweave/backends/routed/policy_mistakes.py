@@ -8,32 +8,32 @@ from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Network
 from itertools import islice, pairwise
 
-from overweave.agent.policy import (
+from overweave.agent.model.policy import (
     ANYBODY,
     PROJECT_LABEL,
     RANGES,
     SERVICE_LABEL,
     Rule,
-    describe,
-    label_term,
-    selectors_of,
+    describe_selector,
+    iter_selectors,
+    make_label_term,
 )
 from overweave.core.findings import Finding, error, warning
-from overweave.core.grouping import grouped
-from overweave.core.ip import ipv4_networks
+from overweave.core.grouping import group_by_key
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.policy_access import Selector
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 MAX_WARNINGS = 10
-LABEL = label_term("")
+LABEL_TERM_PREFIX = make_label_term("")
 COMPOSE_KEYS = {PROJECT_LABEL: "project", SERVICE_LABEL: "service"}
 
 
-class _Containers:
-    """The terms of a network's containers."""
+class _ContainerTermIndex:
+    """An index of a network's containers by the terms (names and labels) that selectors match."""
 
     def __init__(self, containers: Collection[frozenset[str]]) -> None:
-        self._by_term = grouped((term, terms) for terms in containers for term in terms)
+        self._by_term = group_by_key((term, terms) for terms in containers for term in terms)
         self.spellings = {term.lower(): term for term in sorted(self._by_term)}
 
     def has_match(self, selector: Sequence[str]) -> bool:
@@ -51,48 +51,63 @@ def check_selectors(
 ) -> Iterator[Finding]:
     """Report selectors that match none of the containers with these ``terms``. With ``refuse``, one that
     would match in its obvious reading is an error."""
-    containers, idle = _Containers(terms), []
+    containers, unmatched = _ContainerTermIndex(terms), []
     for number, rule in enumerate(rules, 1):
-        for selector in dict.fromkeys(selectors_of([rule])):
+        for selector in dict.fromkeys(iter_selectors([rule])):
             if containers.has_match(selector):
                 continue
-            seen = f"rule {number}: {one_line(describe(selector), 100)} matches no container on {network}"
+            message = (
+                f"rule {number}: {to_safe_line(describe_selector(selector), 100)} matches no "
+                f"container on {network}"
+            )
             if fix := _suggest_correction(selector, containers):
                 matters = "the rule does not apply to the containers that it seems to mean"
-                yield (error if refuse else warning)("policy.selector", seen, matters=matters, fix=fix)
+                yield (error if refuse else warning)("policy.selector", message, matters=matters, fix=fix)
             elif has_all_hosts:
-                idle.append(seen)
-    if len(idle) > MAX_WARNINGS:
-        idle[MAX_WARNINGS - 1 :] = [f"{len(idle) - MAX_WARNINGS + 1} more selectors match no container"]
-    for seen in idle:
-        yield warning("policy.selector", seen, fix="check its spelling; it applies to later containers, too")
+                unmatched.append(message)
+    if len(unmatched) > MAX_WARNINGS:
+        unmatched[MAX_WARNINGS - 1 :] = [
+            f"{len(unmatched) - MAX_WARNINGS + 1} more selectors match no container"
+        ]
+    for message in unmatched:
+        yield warning(
+            "policy.selector", message, fix="check its spelling; it applies to later containers, too"
+        )
 
 
-def _suggest_correction(selector: Selector, containers: _Containers) -> str:
-    """Return how to write a selector that matches in its obvious reading; "" if it does not."""
-    read = (part for term in selector for part in ([term] if containers.has_match([term]) else _reread(term)))
-    meant = [
+def _suggest_correction(selector: Selector, containers: _ContainerTermIndex) -> str:
+    """Return advice on rewriting a selector that would match in its obvious reading; "" if there is none."""
+    reinterpreted = (
+        part
+        for term in selector
+        for part in ([term] if containers.has_match([term]) else _reinterpret_label(term))
+    )
+    intended_terms = [
         term if containers.has_match([term]) else containers.spellings.get(term.lower(), term)
-        for term in read
+        for term in reinterpreted
     ]
-    if any(term.startswith(f"{LABEL}!") for term in meant):
+    if any(term.startswith(f"{LABEL_TERM_PREFIX}!") for term in intended_terms):
         return "a selector has no negation: give those containers a label of their own"
-    if containers.has_match(meant):
-        return f"write {one_line(_format_selector(meant), 300)}"
-    values = grouped((term.partition("=")[0], term) for term in meant if "=" in term)
-    if any(len(alike) > 1 and containers.has_match([term]) for alike in values.values() for term in alike):
+    if containers.has_match(intended_terms):
+        return f"write {to_safe_line(_format_selector(intended_terms), 300)}"
+    values = group_by_key((term.partition("=")[0], term) for term in intended_terms if "=" in term)
+    if any(
+        len(same_key_terms) > 1 and containers.has_match([term])
+        for same_key_terms in values.values()
+        for term in same_key_terms
+    ):
         return "a container must have all labels of a list: write a rule or an entry for each value"
     return ""
 
 
-def _reread(term: str) -> Iterator[str]:
+def _reinterpret_label(term: str) -> Iterator[str]:
     """Yield the terms that kubectl, YAML or a shell would see in a label."""
-    if not term.startswith(LABEL):
+    if not term.startswith(LABEL_TERM_PREFIX):
         yield term
         return
-    for part in re.split(r",\s*|\s(?=[\w.-]+=)", term.removeprefix(LABEL).strip(", ")):
+    for part in re.split(r",\s*|\s(?=[\w.-]+=)", term.removeprefix(LABEL_TERM_PREFIX).strip(", ")):
         key, *value = (text.strip(" \"'") for text in re.split("==?|:", part, maxsplit=1))
-        yield label_term(key if value in ([], ["*"]) else f"{key}={value[0]}")
+        yield make_label_term(key if value in ([], ["*"]) else f"{key}={value[0]}")
 
 
 def _format_selector(terms: Sequence[str]) -> str:
@@ -101,7 +116,7 @@ def _format_selector(terms: Sequence[str]) -> str:
     for term in terms:
         kind, _, text = term.partition(":")
         key, _, value = text.partition("=")
-        if not term.startswith(LABEL):
+        if not term.startswith(LABEL_TERM_PREFIX):
             keys.append(f"{kind}: {text}")
         elif key in COMPOSE_KEYS and value:
             keys.append(f"{COMPOSE_KEYS[key]}: {value}")
@@ -114,8 +129,12 @@ def _format_selector(terms: Sequence[str]) -> str:
 
 def check_entries(rules: Sequence[Rule], subnet: IPv4Network) -> Iterator[Finding]:
     """Warn of entries of ``allow`` that a stray dash has split, and of ranges that can match nothing."""
-    found = (one for number, rule in enumerate(rules, 1) for one in _check_rule_entries(number, rule, subnet))
-    return islice(found, MAX_WARNINGS)
+    findings = (
+        finding
+        for number, rule in enumerate(rules, 1)
+        for finding in _check_rule_entries(number, rule, subnet)
+    )
+    return islice(findings, MAX_WARNINGS)
 
 
 def _check_rule_entries(number: int, rule: Rule, subnet: IPv4Network) -> Iterator[Finding]:
@@ -126,7 +145,12 @@ def _check_rule_entries(number: int, rule: Rule, subnet: IPv4Network) -> Iterato
                 f"rule {number}: an entry allows all ports, and the next one anybody at {second.ports[0]}",
                 fix="if they are meant as one entry, remove the dash before `ports:`; else swap them",
             )
-    for one in ipv4_networks([text for allow in rule.allow if allow.kind == RANGES for text in allow.values]):
-        if one.subnet_of(subnet):
-            seen = f"rule {number}: the range {one} is inside the network, where addresses give no rights"
-            yield warning("policy.entries", seen, fix="select those containers by name or label")
+    for allowed_range in parse_ipv4_subnets(
+        [text for allow in rule.allow if allow.kind == RANGES for text in allow.values]
+    ):
+        if allowed_range.subnet_of(subnet):
+            message = (
+                f"rule {number}: the range {allowed_range} is inside the network, "
+                "where addresses give no rights"
+            )
+            yield warning("policy.entries", message, fix="select those containers by name or label")

@@ -8,33 +8,33 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from shlex import quote
 
-from overweave.agent.routed_config import DIRECT, FLANNEL, Config, Member
+from overweave.agent.model.routed_config import DIRECT, FLANNEL, RoutedConfig, RoutedMember
 from overweave.core.command import query_script
-from overweave.core.engine_versions import FIRST_FOR_ROUTED, version
+from overweave.core.engine_versions import MIN_VERSION_FOR_ROUTED, parse_docker_version
 from overweave.core.findings import Finding, error
 from overweave.core.ip import is_ipv6
-from overweave.overlay.addresses import addresses
-from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
+from overweave.overlay.engines.python import will_install_python
 from overweave.overlay.preflight.engine import NFTABLES
-from overweave.overlay.preflight.no_engine import missing
-from overweave.overlay.python import gets_python
+from overweave.overlay.preflight.no_engine import check_missing_engine
+from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.interface import is_in_overlay
-from overweave.remote.agent import NO_PYTHON, Program
-from overweave.remote.facts.absent import Absent
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.remote.agent import NO_PYTHON, AgentProgram
+from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import some
+from overweave.remote.steps import abbreviate_names
 
 from . import flannel, slices
 from .clones import has_unnamed_original
 from .deploy import RoutedPlanner
-from .network import mode_of
+from .network import get_effective_mode
 from .trial import try_filters
 
-SECONDS = 10
-TO_VXLAN = "take VXLAN, which works on any path: --mode vxlan"
-_IPV6 = """\
+PROBE_STAGE_SECONDS = 10
+USE_VXLAN_HINT = "take VXLAN, which works on any path: --mode vxlan"
+_IPV6_SETTINGS_SCRIPT = """\
 cd /proc/sys/net/ipv6/conf && grep -qx 0 lo/disable_ipv6 && grep -qx 0 default/disable_ipv6 ||
   { echo off; exit; }
 grep -qx 0 all/forwarding || exit 0
@@ -45,106 +45,133 @@ echo no-forwarding
 """
 
 
-def hosts(facts: FleetFacts) -> Iterator[Finding]:
+def check_hosts(facts: FleetFacts) -> Iterator[Finding]:
+    """Check that each host has a suitable engine, Python and nft, and no conflicting network."""
     network = facts.fleet.network.name
-    yield from flannel.refusals(facts)
+    yield from flannel.check_preconditions(facts)
     for name in facts.fleet.names:
         host = facts.hosts[name]
         if isinstance(host.engine, Absent) or isinstance(host.unit, Absent):
-            yield from missing(facts, host)
-        elif version(host.engine.version) < FIRST_FOR_ROUTED:
-            seen = f"a routed network needs Docker 20.10 or later, and this is {host.engine.version}"
-            yield error("engine.version", seen, fix="upgrade the engine", host=name)
-        if host.python.missing and not gets_python(host):
+            yield from check_missing_engine(facts, host)
+        elif parse_docker_version(host.engine.version) < MIN_VERSION_FOR_ROUTED:
+            message = f"a routed network needs Docker 20.10 or later, and this is {host.engine.version}"
+            yield error("engine.version", message, fix="upgrade the engine", host=name)
+        if host.python.missing and not will_install_python(host):
             yield error(
                 "host.python", NO_PYTHON, matters="the agent needs it", fix="install python3", host=name
             )
         if not (host.tunnel.tools.nft or host.package_manager):
             yield error("host.nftables", "it has no `nft`", fix="install nftables", host=name)
         if (config := host.routed.config) and config.network != network:
-            seen = f"it has the routed network {config.network}, and a host can have only one"
+            message = f"it has the routed network {config.network}, and a host can have only one"
             fix = f"use that with --network, or `fab destroy-overlay --network {config.network}` first"
-            yield error("network.attributes", seen, fix=fix, host=name)
+            yield error("network.attributes", message, fix=fix, host=name)
         if facts.fleet.tunnel and is_in_overlay(host):
-            seen = "its engine has a swarm or a cluster store, and a tunnel carries only one network"
+            message = "its engine has a swarm or a cluster store, and a tunnel carries only one network"
             yield error(
-                "tunnel.beside", seen, fix="deploy without the tunnel, or remove that overlay", host=name
+                "tunnel.beside", message, fix="deploy without the tunnel, or remove that overlay", host=name
             )
 
 
-def members(facts: FleetFacts) -> Iterator[Finding]:
-    """Slices, and hosts that would not learn of a change."""
-    if addresses(facts)[1]:
+def check_members(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield findings about slices, hosts that would not learn of a change, direct routes, and what
+    `gather_probe_findings` found."""
+    if choose_advertise_addresses(facts)[1]:
         return
-    plan = RoutedPlanner(facts)
-    yield from plan.slices.findings
-    latest, others = slices.newest(facts.fleet, facts.hosts), slices.unnamed(facts)
-    if latest and others and latest._replace(number=0, interface="") != plan.shared:
-        yield from _check_partial_change(plan, latest, others)
-    yield from _direct_links(plan) if facts.fleet.routed.mode == DIRECT else ()
+    planner = RoutedPlanner(facts)
+    yield from planner.slices.findings
+    latest, unnamed_members = (
+        slices.find_newest_config(facts.fleet, facts.hosts),
+        slices.list_unnamed_members(facts),
+    )
+    if latest and unnamed_members and latest._replace(number=0, interface="") != planner.shared:
+        yield from _check_partial_change(planner, latest, unnamed_members)
+    yield from _check_direct_mode(planner) if facts.fleet.routed.mode == DIRECT else ()
     yield from facts.measured_by_backend
 
 
-def _check_partial_change(plan: RoutedPlanner, latest: Config, absent: list[Member]) -> Iterator[Finding]:
-    """Only the list of hosts may change without some of them, and only with a majority. Two majorities share
-    a host, which knows the slices that the earlier run has given out."""
-    names, wanted = some(member.name for member in absent), plan.shared
+def _check_partial_change(
+    planner: RoutedPlanner, latest: RoutedConfig, absent: list[RoutedMember]
+) -> Iterator[Finding]:
+    """Yield an error if the network may not change while these members are absent.
+
+    Only the list of hosts may change without some of them, and only with a majority. Two majorities share
+    a host, which knows the slices that the earlier run has given out.
+    """
+    names, wanted = abbreviate_names(member.name for member in absent), planner.shared
     fix = f"name all hosts; if one is gone: `fab remove-host {quote(absent[0].name)} --dead`"
-    lists = {key: getattr(wanted, key) for key in ("serial", "members", "retired", "bgp")}
-    only_hosts_change = latest._replace(number=0, interface="", **lists) == wanted
-    if not (only_hosts_change and plan.fleet.skip_unreachable):
+    membership_fields = {key: getattr(wanted, key) for key in ("serial", "members", "retired", "bgp")}
+    only_hosts_change = latest._replace(number=0, interface="", **membership_fields) == wanted
+    if not (only_hosts_change and planner.fleet.skip_unreachable):
         if only_hosts_change:
             fix += "; if it is only down, deploy-overlay and add-host take --skip-unreachable"
         yield error("network.members", f"the network changes, and {names} would not learn of that", fix=fix)
     # Of two halves, the one with the first slice counts as the majority.
     elif 2 * len(absent) + (min(latest.members) in absent) > len(latest.members):
-        seen = f"the list of hosts changes, and without {names} the others are no majority"
-        yield error("network.members", seen, matters="two hosts could get the same slice", fix=fix)
+        message = f"the list of hosts changes, and without {names} the others are no majority"
+        yield error("network.members", message, matters="two hosts could get the same slice", fix=fix)
 
 
-def _direct_links(plan: RoutedPlanner) -> Iterator[Finding]:
-    if plan.fleet.tunnel:
+def _check_direct_mode(planner: RoutedPlanner) -> Iterator[Finding]:
+    """Check that the settings and the hosts' links allow direct routes, without sending packets."""
+    if planner.fleet.tunnel:
         yield error("route.direct", "direct routes are not encrypted", fix="leave out --mode or --encrypt")
         return
-    for name in plan.slices.numbers:
-        config, interfaces = plan.config(name), plan.facts.hosts[name].interfaces
-        if is_ipv6(config.own.address):
-            yield error("route.direct", "direct routes need IPv4 between the hosts", fix=TO_VXLAN, host=name)
-        elif far := [peer.name for peer in config.peers if not interfaces.is_on_link(peer.address)]:
-            seen = f"direct routes need all hosts on one link, and a router is before {some(far)}"
-            yield error("route.direct", seen, fix=TO_VXLAN, host=name)
-        elif config.subnet6 and not config.own.address6:
-            seen = f"direct routes for IPv6 need a global IPv6 address on {config.interface}"
-            yield error("route.direct", seen, fix=TO_VXLAN, host=name)
+    for name in planner.slices.numbers:
+        config, interfaces = planner.build_host_config(name), planner.facts.hosts[name].interfaces
+        if is_ipv6(config.local_member.address):
+            yield error(
+                "route.direct", "direct routes need IPv4 between the hosts", fix=USE_VXLAN_HINT, host=name
+            )
+        elif off_link_peers := [
+            peer.name for peer in config.peers if not interfaces.is_on_link(peer.address)
+        ]:
+            message = (
+                "direct routes need all hosts on one link, "
+                f"and a router is before {abbreviate_names(off_link_peers)}"
+            )
+            yield error("route.direct", message, fix=USE_VXLAN_HINT, host=name)
+        elif config.subnet6 and not config.local_member.address6:
+            message = f"direct routes for IPv6 need a global IPv6 address on {config.interface}"
+            yield error("route.direct", message, fix=USE_VXLAN_HINT, host=name)
 
 
-def measure(session: Session, facts: FleetFacts) -> FleetFacts:
-    """The facts with the findings that need more questions, or packets."""
-    leased = flannel.leases(facts.fleet, facts.hosts)
-    if facts.fleet.routed.mode == FLANNEL and leased and not slices.configs(facts.fleet, facts.hosts):
-        taken = (
+def gather_probe_findings(session: Session, facts: FleetFacts) -> FleetFacts:
+    """Return the facts with the findings added that need further queries or test packets."""
+    leased = flannel.collect_leases(facts.fleet, facts.hosts)
+    if facts.fleet.routed.mode == FLANNEL and leased and not slices.collect_configs(facts.fleet, facts.hosts):
+        adopted = (
             f"its range {next(iter(leased.values())).whole}, its routes and the MTU {facts.fleet.network.mtu}"
         )
-        session.progress("", f"found flannel on {some(leased)}: the network takes {taken}")
+        session.progress("", f"found flannel on {abbreviate_names(leased)}: the network takes {adopted}")
 
-    def examine(name: str) -> list[Finding]:
-        words = session.hosts[name].ask(query_script(_IPV6))[0].stdout.split() if has_ipv6 else []
-        findings = [*_ipv6(facts.hosts[name], words), *try_filters(session, facts, name)]
+    def probe_host(name: str) -> list[Finding]:
+        words = (
+            session.hosts[name].ask(query_script(_IPV6_SETTINGS_SCRIPT))[0].stdout.split() if has_ipv6 else []
+        )
+        findings = [*_check_ipv6_settings(facts.hosts[name], words), *try_filters(session, facts, name)]
         if (config := facts.hosts[name].routed.config) and has_unnamed_original(session, facts, name):
-            findings.append(slices.report_taken_slice(name, config, f"the host at {config.own.address}"))
+            findings.append(
+                slices.report_taken_slice(name, config, f"the host at {config.local_member.address}")
+            )
         return findings
 
     has_ipv6 = facts.fleet.network.ipv6
-    found = [one for its in session.each(facts.fleet.names, examine).all().values() for one in its]
-    if mode_of(facts.fleet) == DIRECT and not addresses(facts)[1]:
-        plan = RoutedPlanner(facts)
-        if not any(_direct_links(plan)):
+    probe_findings = [
+        finding
+        for host_findings in session.each(facts.fleet.names, probe_host).all().values()
+        for finding in host_findings
+    ]
+    if get_effective_mode(facts.fleet) == DIRECT and not choose_advertise_addresses(facts)[1]:
+        planner = RoutedPlanner(facts)
+        if not any(_check_direct_mode(planner)):
             with session.turn():
-                found += _direct_paths(session, plan)
-    return replace(facts, measured_by_backend=tuple(found))
+                probe_findings += _probe_direct_paths(session, planner)
+    return replace(facts, measured_by_backend=tuple(probe_findings))
 
 
-def _ipv6(host: HostFacts, words: list[str]) -> Iterator[Finding]:
+def _check_ipv6_settings(host: HostFacts, words: list[str]) -> Iterator[Finding]:
+    """Check the kernel's IPv6 settings; ``words`` is the output of `_IPV6_SETTINGS_SCRIPT`."""
     name = host.name
     if "no-forwarding" in words and NFTABLES.is_on(host):
         yield error(
@@ -170,48 +197,63 @@ def _ipv6(host: HostFacts, words: list[str]) -> Iterator[Finding]:
 
 
 @dataclass
-class _Arrivals(StagedReport):
+class _ArrivalReport(StagedReport):
+    """A direct-route probe's report. ``came`` has the source addresses whose packets arrived."""
+
     came: set[str] = field(default_factory=set)
 
     def read_result(self, words: list[str]) -> None:
         self.came.add(words[1])
 
 
-def _direct_paths(session: Session, plan: RoutedPlanner) -> Iterator[Finding]:
-    """Clouds and some switches drop packets whose addresses are not those of the hosts."""
-    config, token = plan.shared, secrets.token_hex(8)
-    named: Mapping[str, Member] = {name: plan.config(name).own for name in plan.slices.numbers}
-    gateways = {name: config.gateways(member.number)[0] for name, member in named.items()}
-    programs: dict[str, Program[_Arrivals]] = {}
+def _probe_direct_paths(session: Session, planner: RoutedPlanner) -> Iterator[Finding]:
+    """Send packets with container addresses between all hosts, and report those that don't arrive.
 
-    def stage(name: str, lines: list[str], wanted: str) -> bool:
-        programs[name].tell(lines)
-        return reaches(programs[name], wanted, SECONDS, session.clock, session.cancel)
+    Clouds and some switches drop packets whose addresses are not those of the hosts.
+    """
+    config, token = planner.shared, secrets.token_hex(8)
+    member_by_host: Mapping[str, RoutedMember] = {
+        name: planner.build_host_config(name).local_member for name in planner.slices.numbers
+    }
+    gateways = {name: config.gateways(member.number)[0] for name, member in member_by_host.items()}
+    programs: dict[str, AgentProgram[_ArrivalReport]] = {}
+
+    def advance_to_stage(name: str, lines: list[str], wanted: str) -> bool:
+        programs[name].send_lines(lines)
+        return wait_for_stage(programs[name], wanted, PROBE_STAGE_SECONDS, session.clock, session.cancel)
 
     with ExitStack() as stack:
 
-        def start(name: str) -> bool:
-            program = Program(session.hosts[name], "direct", token, (), _Arrivals(), seconds=60 + len(named))
-            programs[name] = stack.enter_context(closing(program))
-            return stage(name, [], READY)
-
-        ready = [name for name, is_ready in session.each(named, start).all().items() if is_ready]
-        for name in ready:
-            programs[name].tell(
-                f"send {gateways[name]} {gateways[to]} {named[to].address}" for to in ready if to != name
+        def start_probe(name: str) -> bool:
+            program = AgentProgram(
+                session.hosts[name], "direct", token, (), _ArrivalReport(), seconds=60 + len(member_by_host)
             )
-        done = session.each(ready, lambda name: stage(name, ["end"], BYE)).all()
-    for name in named:
+            programs[name] = stack.enter_context(closing(program))
+            return advance_to_stage(name, [], READY)
+
+        ready = [
+            name for name, is_ready in session.each(member_by_host, start_probe).all().items() if is_ready
+        ]
+        for name in ready:
+            programs[name].send_lines(
+                f"send {gateways[name]} {gateways[target]} {member_by_host[target].address}"
+                for target in ready
+                if target != name
+            )
+        done = session.each(ready, lambda name: advance_to_stage(name, ["end"], BYE)).all()
+    for name in member_by_host:
         if not done.get(name):
             why = NO_PYTHON if programs[name].no_python else programs[name].report.failed or "no answer"
-            yield error("route.direct", f"direct routes could not be tried: {why}", fix=TO_VXLAN, host=name)
+            yield error(
+                "route.direct", f"direct routes could not be tried: {why}", fix=USE_VXLAN_HINT, host=name
+            )
         elif lost := [
             n for n in ready if n != name and done[n] and gateways[n] not in programs[name].report.came
         ]:
             yield error(
                 "route.direct",
-                f"packets between containers' addresses don't arrive from {some(lost)}",
+                f"packets between containers' addresses don't arrive from {abbreviate_names(lost)}",
                 matters="the network between the hosts filters by address, as clouds do",
-                fix=f"turn its check of source and destination off; or {TO_VXLAN}",
+                fix=f"turn its check of source and destination off; or {USE_VXLAN_HINT}",
                 host=name,
             )

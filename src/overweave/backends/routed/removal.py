@@ -5,18 +5,22 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from shlex import quote
 
-from overweave.agent.routed_config import PEER_PORT, TUNNEL, VXLAN, Config, Member
-from overweave.core.errors import Refused, refuse
+from overweave.agent.model.routed_config import PEER_PORT, TUNNEL, VXLAN, RoutedConfig, RoutedMember
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.model import Host
-from overweave.overlay import anchor, occupied
-from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.backend_removal import Removal
-from overweave.overlay.images import forget_deployment
-from overweave.overlay.leaving import WHY, answering, engine_down
-from overweave.overlay.network import remove_left_over_probes
-from overweave.overlay.planner import start_engines
+from overweave.overlay.engines.images import forget_deployment
+from overweave.overlay.planning import anchor, network_in_use
+from overweave.overlay.planning.leaving import (
+    LEAVE_REASON,
+    list_reachable_addresses,
+    make_engine_down_refusal,
+)
+from overweave.overlay.planning.network import remove_left_over_probes
+from overweave.overlay.planning.planner import start_engines
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
@@ -28,14 +32,14 @@ from overweave.remote.steps import (
     RemoveNetwork,
     Stage,
     Step,
+    abbreviate_names,
     make_plan,
-    some,
 )
 from overweave.remote.steps.routed import RemoveRouted
 
 from . import slices
 from .clones import has_named_twin, has_unnamed_original
-from .deploy import run_agent
+from .deploy import plan_agent_update
 
 
 class RoutedRemoval(Removal):
@@ -46,60 +50,92 @@ class RoutedRemoval(Removal):
     ) -> tuple[Plan, str]:
         facts, network = live.facts, live.fleet.network.name
         if not facts.hosts[name].running:
-            raise engine_down(facts, name)
-        users = occupied.users_on(facts.engines[name], network)
+            raise make_engine_down_refusal(facts, name)
+        users = network_in_use.list_network_user_containers(facts.engines[name], network)
         if users and not disconnect:
             raise Refused(
-                f"containers on this host use the network: {some(user.name for user in users)}",
+                f"containers on this host use the network: {abbreviate_names(user.name for user in users)}",
                 host=name,
                 hint="move or remove them, or add --disconnect: they keep running without the network",
             )
-        own = slices.configs(facts.fleet, facts.hosts).get(name)
+        host_config = slices.collect_configs(facts.fleet, facts.hosts).get(name)
         if has_named_twin(facts, name) or has_unnamed_original(session, facts, name):
             # The slice and the address are those of a host that stays, which nobody may forget.
             session.progress(name, "it is a clone, so the other hosts keep their lists")
-            own, address = None, ""
-        leaving = [LeaveNetwork(name, WHY, user.name, network, network) for user in users]
+            host_config, address = None, ""
+        disconnects = [LeaveNetwork(name, LEAVE_REASON, user.name, network, network) for user in users]
         # The others forget it first: as long as it has its settings, the same command finds its slice.
         return make_plan(
-            Stage("other hosts", tuple(_forget(facts, own.own, name, retire=False)) if own else ()),
-            Stage(name, (*leaving, *_teardown(facts, name, WHY))),
+            Stage(
+                "other hosts",
+                tuple(_plan_member_removal(facts, host_config.local_member, name, retire=False))
+                if host_config
+                else (),
+            ),
+            Stage(name, (*disconnects, *_plan_host_teardown(facts, name, LEAVE_REASON))),
         ), address
 
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
     ) -> tuple[Plan, str]:
+        """Plan that the other hosts retire a dead member, and return the plan with its address. Raises
+        `Refused` if its agent answers or the name is unknown."""
         facts = live.facts
-        latest = slices.newest(facts.fleet, facts.hosts)
-        here = {config.number for config in slices.configs(facts.fleet, facts.hosts).values()}
-        away = [member for member in (latest.members if latest else ()) if member.number not in here]
-        known = (address, host.access.address if host else name)
-        gone = next((member for member in away if member.name == name or member.address in known), None)
-        if gone is None:
-            if away and not address and not (latest and any(name == one.name for one in latest.retired)):
-                listed = some(f"{member.name} at {member.address}" for member in away)
+        latest = slices.find_newest_config(facts.fleet, facts.hosts)
+        present_numbers = {
+            config.number for config in slices.collect_configs(facts.fleet, facts.hosts).values()
+        }
+        absent_members = [
+            member for member in (latest.members if latest else ()) if member.number not in present_numbers
+        ]
+        candidate_addresses = (address, host.access.address if host else name)
+        dead_member = next(
+            (
+                member
+                for member in absent_members
+                if member.name == name or member.address in candidate_addresses
+            ),
+            None,
+        )
+        if dead_member is None:
+            if (
+                absent_members
+                and not address
+                and not (latest and any(name == retired.name for retired in latest.retired))
+            ):
+                listed = abbreviate_names(f"{member.name} at {member.address}" for member in absent_members)
                 raise Refused(
                     f"no host of the network is known as {name}", hint=f"give its --address: it has {listed}"
                 )
             return Plan(), address
-        asker = next(iter(slices.configs(facts.fleet, facts.hosts)))
-        if answering(session, asker, {gone.address: PEER_PORT}):
+        probing_host = next(iter(slices.collect_configs(facts.fleet, facts.hosts)))
+        if list_reachable_addresses(session, probing_host, {dead_member.address: PEER_PORT}):
             raise Refused(
                 f"{name} is not dead: its agent answers", hint="leave --dead out, or power it off first"
             )
-        return make_plan(Stage("other hosts", tuple(_forget(facts, gone, name, retire=True)))), gone.address
+        return make_plan(
+            Stage("other hosts", tuple(_plan_member_removal(facts, dead_member, name, retire=True)))
+        ), dead_member.address
 
     def plan_readdress_all(self, facts: FleetFacts) -> Plan:
-        configs, own = slices.configs(facts.fleet, facts.hosts), underlay_addresses(facts)[0]
-        latest = slices.newest(facts.fleet, facts.hosts)
+        """Plan to move all hosts from the tunnel to VXLAN at their underlay addresses."""
+        configs, underlay = (
+            slices.collect_configs(facts.fleet, facts.hosts),
+            choose_underlay_addresses(facts)[0],
+        )
+        latest = slices.find_newest_config(facts.fleet, facts.hosts)
         if not latest or all(config.mode != TUNNEL for config in configs.values()):
             return Plan()
-        members = tuple(sorted(config.own._replace(address=own[n].address) for n, config in configs.items()))
+        members = tuple(
+            sorted(config.local_member._replace(address=underlay[n].address) for n, config in configs.items())
+        )
         wanted = latest._replace(mode=VXLAN, members=members, serial=latest.serial + 1)
         steps = (
             step
             for name, config in configs.items()
-            for step in run_agent(name, facts.hosts[name].routed, wanted._replace(number=config.number))
+            for step in plan_agent_update(
+                name, facts.hosts[name].routed, wanted._replace(number=config.number)
+            )
         )
         return make_plan(
             Stage("slices", tuple(steps), guarded=True),
@@ -107,65 +143,85 @@ class RoutedRemoval(Removal):
         )
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        """Plan to start the engines that are down."""
         return start_engines(facts)
 
     def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
-        if not alone and (others := slices.unnamed(facts)):
+        if not alone and (others := slices.list_unnamed_members(facts)):
             raise Refused(
-                f"the network has more hosts: {some(member.name for member in others)}",
+                f"the network has more hosts: {abbreviate_names(member.name for member in others)}",
                 hint="name all of them, or take one out with `fab remove-host NAME`",
             )
         why = "the deployment created it"
         return make_plan(
-            Stage("slices", tuple(s for name in facts.fleet.names for s in _teardown(facts, name, why)))
+            Stage(
+                "slices",
+                tuple(s for name in facts.fleet.names for s in _plan_host_teardown(facts, name, why)),
+            )
         )
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        return {member.address: PEER_PORT for member in slices.unnamed(facts)}
+        """Return the address of each member outside this run, with the port at which to probe it."""
+        return {member.address: PEER_PORT for member in slices.list_unnamed_members(facts)}
 
 
-def _forget(facts: FleetFacts, gone: Member, name: str, *, retire: bool) -> Iterator[Step]:
-    """The other hosts change nothing but their list."""
+def _plan_member_removal(
+    facts: FleetFacts, removed: RoutedMember, name: str, *, retire: bool
+) -> Iterator[Step]:
+    """Yield the steps that drop a member from the other hosts' lists, and change nothing else on them."""
     configs = {
-        host: config for host, config in slices.configs(facts.fleet, facts.hosts).items() if host != name
+        host: config
+        for host, config in slices.collect_configs(facts.fleet, facts.hosts).items()
+        if host != name
     }
     if not configs:
         return
     latest = max(configs.values(), key=lambda config: config.serial)
-    members = _without(latest.members, gone)
-    retired = (*_without(latest.retired, gone), *([gone] if retire else []))
+    members = _exclude_member(latest.members, removed)
+    retired = (*_exclude_member(latest.retired, removed), *([removed] if retire else []))
     serial = latest.serial + ((members, retired) != (latest.members, latest.retired))
-    bgp = latest.bgp.without(gone.number) if latest.bgp and members != latest.members else latest.bgp
-    refuse([_not_told(other) for other in slices.unnamed(facts) if other in members and not retire])
+    bgp = latest.bgp.without_host(removed.number) if latest.bgp and members != latest.members else latest.bgp
+    raise_refusals(
+        [
+            _make_stale_route_refusal(other)
+            for other in slices.list_unnamed_members(facts)
+            if other in members and not retire
+        ]
+    )
     for host, config in configs.items():
-        wanted: Config = config._replace(members=members, retired=retired, serial=serial, bgp=bgp)
-        if wanted != config and config.own in members:
-            yield from run_agent(host, facts.hosts[host].routed, wanted)
+        wanted: RoutedConfig = config._replace(members=members, retired=retired, serial=serial, bgp=bgp)
+        if wanted != config and config.local_member in members:
+            yield from plan_agent_update(host, facts.hosts[host].routed, wanted)
 
 
-def _without(members: Collection[Member], gone: Member) -> tuple[Member, ...]:
-    """Its slice may be another host's by now."""
-    return tuple(member for member in members if (member.number, member.name) != (gone.number, gone.name))
-
-
-def _not_told(other: Member) -> Refused:
-    return Refused(
-        f"{other.name} at {other.address} would keep its route to the host that leaves",
-        hint=f"name it, too; if it is gone for good: `fab remove-host {quote(other.name)} --dead`",
+def _exclude_member(members: Collection[RoutedMember], removed: RoutedMember) -> tuple[RoutedMember, ...]:
+    """Return the members without ``removed``. The name is compared too, because its slice may be another
+    host's by now."""
+    return tuple(
+        member for member in members if (member.number, member.name) != (removed.number, removed.name)
     )
 
 
-def _teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step]:
-    fleet, host = facts.fleet, facts.hosts[name]
-    if host.routed.bgp and (host.routed.is_of(fleet.network.name) or not host.routed.there):
-        from .bgp import withdraw
+def _make_stale_route_refusal(unnamed_member: RoutedMember) -> Refused:
+    return Refused(
+        f"{unnamed_member.name} at {unnamed_member.address} would keep its route to the host that leaves",
+        hint=f"name it, too; if it is gone for good: `fab remove-host {quote(unnamed_member.name)} --dead`",
+    )
 
-        yield from withdraw(host, why)
-    yield from (RemoveContainer(name, why, one.name) for one in anchor.existing_anchors(fleet, host.engine))
+
+def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step]:
+    fleet, host = facts.fleet, facts.hosts[name]
+    if host.routed.bgp and (host.routed.belongs_to_network(fleet.network.name) or not host.routed.there):
+        from .bgp import plan_bgp_removal
+
+        yield from plan_bgp_removal(host, why)
+    yield from (
+        RemoveContainer(name, why, container.name) for container in anchor.find_anchors(fleet, host.engine)
+    )
     yield from remove_left_over_probes(host)
     if (network := host.network(fleet.network.name)) and network.routed:
         yield RemoveNetwork(name, why, network.name)
-    if host.routed.is_of(fleet.network.name):
+    if host.routed.belongs_to_network(fleet.network.name):
         yield RemoveFile(name, why, f"{PROOF_RECORDS}/{fleet.network.name}", with_folder=True)
         yield RemoveRouted(name, why)
     # Another overlay of ours still needs the image and the record.

@@ -6,106 +6,130 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network, IPv6Network
 
-from overweave.agent.routed_config import FLANNEL, PREFIX6, Config, Member
+from overweave.agent.model.routed_config import FLANNEL, PREFIX6, RoutedConfig, RoutedMember
 from overweave.core.findings import Finding, error, warning
 from overweave.core.frozen import frozen
-from overweave.core.ip import ipv4_networks
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import Fleet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
-LARGEST, USUAL, SMALLEST = 22, 24, 28
+MIN_PREFIX_LENGTH, DEFAULT_PREFIX_LENGTH, MAX_PREFIX_LENGTH = 22, 24, 28
 """Prefix lengths of slices. A bridge has at most 1,024 ports."""
 
 
-def slice_length(subnet: IPv4Network, hosts: int) -> int:
-    """With room for twice the hosts, as long as a slice is of any use."""
-    for_growth = subnet.prefixlen + (2 * hosts - 1).bit_length()
-    usual = max(LARGEST, min(USUAL, subnet.prefixlen + 8))
-    return max(min(max(for_growth, usual), SMALLEST), subnet.prefixlen)
+def choose_slice_length(subnet: IPv4Network, host_count: int) -> int:
+    """Choose the slices' prefix length, with room for twice the hosts as long as a slice stays large enough
+    to use."""
+    for_growth = subnet.prefixlen + (2 * host_count - 1).bit_length()
+    default_length = max(MIN_PREFIX_LENGTH, min(DEFAULT_PREFIX_LENGTH, subnet.prefixlen + 8))
+    return max(min(max(for_growth, default_length), MAX_PREFIX_LENGTH), subnet.prefixlen)
 
 
-def subnet6(fleet: Fleet) -> str:
-    """A unique local range (RFC 4193) that follows from the network, so every run finds the same."""
+def derive_ipv6_range(fleet: Fleet) -> str:
+    """Derive a unique local range (RFC 4193) from the network's name and subnet, so every run finds the
+    same."""
     digest = hashlib.sha256(f"{fleet.network.name} {fleet.network.subnet}".encode()).hexdigest()
     return str(IPv6Network(f"{PREFIX6}{digest[:2]}:{digest[2:6]}::/48"))
 
 
-def configs(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, Config]:
-    """The settings that the hosts have of the fleet's network."""
-    found = ((name, hosts[name].routed.config) for name in fleet.names)
-    return {name: config for name, config in found if config and config.network == fleet.network.name}
+def collect_configs(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, RoutedConfig]:
+    """Return each host's agent settings for the fleet's network, leaving out hosts without any."""
+    host_configs = ((name, hosts[name].routed.config) for name in fleet.names)
+    return {name: config for name, config in host_configs if config and config.network == fleet.network.name}
 
 
-def newest(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Config | None:
-    return max(configs(fleet, hosts).values(), key=lambda config: config.serial, default=None)
+def find_newest_config(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> RoutedConfig | None:
+    return max(collect_configs(fleet, hosts).values(), key=lambda config: config.serial, default=None)
 
 
-def unnamed(facts: FleetFacts) -> list[Member]:
-    """The members that are none of these hosts."""
-    latest = newest(facts.fleet, facts.hosts)
-    here = {config.number for config in configs(facts.fleet, facts.hosts).values()}
-    away = (member for member in (latest.members if latest else ()) if member.number not in here)
-    return [member for member in away if not facts.host_at(member.address)]
+def list_unnamed_members(facts: FleetFacts) -> list[RoutedMember]:
+    """Return the network's members that are not among the hosts of this run."""
+    latest = find_newest_config(facts.fleet, facts.hosts)
+    present_numbers = {config.number for config in collect_configs(facts.fleet, facts.hosts).values()}
+    absent_members = (
+        member for member in (latest.members if latest else ()) if member.number not in present_numbers
+    )
+    return [member for member in absent_members if not facts.host_at(member.address)]
 
 
 @frozen
-class Slices:
-    """``numbers`` has the slice of each host that gets one. ``others`` and ``retired`` keep theirs."""
+class SliceAssignment:
+    """The assignment of slices to hosts.
+
+    ``length`` is their prefix length, and ``numbers`` has the slice of each host that gets one. ``others``
+    (members outside this run) and ``retired`` (dead members) keep theirs.
+    """
 
     length: int
     numbers: Mapping[str, int]
-    others: tuple[Member, ...]
-    retired: tuple[Member, ...]
+    others: tuple[RoutedMember, ...]
+    retired: tuple[RoutedMember, ...]
     findings: tuple[Finding, ...]
 
 
-def assign(facts: FleetFacts, addresses: Mapping[str, str]) -> Slices:
-    """A host keeps its slice. A new machine at the address of a member gets that one's."""
+def assign_slices(facts: FleetFacts, addresses: Mapping[str, str]) -> SliceAssignment:
+    """Assign a slice to each host. A host keeps its slice, and a new machine at a member's address gets that
+    member's."""
     fleet, subnet = facts.fleet, facts.fleet.network.subnet
-    latest = newest(fleet, facts.hosts)
+    latest = find_newest_config(fleet, facts.hosts)
     if latest and (latest.subnet != str(subnet) or fleet.routed.slice not in (None, latest.length)):
         latest = None
-    bridges = {name: its for name in fleet.names if (its := _bridge(facts.hosts[name], fleet))}
-    found = latest.length if latest else next((its.prefixlen for its in bridges.values()), 0)
-    length = max(fleet.routed.slice or found or slice_length(subnet, len(fleet.names)), subnet.prefixlen)
+    bridges = {name: its for name in fleet.names if (its := _find_bridge_subnet(facts.hosts[name], fleet))}
+    existing_length = (
+        latest.length if latest else next((bridge_subnet.prefixlen for bridge_subnet in bridges.values()), 0)
+    )
+    length = max(
+        fleet.routed.slice or existing_length or choose_slice_length(subnet, len(fleet.names)),
+        subnet.prefixlen,
+    )
     if fleet.routed.mode == FLANNEL:
-        return _leased(facts, latest, length)
+        return _assign_from_leases(facts, latest, length)
     members = {member.number: member for member in latest.members} if latest else {}
     retired = {member.number: member for member in latest.retired} if latest else {}
     holders: dict[int, str] = {}
     findings: list[Finding] = []
-    own = {
-        n: c for n, c in configs(fleet, facts.hosts).items() if (c.subnet, c.length) == (str(subnet), length)
+    host_configs = {
+        n: c
+        for n, c in collect_configs(fleet, facts.hosts).items()
+        if (c.subnet, c.length) == (str(subnet), length)
     }
     for name in sorted(
-        own, key=lambda name: (-own[name].serial, own[name].own.address != addresses.get(name))
+        host_configs,
+        key=lambda name: (
+            -host_configs[name].serial,
+            host_configs[name].local_member.address != addresses.get(name),
+        ),
     ):
-        was = own[name].own
-        if (holder := holders.get(was.number)) or members.get(was.number, was).name != was.name:
-            findings.append(report_taken_slice(name, own[name], holder or members[was.number].name))
+        previous = host_configs[name].local_member
+        if (holder := holders.get(previous.number)) or members.get(
+            previous.number, previous
+        ).name != previous.name:
+            findings.append(
+                report_taken_slice(name, host_configs[name], holder or members[previous.number].name)
+            )
         else:
-            holders[was.number] = name
-    new = [name for name in fleet.names if name not in own]
+            holders[previous.number] = name
+    unassigned = [name for name in fleet.names if name not in host_configs]
     by_address = {member.address: number for number, member in members.items()}
-    for name in list(new):
+    for name in list(unassigned):
         number = by_address.get(addresses.get(name, ""))
         if name in bridges and bridges[name].prefixlen == length:
-            number = _number(bridges[name], subnet)
+            number = _compute_slice_number(bridges[name], subnet)
         if number is not None and number not in holders:
             holders[number] = name
-            new.remove(name)
+            unassigned.remove(name)
     count = 1 << (length - subnet.prefixlen)
     taken = {*members, *retired, *holders}
-    free = _free(count, taken, [number for number in retired if number not in holders])
-    for name in new:
+    free = _iter_free_numbers(count, taken, [number for number in retired if number not in holders])
+    for name in unassigned:
         if (number := next(free, None)) is None:
-            findings.append(_full(name, subnet, count, length))
+            findings.append(_report_range_full(name, subnet, count, length))
             continue
         holders[number] = name
         if number in retired:
-            findings.append(_reused(name, retired[number]))
-    return Slices(
+            findings.append(_report_reused_slice(name, retired[number]))
+    return SliceAssignment(
         length,
         {name: number for number, name in holders.items()},
         tuple(member for number, member in members.items() if number not in holders),
@@ -114,42 +138,45 @@ def assign(facts: FleetFacts, addresses: Mapping[str, str]) -> Slices:
     )
 
 
-def _leased(facts: FleetFacts, latest: Config | None, length: int) -> Slices:
-    """Flannel has chosen them. A host whose flanneld says nothing keeps its slice."""
-    fleet, whole = facts.fleet, facts.fleet.network.subnet
-    numbers = {name: config.number for name, config in configs(fleet, facts.hosts).items() if latest}
+def _assign_from_leases(facts: FleetFacts, latest: RoutedConfig | None, length: int) -> SliceAssignment:
+    """Take the slices from flannel's leases. A host without a lease keeps its slice."""
+    fleet, network_range = facts.fleet, facts.fleet.network.subnet
+    numbers = {name: config.number for name, config in collect_configs(fleet, facts.hosts).items() if latest}
     for name in fleet.names:
         if (lease := facts.hosts[name].flannel.lease) and (lease.whole, lease.subnet.prefixlen) == (
-            whole,
+            network_range,
             length,
         ):
-            numbers[name] = _number(lease.subnet, whole)
+            numbers[name] = _compute_slice_number(lease.subnet, network_range)
     taken = set(numbers.values())
     others, retired = (
         tuple(member for member in members if member.number not in taken)
-        for members in ((unnamed(facts), latest.retired) if latest else ((), ()))
+        for members in ((list_unnamed_members(facts), latest.retired) if latest else ((), ()))
     )
-    return Slices(length, numbers, others, retired, ())
+    return SliceAssignment(length, numbers, others, retired, ())
 
 
-def _number(part: IPv4Network, whole: IPv4Network) -> int:
-    return (int(part.network_address) - int(whole.network_address)) >> (32 - part.prefixlen)
+def _compute_slice_number(slice_subnet: IPv4Network, network_range: IPv4Network) -> int:
+    return (int(slice_subnet.network_address) - int(network_range.network_address)) >> (
+        32 - slice_subnet.prefixlen
+    )
 
 
-def _bridge(host: HostFacts, fleet: Fleet) -> IPv4Network | None:
-    """The slice that a host's engine has, which outlasts the loss of its settings."""
+def _find_bridge_subnet(host: HostFacts, fleet: Fleet) -> IPv4Network | None:
+    """Return the slice of the host's Docker network, which outlasts the loss of the agent's settings."""
     network = host.network(fleet.network.name)
-    subnets = ipv4_networks(network.subnets) if network and network.routed else ()
-    return next((one for one in subnets if one.subnet_of(fleet.network.subnet)), None)
+    subnets = parse_ipv4_subnets(network.subnets) if network and network.routed else ()
+    return next((subnet for subnet in subnets if subnet.subnet_of(fleet.network.subnet)), None)
 
 
-def _free(count: int, taken: set[int], last: list[int]) -> Iterator[int]:
-    """From 1 on, so that host1 has 10.211.1.0/24."""
+def _iter_free_numbers(count: int, taken: set[int], last_resort: list[int]) -> Iterator[int]:
+    """Yield the free slice numbers, and then ``last_resort``. They start at 1, so that host1 has
+    10.211.1.0/24."""
     yield from (number % count for number in range(1, count + 1) if number % count not in taken)
-    yield from last
+    yield from last_resort
 
 
-def report_taken_slice(name: str, config: Config, holder: str) -> Finding:
+def report_taken_slice(name: str, config: RoutedConfig, holder: str) -> Finding:
     return error(
         "addresses.slice",
         f"its slice {config.slices(config.number)[0]} is that of {holder} now",
@@ -159,7 +186,7 @@ def report_taken_slice(name: str, config: Config, holder: str) -> Finding:
     )
 
 
-def _full(name: str, subnet: IPv4Network, count: int, length: int) -> Finding:
+def _report_range_full(name: str, subnet: IPv4Network, count: int, length: int) -> Finding:
     return error(
         "addresses.slice",
         f"no slice is left for it: {subnet} has {count} of /{length}",
@@ -169,7 +196,7 @@ def _full(name: str, subnet: IPv4Network, count: int, length: int) -> Finding:
     )
 
 
-def _reused(name: str, former: Member) -> Finding:
+def _report_reused_slice(name: str, former: RoutedMember) -> Finding:
     return warning(
         "addresses.slice",
         f"the range is full, so it gets the slice of {former.name}, which was removed while it was dead",

@@ -6,36 +6,63 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from overweave.agent import policy
-from overweave.agent.policy import EGRESS, INGRESS, LAST_PORT, PROTOCOLS, Policy, Ports, Rule, describe
-from overweave.agent.routed_config import DEVICE, FLANNEL, VXLAN, Config
-from overweave.core.command import Result
+from overweave.agent.model import policy
+from overweave.agent.model.policy import (
+    EGRESS,
+    INGRESS,
+    LAST_PORT,
+    PROTOCOLS,
+    Policy,
+    Ports,
+    Rule,
+    describe_selector,
+)
+from overweave.agent.model.routed_config import DEVICE, FLANNEL, VXLAN, RoutedConfig
+from overweave.core.command import CommandResult
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.networks.trace import between_hosts
-from overweave.networks.trace.ends import End, Switch, down, link_hop, own_space
-from overweave.networks.trace.model import Forbidden, Hop, Kind, Network, Problem, Selecting
+from overweave.networks.trace.ends import (
+    HostBridge,
+    PathEnd,
+    build_link_hop,
+    check_link_up,
+    get_host_namespace,
+)
+from overweave.networks.trace.model import (
+    ForbiddenPacket,
+    Hop,
+    HopKind,
+    HopProblem,
+    SelectingRule,
+    TracedNetwork,
+)
 from overweave.networks.trace.tracer import Carrier, Tracer
 from overweave.overlay.session import Session
-from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.routed import RULES, SETTINGS, config_of, policy_of
+from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.remote.facts.installed.routed import (
+    CONFIG_QUERY,
+    POLICY_QUERY,
+    parse_config_or_none,
+    parse_policy_or_closed,
+)
 
 DRIVER = "routed"
-REPAIR = "`fab repair` restores it"
+REPAIR_HINT = "`fab repair` restores it"
 
 
 @frozen
 class RoutedCarrier(Carrier):
     """Holds the settings and the policy that one host has."""
 
-    config: Config
+    config: RoutedConfig
     rules: tuple[Rule, ...] = ()
 
     driver = DRIVER
 
     @property
     def vtep(self) -> str:
-        return self.config.own.address
+        return self.config.local_member.address
 
     @property
     def port(self) -> int:
@@ -44,23 +71,29 @@ class RoutedCarrier(Carrier):
     def list_route_targets(self, peers: Sequence[ContainerFact], network_id: str) -> list[str]:
         return [endpoint.address for peer in peers if (endpoint := peer.endpoint(network_id))]
 
-    def list_hops(self, source: End, target: End, network: Network, known: Mapping[str, str]) -> list[Hop]:
-        return hops(source, target, network, known)
+    def list_hops(
+        self, source: PathEnd, target: PathEnd, network: TracedNetwork, known: Mapping[str, str]
+    ) -> list[Hop]:
+        return build_routed_hops(source, target, network, known)
 
-    def find_denial(self, client: End, server: End, packet: Ports, *, dropped: bool) -> Forbidden | None:
+    def find_denial(
+        self, client: PathEnd, server: PathEnd, packet: Ports, *, dropped: bool
+    ) -> ForbiddenPacket | None:
         if not self.rules:
             return None
-        ends = tuple(policy.End(end.endpoint.address, end.container.terms) for end in (client, server))
+        ends = tuple(
+            policy.ConnectionEnd(end.endpoint.address, end.container.terms) for end in (client, server)
+        )
         enforced = Policy(self.rules, self.config)
-        if denial := enforced.denial(ends[0], ends[1], packet.protocol, packet.first):
-            selectors = ((n, describe(self.rules[n - 1].selector)) for n in denial.numbers)
-            return Forbidden(
+        if denial := enforced.find_denial(ends[0], ends[1], packet.protocol, packet.first):
+            selectors = ((n, describe_selector(self.rules[n - 1].selector)) for n in denial.numbers)
+            return ForbiddenPacket(
                 client.label,
                 server.label,
                 str(packet),
                 "ingress" if denial.direction == INGRESS else "egress",
-                tuple(Selecting(number, one_line(words, 100)) for number, words in selectors),
-                tuple(map(str, _allowed(enforced, *ends))),
+                tuple(SelectingRule(number, to_safe_line(words, 100)) for number, words in selectors),
+                tuple(map(str, _iter_allowed_ports(enforced, *ends))),
                 dropped,
             )
         return None
@@ -69,117 +102,149 @@ class RoutedCarrier(Carrier):
 class RoutedTracer(Tracer):
     """Recognizes a routed network by the files of its agent."""
 
-    queries = (SETTINGS, RULES)
+    queries = (CONFIG_QUERY, POLICY_QUERY)
 
-    def parse_carrier(self, results: Sequence[Result], network: str) -> Carrier | None:
+    def parse_carrier(self, results: Sequence[CommandResult], network: str) -> Carrier | None:
         settings, rules = results
-        config = config_of(settings.stdout)
+        config = parse_config_or_none(settings.stdout)
         return (
-            RoutedCarrier(config, policy_of(rules.stdout)) if config and config.network == network else None
+            RoutedCarrier(config, parse_policy_or_closed(rules.stdout))
+            if config and config.network == network
+            else None
         )
 
     def align_network_ids(
         self, session: Session, first: ContainerFact, second: ContainerFact
     ) -> ContainerFact:
-        return as_one_network(session, first, second)
+        return unify_routed_network_id(session, first, second)
 
 
 TRACER = RoutedTracer()
 
 
-def _get_config(end: End) -> Config:
+def _get_config(end: PathEnd) -> RoutedConfig:
     assert isinstance(end.side.carrier, RoutedCarrier)
     return end.side.carrier.config
 
 
-def as_one_network(session: Session, first: ContainerFact, second: ContainerFact) -> ContainerFact:
-    """``second``, with the id that the host of ``first`` has for a routed network that both are on."""
+def unify_routed_network_id(session: Session, first: ContainerFact, second: ContainerFact) -> ContainerFact:
+    """Return ``second`` with the id that the host of ``first`` has for a routed network that both are on.
+    Each host has its own id for its slice."""
     ids = {endpoint.network: endpoint.network_id for endpoint in first.endpoints}
     if not any(ids.get(e.network, e.network_id) != e.network_id for e in second.endpoints):
         return second
-    one, other = (config_of(session.hosts[end.host].ask(SETTINGS)[0].stdout) for end in (first, second))
-    if not (one and other and (one.network, one.subnet) == (other.network, other.subnet)):
+    first_config, second_config = (
+        parse_config_or_none(session.hosts[end.host].ask(CONFIG_QUERY)[0].stdout) for end in (first, second)
+    )
+    if not (
+        first_config
+        and second_config
+        and (first_config.network, first_config.subnet) == (second_config.network, second_config.subnet)
+    ):
         return second
-    ids = {name: its for name, its in ids.items() if name == one.network}
+    ids = {name: network_id for name, network_id in ids.items() if name == first_config.network}
     endpoints = (replace(e, network_id=ids.get(e.network, e.network_id)) for e in second.endpoints)
     return replace(second, endpoints=tuple(endpoints))
 
 
-def hops(source: End, target: End, network: Network, known: Mapping[str, str]) -> list[Hop]:
-    """From the bridge of one host to that of the other."""
+def build_routed_hops(
+    source: PathEnd, target: PathEnd, network: TracedNetwork, hosts_by_address: Mapping[str, str]
+) -> list[Hop]:
+    """Return the hops from one host's bridge to the other's."""
     near, far = _get_config(source), _get_config(target)
     if near.mode == FLANNEL:
-        return _over_flannel(source, target)
-    route = _route(source, target, near)
+        return _build_flannel_hops(source, target)
+    route = _build_route_hop(source, target, near)
     if near.mode != VXLAN:
-        return [route, _interface(source, near), _interface(target, far)]
-    here, there = (
-        Switch(end.side, own_space(end.side), end.side.own and end.side.own.only(DEVICE), "")
+        return [route, _build_host_interface_hop(source, near), _build_host_interface_hop(target, far)]
+    source_switch, target_switch = (
+        HostBridge(end.side, get_host_namespace(end.side), end.side.own and end.side.own.only(DEVICE), "")
         for end in (source, target)
     )
     # What is wrong with these is the agent's to correct.
-    gateway = replace(target.endpoint, address=far.gateways(far.number)[0], mac=far.own.mac)
+    gateway = replace(target.endpoint, address=far.gateways(far.number)[0], mac=far.local_member.mac)
     next_hop, vtep = replace(target, endpoint=gateway), target.side.vtep
-    ours = (
-        between_hosts.vxlan(here, there, network, first=True),
-        between_hosts.neighbour(here, next_hop),
-        between_hosts.forwarding(here, next_hop, vtep, known),
-        between_hosts.vxlan(there, here, network, first=False),
+    agent_hops = (
+        between_hosts.build_vxlan_hop(source_switch, target_switch, network, is_sender=True),
+        between_hosts.build_neighbour_hop(source_switch, next_hop),
+        between_hosts.build_fdb_hop(source_switch, next_hop, vtep, hosts_by_address),
+        between_hosts.build_vxlan_hop(target_switch, source_switch, network, is_sender=False),
     )
     *sending, receiving = (
-        replace(hop, problems=tuple(replace(p, fix=REPAIR) for p in hop.problems)) for hop in ours
+        replace(hop, problems=tuple(replace(p, fix=REPAIR_HINT) for p in hop.problems)) for hop in agent_hops
     )
     underlay = (
-        between_hosts.leaving(source.side, target.side, vtep),
-        between_hosts.arriving(there, source.side.vtep, vtep),
+        between_hosts.build_egress_hop(source.side, target.side, vtep),
+        between_hosts.build_ingress_hop(target_switch, source.side.vtep, vtep),
     )
     return [route, *sending, *underlay, receiving]
 
 
-def _over_flannel(source: End, target: End) -> list[Hop]:
-    """Its backend decides which interface that is, and how packets go from there."""
-    config, what = _get_config(source), "flannel carries the packet between the hosts"
+def _build_flannel_hops(source: PathEnd, target: PathEnd) -> list[Hop]:
+    """Return the hops for the route and the interfaces that flannel uses. Its backend decides which
+    interfaces these are, and how packets travel between them."""
+    config, description = _get_config(source), "flannel carries the packet between the hosts"
     near, far = source.side.routes[target.endpoint.address], target.side.routes[source.endpoint.address]
-    found = [_route(source, target, config._replace(interface=near.device or "flannel"))]
+    flannel_hops = [_build_route_hop(source, target, config._replace(interface=near.device or "flannel"))]
     for end, route in ((source, near), (target, far)):
         if route.device:
-            found.append(replace(_interface(end, config._replace(interface=route.device)), what=what))
+            flannel_hops.append(
+                replace(
+                    _build_host_interface_hop(end, config._replace(interface=route.device)), what=description
+                )
+            )
     fix = "restart flanneld there"
-    return [replace(hop, problems=tuple(replace(p, fix=fix) for p in hop.problems)) for hop in found]
+    return [replace(hop, problems=tuple(replace(p, fix=fix) for p in hop.problems)) for hop in flannel_hops]
 
 
-def _route(source: End, target: End, config: Config) -> Hop:
+def _build_route_hop(source: PathEnd, target: PathEnd, config: RoutedConfig) -> Hop:
     address = target.endpoint.address
-    route, what = source.side.routes[address], f"{source.side.host} routes the slice of {target.side.host}"
-    seen = f"the route to {address} goes by {route.device}, not by {config.device}"
+    route, description = (
+        source.side.routes[address],
+        f"{source.side.host} routes the slice of {target.side.host}",
+    )
+    symptom = f"the route to {address} goes by {route.device}, not by {config.device}"
     if route.problem:
-        seen = f"no route to {address}: the kernel says {route.problem}"
-    problems = () if route.device == config.device else (Problem(seen, REPAIR),)
-    shows = (*([f"via {route.gateway}"] if route.gateway else []), route.device or "nowhere")
-    return Hop(Kind.ROUTE, own_space(source.side), address, what, shows, problems)
+        symptom = f"no route to {address}: the kernel says {route.problem}"
+    problems = () if route.device == config.device else (HopProblem(symptom, REPAIR_HINT),)
+    details = (*([f"via {route.gateway}"] if route.gateway else []), route.device or "nowhere")
+    return Hop(HopKind.ROUTE, get_host_namespace(source.side), address, description, details, problems)
 
 
-def _interface(end: End, config: Config) -> Hop:
-    """The host's own, or that of its tunnel."""
-    space, link = own_space(end.side), end.side.own.link(config.device) if end.side.own else None
-    kind = Kind.UNDERLAY if config.interface else Kind.TUNNEL
-    what = f"the packet passes it {'as it is' if config.interface else 'to and from WireGuard'}"
+def _build_host_interface_hop(end: PathEnd, config: RoutedConfig) -> Hop:
+    """Return the hop for the host's own interface, or for that of its tunnel."""
+    space, link = get_host_namespace(end.side), end.side.own.link(config.device) if end.side.own else None
+    kind = HopKind.UNDERLAY if config.interface else HopKind.TUNNEL
+    description = f"the packet passes it {'as it is' if config.interface else 'to and from WireGuard'}"
     if link is None:
         return Hop(
-            kind, space, "(none)", what, (), (Problem(f"there is no interface {config.device}", REPAIR),)
+            kind,
+            space,
+            "(none)",
+            description,
+            (),
+            (HopProblem(f"there is no interface {config.device}", REPAIR_HINT),),
         )
-    return link_hop(kind, space, link, what, [f"MTU {link.mtu}"], list(down(link, space)))
+    return build_link_hop(
+        kind, space, link, description, [f"MTU {link.mtu}"], list(check_link_up(link, space))
+    )
 
 
-def _allowed(its: Policy, client: policy.End, server: policy.End) -> Iterator[Ports]:
-    """The verdict can only change where the ports of some entry begin or end."""
-    allows = [*(its.allowing(EGRESS, client.terms) or ()), *(its.allowing(INGRESS, server.terms) or ())]
+def _iter_allowed_ports(
+    host_policy: Policy, client: policy.ConnectionEnd, server: policy.ConnectionEnd
+) -> Iterator[Ports]:
+    """Yield the port ranges at which the client may call the server. The verdict can only change where the
+    ports of some entry begin or end."""
+    allows = [
+        *(host_policy.list_allowed_peers(EGRESS, client.terms) or ()),
+        *(host_policy.list_allowed_peers(INGRESS, server.terms) or ()),
+    ]
     for protocol in PROTOCOLS:
         named = (span for allow in allows for span in allow.ports if span.protocol == protocol)
         edges = sorted({0, LAST_PORT + 1, *(edge for span in named for edge in (span.first, span.last + 1))})
         spans: list[Ports] = []
         for first, end in pairwise(edges):
-            if not its.denial(client, server, protocol, first):
-                joins = spans and spans[-1].last + 1 == first
-                spans.append(Ports(protocol, spans.pop().first if joins else first, end - 1))
+            if not host_policy.find_denial(client, server, protocol, first):
+                is_adjacent = spans and spans[-1].last + 1 == first
+                spans.append(Ports(protocol, spans.pop().first if is_adjacent else first, end - 1))
         yield from spans

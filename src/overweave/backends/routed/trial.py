@@ -8,23 +8,23 @@ import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from overweave.agent import routed_trial as trials
-from overweave.agent.records import parse
-from overweave.agent.routed_config import GUARD_TABLE, NAMES_TABLE, POLICY_TABLE
-from overweave.agent.routed_errors import NFT_CRASH, NFT_CRASH_CAUSE, NFT_CRASH_FIX
+from overweave.agent.model.records import load_json_text
+from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE, POLICY_TABLE
+from overweave.agent.routed import filter_trial as trials
+from overweave.agent.routed.errors import NFT_CRASH, NFT_CRASH_CAUSE, NFT_CRASH_FIX
 from overweave.core.findings import Finding, error, note, warning
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.overlay.preflight.kernel import advise_modules
 from overweave.overlay.session import Session
-from overweave.remote.agent import Program
+from overweave.remote.agent import AgentProgram
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
 from . import policy
-from .network import mode_of
+from .network import get_effective_mode
 
-SECONDS = 30
-FIRST_NFT, FIRST_KERNEL = (0, 9, 8), (5, 2)
+TRIAL_TIMEOUT_SECONDS = 30
+MIN_NFT_VERSION, MIN_KERNEL_VERSION = (0, 9, 8), (5, 2)
 FILTERS = {
     trials.GUARD: (f"the table {GUARD_TABLE}", "nf_tables nft_ct nft_nat nft_masq nft_chain_nat"),
     trials.NAMES: (f"the table {NAMES_TABLE}", "nf_tables nft_ct nft_nat nft_chain_nat"),
@@ -37,46 +37,60 @@ FILTERS = {
 
 
 @dataclass
-class Outcome:
-    """``failures`` has the error of each trial that failed. It is None until the program has reported."""
+class FilterTrialReport:
+    """The result of test-loading the packet filters on a host, with its nft and kernel versions.
+
+    ``failures`` has the error of each trial that failed. It is None until the program has reported.
+    """
 
     failures: dict[str, str] | None = None
     nft: str = ""
     kernel: str = ""
 
     def read(self, words: list[str], /) -> None:
+        """Parse one line of the trial program's output; a malformed line is ignored."""
         with contextlib.suppress(ValueError, TypeError, AttributeError):
-            failures, nft, kernel = parse(words[-1])
-            self.nft, self.kernel = one_line(nft, 20), one_line(kernel, 60)
-            self.failures = {name: one_line(why, 200) for name, why in failures.items()}
+            failures, nft, kernel = load_json_text(words[-1])
+            self.nft, self.kernel = to_safe_line(nft, 20), to_safe_line(kernel, 60)
+            self.failures = {name: to_safe_line(why, 200) for name, why in failures.items()}
 
 
 def try_filters(session: Session, facts: FleetFacts, name: str) -> list[Finding]:
-    """Try the filters on a host. One without Python is not tried: its agent reports what fails."""
+    """Test-load the packet filters on a host. A host without Python is skipped: its agent reports what
+    fails."""
     fleet, host = facts.fleet, facts.hosts[name]
     if host.python.missing:
         return []
     features = {
         trials.IPV6: fleet.network.ipv6,
         trials.WITH_BGP: host.routed.bgp,
-        trials.POLICY: policy.wanted_rules(fleet, facts.hosts),
+        trials.POLICY: policy.resolve_wanted_rules(fleet, facts.hosts),
     }
-    arguments = (mode_of(fleet), *(feature for feature, wanted in features.items() if wanted))
-    program = Program(
-        session.hosts[name], "routed_trial", secrets.token_hex(8), arguments, Outcome(), seconds=SECONDS
+    arguments = (get_effective_mode(fleet), *(feature for feature, wanted in features.items() if wanted))
+    program = AgentProgram(
+        session.hosts[name],
+        "filter_trial",
+        secrets.token_hex(8),
+        arguments,
+        FilterTrialReport(),
+        seconds=TRIAL_TIMEOUT_SECONDS,
     )
     with contextlib.closing(program):
-        program.listen(lambda outcome: outcome.failures is not None, SECONDS, session.clock, session.cancel)
-    return list(judge(host, program.report))
+        program.listen(
+            lambda outcome: outcome.failures is not None, TRIAL_TIMEOUT_SECONDS, session.clock, session.cancel
+        )
+    return list(report_trial_failures(host, program.report))
 
 
-def judge(host: HostFacts, outcome: Outcome) -> Iterator[Finding]:
+def report_trial_failures(host: HostFacts, outcome: FilterTrialReport) -> Iterator[Finding]:
     """Turn the failures of a host's trials into findings. Pure."""
     failures = {trials.NAMESPACE: "no answer"} if outcome.failures is None else outcome.failures
     for trial, why in failures.items():
         if trial in FILTERS:
-            seen = f"{FILTERS[trial][0]} can't be loaded: {why}"
-            yield error("kernel.filters", seen, fix=_advise(host, trial, outcome), host=host.name)
+            message = f"{FILTERS[trial][0]} can't be loaded: {why}"
+            yield error(
+                "kernel.filters", message, fix=_suggest_filter_fix(host, trial, outcome), host=host.name
+            )
         elif trial == trials.NAMESPACE and "ctypes" in why:
             fix = "install all of Python's standard library; on Debian and Ubuntu `apt-get install python3`"
             matters = "the agent needs it to drop its capabilities"
@@ -84,8 +98,8 @@ def judge(host: HostFacts, outcome: Outcome) -> Iterator[Finding]:
         elif trial == trials.NAMESPACE:
             yield note("kernel.filters", f"the packet filters could not be tried: {why}", host=host.name)
         elif trial == trials.BESIDE_OTHERS and why.endswith(NFT_CRASH):
-            seen = f"nft {outcome.nft} crashes on the host's ruleset"
-            yield error("host.nftables", seen, matters=NFT_CRASH_CAUSE, fix=NFT_CRASH_FIX, host=host.name)
+            message = f"nft {outcome.nft} crashes on the host's ruleset"
+            yield error("host.nftables", message, matters=NFT_CRASH_CAUSE, fix=NFT_CRASH_FIX, host=host.name)
         elif trial == trials.RELOAD:
             yield warning(
                 "host.saved-ruleset",
@@ -96,15 +110,15 @@ def judge(host: HostFacts, outcome: Outcome) -> Iterator[Finding]:
             )
 
 
-def _advise(host: HostFacts, trial: str, outcome: Outcome) -> str:
+def _suggest_filter_fix(host: HostFacts, trial: str, outcome: FilterTrialReport) -> str:
     """Name a version that is too old, or else the modules."""
-    if trial in (trials.GUARD, trials.NAMES, trials.POLICY) and _is_older(outcome.nft, FIRST_NFT):
+    if trial in (trials.GUARD, trials.NAMES, trials.POLICY) and _is_older(outcome.nft, MIN_NFT_VERSION):
         return f"upgrade nftables from {outcome.nft} to 0.9.8 or later"
-    if trial not in (trials.IPTABLES, trials.IP6TABLES) and _is_older(outcome.kernel, FIRST_KERNEL):
+    if trial not in (trials.IPTABLES, trials.IP6TABLES) and _is_older(outcome.kernel, MIN_KERNEL_VERSION):
         return f"upgrade Linux from {outcome.kernel} to 5.2 or later"
     return advise_modules(host, FILTERS[trial][1])
 
 
-def _is_older(version: str, first: tuple[int, ...]) -> bool:
+def _is_older(version: str, minimum: tuple[int, ...]) -> bool:
     numbers = tuple(map(int, re.findall(r"[0-9]+", version)))
-    return bool(numbers) and numbers < first
+    return bool(numbers) and numbers < minimum

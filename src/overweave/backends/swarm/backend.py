@@ -7,16 +7,16 @@ from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
 from overweave.core.model import VXLAN_PORT, Batch
-from overweave.core.names import SWARM_NAMES, fits_swarm
+from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name
 from overweave.overlay.driver.backend import OverlayDriverBackend
-from overweave.overlay.free_subnets import swarm_pool
-from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
+from overweave.overlay.proof.retry import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
-from . import deploy, endpoints, gather, managers, nodes, staying
+from . import deploy, endpoints, gather, managers, nodes, user_contents
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
@@ -32,13 +32,13 @@ class SwarmBackend(OverlayDriverBackend):
     instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
 
     assign_roles = staticmethod(managers.mark_managers)
-    roles_after = staticmethod(deploy.managed)
-    gather = staticmethod(gather.gather)
-    control_addresses = staticmethod(endpoints.control_addresses)
-    routers = staticmethod(endpoints.routers)
-    drained = staticmethod(nodes.drained)
-    refuse_containers = staticmethod(swarm_nodes.refused)
-    network_users = staticmethod(staying.by_swarm)
+    roles_after = staticmethod(deploy.mark_joining_managers)
+    gather = staticmethod(gather.gather_swarm_facts)
+    control_addresses = staticmethod(endpoints.choose_control_addresses)
+    routers = staticmethod(endpoints.find_nat_addresses)
+    drained = staticmethod(nodes.find_drained_hosts)
+    refuse_containers = staticmethod(swarm_nodes.check_containers_can_start)
+    network_users = staticmethod(user_contents.check_network_unused)
 
     @cached_property
     def checks(self) -> Checks:
@@ -65,31 +65,35 @@ class SwarmBackend(OverlayDriverBackend):
         return host.member.active and host.member.manager
 
     def vxlan_port(self, facts: FleetFacts) -> int:
-        """Only managers know the port of their swarm. A new swarm gets the inventory's."""
+        """Return the swarm's UDP port for VXLAN.
+
+        Only managers know the port of their swarm. A new swarm gets the inventory's.
+        """
         members = (host.member for host in facts.hosts.values())
         port = next((member.port or VXLAN_PORT for member in members if member.cluster or member.port), 0)
         return port or facts.fleet.swarm.port
 
     def reserved_subnets(self, facts: FleetFacts) -> list[IPv4Network]:
-        return [IPv4Network(pool)] if (pool := swarm_pool(facts)) else []
+        return [IPv4Network(pool)] if (pool := choose_free_swarm_pool(facts)) else []
 
     def name_rule(self, network: str) -> str:
-        return "" if fits_swarm(network) else SWARM_NAMES
+        """Return the naming rule that this network name breaks, or "" if a swarm accepts it."""
+        return "" if is_valid_swarm_name(network) else SWARM_NAME_RULE
 
     def missing_network_hint(self, facts: FleetFacts) -> str:
         return "" if facts.swarm else "name a manager with -H, too: a worker lists only networks that it uses"
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
-        return deploy.deployment(facts)
+        return deploy.plan_deployment(facts)
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan:
-        from overweave.overlay.proof.place import refuse_without_network
+        from overweave.overlay.proof.proof_target import refuse_without_network
 
-        from .rotate import certificates
+        from .rotate import plan_ca_rotation
 
         # Begin nothing that could not be proven afterwards.
         refuse_without_network(session, facts)
-        return certificates(facts)
+        return plan_ca_rotation(facts)
 
 
 BACKEND = SwarmBackend()

@@ -15,14 +15,14 @@ if TYPE_CHECKING:
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.fault import Fault
     from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.preflight.needed_ports import Need
+    from overweave.overlay.preflight.needed_ports import RequiredPort
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.host import HostFacts
     from overweave.remote.facts.live import Live
     from overweave.remote.steps import Plan, Step
 
-from .endpoints import manager_ports
+from .endpoints import find_manager_ports
 
 FIRST_VNI = 4096
 
@@ -32,62 +32,67 @@ class SwarmChecks(Checks):
     not_joined = "is in no swarm"
 
     def preflight(self) -> Added[Check]:
-        from overweave.overlay.preflight import covered, path_quality
+        """Return the checks that a swarm adds to preflight."""
+        from overweave.overlay.preflight import path_quality, subnet_overlaps
 
         from .preflight import swarm, swarm_nodes
 
         return {
             FIRST: (
-                swarm.engine_support,
-                swarm.new_settings,
-                swarm.membership,
-                swarm.network_name,
-                swarm_nodes.known_by,
-                swarm_nodes.availability,
-                path_quality.room_for_ipv6,
+                swarm.check_engine_support,
+                swarm.check_settings_supported,
+                swarm.check_membership,
+                swarm.check_network_name,
+                swarm_nodes.check_node_addresses,
+                swarm_nodes.check_availability,
+                path_quality.check_mtu_fits_ipv6,
             ),
-            covered.gateway_bridges: (swarm.pools,),
+            subnet_overlaps.check_gateway_bridge_subnet: (swarm.check_address_pools,),
         }
 
     def doctor(self) -> Added[DoctorCheck]:
+        """Return the checks that a swarm adds to doctor."""
         from .doctor import networks, swarm
 
         return {
             FIRST: (
-                swarm.locked,
-                swarm.managers,
-                swarm.strayed,
-                swarm.nodes,
-                swarm.closed,
-                networks.ingress,
-                swarm.certificates,
-                swarm.gossip,
-                networks.addresses,
+                swarm.check_locked_managers,
+                swarm.check_managers,
+                swarm.check_stray_hosts,
+                swarm.check_nodes,
+                swarm.check_node_availability,
+                networks.check_ingress,
+                swarm.check_node_certificates,
+                swarm.check_network_gossip,
+                networks.check_address_usage,
             )
         }
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        from overweave.overlay.preflight import covered, path_quality
+        """Return the preflight checks that doctor runs as well."""
+        from overweave.overlay.preflight import path_quality, subnet_overlaps
 
         from .preflight import swarm, swarm_nodes
 
         return (
-            swarm.engine_support,
-            swarm.new_settings,
-            swarm_nodes.known_by,
-            path_quality.room_for_ipv6,
-            covered.by_overlays,
+            swarm.check_engine_support,
+            swarm.check_settings_supported,
+            swarm_nodes.check_node_addresses,
+            path_quality.check_mtu_fits_ipv6,
+            subnet_overlaps.check_overlay_overlaps,
         )
 
-    def ports(self, facts: FleetFacts) -> Sequence[Need]:
-        return [_of_manager(port) for port in sorted({*manager_ports(facts).values()})]
+    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
+        """Return the TCP ports that the managers need."""
+        return [_make_manager_port_need(port) for port in sorted({*find_manager_ports(facts).values()})]
 
-    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[Need]]:
-        """Each manager may have a port of its own."""
-        ports = manager_ports(facts)
-        return {name: (_of_manager(ports[name]),) for name in facts.fleet.managers}
+    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
+        """Return the port that each manager needs; each may have its own."""
+        ports = find_manager_ports(facts)
+        return {name: (_make_manager_port_need(ports[name]),) for name in facts.fleet.managers}
 
     def vnis(self, facts: FleetFacts) -> Vnis:
+        """Return the VNIs that the swarm uses and, for a new swarm, advice on a free VXLAN port."""
         if any(host.member.there for host in facts.hosts.values()):
             # A swarm keeps its port.
             return Vnis(FIRST_VNI)
@@ -100,30 +105,37 @@ class SwarmChecks(Checks):
         )
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
+        """Return the conditions of advisories that hold for this fleet: swarm, and encrypted if the network
+        has that option."""
         return frozenset({"swarm", ENCRYPTED} if ENCRYPTED in fleet.network.options else {"swarm"})
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        own = {facts.node_id(name) for name in facts.fleet.names}
-        return sorted(node.name or node.id for node in facts.nodes.values() if node.id not in own)
+        """Return the names of the swarm's nodes that are not hosts of this run."""
+        fleet_node_ids = {facts.node_id(name) for name in facts.fleet.names}
+        return sorted(node.name or node.id for node in facts.nodes.values() if node.id not in fleet_node_ids)
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
         return bool(host.before)
 
     def with_records(self, session: Session, live: Live) -> Live:
+        """Return the live state with the swarm's networks, endpoints and gossip peers added."""
         from .doctor import networks
 
-        return networks.with_records(session, live)
+        return networks.gather_swarm_records(session, live)
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
-        """Hosts return to their swarm first: until then, all else on them looks broken."""
-        from .doctor.bring_back import plan_return
+        """Plan a stray host's return to its swarm. That comes first, because until then all else on the host
+        looks broken."""
+        from .doctor.bring_back import plan_stray_rejoin
 
-        return plan_return(session, facts, faults, done)
+        return plan_stray_rejoin(session, facts, faults, done)
 
 
-def _of_manager(port: int) -> Need:
-    from overweave.overlay.preflight.needed_ports import ENGINE, Need
+def _make_manager_port_need(port: int) -> RequiredPort:
+    from overweave.overlay.preflight.needed_ports import ENGINE_PROCESS_NAMES, RequiredPort
 
-    return Need(Port("tcp", port), ENGINE, "no node joins a swarm without it (swarmkit#1434)")
+    return RequiredPort(
+        Port("tcp", port), ENGINE_PROCESS_NAMES, "no node joins a swarm without it (swarmkit#1434)"
+    )

@@ -9,17 +9,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cached_property
 
-from overweave.core.engine_versions import version
+from overweave.core.engine_versions import parse_docker_version
 from overweave.core.frozen import frozen
-from overweave.core.ip import is_ipv6, with_port
+from overweave.core.ip import is_ipv6, join_address_port
 from overweave.core.model import Fleet
-from overweave.overlay import address_unit, anchor, boot_unit
-from overweave.overlay.addresses import Advertise
-from overweave.overlay.free_subnets import swarm_pool
-from overweave.overlay.images import provide_images
-from overweave.overlay.network import mtu_option, new_mtu, remove_left_over_probes
-from overweave.overlay.phases import make_plan_of
-from overweave.overlay.planner import (
+from overweave.overlay.engines.images import provide_images
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.network import (
+    choose_new_underlay_mtu,
+    compute_mtu_option,
+    remove_left_over_probes,
+)
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.overlay.planning.planner import (
     Planner,
     create_network,
     record_first_state,
@@ -27,7 +29,10 @@ from overweave.overlay.planner import (
     run_anchors,
     start_engines,
 )
-from overweave.remote.facts.engine import NetworkFact
+from overweave.overlay.underlay.addresses import Advertise
+from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
+from overweave.overlay.units import address_unit, boot_unit
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import Node, SwarmMembership
 from overweave.remote.steps import (
@@ -44,14 +49,14 @@ from overweave.remote.steps import (
 from overweave.remote.steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
 
 from . import nodes as swarm_nodes
-from .endpoints import control_addresses, manager_ports
-from .managers import active_managers, with_managers
+from .endpoints import choose_control_addresses, find_manager_ports
+from .managers import add_manager_marks, list_active_managers
 
 FIRST_WITH_INGRESS = (17, 5)
 """The first engines whose ingress network can be replaced."""
 FIRST_WITH_NODE_ADDRESSES = (18, 9)
 """The first engines whose node gets an address on a network only when it has a task there."""
-TOLD_DIRECTLY = 4
+MAX_DIRECT_GOSSIP_HOSTS = 4
 """An engine gossips to three others at once, so in a fleet of this size no news depends on chance."""
 
 
@@ -61,96 +66,116 @@ class SwarmPlanner(Planner):
 
     @cached_property
     def control(self) -> dict[str, Advertise]:
-        return control_addresses(self.facts)
+        """Each host's address for gossip and for the managers."""
+        return choose_control_addresses(self.facts)
 
     @cached_property
     def ports(self) -> dict[str, int]:
-        return manager_ports(self.facts)
+        """The TCP port at which each host manages the swarm, or would."""
+        return find_manager_ports(self.facts)
 
     @cached_property
     def members(self) -> dict[str, SwarmMembership]:
+        """Each host's current swarm membership."""
         return {name: self.facts.hosts[name].member for name in self.fleet.names}
 
     @cached_property
     def lost_nodes(self) -> list[Node]:
-        return swarm_nodes.lost_nodes(self.facts)
+        """The former nodes of hosts that have left the swarm or were reinstalled."""
+        return swarm_nodes.list_former_nodes(self.facts)
 
     @cached_property
-    def manager_now(self) -> str:
+    def existing_manager(self) -> str:
         """A manager of the existing swarm; "" for none."""
-        return next(iter(active_managers(self.facts)), "")
+        return next(iter(list_active_managers(self.facts)), "")
 
     @cached_property
     def via(self) -> str:
-        return self.manager_now or self.fleet.managers[0]
+        """The manager through which the swarm is changed: an existing one, or the host that initializes
+        it."""
+        return self.existing_manager or self.fleet.managers[0]
 
     @property
-    def others(self) -> list[str]:
+    def non_founding_hosts(self) -> list[str]:
         """All hosts, without the one that initializes a new swarm."""
-        return [name for name in self.fleet.names if name != self.via or self.manager_now]
+        return [name for name in self.fleet.names if name != self.via or self.existing_manager]
 
     @cached_property
-    def joining(self) -> list[JoinSwarm]:
-        return [self._join(name) for name in self.others if not self.members[name].there]
-
-    @cached_property
-    def roles(self) -> list[ChangeRole]:
-        """One step for each worker that becomes a manager, and for each manager that becomes a worker."""
-        members = {name: self.members[name] for name in self.others}
+    def join_steps(self) -> list[JoinSwarm]:
+        """One step for each host that has to join the swarm."""
         return [
-            self._change_role(name)
-            for name, member in members.items()
-            if member.there and member.manager != self._will_manage(name)
+            self._make_join_step(name) for name in self.non_founding_hosts if not self.members[name].there
         ]
 
     @cached_property
-    def starts_afresh(self) -> bool:
+    def role_changes(self) -> list[ChangeRole]:
+        """One step for each worker that becomes a manager, and for each manager that becomes a worker."""
+        members = {name: self.members[name] for name in self.non_founding_hosts}
+        return [
+            self._make_role_change(name)
+            for name, member in members.items()
+            if member.there and member.manager != self._will_be_manager(name)
+        ]
+
+    @cached_property
+    def is_fresh_swarm(self) -> bool:
         """Whether the swarm is new, so that it has nothing but what this plan creates, and its engines are
         recent enough for the steps around its first containers."""
-        oldest = min(version(engine.version) for engine in self.facts.engines.values())
-        return not self.manager_now and self.creates_network and oldest >= FIRST_WITH_NODE_ADDRESSES
+        oldest = min(parse_docker_version(engine.version) for engine in self.facts.engines.values())
+        return not self.existing_manager and self.creates_network and oldest >= FIRST_WITH_NODE_ADDRESSES
 
     @property
-    def reserves(self) -> bool:
-        """For a moment, a host has three addresses: for its node, its reservation and its anchor."""
+    def reserves_node_addresses(self) -> bool:
+        """Whether the nodes' addresses are reserved before the anchors start, which needs room in the subnet.
+
+        For a moment, a host has three addresses: for its node, its reservation and its anchor.
+        """
         hosts = len(self.fleet.names)
-        return self.starts_afresh and hosts > 1 and self.fleet.network.subnet.num_addresses > 4 * hosts
+        return self.is_fresh_swarm and hosts > 1 and self.fleet.network.subnet.num_addresses > 4 * hosts
 
     @property
-    def may_miss_news(self) -> bool:
-        return self.starts_afresh and len(self.fleet.names) > TOLD_DIRECTLY
+    def may_miss_gossip(self) -> bool:
+        """Whether the new swarm is so large that an engine may miss a gossip message."""
+        return self.is_fresh_swarm and len(self.fleet.names) > MAX_DIRECT_GOSSIP_HOSTS
 
     def existing_networks(self) -> dict[str, NetworkFact]:
-        """Local ones go earlier, in `remove_local_networks`."""
+        """Return the existing networks without local ones, which `remove_local_networks` removes earlier."""
         return {name: n for name, n in super().existing_networks().items() if n.scope != "local"}
 
-    def _will_manage(self, name: str) -> bool:
+    def _will_be_manager(self, name: str) -> bool:
         # If a manager's machine was reinstalled, the swarm has one manager too few.
         hostname = self.facts.hosts[name].identity.hostname
         was_manager = any(node.manager and node.name == hostname for node in self.lost_nodes)
         return name in self.fleet.managers or was_manager
 
-    def _join(self, name: str) -> JoinSwarm:
+    def _make_join_step(self, name: str) -> JoinSwarm:
         address, port = self.control[name].address, self.ports[name]
         # Managers of an existing swarm may have other addresses than those for containers.
-        known = self.members[self.via].remotes
-        new = (n for n in (self.via, *self.fleet.managers) if not (known and self.members[n].there))
-        remotes = dict.fromkeys((*known, *(with_port(self.control[n].address, self.ports[n]) for n in new)))
+        known_remotes = self.members[self.via].remotes
+        new_managers = (
+            n for n in (self.via, *self.fleet.managers) if not (known_remotes and self.members[n].there)
+        )
+        remotes = dict.fromkeys(
+            (
+                *known_remotes,
+                *(join_address_port(self.control[n].address, self.ports[n]) for n in new_managers),
+            )
+        )
         return JoinSwarm(
             name,
             "containers of all hosts share its networks",
             address,
             self.via,
-            tuple(remote for remote in remotes if remote != with_port(address, port)),
-            self._will_manage(name),
+            tuple(remote for remote in remotes if remote != join_address_port(address, port)),
+            self._will_be_manager(name),
             port,
             self.advertise[name].address,
-            new=not self.manager_now,
+            new=not self.existing_manager,
         )
 
-    def _change_role(self, name: str) -> ChangeRole:
+    def _make_role_change(self, name: str) -> ChangeRole:
         node = self.members[name].node
-        if self._will_manage(name):
+        if self._will_be_manager(name):
             return ChangeRole(self.via, "it is one of the wanted managers", node, name, True)
         # A manager can't demote itself. The managers that stay have already been promoted.
         demoted_by = next((manager for manager in self.fleet.managers if manager != name), self.via)
@@ -165,18 +190,19 @@ def prepare_hosts(planner: SwarmPlanner) -> Stage:
         steps += [*remove_left_over_probes(facts.hosts[name]), *record_first_state(facts.hosts[name])]
     for name in fleet.names:
         steps += (image for image in provide_images(fleet, facts.hosts[name]) if image.pulls)
-        steps += _equip(planner, name) if planner.manager_now else ()
+        steps += _plan_uploads_and_boot_unit(planner, name) if planner.existing_manager else ()
         address = planner.advertise[name].address
-        steps += address_unit.update(fleet.host(name), facts.hosts[name].address_unit, address)
+        steps += address_unit.plan_unit_update(fleet.host(name), facts.hosts[name].address_unit, address)
     return Stage("images and notes", tuple(steps))
 
 
-def _equip(planner: SwarmPlanner, name: str) -> list[Step]:
-    """The uploads and the boot unit. Hosts of a new swarm get them while they wait for each other."""
+def _plan_uploads_and_boot_unit(planner: SwarmPlanner, name: str) -> list[Step]:
+    """Return the steps that upload images and install the boot unit. Hosts of a new swarm run them while they
+    wait for each other."""
     host = planner.facts.hosts[name]
     return [
         *(image for image in provide_images(planner.fleet, host) if not image.pulls),
-        *boot_unit.install(name, host.boot, planner.advertise[name].address, {}),
+        *boot_unit.plan_boot_unit_install(name, host.boot, planner.advertise[name].address, {}),
     ]
 
 
@@ -195,29 +221,40 @@ def remove_local_networks(planner: SwarmPlanner) -> Stage:
 
 def begin_swarm(planner: SwarmPlanner) -> Stage:
     """Initialize a swarm on the first of its managers."""
-    if planner.manager_now:
+    if planner.existing_manager:
         return Stage("the swarm", ())
-    first = planner.via
-    address, port = planner.advertise[first].address, planner.fleet.swarm.port
-    init = InitSwarm(first, "it is the first of its managers", address, port, swarm_pool(planner.facts))
-    meanwhile = (step for name in planner.others for step in _equip(planner, name))
-    return Stage("the swarm", (init, *_resize_ingress(planner, first), *meanwhile))
+    first_manager = planner.via
+    address, port = planner.advertise[first_manager].address, planner.fleet.swarm.port
+    init = InitSwarm(
+        first_manager, "it is the first of its managers", address, port, choose_free_swarm_pool(planner.facts)
+    )
+    parallel_steps = (
+        step for name in planner.non_founding_hosts for step in _plan_uploads_and_boot_unit(planner, name)
+    )
+    return Stage("the swarm", (init, *_resize_ingress(planner, first_manager), *parallel_steps))
 
 
-def _resize_ingress(planner: SwarmPlanner, first: str) -> list[Step]:
-    """In a tunnel, over IPv6 or on a narrow underlay, full packets of the engines' own size don't fit."""
-    engine, over_ipv6 = planner.facts.engines[first], is_ipv6(planner.advertise[first].address)
-    size = mtu_option(planner.facts, new_mtu(planner.facts))
-    if not (planner.fleet.tunnel or over_ipv6 or size < 1500) or version(engine.version) < FIRST_WITH_INGRESS:
+def _resize_ingress(planner: SwarmPlanner, first_manager: str) -> list[Step]:
+    """Return the step that sets the ingress network's MTU, if needed: in a tunnel, over IPv6 or on a narrow
+    underlay, packets of the engines' default size don't fit."""
+    engine, over_ipv6 = (
+        planner.facts.engines[first_manager],
+        is_ipv6(planner.advertise[first_manager].address),
+    )
+    mtu = compute_mtu_option(planner.facts, choose_new_underlay_mtu(planner.facts))
+    if (
+        not (planner.fleet.tunnel or over_ipv6 or mtu < 1500)
+        or parse_docker_version(engine.version) < FIRST_WITH_INGRESS
+    ):
         return []
-    below = "tunnel" if planner.fleet.tunnel else "underlay"
-    why = "the header of IPv6 needs room" if over_ipv6 else f"its packets have to fit into the {below}"
-    return [ResizeIngress(first, why, size)]
+    carrier = "tunnel" if planner.fleet.tunnel else "underlay"
+    why = "the header of IPv6 needs room" if over_ipv6 else f"its packets have to fit into the {carrier}"
+    return [ResizeIngress(first_manager, why, mtu)]
 
 
 def remove_lost_nodes(planner: SwarmPlanner) -> Stage:
     """Remove the former nodes of hosts that have left the swarm or were reinstalled."""
-    steps = (step for node in planner.lost_nodes for step in remove_node(node, planner.via))
+    steps = (step for node in planner.lost_nodes for step in plan_node_removal(node, planner.via))
     return Stage("nodes that are gone", tuple(steps))
 
 
@@ -227,22 +264,22 @@ def join_managers(planner: SwarmPlanner) -> Iterator[Stage]:
     Each one changes what a majority is. The leader admits them in turn anyway (swarmkit, ``raft.Node.Join``),
     but a swarm in use must not get a second one while the first may still fail.
     """
-    steps = tuple(step for step in planner.joining if step.manager)
-    if planner.manager_now:
+    steps = tuple(step for step in planner.join_steps if step.manager)
+    if planner.existing_manager:
         yield from (Stage("a manager of the swarm", (step,)) for step in steps)
     else:
-        yield Stage("managers of the swarm", (*steps, *_equip(planner, planner.via)))
+        yield Stage("managers of the swarm", (*steps, *_plan_uploads_and_boot_unit(planner, planner.via)))
 
 
 def join_workers(planner: SwarmPlanner) -> Stage:
     """Let the workers join, many at once."""
-    workers = tuple(step for step in planner.joining if not step.manager)
+    workers = tuple(step for step in planner.join_steps if not step.manager)
     return Stage("workers of the swarm", workers, in_turns=True)
 
 
 def promote_managers(planner: SwarmPlanner) -> Iterator[Stage]:
     """Promote workers to managers, one by one."""
-    for step in planner.roles:
+    for step in planner.role_changes:
         if step.manager:
             yield Stage("more managers", (step,))
 
@@ -258,7 +295,7 @@ def change_autolock(planner: SwarmPlanner) -> Iterator[Stage]:
 
 def reserve_addresses(planner: SwarmPlanner) -> Iterator[Stage]:
     """Give each node of a new swarm its address on the network, before the anchors ask for theirs."""
-    if planner.reserves:
+    if planner.reserves_node_addresses:
         fleet, why = planner.fleet, "a container that comes before its node's address hangs for 20 s"
         step = ReserveAddresses(planner.via, why, fleet.network.name, fleet.images.probe, len(fleet.names))
         yield Stage("addresses of nodes", (step,))
@@ -266,7 +303,7 @@ def reserve_addresses(planner: SwarmPlanner) -> Iterator[Stage]:
 
 def await_gossip(planner: SwarmPlanner) -> Iterator[Stage]:
     """Wait until the engines of a new swarm have heard of each other."""
-    if planner.may_miss_news:
+    if planner.may_miss_gossip:
         why = "a container does not start while another engine ignores its own"
         yield Stage("gossip", (AwaitGossip("", why, planner.fleet.names),))
 
@@ -274,15 +311,15 @@ def await_gossip(planner: SwarmPlanner) -> Iterator[Stage]:
 def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
     """Make sure that each engine of a new swarm has heard of all anchors."""
     fleet = planner.fleet
-    if planner.may_miss_news:
-        anchors = {name: anchor.name(fleet, name) for name in fleet.names}
+    if planner.may_miss_gossip:
+        anchors = {name: anchor.make_anchor_name(fleet, name) for name in fleet.names}
         why = "an engine that misses one in the gossip learns of it up to a minute later"
         yield Stage("names", (SpreadNames("", why, fleet.network.name, anchors),))
 
 
 def end_reservation(planner: SwarmPlanner) -> Iterator[Stage]:
     """Remove the service that has reserved the addresses."""
-    if planner.reserves:
+    if planner.reserves_node_addresses:
         yield Stage(
             "end of the reservation", (EndReservation(planner.via, "the anchors keep the addresses"),)
         )
@@ -290,16 +327,16 @@ def end_reservation(planner: SwarmPlanner) -> Iterator[Stage]:
 
 def demote_managers(planner: SwarmPlanner) -> Iterator[Stage]:
     """Demote managers that are not wanted any more, one by one."""
-    for step in planner.roles:
+    for step in planner.role_changes:
         if not step.manager:
             yield Stage("fewer managers", (step,))
 
 
-def remove_node(node: Node, at: str, why: str = "its host is another node now") -> list[Step]:
-    """The steps that remove a node. ``at``: the manager that does it. A lost manager is demoted first,
-    because it counts for the majority until then."""
-    demoted: list[Step] = [ChangeRole(at, why, node.id, node.name, False)] if node.manager else []
-    return [*demoted, RemoveNode(at, why, node.id, node.name)]
+def plan_node_removal(node: Node, manager: str, why: str = "its host is another node now") -> list[Step]:
+    """Return the steps by which ``manager`` removes a node. A lost manager is demoted first, because it
+    counts for the majority until then."""
+    demoted: list[Step] = [ChangeRole(manager, why, node.id, node.name, False)] if node.manager else []
+    return [*demoted, RemoveNode(manager, why, node.id, node.name)]
 
 
 PHASES = (
@@ -322,11 +359,12 @@ PHASES = (
 )
 
 
-def deployment(facts: FleetFacts) -> Plan:
+def plan_deployment(facts: FleetFacts) -> Plan:
+    """Plan a deployment in a swarm. If engines are down, plan only to start them."""
     return start_engines(facts) or make_plan_of(PHASES, SwarmPlanner(facts))
 
 
-def managed(fleet: Fleet, plan: Plan) -> Fleet:
+def mark_joining_managers(fleet: Fleet, plan: Plan) -> Fleet:
     """The fleet, with the hosts marked that join as managers by this plan."""
     joined = {step.host for step in plan.steps if isinstance(step, JoinSwarm) and step.manager}
-    return with_managers(fleet, joined) if joined else fleet
+    return add_manager_marks(fleet, joined) if joined else fleet

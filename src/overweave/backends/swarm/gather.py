@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 from overweave.core.errors import EngineError, Refused
-from overweave.overlay.gather import ask_until, gather_facts
+from overweave.overlay.gather import gather_facts, poll_until_complete
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -18,7 +18,8 @@ from overweave.remote.facts.swarm.nodes import SwarmFacts
 
 
 def gather_for_swarm(session: Session) -> FleetFacts:
-    """As `gather_facts`, for tasks that need a swarm. Raises `Refused` otherwise."""
+    """Gather facts as `gather_facts` does, for a task that needs a swarm. Raises `Refused` if the hosts are
+    not in one."""
     facts = gather_facts(session)
     if not session.fleet.in_swarm:
         raise Refused(
@@ -31,7 +32,7 @@ def gather_for_swarm(session: Session) -> FleetFacts:
 
 
 def ask_managers(session: Session, names: Iterable[str]) -> SwarmFacts | None:
-    """What the first of them that answers says about the swarm."""
+    """Return the swarm's facts from the first of these managers that answers."""
     for name in names:
         with contextlib.suppress(EngineError):
             engine = session.hosts[name].engine
@@ -39,7 +40,7 @@ def ask_managers(session: Session, names: Iterable[str]) -> SwarmFacts | None:
     return None
 
 
-def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
+def gather_swarm_facts(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
     """Ask one of the managers, and repeat that for some seconds while running nodes are not ready yet."""
     members = {name: host.member for name, host in hosts.items() if host.member.active}
     managers = [name for name, member in members.items() if member.manager]
@@ -49,5 +50,5 @@ def gather(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
         return all(node.ready for node in answer.nodes.values() if node.id in running)
 
     ask = partial(ask_managers, session, managers)
-    swarm_facts = ask_until(ask, is_complete, session.clock) if managers else None
+    swarm_facts = poll_until_complete(ask, is_complete, session.clock) if managers else None
     return FleetFacts(session.fleet, hosts, swarm=swarm_facts)

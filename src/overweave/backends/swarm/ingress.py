@@ -10,23 +10,26 @@ from overweave.core.findings import Finding, error
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY
 
-SECONDS = 10.0
+INGRESS_REMOVAL_SECONDS = 10.0
 """How long engines may take to follow the removal."""
-MATTERS = "a new one can't take its name or subnet there, so no task that publishes a port starts on the node"
-FIX = "`fab repair` restarts the engine, and asks first if containers stop with it"
+LEFTOVER_IMPACT = (
+    "a new one can't take its name or subnet there, so no task that publishes a port starts on the node"
+)
+LEFTOVER_FIX = "`fab repair` restarts the engine, and asks first if containers stop with it"
 
 
-def current(facts: FleetFacts) -> frozenset[str] | None:
-    """The id of the swarm's ingress network, none if it has none. None if no manager can tell."""
+def find_ingress_ids(facts: FleetFacts) -> frozenset[str] | None:
+    """Return the id of the swarm's ingress network as a set, which is empty if it has none. Returns None if
+    no manager can tell."""
     managers = [host for name, host in facts.hosts.items() if facts.manager((name,))]
     if not managers or not facts.led_swarm:
         return None
     return frozenset(n.id for host in managers for n in host.networks if n.is_ingress and not n.instance)
 
 
-def left_over(facts: FleetFacts) -> list[Finding]:
-    """The nodes that still have an ingress network which their swarm has removed."""
-    ids = current(facts)
+def check_leftover_ingress(facts: FleetFacts) -> list[Finding]:
+    """Return an error for each node that still has an ingress network which its swarm has removed."""
+    ids = find_ingress_ids(facts)
     findings = []
     for name, host in facts.hosts.items():
         node = facts.node(name)
@@ -34,7 +37,11 @@ def left_over(facts: FleetFacts) -> list[Finding]:
             continue
         for network in host.networks:
             if network.is_ingress and network.id not in ids:
-                which = f"{network.name} (id {network.id[:12]})"
-                seen = f"its engine still has the ingress network {which}, which the swarm has removed"
-                findings.append(error("swarm.former-ingress", seen, matters=MATTERS, fix=FIX, host=name))
+                label = f"{network.name} (id {network.id[:12]})"
+                message = f"its engine still has the ingress network {label}, which the swarm has removed"
+                findings.append(
+                    error(
+                        "swarm.former-ingress", message, matters=LEFTOVER_IMPACT, fix=LEFTOVER_FIX, host=name
+                    )
+                )
     return findings

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL
-from overweave.overlay import address_unit, boot_unit
-from overweave.overlay.images import forget_deployment
-from overweave.overlay.leaving import WHY, engine_down, in_use_by, remove_own_containers, users_on_overlays
-from overweave.overlay.network import remove_gateway_bridge
-from overweave.overlay.phases import make_plan_of
+from overweave.overlay.engines.images import forget_deployment
+from overweave.overlay.planning.leaving import (
+    LEAVE_REASON,
+    check_no_attached_containers,
+    list_user_attachments,
+    make_engine_down_refusal,
+    remove_own_containers,
+)
+from overweave.overlay.planning.network import remove_gateway_bridge
+from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
-from overweave.remote.facts.attachments import Attachment
-from overweave.remote.facts.engine import SWARM_TASK_LABEL
+from overweave.overlay.units import address_unit, boot_unit
+from overweave.remote.facts.docker.attachments import Attachment
+from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
@@ -26,19 +32,19 @@ from overweave.remote.steps import (
     RemoveFile,
     RemoveNode,
     Stage,
-    some,
+    abbreviate_names,
 )
 
 from . import teardown as swarm_teardown
-from .managers import Succession, succession
-from .nodes import lost_nodes
+from .managers import ManagerSuccessor, choose_successor
+from .nodes import list_former_nodes
 
 NO_LEADER = "the swarm has no leader, so no host can be removed from it"
 
 
-def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
-    """Takes out a host that answers; empty if nothing is left to do. If the host was in the swarm before
-    Overweave, it stays there. Raises `Refused`."""
+def plan_host_removal(live: Live, name: str, *, disconnect: bool) -> Plan:
+    """Plan the removal of a reachable host; empty if nothing is left to do. If the host was in the swarm
+    before Overweave, it stays there. Raises `Refused`."""
     phases = (
         promote_successor,
         disconnect_containers,
@@ -51,13 +57,13 @@ def leave(live: Live, name: str, *, disconnect: bool) -> Plan:
     )
     host = live.facts.hosts[name]
     if not host.running:
-        raise engine_down(live.facts, name)
+        raise make_engine_down_refusal(live.facts, name)
     leaving = LeavingNode(live, name, host)
-    _refuse_to_leave(leaving, disconnect=disconnect)
+    _require_node_can_leave(leaving, disconnect=disconnect)
     return make_plan_of(phases, leaving)
 
 
-def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
+def plan_dead_host_removal(live: Live, name: str, address: str) -> tuple[Plan, str]:
     """Takes a dead host off the list of nodes; also returns its address. ``live`` describes the other hosts.
     The plan is empty if nobody knows the host. Raises `Refused`."""
     swarm_facts = live.facts.led_swarm
@@ -66,10 +72,11 @@ def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
     node = _find_node(swarm_facts, name, address)
     if node is None:
         return Plan(), address
-    gone = [n for n in swarm_facts.nodes.values() if n.name == node.name and n.state != READY]
-    if not address and name != node.address and len(gone) > 1:
+    down_namesakes = [n for n in swarm_facts.nodes.values() if n.name == node.name and n.state != READY]
+    if not address and name != node.address and len(down_namesakes) > 1:
         raise Refused(
-            f"several nodes called {name} don't answer: at {some(n.address for n in gone)}",
+            f"several nodes called {name} don't answer: "
+            f"at {abbreviate_names(n.address for n in down_namesakes)}",
             host=name,
             hint="give the address that the host had: --address ADDRESS",
         )
@@ -83,7 +90,7 @@ def remove_dead(live: Live, name: str, address: str) -> tuple[Plan, str]:
     if not manager:
         raise Refused(NO_LEADER, host=name, hint="also name a host that is a manager")
     # A new machine of the same name takes the old one's place itself.
-    successor = Succession() if name in live.fleet.names else succession(live.facts, node, name)
+    successor = ManagerSuccessor() if name in live.fleet.names else choose_successor(live.facts, node, name)
     # The dead one's vote goes first: with it, a promotion that fails could cost the majority.
     phases = (demote_manager, promote_successor, remove_node)
     return make_plan_of(phases, DeadNode(name, node, manager, successor)), node.address
@@ -96,18 +103,18 @@ class DeadNode:
     name: str
     node: Node
     manager: str
-    succession: Succession
+    succession: ManagerSuccessor
     why: str = "the host is gone for good"
 
 
 @frozen
 class LeavingNode:
-    """A host that leaves, and answers."""
+    """A reachable host that is being removed from the fleet."""
 
     live: Live
     name: str
     host: HostFacts
-    why: str = WHY
+    why: str = LEAVE_REASON
 
     @cached_property
     def manager(self) -> str:
@@ -115,23 +122,25 @@ class LeavingNode:
         return self.live.facts.manager(self.live.fleet.names, besides=self.name) or self.succession.host
 
     @cached_property
-    def succession(self) -> Succession:
-        return succession(self.live.facts, self.node, self.name)
+    def succession(self) -> ManagerSuccessor:
+        """The worker that becomes a manager in this host's place, if one is needed."""
+        return choose_successor(self.live.facts, self.node, self.name)
 
     @property
-    def stays(self) -> bool:
-        """Whether it was in the swarm before Overweave."""
+    def stays_in_swarm(self) -> bool:
+        """Whether the host stays in the swarm, because it was there before Overweave."""
         before = self.host.before
         return self.host.member.there and before is not None and before.swarm
 
     @property
-    def leaves(self) -> bool:
-        return self.host.member.there and not self.stays
+    def must_leave_swarm(self) -> bool:
+        """Whether the host is in the swarm and has to leave it."""
+        return self.host.member.there and not self.stays_in_swarm
 
     @cached_property
     def node(self) -> Node | None:
         """The node that goes: the host's, or the one that it had before it left."""
-        return None if self.stays else _node_of(self.live, self.name)
+        return None if self.stays_in_swarm else _find_host_node(self.live, self.name)
 
     @property
     def tasks(self) -> list[str]:
@@ -141,24 +150,26 @@ class LeavingNode:
     @cached_property
     def users(self) -> list[Attachment]:
         """The users' containers on overlays, without those of services."""
-        of_services = {c.name for c in self.host.containers if SWARM_TASK_LABEL in c.labels}
-        attachments = users_on_overlays(self.live, self.name) if self.host.member.there else ()
-        return [a for a in attachments if a.container not in of_services]
+        service_containers = {c.name for c in self.host.containers if SWARM_TASK_LABEL in c.labels}
+        attachments = list_user_attachments(self.live, self.name) if self.host.member.there else ()
+        return [a for a in attachments if a.container not in service_containers]
 
 
-def _refuse_to_leave(leaving: LeavingNode, *, disconnect: bool) -> None:
+def _require_node_can_leave(leaving: LeavingNode, *, disconnect: bool) -> None:
+    """Refuse if the host runs service tasks, if its containers use an overlay without ``disconnect``, or if
+    no other manager is left."""
     live, name, tasks = leaving.live, leaving.name, leaving.tasks
-    if tasks and leaving.leaves:
+    if tasks and leaving.must_leave_swarm:
         node = live.facts.node(name)
         hostname = leaving.host.identity.hostname
-        called = live.facts.swarm.called(node) if live.facts.swarm and node else hostname
+        node_name = live.facts.swarm.called(node) if live.facts.swarm and node else hostname
         raise Refused(
-            f"services have tasks on this host: {some(tasks)}",
+            f"services have tasks on this host: {abbreviate_names(tasks)}",
             host=name,
-            hint=f"to move them, run `docker node update --availability drain {called}` on a manager",
+            hint=f"to move them, run `docker node update --availability drain {node_name}` on a manager",
         )
-    refuse([] if disconnect else in_use_by(leaving.users, name))
-    if leaving.leaves and not leaving.manager:
+    raise_refusals([] if disconnect else check_no_attached_containers(leaving.users, name))
+    if leaving.must_leave_swarm and not leaving.manager:
         raise Refused(
             "none of the other hosts given is a manager of the swarm: without this one the overlay is lost",
             host=name,
@@ -169,14 +180,20 @@ def _refuse_to_leave(leaving: LeavingNode, *, disconnect: bool) -> None:
 
 def disconnect_containers(leaving: LeavingNode) -> Stage:
     """Disconnect the users' containers from the overlays."""
-    steps = (LeaveNetwork(leaving.name, WHY, a.container, a.network, a.network_name) for a in leaving.users)
+    steps = (
+        LeaveNetwork(leaving.name, LEAVE_REASON, a.container, a.network, a.network_name)
+        for a in leaving.users
+    )
     return Stage("containers off the overlay", tuple(steps))
 
 
 def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
     """Remove the units for its boots, the anchor, and probes that a proof has left."""
     name, host = leaving.name, leaving.host
-    units = (*boot_unit.remove(name, host.boot), *address_unit.remove(name, host.address_unit))
+    units = (
+        *boot_unit.plan_boot_unit_removal(name, host.boot),
+        *address_unit.plan_unit_removal(name, host.address_unit),
+    )
     return Stage("anchor, probes and boot unit", (*units, *remove_own_containers(host)))
 
 
@@ -186,9 +203,9 @@ def promote_successor(host: LeavingNode | DeadNode) -> Stage:
     if not successor.host:
         return Stage("more managers", ())
     # The only manager promotes its successor itself.
-    via = host.name if host.manager == successor.host else host.manager
+    promoter = host.name if host.manager == successor.host else host.manager
     why = f"it takes the place of {host.name}"
-    return Stage("more managers", (ChangeRole(via, why, successor.node, successor.host, True),))
+    return Stage("more managers", (ChangeRole(promoter, why, successor.node, successor.host, True),))
 
 
 def demote_manager(host: LeavingNode | DeadNode) -> Stage:
@@ -196,13 +213,13 @@ def demote_manager(host: LeavingNode | DeadNode) -> Stage:
     node, manager = host.node, host.manager
     if not (node and node.manager and manager):
         return Stage("fewer managers", ())
-    why = "; ".join(filter(None, (WHY, host.succession.cost)))
+    why = "; ".join(filter(None, (LEAVE_REASON, host.succession.cost)))
     return Stage("fewer managers", (ChangeRole(manager, why, node.id, host.name, False),))
 
 
 def leave_swarm(leaving: LeavingNode) -> Stage:
     """Let the host leave the swarm."""
-    return Stage("the swarm", (LeaveSwarm(leaving.name, WHY),) if leaving.leaves else ())
+    return Stage("the swarm", (LeaveSwarm(leaving.name, LEAVE_REASON),) if leaving.must_leave_swarm else ())
 
 
 def remove_node(host: LeavingNode | DeadNode) -> Stage:
@@ -213,7 +230,11 @@ def remove_node(host: LeavingNode | DeadNode) -> Stage:
 
 def remove_bridge(leaving: LeavingNode) -> Stage:
     """Remove the bridge that the engine made for containers of the swarm's networks."""
-    steps = () if leaving.stays else remove_gateway_bridge(leaving.host, swarm_teardown.MADE)
+    steps = (
+        ()
+        if leaving.stays_in_swarm
+        else remove_gateway_bridge(leaving.host, swarm_teardown.ENGINE_MADE_REASON)
+    )
     return Stage("what the engine made", tuple(steps))
 
 
@@ -222,26 +243,28 @@ def remove_images_and_records(leaving: LeavingNode) -> Stage:
     fleet = leaving.live.fleet
     anchored = (name for c in leaving.host.containers if ANCHOR_LABEL in c.labels for name in c.networks)
     proofs = (
-        RemoveFile(leaving.name, WHY, f"{PROOF_RECORDS}/{network}", with_folder=True)
+        RemoveFile(leaving.name, LEAVE_REASON, f"{PROOF_RECORDS}/{network}", with_folder=True)
         for network in dict.fromkeys((fleet.network.name, *anchored))
         if "/" not in network
     )
     # The host's record goes last, and takes the empty folder along.
-    rest = forget_deployment(fleet, leaving.host)
-    return Stage("what was brought along", (*proofs, *rest) if rest else ())
+    cleanup_steps = forget_deployment(fleet, leaving.host)
+    return Stage("what was brought along", (*proofs, *cleanup_steps) if cleanup_steps else ())
 
 
-def answers(swarm_facts: SwarmFacts | None, name: str, address: str) -> bool:
+def is_node_still_ready(swarm_facts: SwarmFacts | None, name: str, address: str) -> bool:
     """Whether the managers still see a host that is said to be dead."""
     node = _find_node(swarm_facts, name, address) if swarm_facts else None
     return node is not None and node.state == READY
 
 
-def _node_of(live: Live, name: str) -> Node | None:
+def _find_host_node(live: Live, name: str) -> Node | None:
     """The host's node, or the one that it had before it left."""
     hostname = live.facts.hosts[name].identity.hostname
-    left = (node for node in lost_nodes(live.facts) if node.name == hostname and node.state == "down")
-    return live.facts.node(name) or (None if live.facts.node_id(name) else next(left, None))
+    former = (
+        node for node in list_former_nodes(live.facts) if node.name == hostname and node.state == "down"
+    )
+    return live.facts.node(name) or (None if live.facts.node_id(name) else next(former, None))
 
 
 def _find_node(swarm_facts: SwarmFacts, name: str, address: str) -> Node | None:

@@ -5,31 +5,35 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
-from overweave.core.errors import refuse
-from overweave.core.findings import Finding, error, refusals, warning
+from overweave.core.errors import raise_refusals
+from overweave.core.findings import Finding, error, findings_to_refusals, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay import changes, restarts
+from overweave.overlay import changes
+from overweave.overlay.engines import restarts
 from overweave.overlay.gather import gather_facts
-from overweave.overlay.leaving import answering
+from overweave.overlay.planning.leaving import list_reachable_addresses
+from overweave.overlay.planning.roles import choose_server_count, require_host_in_fleet
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.roles import check_host, default_servers
 from overweave.overlay.session import Session
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import REACHABLE, READY, SwarmFacts
 from overweave.remote.steps import PassGate, Plan, Stage, TakeOverSwarm, make_plan
 
-from .deploy import remove_node
-from .endpoints import manager_ports
+from .deploy import plan_node_removal
+from .endpoints import find_manager_ports
 from .gather import gather_for_swarm
 
 
 @frozen
 class Planned:
-    """``plan`` is empty if the swarm already has a leader, as after an interrupted run. ``gone`` are the
-    addresses of managers that are treated as gone for good."""
+    """A checked plan that recovers a swarm's quorum.
+
+    ``plan`` is empty if the swarm already has a leader, as after an interrupted run. ``gone`` are the
+    addresses of managers that are treated as gone for good.
+    """
 
     findings: Sequence[Finding]
     plan: Plan
@@ -37,28 +41,35 @@ class Planned:
 
 
 def wanted(fleet: Fleet) -> Fleet:
-    """The inventory's fleet with as many managers as a new fleet of its size would have."""
-    marks = sum(host.manager for host in fleet.hosts)
-    managers = fleet.swarm.managers or marks or default_servers(len(fleet.hosts))
+    """Return the fleet with an explicit number of managers: the inventory's, or that of a new fleet of its
+    size."""
+    marked_count = sum(host.manager for host in fleet.hosts)
+    managers = fleet.swarm.managers or marked_count or choose_server_count(len(fleet.hosts))
     return replace(fleet, swarm=replace(fleet.swarm, managers=managers))
 
 
 def make_recovery(session: Session, host: str) -> Planned:
-    """Raises `Refused`, or `FleetError` with several of them, for everything that prevents the recovery."""
-    check_host(session.fleet, host)
+    """Gather facts, then check and plan the swarm's recovery from the manager on ``host``.
+
+    Raises `Refused`, or `FleetError` with several of them, for everything that prevents the recovery.
+    """
+    require_host_in_fleet(session.fleet, host)
     facts = gather_for_swarm(session)
-    if alone(facts, host):
+    if is_sole_manager(facts, host):
         return Planned((), Plan())
-    others = elsewhere(facts)
+    missing_managers = find_missing_managers(facts)
     engine = facts.hosts[host].engine
-    locks = isinstance(engine, Engine) and swarm.locks(session.hosts[host], engine.root)
-    problems = findings(facts, host, answering(session, host, others), locks=locks)
-    refuse(refusals(problems))
-    return Planned(problems, plan(facts, host), tuple(others))
+    has_autolock = isinstance(engine, Engine) and swarm.is_autolock_enabled(session.hosts[host], engine.root)
+    problems = check_recovery_preconditions(
+        facts, host, list_reachable_addresses(session, host, missing_managers), has_autolock=has_autolock
+    )
+    raise_refusals(findings_to_refusals(problems))
+    return Planned(problems, plan_recovery(facts, host), tuple(missing_managers))
 
 
 def forget(session: Session, gone: Sequence[str]) -> None:
-    changes.apply_plan(session, forgetting(gather_facts(session), gone))
+    """Remove the nodes at these addresses from the recovered swarm."""
+    changes.apply_plan(session, plan_dead_node_removal(gather_facts(session), gone))
 
 
 def proven(session: Session, host: str, *, again: bool) -> Matrix:
@@ -69,14 +80,14 @@ def proven(session: Session, host: str, *, again: bool) -> Matrix:
     if not matrix.failed or not again:
         return matrix
     session.progress(host, "some pairs fail: restarting the engine, so that it announces its containers")
-    changes.apply_plan(session, make_plan(*restart(facts, host)))
+    changes.apply_plan(session, make_plan(*plan_engine_restart(facts, host)))
     return changes.proven(session, gather_facts(session))
 
 
-def survivors(facts: FleetFacts) -> dict[str, str]:
-    """Hosts whose engines run and are managers, with their addresses. A manager that restarts while there is
-    no leader no longer calls itself one, but still lists itself among the managers."""
-    managers, workers = {}, _workers(facts)
+def find_surviving_managers(facts: FleetFacts) -> dict[str, str]:
+    """Return the addresses of the hosts whose engines run and are managers. A manager that restarts while
+    there is no leader no longer calls itself one, but still lists itself among the managers."""
+    managers, workers = {}, _find_worker_addresses(facts)
     for name in facts.fleet.names:
         member = facts.hosts[name].member
         is_listed = member.address in member.managers and member.address not in workers
@@ -85,44 +96,57 @@ def survivors(facts: FleetFacts) -> dict[str, str]:
     return managers
 
 
-def _workers(facts: FleetFacts) -> set[str]:
+def _find_worker_addresses(facts: FleetFacts) -> set[str]:
     """The addresses of hosts with a worker's certificate. One that was demoted just as the quorum was lost
     may still be listed as a manager, but never votes again."""
     hosts = facts.hosts.values()
     return {h.member.address for h in hosts if h.node_certificate and not h.node_certificate.manager}
 
 
-def elsewhere(facts: FleetFacts) -> dict[str, int]:
+def find_missing_managers(facts: FleetFacts) -> dict[str, int]:
     """The ports of the swarm's other managers by address, as the remaining ones know them."""
-    left = survivors(facts)
-    known = {address: port for name in left for address, port in facts.hosts[name].member.managers.items()}
-    return {address: known[address] for address in sorted(known.keys() - left.values())}
+    surviving = find_surviving_managers(facts)
+    known_ports = {
+        address: port for name in surviving for address, port in facts.hosts[name].member.managers.items()
+    }
+    return {address: known_ports[address] for address in sorted(known_ports.keys() - surviving.values())}
 
 
-def alone(facts: FleetFacts, host: str) -> bool:
+def is_sole_manager(facts: FleetFacts, host: str) -> bool:
     """Whether the host is the swarm's only manager and its leader, as after a recovery."""
     managers = [node for node in facts.nodes.values() if node.manager]
     return [(n.id, n.leader) for n in managers] == [(facts.hosts[host].member.node, True)]
 
 
-def findings(facts: FleetFacts, host: str, answering: Collection[str], *, locks: bool) -> list[Finding]:
-    """Errors prevent the recovery. ``answering``: addresses from `elsewhere` where a manager's port is open;
-    ``locks``: the swarm has autolock."""
+def check_recovery_preconditions(
+    facts: FleetFacts, host: str, answering: Collection[str], *, has_autolock: bool
+) -> list[Finding]:
+    """Check that the quorum is lost and can be recovered from ``host``.
+
+    Errors prevent the recovery. ``answering``: addresses from `find_missing_managers` where a manager's port
+    is open; ``has_autolock``: the swarm has autolock.
+    """
     if facts.led_swarm and _has_majority(facts.led_swarm):
-        seen = f"the swarm has a leader, {facts.led_swarm.leader}: the quorum is not lost"
+        message = f"the swarm has a leader, {facts.led_swarm.leader}: the quorum is not lost"
         fix = "to remove a manager that is gone: `fab remove-host HOST --dead`"
-        return [error("recover.leader", seen, fix=fix)]
-    left = survivors(facts)
-    if host not in left:
-        seen, matters = "no manager of a swarm runs on this host", "the recovery needs the state of a manager"
-        start = "start the engine of a manager: `systemctl start docker`"
-        fix = f"name a manager: --from {' or '.join(left)}" if left else start
-        return [error("recover.manager", seen, matters=matters, fix=fix, host=host)]
-    return [*_of_hosts(facts, host, locks=locks), *_others(facts, left, answering)]
+        return [error("recover.leader", message, fix=fix)]
+    surviving = find_surviving_managers(facts)
+    if host not in surviving:
+        message, matters = (
+            "no manager of a swarm runs on this host",
+            "the recovery needs the state of a manager",
+        )
+        start_hint = "start the engine of a manager: `systemctl start docker`"
+        fix = f"name a manager: --from {' or '.join(surviving)}" if surviving else start_hint
+        return [error("recover.manager", message, matters=matters, fix=fix, host=host)]
+    return [
+        *_check_autolock_and_engines(facts, host, has_autolock=has_autolock),
+        *_check_missing_managers(facts, surviving, answering),
+    ]
 
 
-def _of_hosts(facts: FleetFacts, host: str, *, locks: bool) -> Iterator[Finding]:
-    if locks:
+def _check_autolock_and_engines(facts: FleetFacts, host: str, *, has_autolock: bool) -> Iterator[Finding]:
+    if has_autolock:
         yield error(
             "recover.autolock",
             "this swarm has autolock, so no manager can go on alone",
@@ -138,9 +162,11 @@ def _of_hosts(facts: FleetFacts, host: str, *, locks: bool) -> Iterator[Finding]
             yield error("recover.down", "the engine is down", matters=matters, fix=fix, host=name)
 
 
-def _others(facts: FleetFacts, left: dict[str, str], answering: Collection[str]) -> Iterator[Finding]:
-    others = elsewhere(facts)
-    alive, total = len(left) + len(answering), len(left) + len(others)
+def _check_missing_managers(
+    facts: FleetFacts, surviving: dict[str, str], answering: Collection[str]
+) -> Iterator[Finding]:
+    missing = find_missing_managers(facts)
+    alive, total = len(surviving) + len(answering), len(surviving) + len(missing)
     if alive > total // 2:
         yield error(
             "recover.alive",
@@ -149,8 +175,8 @@ def _others(facts: FleetFacts, left: dict[str, str], answering: Collection[str])
             fix="run `fab doctor`; if there is still no leader, `journalctl -u docker` on a manager says why",
         )
         return
-    workers = _workers(facts)
-    for address in others:
+    workers = _find_worker_addresses(facts)
+    for address in missing:
         if address in answering:
             yield error(
                 "recover.elsewhere",
@@ -167,34 +193,46 @@ def _others(facts: FleetFacts, left: dict[str, str], answering: Collection[str])
             )
 
 
-def plan(facts: FleetFacts, host: str) -> Plan:
-    """The host becomes the only manager. The other remaining managers become workers by themselves, and their
+def plan_recovery(facts: FleetFacts, host: str) -> Plan:
+    """Plan that ``host`` takes the swarm over.
+
+    The host becomes the only manager. The other remaining managers become workers by themselves, and their
     containers keep running (measured).
 
     The host's own engine restarts its gossip under another name and does not announce the containers that
     already ran. The other hosts lose their names and FDB entries until this engine restarts (measured on
     20.10.5; moby#36860). An engine that came up without a leader has no running containers.
     """
-    again = restart(facts, host) if facts.hosts[host].member.active else ()
-    why, kept = "too few managers are left for a quorum", facts.hosts[host].node_certificate
-    at = survivors(facts)[host], manager_ports(facts)[host], kept.data_path if kept else ""
-    return make_plan(Stage("recovery", (TakeOverSwarm(host, why, *at),)), *again)
+    restart_stages = plan_engine_restart(facts, host) if facts.hosts[host].member.active else ()
+    why, certificate = "too few managers are left for a quorum", facts.hosts[host].node_certificate
+    endpoint = (
+        find_surviving_managers(facts)[host],
+        find_manager_ports(facts)[host],
+        certificate.data_path if certificate else "",
+    )
+    return make_plan(Stage("recovery", (TakeOverSwarm(host, why, *endpoint),)), *restart_stages)
 
 
-def restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:
+def plan_engine_restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:
     """Restarts an engine so that it announces its containers to the others."""
     engine = facts.hosts[host].engine
-    step = restarts.restart(host, "it has not announced the containers that already ran", engine, same=True)
+    step = restarts.make_restart_step(
+        host, "it has not announced the containers that already ran", engine, same=True
+    )
     gate = PassGate("", "the engine restarts", (host,), {}, {}, {host: step.stops}, started=True)
     return Stage("engine", (step,), guarded=True), Stage("gate", (gate,))
 
 
-def forgetting(facts: FleetFacts, gone: Collection[str]) -> Plan:
-    """After the recovery: removes the nodes at addresses that are ``gone``."""
-    at = next(name for name in facts.fleet.names if facts.hosts[name].member.manager)
-    ours = {facts.hosts[name].member.node for name in facts.fleet.names}
-    nodes = [n for n in facts.nodes.values() if n.address in gone and n.state != READY and n.id not in ours]
-    steps = (step for node in nodes for step in remove_node(node, at, "the host is gone for good"))
+def plan_dead_node_removal(facts: FleetFacts, gone: Collection[str]) -> Plan:
+    """Plan the removal of the nodes at the addresses ``gone``, after the recovery."""
+    manager = next(name for name in facts.fleet.names if facts.hosts[name].member.manager)
+    fleet_node_ids = {facts.hosts[name].member.node for name in facts.fleet.names}
+    nodes = [
+        n
+        for n in facts.nodes.values()
+        if n.address in gone and n.state != READY and n.id not in fleet_node_ids
+    ]
+    steps = (step for node in nodes for step in plan_node_removal(node, manager, "the host is gone for good"))
     return make_plan(Stage("nodes that are gone", tuple(steps)))
 
 

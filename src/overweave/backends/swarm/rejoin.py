@@ -9,21 +9,22 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import cached_property
 
-from overweave.core.errors import Refused, refuse
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
-from overweave.core.ip import with_port
-from overweave.overlay import address_unit, anchor, boot_unit
-from overweave.overlay.addresses import addresses
-from overweave.overlay.images import provide_images
-from overweave.overlay.phases import make_plan_of
-from overweave.overlay.tunnel.move import update_routes
-from overweave.overlay.tunnel.phases import install
-from overweave.remote.facts.before import REJOIN
-from overweave.remote.facts.engine import Engine
+from overweave.core.ip import join_address_port
+from overweave.overlay.engines.images import provide_images
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.overlay.tunnel.move import plan_tunnel_route_update
+from overweave.overlay.tunnel.phases import plan_tunnel_install
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.overlay.units import address_unit, boot_unit
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, SwarmMembership
-from overweave.remote.facts.swarm.rejoin import Rejoin, Seats
+from overweave.remote.facts.swarm.rejoin import EndpointConfigs, RejoinRecord
+from overweave.remote.facts.system.before import REJOIN_FILE
 from overweave.remote.steps import (
     ChangeRole,
     ConnectContainer,
@@ -38,81 +39,99 @@ from overweave.remote.steps import (
     Stage,
     Step,
     WriteFile,
-    some,
+    abbreviate_names,
 )
 
-from .deploy import remove_node
-from .endpoints import control_addresses, manager_ports
-from .nodes import hosts_by_node
+from .deploy import plan_node_removal
+from .endpoints import choose_control_addresses, find_manager_ports
+from .nodes import map_nodes_to_hosts
 from .preflight import swarm_nodes
-from .strays import clones, describe_clone
+from .strays import describe_clone, find_clones
 
-WHY = "a node keeps the address with which it joined"
+REJOIN_REASON = "a node keeps the address with which it joined"
 
 
-def rejoin(facts: FleetFacts, name: str, note: Rejoin, why: str = WHY) -> Plan:
-    """Raises `Refused` if the record is about another host, as on a cloned machine."""
-    if (owner := hosts_by_node(facts).get(note.node, name)) != name:
-        raise Refused(f"{REJOIN} is about the node of {owner}", host=name, hint="remove it, and try again")
+def plan_rejoin(facts: FleetFacts, name: str, record: RejoinRecord, why: str = REJOIN_REASON) -> Plan:
+    """Plan that a host leaves its swarm and joins again, getting back what ``record`` lists.
+
+    Raises `Refused` if the record is about another host, as on a cloned machine.
+    """
+    if (owner := map_nodes_to_hosts(facts).get(record.node, name)) != name:
+        raise Refused(
+            f"{REJOIN_FILE} is about the node of {owner}", host=name, hint="remove it, and try again"
+        )
     phases = (
         pull_images,
-        write_note,
-        hand_over,
-        leave,
+        write_rejoin_record,
+        hand_over_management,
+        leave_swarm,
         change_tunnel,
-        join,
+        join_swarm,
         run_anchor,
         remove_old_node,
-        reconnect,
-        finish,
+        reconnect_containers,
+        finish_rejoin,
     )
-    return make_plan_of(phases, Rejoining(facts, name, note, why))
+    return make_plan_of(phases, RejoiningNode(facts, name, record, why))
 
 
-def as_left(facts: FleetFacts, name: str, state: str = "pending") -> FleetFacts:
-    """The facts as if a host was just joining: it gets the address that a new one would."""
+def simulate_host_left(facts: FleetFacts, name: str, state: str = "pending") -> FleetFacts:
+    """Return the facts as if the host had left and were just joining, so that it gets the address that a new
+    host would."""
     host = facts.hosts[name]
     assert isinstance(host.engine, Engine)
-    left = replace(host, engine=replace(host.engine, member=SwarmMembership(state)))
-    return replace(facts, hosts={**facts.hosts, name: left})
+    departed_host = replace(host, engine=replace(host.engine, member=SwarmMembership(state)))
+    return replace(facts, hosts={**facts.hosts, name: departed_host})
 
 
-def new_address(facts: FleetFacts, name: str) -> str:
-    """Raises `Refused` if it is not clear."""
-    advertise, refused = addresses(as_left(facts, name))
-    refuse(refused)
+def choose_new_address(facts: FleetFacts, name: str) -> str:
+    """Return the address with which the host would join now. Raises `Refused` if the choice is ambiguous."""
+    advertise, refused = choose_advertise_addresses(simulate_host_left(facts, name))
+    raise_refusals(refused)
     return advertise[name].address
 
 
-def make_note(facts: FleetFacts, name: str, seats: Seats) -> Rejoin:
-    """Raises `Refused` unless the swarm keeps its leader without the host, and takes its containers back."""
+def make_rejoin_record(facts: FleetFacts, name: str, attachments: EndpointConfigs) -> RejoinRecord:
+    """Build the record of the node's role, labels and container attachments, from which a rejoin restores
+    them.
+
+    Raises `Refused` unless the swarm keeps its leader without the host, and takes its containers back.
+    """
     node = facts.node(name)
     if node is None or facts.swarm is None:
         raise Refused("it is not a node of this swarm", host=name, hint="`fab deploy-overlay` lets it join")
-    if original := clones(facts).get(name):
-        raise Refused(describe_clone(original), host=name, hint=swarm_nodes.NEW_NODE)
-    refuse(swarm_nodes.refused(facts, (name,) if seats else ()))
-    others = [n for n in facts.swarm.nodes.values() if n.manager and n.id != node.id]
-    if node.manager and others and 2 * sum(other.ready for other in others) <= len(others):
+    if original := find_clones(facts).get(name):
+        raise Refused(describe_clone(original), host=name, hint=swarm_nodes.CLONE_REPAIR_HINT)
+    raise_refusals(swarm_nodes.check_containers_can_start(facts, (name,) if attachments else ()))
+    other_managers = [n for n in facts.swarm.nodes.values() if n.manager and n.id != node.id]
+    if (
+        node.manager
+        and other_managers
+        and 2 * sum(other.ready for other in other_managers) <= len(other_managers)
+    ):
         raise Refused(
             "the other managers have no majority without it",
             host=name,
             hint="bring back those that are down, or remove them: `fab remove-host NAME --dead`",
         )
-    stand_in = "" if others else _stand_in(facts, name)
-    return replace(Rejoin.of(node), stand_in=stand_in, seats=seats)
+    stand_in = "" if other_managers else _choose_interim_manager(facts, name)
+    return replace(RejoinRecord.from_node(node), stand_in=stand_in, seats=attachments)
 
 
-def _stand_in(facts: FleetFacts, name: str) -> str:
-    """A worker that can take the swarm's state from its only manager."""
+def _choose_interim_manager(facts: FleetFacts, name: str) -> str:
+    """Return the node id of a worker that can take over from the swarm's only manager. Raises `Refused` if
+    the handover is not possible."""
     assert facts.swarm is not None
-    host, old = facts.hosts[name], facts.hosts[name].member.address
+    host, old_address = facts.hosts[name], facts.hosts[name].member.address
     workers = [node.id for other in facts.fleet.names if other != name and (node := facts.node(other))]
     down = [node.name for node in facts.swarm.nodes.values() if not node.ready]
-    if not host.interfaces.holding(old):
-        why, hint = f"the nodes look for it at {old}", "give it that address again beside its new one"
+    if not host.interfaces.find_by_address(old_address):
+        why, hint = f"the nodes look for it at {old_address}", "give it that address again beside its new one"
     elif down:
-        why, hint = f"{some(down)} would not learn where it is", "bring these nodes back, or remove them"
+        why, hint = (
+            f"{abbreviate_names(down)} would not learn where it is",
+            "bring these nodes back, or remove them",
+        )
     elif not workers:
         why, hint = "no other node was named that could take over meanwhile", "name all hosts of the swarm"
     else:
@@ -121,10 +140,12 @@ def _stand_in(facts: FleetFacts, name: str) -> str:
 
 
 @frozen
-class Rejoining:
+class RejoiningNode:
+    """A host that leaves its swarm and joins again. ``note`` records what it had in the swarm."""
+
     facts: FleetFacts
     name: str
-    note: Rejoin
+    note: RejoinRecord
     why: str
 
     @property
@@ -137,118 +158,133 @@ class Rejoining:
 
     @cached_property
     def address(self) -> str:
-        if self.is_back:
-            return addresses(self.facts)[0][self.name].address
-        return new_address(self.facts, self.name)
+        """The address with which the host joins again, or has joined."""
+        if self.has_rejoined:
+            return choose_advertise_addresses(self.facts)[0][self.name].address
+        return choose_new_address(self.facts, self.name)
 
     @property
-    def is_back(self) -> bool:
+    def has_rejoined(self) -> bool:
         return self.has_left and self.host.member.there
 
     @property
-    def seats(self) -> Seats:
-        """No container can join on a node that is drained or paused."""
+    def attachments(self) -> EndpointConfigs:
+        """The container attachments to restore; none on a drained or paused node, where no container can
+        join."""
         return self.note.seats if self.note.availability == ACTIVE else {}
 
     @cached_property
-    def via(self) -> str:
+    def acting_manager(self) -> str:
         """The host that manages the swarm meanwhile. Raises `Refused` if none was named."""
-        stand_in = hosts_by_node(self.facts).get(self.note.stand_in)
-        besides = "" if self.is_back else self.name
-        if via := stand_in or self.facts.manager(self.facts.fleet.names, besides=besides):
-            return via
+        stand_in = map_nodes_to_hosts(self.facts).get(self.note.stand_in)
+        besides = "" if self.has_rejoined else self.name
+        if manager := stand_in or self.facts.manager(self.facts.fleet.names, besides=besides):
+            return manager
         raise Refused("no other manager was named", host=self.name, hint="name all hosts of the swarm")
 
     @property
     def anchor(self) -> str:
-        return anchor.name(self.facts.fleet, self.name)
+        return anchor.make_anchor_name(self.facts.fleet, self.name)
 
     @property
     def other_networks(self) -> list[str]:
-        """Those of the host's containers, besides the overlay."""
-        return sorted({n for seats in self.seats.values() for n in seats} - {self.facts.fleet.network.name})
+        """The networks of the host's containers, besides the overlay."""
+        return sorted(
+            {n for seats in self.attachments.values() for n in seats} - {self.facts.fleet.network.name}
+        )
 
 
-def pull_images(node: Rejoining) -> Stage:
+def pull_images(node: RejoiningNode) -> Stage:
     """Get the anchor's image while nothing has changed. A host that was never deployed lacks it."""
     return Stage("images", tuple(provide_images(node.facts.fleet, node.host)))
 
 
-def write_note(node: Rejoining) -> Stage:
+def write_rejoin_record(node: RejoiningNode) -> Stage:
     """Record on the host what it has in the swarm."""
-    write = WriteFile(node.name, "an interrupted run resumes from it", REJOIN, node.note.text())
+    write = WriteFile(node.name, "an interrupted run resumes from it", REJOIN_FILE, node.note.text())
     return Stage("note", () if node.host.rejoining else (write,))
 
 
-def hand_over(node: Rejoining) -> Iterator[Stage]:
+def hand_over_management(node: RejoiningNode) -> Iterator[Stage]:
     """Let others manage the swarm. A manager that just left would still count for the majority."""
     if (stand_in := node.facts.nodes.get(node.note.stand_in)) and not stand_in.manager:
         why = "the swarm needs a manager meanwhile"
-        yield Stage("stand-in", (ChangeRole(node.name, why, stand_in.id, node.via, True),))
+        yield Stage("stand-in", (ChangeRole(node.name, why, stand_in.id, node.acting_manager, True),))
     if (old := node.facts.nodes.get(node.note.node)) and old.manager:
-        yield Stage("fewer managers", (ChangeRole(node.via, node.why, old.id, node.name, False),))
+        yield Stage("fewer managers", (ChangeRole(node.acting_manager, node.why, old.id, node.name, False),))
 
 
-def leave(node: Rejoining) -> Stage:
+def leave_swarm(node: RejoiningNode) -> Stage:
     """Leave the swarm. The engine takes its containers off the swarm's networks, and lets them run."""
     return Stage("leave", () if node.has_left else (LeaveSwarm(node.name, node.why),))
 
 
-def change_tunnel(node: Rejoining) -> tuple[Stage, ...]:
+def change_tunnel(node: RejoiningNode) -> tuple[Stage, ...]:
     """Let the new address through the tunnel, if there is one."""
-    return install(node.facts).stages + update_routes(node.facts).stages
+    return plan_tunnel_install(node.facts).stages + plan_tunnel_route_update(node.facts).stages
 
 
-def join(node: Rejoining) -> Stage:
+def join_swarm(node: RejoiningNode) -> Stage:
     """Join with the new address, in the role and with the labels of before."""
-    name, note, manager = node.name, node.note, node.facts.hosts[node.via].member
+    name, record, manager = node.name, node.note, node.facts.hosts[node.acting_manager].member
     steps: list[Step] = [
-        *boot_unit.install(name, node.host.boot, node.address, {}),
-        *address_unit.update(node.facts.fleet.host(name), node.host.address_unit, node.address),
+        *boot_unit.plan_boot_unit_install(name, node.host.boot, node.address, {}),
+        *address_unit.plan_unit_update(node.facts.fleet.host(name), node.host.address_unit, node.address),
     ]
-    if not node.is_back:
-        ports, control = manager_ports(node.facts), control_addresses(as_left(node.facts, name))[name].address
-        remotes = (with_port(manager.address, ports[node.via]),)
-        how = note.manager, ports[name], node.address, note.availability
-        steps.append(JoinSwarm(name, node.why, control, node.via, remotes, *how))
-    if note.labels:
-        steps.append(LabelNode(name, "services may be placed by them", node.via, note.labels))
+    if not node.has_rejoined:
+        ports, control = (
+            find_manager_ports(node.facts),
+            choose_control_addresses(simulate_host_left(node.facts, name))[name].address,
+        )
+        remotes = (join_address_port(manager.address, ports[node.acting_manager]),)
+        join_options = record.manager, ports[name], node.address, record.availability
+        steps.append(JoinSwarm(name, node.why, control, node.acting_manager, remotes, *join_options))
+    if record.labels:
+        steps.append(LabelNode(name, "services may be placed by them", node.acting_manager, record.labels))
     return Stage("join", tuple(steps))
 
 
-def run_anchor(node: Rejoining) -> Stage:
+def run_anchor(node: RejoiningNode) -> Stage:
     """Run a new anchor while the old node still holds the addresses of the host's containers. Otherwise the
     anchor, or the node's load balancer that comes with it, may get one of them."""
-    is_open = node.note.availability == ACTIVE
-    anchors = anchor.anchors(node.facts, gone=False, anew=not node.is_back) if is_open else []
+    is_active = node.note.availability == ACTIVE
+    anchors = (
+        anchor.plan_anchors(node.facts, already_removed=False, network_recreated=not node.has_rejoined)
+        if is_active
+        else []
+    )
     networks = node.other_networks if node.facts.nodes.get(node.note.node) else ()
     why = "the node takes an address there before its containers do"
-    visits = (ConnectContainer(node.name, why, node.anchor, network) for network in networks)
-    return Stage("anchor", (*(step for step in anchors if step.host == node.name), *visits))
+    temporary_connects = (ConnectContainer(node.name, why, node.anchor, network) for network in networks)
+    return Stage("anchor", (*(step for step in anchors if step.host == node.name), *temporary_connects))
 
 
-def remove_old_node(node: Rejoining) -> Stage:
+def remove_old_node(node: RejoiningNode) -> Stage:
     """Remove the node that the host was, which frees the addresses of its containers."""
     old = node.facts.nodes.get(node.note.node)
-    return Stage("old node", tuple(remove_node(replace(old, manager=""), node.via)) if old else ())
+    return Stage(
+        "old node", tuple(plan_node_removal(replace(old, manager=""), node.acting_manager)) if old else ()
+    )
 
 
-def reconnect(node: Rejoining) -> Stage:
+def reconnect_containers(node: RejoiningNode) -> Stage:
     """Connect the users' containers, with their addresses and aliases."""
     steps = (
         ReconnectContainer(node.name, "it was there before", container, network, settings)
-        for container, seats in node.seats.items()
-        for network, settings in seats.items()
+        for container, attachments in node.attachments.items()
+        for network, settings in attachments.items()
     )
-    back = (
+    anchor_disconnects = (
         LeaveNetwork(node.name, "the containers are there", node.anchor, n, n) for n in node.other_networks
     )
     boot = [FinishBoot(node.name, "it may have booted without its swarm")] if node.note.node else []
-    return Stage("containers", (*steps, *back, *boot))
+    return Stage("containers", (*steps, *anchor_disconnects, *boot))
 
 
-def finish(node: Rejoining) -> Stage:
+def finish_rejoin(node: RejoiningNode) -> Stage:
     """Make the stand-in a worker again, and remove the record."""
     name, stand_in = node.name, node.note.stand_in
-    demote = [ChangeRole(name, "it was a worker before", stand_in, node.via, False)] if stand_in else []
-    return Stage("end", (*demote, RemoveFile(name, "the host is back", REJOIN)))
+    demote = (
+        [ChangeRole(name, "it was a worker before", stand_in, node.acting_manager, False)] if stand_in else []
+    )
+    return Stage("end", (*demote, RemoveFile(name, "the host is back", REJOIN_FILE)))

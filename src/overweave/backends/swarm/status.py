@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from overweave.core.printable import one_line
-from overweave.overlay.addresses import own_addresses
+from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.status import Membership, Status, Words
+from overweave.overlay.underlay.addresses import collect_fleet_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node
 
-from .nodes import drained, foreign_nodes, hosts_by_node
+from .nodes import find_drained_hosts, list_foreign_nodes, map_nodes_to_hosts
 
 
 class SwarmStatus(Status):
@@ -19,6 +19,7 @@ class SwarmStatus(Status):
     data: ClassVar[dict[str, object]] = {"in_swarm": True}
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
+        """Return each host's membership: whether its node is ready, its role, and its problem."""
         nodes = {name: facts.nodes.get(facts.hosts[name].member.node) for name in facts.fleet.names}
         ready = {name for name, node in nodes.items() if node and node.ready}
         return {
@@ -26,31 +27,42 @@ class SwarmStatus(Status):
                 name in ready,
                 len(ready) - 1 if name in ready else 0,
                 _describe_role(facts.hosts[name], node),
-                _node_down(facts, name),
+                _describe_node_problem(facts, name),
             )
             for name, node in nodes.items()
         }
 
     def summary(self, facts: FleetFacts) -> str:
+        """Describe the leader, the ready nodes and any overdue certificate in one line."""
         return _describe_swarm(facts) + _describe_late_certificate(facts)
 
     def down(self, facts: FleetFacts) -> str:
+        """Return why the swarm is unusable, or "" if it has a leader."""
         if facts.led_swarm:
             return ""
         return "the swarm has no leader" if facts.swarm else "no manager answers with a leader"
 
     def is_led_elsewhere(self, facts: FleetFacts) -> bool:
-        known = {address for host in facts.hosts.values() for address in host.member.managers}
-        return facts.swarm is None and bool(known) and not known & own_addresses(facts)
+        """Return whether no manager answers because all of them are outside the fleet."""
+        manager_addresses = {address for host in facts.hosts.values() for address in host.member.managers}
+        return (
+            facts.swarm is None
+            and bool(manager_addresses)
+            and not manager_addresses & collect_fleet_addresses(facts)
+        )
 
     def unlisted(self, facts: FleetFacts) -> list[str]:
-        return [describe_unlisted(node) for node in foreign_nodes(facts)]
+        """Return a message for each node that is not in the inventory."""
+        return [describe_unlisted(node) for node in list_foreign_nodes(facts)]
 
     def listing(self, facts: FleetFacts, network: str) -> set[str]:
-        """A worker lists only the networks that its containers use."""
+        """Return the hosts whose engines should list this network.
+
+        A worker lists only the networks that its containers use.
+        """
         names = set(facts.fleet.names)
         if network == facts.fleet.network.name:
-            return names - drained(facts).keys()
+            return names - find_drained_hosts(facts).keys()
         return {name for name in names if facts.hosts[name].member.manager}
 
 
@@ -67,7 +79,7 @@ def _describe_swarm(facts: FleetFacts) -> str:
         return "no manager of a swarm answers"
     nodes = facts.swarm.nodes.values()
     ready = sum(node.ready for node in nodes)
-    names = hosts_by_node(facts)
+    names = map_nodes_to_hosts(facts)
     leader = next((f"leader {names.get(node.id, node.name)}" for node in nodes if node.leader), "no leader")
     return f"swarm, {leader}, {ready} of {len(nodes)} nodes ready"
 
@@ -75,7 +87,11 @@ def _describe_swarm(facts: FleetFacts) -> str:
 def _describe_late_certificate(facts: FleetFacts) -> str:
     """The node certificate that expires first, of those that an engine should have renewed by now; "" for
     none."""
-    late = {n: c for n, host_facts in facts.hosts.items() if (c := host_facts.node_certificate) and c.late}
+    late = {
+        n: c
+        for n, host_facts in facts.hosts.items()
+        if (c := host_facts.node_certificate) and c.is_renewal_overdue
+    }
     if not late:
         return ""
     host, first = min(late.items(), key=lambda item: item[1].ends)
@@ -83,12 +99,13 @@ def _describe_late_certificate(facts: FleetFacts) -> str:
 
 
 def describe_unlisted(node: Node) -> str:
+    """Describe a node that is in the swarm but not in the inventory."""
     state = "" if node.ready else f", {node.manager if node.state == READY else node.state}"
-    about = one_line(f"{node.name} ({node.address}, {node.role}{state})", 200)
-    return f"{about} is in the swarm and not in the inventory"
+    label = to_safe_line(f"{node.name} ({node.address}, {node.role}{state})", 200)
+    return f"{label} is in the swarm and not in the inventory"
 
 
-def _node_down(facts: FleetFacts, name: str) -> str:
+def _describe_node_problem(facts: FleetFacts, name: str) -> str:
     member, node = facts.hosts[name].member, facts.node(name)
     if member.state == LOCKED:
         return "the manager is locked"
@@ -96,4 +113,4 @@ def _node_down(facts: FleetFacts, name: str) -> str:
         return "the engine is not in the swarm"
     if node is None or node.ready:
         return ""
-    return one_line(f"the {node.role} is {node.manager if node.state == READY else node.state}", 80)
+    return to_safe_line(f"the {node.role} is {node.manager if node.state == READY else node.state}", 80)

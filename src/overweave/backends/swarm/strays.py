@@ -5,19 +5,19 @@ from __future__ import annotations
 from enum import Enum
 
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.overlay import anchor
-from overweave.remote.facts.engine import MANAGED_LABELS, Engine
+from overweave.core.grouping import group_by_key
+from overweave.overlay.planning import anchor
+from overweave.remote.facts.docker.engine import MANAGED_LABELS, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
-from overweave.remote.facts.swarm.rejoin import Seats
+from overweave.remote.facts.swarm.rejoin import EndpointConfigs
 
-from .nodes import former_nodes
+from .nodes import find_former_nodes
 
 INTERRUPTED = "a run that made it leave the swarm and join again was interrupted"
 
 
-class Kind(Enum):
+class StrayKind(Enum):
     CLONE = "a copy of another node"
     UNDER_WAY = "on its way out and in again"
     LEFT = "out of the swarm"
@@ -26,63 +26,72 @@ class Kind(Enum):
 
 
 @frozen
-class Stray:
-    """``records`` are the nodes that it was, the latest first."""
+class StrayHost:
+    """A host that is not exactly one node of its swarm. ``seen`` describes the symptom, and ``records`` are
+    the nodes that it was, the latest first."""
 
     host: str
-    kind: Kind
+    kind: StrayKind
     seen: str
     records: tuple[Node, ...] = ()
 
 
-def strays(facts: FleetFacts) -> list[Stray]:
-    """Empty without a leader. Hosts that were never deployed, or are in another swarm, don't count."""
+def find_stray_hosts(facts: FleetFacts) -> list[StrayHost]:
+    """Return the hosts that are not exactly one node of their swarm.
+
+    Empty without a leader. Hosts that were never deployed, or are in another swarm, don't count.
+    """
     if not facts.led_swarm:
         return []
-    copies, former = clones(facts), former_nodes(facts)
+    original_by_clone, former = find_clones(facts), find_former_nodes(facts)
     managers = {node.raft_address or node.address for node in facts.nodes.values() if node.manager}
-    found = []
+    stray_hosts = []
     for name in facts.fleet.names:
         host, records = facts.hosts[name], tuple(former.get(name, ()))
         if not host.running or host.before is None or host.moving:
             continue
         node = facts.node(name)
-        if name in copies:
-            found.append(Stray(name, Kind.CLONE, describe_clone(copies[name])))
+        if name in original_by_clone:
+            stray_hosts.append(StrayHost(name, StrayKind.CLONE, describe_clone(original_by_clone[name])))
         elif host.rejoining:
-            found.append(Stray(name, Kind.UNDER_WAY, INTERRUPTED, records))
+            stray_hosts.append(StrayHost(name, StrayKind.UNDER_WAY, INTERRUPTED, records))
         elif not host.member.there:
-            found.append(Stray(name, Kind.LEFT, "the engine has left the swarm", records))
-        elif why := _cut_off(facts, name, managers):
-            found.append(Stray(name, Kind.CUT_OFF, why, (node,) if node else ()))
+            stray_hosts.append(StrayHost(name, StrayKind.LEFT, "the engine has left the swarm", records))
+        elif why := _explain_cut_off(facts, name, managers):
+            stray_hosts.append(StrayHost(name, StrayKind.CUT_OFF, why, (node,) if node else ()))
         elif records and node:
             ids = ", ".join(record.id[:12] for record in records)
-            seen = f"the swarm still lists the node that it was: {ids}"
-            found.append(Stray(name, Kind.TWICE, seen, records))
-    return found
+            message = f"the swarm still lists the node that it was: {ids}"
+            stray_hosts.append(StrayHost(name, StrayKind.TWICE, message, records))
+    return stray_hosts
 
 
-def _cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
+def _explain_cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
+    """Return why the managers will never hear this host's node again; "" if they can."""
     member, node = facts.hosts[name].member, facts.node(name)
-    knows_them = not managers.isdisjoint(member.managers)
+    knows_managers = not managers.isdisjoint(member.managers)
     if node is None:
-        return "somebody has removed its node from the swarm" if knows_them and not member.manager else ""
-    if node.state != READY and member.managers and not knows_them:
+        return "somebody has removed its node from the swarm" if knows_managers and not member.manager else ""
+    if node.state != READY and member.managers and not knows_managers:
         return f"it looks for the swarm's managers at {', '.join(sorted(member.managers))}, where none is"
     return ""
 
 
-def clones(facts: FleetFacts) -> dict[str, str]:
-    """Hosts that have the identity of another's node, each with that other one. The original is the one that
-    has the node's address, and else the one after which its anchor is named."""
+def find_clones(facts: FleetFacts) -> dict[str, str]:
+    """Map each host that has another host's node identity to that original. The original is the host that has
+    the node's address, or else the one after which its anchor is named."""
 
-    def is_original(name: str) -> tuple[bool, bool]:
+    def rank_as_original(name: str) -> tuple[bool, bool]:
         host = facts.hosts[name]
-        anchors = (c.name for c in anchor.existing_anchors(facts.fleet, host.engine))
-        return bool(host.interfaces.holding(host.member.address)), anchor.name(facts.fleet, name) in anchors
+        anchors = (c.name for c in anchor.find_anchors(facts.fleet, host.engine))
+        return bool(host.interfaces.find_by_address(host.member.address)), anchor.make_anchor_name(
+            facts.fleet, name
+        ) in anchors
 
-    by_node = grouped((node, name) for name in facts.fleet.names if (node := facts.node_id(name)))
-    groups = (sorted(names, key=is_original, reverse=True) for names in by_node.values() if len(names) > 1)
+    by_node = group_by_key((node, name) for name in facts.fleet.names if (node := facts.node_id(name)))
+    groups = (
+        sorted(names, key=rank_as_original, reverse=True) for names in by_node.values() if len(names) > 1
+    )
     return {copy: original for original, *copies in groups for copy in copies}
 
 
@@ -90,17 +99,19 @@ def describe_clone(original: str) -> str:
     return f"it is a clone of {original}: both are one node to the swarm"
 
 
-def recorded_seats(facts: FleetFacts, swarm: SwarmFacts, engine: Engine, record: Node) -> Seats:
+def recover_attachments(
+    facts: FleetFacts, swarm: SwarmFacts, engine: Engine, record: Node
+) -> EndpointConfigs:
     """The networks and addresses that running containers lost when their engine left the swarm. The managers
     keep them with the node's record for a day. Nobody keeps aliases."""
     networks = {network.id: network.name for host in facts.hosts.values() for network in host.networks}
     users = {
         c.id: c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()
     }
-    seats: dict[str, dict[str, dict[str, object]]] = {}
+    attachments: dict[str, dict[str, dict[str, object]]] = {}
     for joined in swarm.contents.joined if swarm.contents else ():
         container, network = users.get(joined.container), networks.get(joined.network)
         if joined.node == record.id and container and network and network not in container.networks:
             address: dict[str, object] = {"IPAMConfig": {"IPv4Address": joined.address}}
-            seats.setdefault(container.name, {})[network] = address if joined.address else {}
-    return seats
+            attachments.setdefault(container.name, {})[network] = address if joined.address else {}
+    return attachments

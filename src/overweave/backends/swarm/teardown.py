@@ -7,10 +7,10 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay import address_unit, boot_unit
-from overweave.overlay.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
-from overweave.overlay.phases import make_plan_of
-from overweave.overlay.planner import remove_images_and_records
+from overweave.overlay.planning.network import remove_anchors, remove_gateway_bridge, remove_left_over_probes
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.overlay.planning.planner import remove_images_and_records
+from overweave.overlay.units import address_unit, boot_unit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
     ChangeRole,
@@ -23,17 +23,18 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .deploy import remove_node
-from .managers import active_managers
-from .nodes import hosts_by_node, lost_nodes
-from .staying import joined_by_deployment, managers_from_before, staying
+from .deploy import plan_node_removal
+from .managers import list_active_managers
+from .nodes import list_former_nodes, map_nodes_to_hosts
+from .user_contents import find_staying_hosts, list_hosts_joined_by_deploy, list_preexisting_managers
 
-WHY = "the deployment made it join"
-MADE = "the swarm's engine made it"
+LEAVE_REASON = "the deployment made it join"
+ENGINE_MADE_REASON = "the swarm's engine made it"
 
 
-def teardown(facts: FleetFacts) -> Plan:
-    """Hosts leave a swarm that they were not in before. `staying.refusals` come first."""
+def plan_teardown(facts: FleetFacts) -> Plan:
+    """Plan the removal of the overlay; hosts leave a swarm that they were not in before. Check
+    `find_staying_hosts.refusals` first."""
     phases = (
         remove_anchors_and_probes,
         remove_lost_nodes,
@@ -44,11 +45,13 @@ def teardown(facts: FleetFacts) -> Plan:
         let_last_manager_leave,
         remove_gateway_bridges,
     )
-    return make_plan(*make_plan_of(phases, Teardown(facts)).stages, remove_images_and_records(facts))
+    return make_plan(*make_plan_of(phases, SwarmTeardown(facts)).stages, remove_images_and_records(facts))
 
 
 @frozen
-class Teardown:
+class SwarmTeardown:
+    """What the phases of a teardown share: which hosts leave, and which manager acts."""
+
     facts: FleetFacts
 
     @property
@@ -58,11 +61,11 @@ class Teardown:
     @cached_property
     def manager(self) -> str:
         """The first manager that answers, "" for none."""
-        return next(iter(active_managers(self.facts)), "")
+        return next(iter(list_active_managers(self.facts)), "")
 
     @cached_property
     def manager_that_stays(self) -> str:
-        return next(iter(managers_from_before(self.facts)), "")
+        return next(iter(list_preexisting_managers(self.facts)), "")
 
     @property
     def last(self) -> str:
@@ -71,71 +74,79 @@ class Teardown:
         return self.manager_that_stays or self.manager
 
     @cached_property
-    def leaving(self) -> list[str]:
-        stays = staying(self.facts)
-        return [name for name in joined_by_deployment(self.facts) if name not in stays]
+    def leaving_hosts(self) -> list[str]:
+        stays = find_staying_hosts(self.facts)
+        return [name for name in list_hosts_joined_by_deploy(self.facts) if name not in stays]
 
     @property
     def has_network(self) -> bool:
         return bool(self.manager and self.facts.hosts[self.manager].network(self.fleet.network.name))
 
 
-def remove_anchors_and_probes(teardown: Teardown) -> Stage:
+def remove_anchors_and_probes(teardown: SwarmTeardown) -> Stage:
     """Remove the boot units, the anchors, and probes that a proof has left."""
     steps: list[Step] = []
     for name in teardown.fleet.names:
-        steps += boot_unit.remove(name, teardown.facts.hosts[name].boot)
-        steps += address_unit.remove(name, teardown.facts.hosts[name].address_unit)
+        steps += boot_unit.plan_boot_unit_removal(name, teardown.facts.hosts[name].boot)
+        steps += address_unit.plan_unit_removal(name, teardown.facts.hosts[name].address_unit)
     steps += remove_anchors(teardown.facts, "the deployment created it")
     for host in teardown.facts.hosts.values():
         steps += remove_left_over_probes(host)
     return Stage("probes and anchors", tuple(steps))
 
 
-def remove_lost_nodes(teardown: Teardown) -> Iterator[Stage]:
+def remove_lost_nodes(teardown: SwarmTeardown) -> Iterator[Stage]:
     """Remove the nodes that are gone, because the swarm would keep the network for them."""
-    for node in lost_nodes(teardown.facts) if teardown.has_network else ():
-        for step in remove_node(node, teardown.manager):
+    for node in list_former_nodes(teardown.facts) if teardown.has_network else ():
+        for step in plan_node_removal(node, teardown.manager):
             yield Stage("nodes that are gone", (step,))
 
 
-def remove_network(teardown: Teardown) -> Stage:
+def remove_network(teardown: SwarmTeardown) -> Stage:
     """Remove the network."""
     network = RemoveNetwork(teardown.manager, "it was asked for", teardown.fleet.network.name)
     return Stage("network", (network,) if teardown.has_network else ())
 
 
-def demote_managers(teardown: Teardown) -> Iterator[Stage]:
+def demote_managers(teardown: SwarmTeardown) -> Iterator[Stage]:
     """Demote the managers that leave, one by one. Those that don't answer the others come first."""
-    nodes, demoted = teardown.facts.nodes, {*teardown.leaving} - {teardown.last}
-    known = ((name, nodes[id_]) for id_, name in hosts_by_node(teardown.facts).items() if id_ in nodes)
-    managers = [(name, node) for name, node in known if node.role == "manager" and name in demoted]
+    nodes, demoted = teardown.facts.nodes, {*teardown.leaving_hosts} - {teardown.last}
+    host_nodes = (
+        (name, nodes[id_]) for id_, name in map_nodes_to_hosts(teardown.facts).items() if id_ in nodes
+    )
+    managers = [(name, node) for name, node in host_nodes if node.role == "manager" and name in demoted]
     for name, node in sorted(managers, key=lambda manager: manager[1].ready):
-        yield Stage("fewer managers", (ChangeRole(teardown.last, WHY, node.id, name, False),))
+        yield Stage("fewer managers", (ChangeRole(teardown.last, LEAVE_REASON, node.id, name, False),))
 
 
-def let_workers_leave(teardown: Teardown) -> Stage:
+def let_workers_leave(teardown: SwarmTeardown) -> Stage:
     """Let all hosts leave the swarm but the last manager."""
-    return Stage("workers", tuple(LeaveSwarm(n, WHY) for n in teardown.leaving if n != teardown.last))
+    return Stage(
+        "workers", tuple(LeaveSwarm(n, LEAVE_REASON) for n in teardown.leaving_hosts if n != teardown.last)
+    )
 
 
-def remove_nodes(teardown: Teardown) -> Stage:
+def remove_nodes(teardown: SwarmTeardown) -> Stage:
     """Remove the nodes of hosts that have left a swarm that stays."""
     manager = teardown.manager_that_stays
     # A manager that is locked does not know its own node.
-    nodes = {name: node for name in teardown.leaving if (node := teardown.facts.hosts[name].member.node)}
-    removals = (RemoveNode(manager, WHY, node, name) for name, node in nodes.items())
+    nodes = {
+        name: node for name in teardown.leaving_hosts if (node := teardown.facts.hosts[name].member.node)
+    }
+    removals = (RemoveNode(manager, LEAVE_REASON, node, name) for name, node in nodes.items())
     return Stage("nodes", tuple(removals) if manager else ())
 
 
-def let_last_manager_leave(teardown: Teardown) -> Stage:
+def let_last_manager_leave(teardown: SwarmTeardown) -> Stage:
     """Let the last manager leave: the swarm ends."""
-    leaves = teardown.last in teardown.leaving
-    return Stage("the last manager", (LeaveSwarm(teardown.last, WHY),) if leaves else ())
+    leaves = teardown.last in teardown.leaving_hosts
+    return Stage("the last manager", (LeaveSwarm(teardown.last, LEAVE_REASON),) if leaves else ())
 
 
-def remove_gateway_bridges(teardown: Teardown) -> Stage:
+def remove_gateway_bridges(teardown: SwarmTeardown) -> Stage:
     """Remove the bridges that the engines made for containers of the swarm's networks."""
-    outside = (h for n, h in teardown.facts.hosts.items() if n in teardown.leaving or not h.member.there)
-    steps = (step for host in outside for step in remove_gateway_bridge(host, MADE))
+    outside = (
+        h for n, h in teardown.facts.hosts.items() if n in teardown.leaving_hosts or not h.member.there
+    )
+    steps = (step for host in outside for step in remove_gateway_bridge(host, ENGINE_MADE_REASON))
     return Stage("what the engines made", tuple(steps))

@@ -5,72 +5,85 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from overweave.overlay.bench.figures import (
-    MANY,
+    MANY_STREAMS,
     MEASURES,
-    ONE,
+    ONE_STREAM,
     PLANES,
     REQUESTS,
     Benchmark,
-    Flow,
-    Plane,
-    Trips,
+    PlaneResults,
+    RoundTripStats,
+    Throughput,
 )
-from overweave.overlay.bench.trials import Comparison, Trial
+from overweave.overlay.bench.trials import RateComparison, Trial
 
-from .serialise import Data, keys, plain, report
+from .serialise import JsonObject, build_json_report, pick_attributes, to_json_value
 
-RATIOS = (ONE, MANY, REQUESTS, *(f"{name} {part}" for name in MEASURES[2:] for part in ("p50", "p99")))
+RATIO_FIGURES = (
+    ONE_STREAM,
+    MANY_STREAMS,
+    REQUESTS,
+    *(f"{name} {part}" for name in MEASURES[2:] for part in ("p50", "p99")),
+)
 
 
-def benchmark(result: Benchmark) -> Data:
+def benchmark_to_json(result: Benchmark) -> JsonObject:
     pairs = [
-        keys(pair, "from to", **{name: pair.planes[name] for name in PLANES}, ratio=_ratios(pair.ratio))
+        pick_attributes(
+            pair, "from to", **{name: pair.planes[name] for name in PLANES}, ratio=_ratios_to_json(pair.ratio)
+        )
         for pair in result.pairs
     ]
-    return report(
+    return build_json_report(
         "benchmark",
         result,
         "network hosts seconds seconds_each streams pairs median_ratio not_measured devices",
         seconds=result.took,
         seconds_each=result.seconds,
         pairs=pairs,
-        median_ratio=_ratios(result.median_ratio),
+        median_ratio=_ratios_to_json(result.median_ratio),
         not_measured=[{"from": source, "to": target} for source, target in result.left_out],
-        limits=[keys(limit, "kind hosts", told=limit.text) for limit in result.limits],
-        advice=[keys(advice, "hosts", told=advice.text) for advice in result.advice],
+        limits=[pick_attributes(limit, "kind hosts", told=limit.text) for limit in result.limits],
+        advice=[pick_attributes(advice, "hosts", told=advice.text) for advice in result.advice],
     )
 
 
-def tuning(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> Data:
-    return benchmark(after) | {"before": benchmark(before), "trials": plain(trials)}
+def tuning_to_json(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> JsonObject:
+    return benchmark_to_json(after) | {"before": benchmark_to_json(before), "trials": to_json_value(trials)}
 
 
-def _ratios(ratio_of: Callable[[str], float | None]) -> Data:
+def _ratios_to_json(ratio_of: Callable[[str], float | None]) -> JsonObject:
     """The overlay's figures divided by the underlay's, null if one was not measured."""
-    return {name: None if (ratio := ratio_of(name)) is None else round(ratio, 3) for name in RATIOS}
+    return {name: None if (ratio := ratio_of(name)) is None else round(ratio, 3) for name in RATIO_FIGURES}
 
 
-@plain.register
-def _trial(trial: Trial) -> Data:
-    return keys(
+@to_json_value.register
+def _trial_to_json(trial: Trial) -> JsonObject:
+    return pick_attributes(
         trial, "setting commands kept error comparisons", setting=trial.kind, error=trial.error or None
     )
 
 
-@plain.register
-def _comparison(one: Comparison) -> Data:
-    source, target = one.pair
-    figures = {"without": [*map(round, one.off)], "with": [*map(round, one.on)]}
-    return {"from": source, "to": target, "figure": one.figure, **figures, **keys(one, "helps harms")}
+@to_json_value.register
+def _comparison_to_json(comparison: RateComparison) -> JsonObject:
+    source, target = comparison.pair
+    figures = {"without": [*map(round, comparison.off)], "with": [*map(round, comparison.on)]}
+    return {
+        "from": source,
+        "to": target,
+        "figure": comparison.figure,
+        **figures,
+        **pick_attributes(comparison, "helps harms"),
+    }
 
 
-@plain.register
-def _plane(plane: Plane) -> Data:
-    return keys(plane, **plane.flows, **plane.trips, missing=plane.missing)
+@to_json_value.register
+def _plane_to_json(plane: PlaneResults) -> JsonObject:
+    return pick_attributes(plane, **plane.flows, **plane.trips, missing=plane.missing)
 
 
-@plain.register
-def _flow(flow: Flow) -> Data:
+@to_json_value.register
+def _flow_to_json(flow: Throughput) -> JsonObject:
     busy = {
         host: {"all": round(cpu.all, 3), "busiest": round(cpu.busiest, 3), "cores": cpu.cores}
         for host, cpu in flow.busy.items()
@@ -78,7 +91,9 @@ def _flow(flow: Flow) -> Data:
     return {"bits_per_second": round(flow.bits_per_second), "busy": busy}
 
 
-@plain.register
-def _trips(trips: Trips) -> Data:
-    times = keys(trips, "p50 p90 p99", max=trips.longest)
-    return keys(trips, "per_second count lost", per_second=round(trips.per_second, 1), milliseconds=times)
+@to_json_value.register
+def _round_trips_to_json(trips: RoundTripStats) -> JsonObject:
+    times = pick_attributes(trips, "p50 p90 p99", max=trips.longest)
+    return pick_attributes(
+        trips, "per_second count lost", per_second=round(trips.per_second, 1), milliseconds=times
+    )

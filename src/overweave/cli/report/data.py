@@ -5,146 +5,179 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from overweave.backends.choice import Abilities
+from overweave.backends.choice import FleetBackendSupport
 from overweave.core.findings import Finding, Preflight
 from overweave.overlay.doctor.fault import Checkup, Fault
-from overweave.overlay.layers import layer_of
-from overweave.overlay.proof.matrix import Cause, Matrix, Pair, Verdict
+from overweave.overlay.layers import get_check_layer
+from overweave.overlay.proof.matrix import Cause, Matrix, PairResult, Verdict
 from overweave.overlay.status import State
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.facts.audit_log import AuditLog, Entry
+from overweave.remote.facts.system.audit_log import AuditEntry, AuditLog
 from overweave.remote.steps import Plan, PutKeys, Stage, Step, WriteFile
 from overweave.remote.steps.policy import SetPolicy
 
-from .numbers import finite
-from .serialise import Data, all_keys, keys, plain, report
+from .proof.numbers import sanitise_measurement
+from .serialise import JsonObject, build_json_report, dataclass_to_json, pick_attributes, to_json_value
 
 
-@plain.register
-def matrix(result: Matrix) -> Data:
-    """A proof; docs/reference/proof.schema.json says what the keys mean."""
+@to_json_value.register
+def proof_to_json(result: Matrix) -> JsonObject:
+    """Return the JSON report of a proof. docs/reference/proof.schema.json explains the keys."""
     return {
-        **report("proof", result, "network green seconds hosts checks between", median=finite(result.median)),
-        "pairs": [_pair(result, pair) for pair in result.pairs],
-        **keys(
+        **build_json_report(
+            "proof",
+            result,
+            "network green seconds hosts checks between",
+            median=sanitise_measurement(result.median),
+        ),
+        "pairs": [_pair_to_json(result, pair) for pair in result.pairs],
+        **pick_attributes(
             result, "evidence", causes=[cause.summary for cause in result.causes], diagnosis=result.causes
         ),
-        **keys(result, "left_out closed" if result.closed else "left_out"),
+        **pick_attributes(result, "left_out closed" if result.closed else "left_out"),
         "without_perl": list(result.without_perl),
-        "isolation": [keys(probe, "from to reached") for probe in result.isolation],
-        "outside": [keys(probe, "from to reached wanted") for probe in result.outside],
-        "clear": _clear(result) if result.traffic else None,
-        "egress": [keys(one, "from to state detail") for one in result.egress],
+        "isolation": [pick_attributes(probe, "from to reached") for probe in result.isolation],
+        "outside": [pick_attributes(probe, "from to reached wanted") for probe in result.outside],
+        "clear": _cleartext_counts_to_json(result) if result.traffic else None,
+        "egress": [pick_attributes(attempt, "from to state detail") for attempt in result.egress],
     }
 
 
-def _pair(result: Matrix, pair: Pair) -> Data:
-    """Without `keys`, which is too slow for the pairs of a large fleet."""
+def _pair_to_json(result: Matrix, pair: PairResult) -> JsonObject:
+    """Convert a pair's results to JSON. This avoids `pick_attributes`, which is too slow for the pairs of a
+    large fleet."""
     return {
         "from": pair.source,
         "to": pair.target,
         "green": pair.green,
         "cell": result.cell(pair.source, pair.target).value,
         "failed": list(pair.failed),
-        "checks": _verdicts(pair.checks),
-        "underlay": _verdicts(pair.underlay),
+        "checks": _verdicts_to_json(pair.checks),
+        "underlay": _verdicts_to_json(pair.underlay),
     }
 
 
-def _verdicts(verdicts: Mapping[str, Verdict]) -> Data:
+def _verdicts_to_json(verdicts: Mapping[str, Verdict]) -> JsonObject:
     return {
         check: {
             "ok": verdict.ok,
             "detail": verdict.detail,
-            "milliseconds": finite(verdict.milliseconds),
-            "loss": finite(verdict.loss),
+            "milliseconds": sanitise_measurement(verdict.milliseconds),
+            "loss": sanitise_measurement(verdict.loss),
         }
         for check, verdict in verdicts.items()
     }
 
 
-@plain.register
-def _cause(cause: Cause) -> Data:
-    return all_keys(cause) if cause.check else keys(cause, "rule where seen fix issues pairs")
-
-
-def _clear(result: Matrix) -> Data:
-    names = "packets encrypted seen wrong"
-    hosts = {host: keys(sent, names, packets=sent.clear) for host, sent in result.traffic.items()}
-    return keys(result, "encryption packets encrypted", packets=result.clear, hosts=hosts)
-
-
-def plan(result: Plan, **more: object) -> Data:
-    return report("plan", empty=not result, stages=result.stages, **more)
-
-
-@plain.register
-def _stage(stage: Stage) -> Data:
-    return {"title": stage.title, "steps": [_step(step) for step in stage.steps]}
-
-
-def _step(step: Step) -> Data:
-    values = keys(step, "host step does why restarts destructive", step=type(step).__name__, does=str(step))
-    if isinstance(step, WriteFile):
-        values |= keys(step, "path content previous")
-    if isinstance(step, SetPolicy):
-        values |= keys(step, "cuts unread gained lost unprotected")
-    if isinstance(step, PutKeys):
-        values["keys"] = [keys(it, "key", old=_decoded(it.old), new=_decoded(it.new)) for it in step.writes]
-    return values
-
-
-def _decoded(value: bytes | None) -> str | None:
-    """null if there is no such key."""
-    return None if value is None else value.decode(errors="replace")
-
-
-def applied(planned: Plan, proof: Matrix | None, seconds: float) -> Data:
-    """How reports of a change end. ``seconds`` are the whole run's; ``proof`` is null if none was made."""
-    return {"changed": bool(planned), "seconds": seconds, "stages": planned.stages, "proof": proof}
-
-
-def rebuilt(written: Plan, seconds: float, proof: Matrix | None = None) -> Data:
-    return report("store-rebuild", **applied(written, proof, seconds))
-
-
-def hosts_changed(
-    kind: str, hosts: tuple[str, ...], address: str, planned: Plan, proof: Matrix | None, seconds: float
-) -> Data:
-    """``kind`` is ``host-added``, ``host-removed`` or ``host-replaced``. ``address`` is that of the host
-    that left, null if unknown."""
-    return report(kind, hosts=hosts, address=address or None, **applied(planned, proof, seconds))
-
-
-def preflight(result: Preflight) -> Data:
-    return report("preflight", result, "passed seconds hosts findings")
-
-
-@plain.register
-def finding(item: Finding) -> Data:
-    """``peer`` is "" if the finding is not about a direction. Its ``effects`` have no remedy."""
-    effects = [replace(effect, fix="") for effect in item.effects]
-    return keys(
-        item, "check severity host peer seen matters fix", layer=layer_of(item.check), effects=effects
+@to_json_value.register
+def _cause_to_json(cause: Cause) -> JsonObject:
+    return (
+        dataclass_to_json(cause)
+        if cause.check
+        else pick_attributes(cause, "rule where seen fix issues pairs")
     )
 
 
-@plain.register
-def _fault(fault: Fault) -> Data:
-    """``repair`` lists what `fab repair` would do. It is empty if that can do nothing."""
-    return finding(fault.finding) | {"repair": [str(step) for step in fault.remedies]}
+def _cleartext_counts_to_json(result: Matrix) -> JsonObject:
+    names = "packets encrypted seen wrong"
+    hosts = {host: pick_attributes(sent, names, packets=sent.clear) for host, sent in result.traffic.items()}
+    return pick_attributes(result, "encryption packets encrypted", packets=result.clear, hosts=hosts)
 
 
-def checkup(result: Checkup) -> Data:
-    return report("doctor", result, "healthy seconds hosts", findings=result.faults)
+def plan(result: Plan, **extra_keys: object) -> JsonObject:
+    return build_json_report("plan", empty=not result, stages=result.stages, **extra_keys)
 
 
-def repair(
+@to_json_value.register
+def _stage_to_json(stage: Stage) -> JsonObject:
+    return {"title": stage.title, "steps": [_step_to_json(step) for step in stage.steps]}
+
+
+def _step_to_json(step: Step) -> JsonObject:
+    values = pick_attributes(
+        step, "host step does why restarts destructive", step=type(step).__name__, does=str(step)
+    )
+    if isinstance(step, WriteFile):
+        values |= pick_attributes(step, "path content previous")
+    if isinstance(step, SetPolicy):
+        values |= pick_attributes(step, "cuts unread gained lost unprotected")
+    if isinstance(step, PutKeys):
+        values["keys"] = [
+            pick_attributes(
+                write, "key", old=_decode_store_value(write.old), new=_decode_store_value(write.new)
+            )
+            for write in step.writes
+        ]
+    return values
+
+
+def _decode_store_value(value: bytes | None) -> str | None:
+    """Decode the value of a store key. None stands for a key that does not exist."""
+    return None if value is None else value.decode(errors="replace")
+
+
+def applied_plan_to_json(planned: Plan, proof: Matrix | None, seconds: float) -> JsonObject:
+    """Return the keys that end every report of a change.
+
+    ``seconds`` covers the whole run. ``proof`` is null if no proof was run.
+    """
+    return {"changed": bool(planned), "seconds": seconds, "stages": planned.stages, "proof": proof}
+
+
+def store_rebuild_to_json(written: Plan, seconds: float, proof: Matrix | None = None) -> JsonObject:
+    return build_json_report("store-rebuild", **applied_plan_to_json(written, proof, seconds))
+
+
+def host_change_to_json(
+    kind: str, hosts: tuple[str, ...], address: str, planned: Plan, proof: Matrix | None, seconds: float
+) -> JsonObject:
+    """Return the JSON report of adding, removing or replacing hosts.
+
+    ``kind`` is ``host-added``, ``host-removed`` or ``host-replaced``. ``address`` is that of the host
+    that left, null if unknown.
+    """
+    return build_json_report(
+        kind, hosts=hosts, address=address or None, **applied_plan_to_json(planned, proof, seconds)
+    )
+
+
+def preflight_to_json(result: Preflight) -> JsonObject:
+    return build_json_report("preflight", result, "passed seconds hosts findings")
+
+
+@to_json_value.register
+def finding_to_json(item: Finding) -> JsonObject:
+    """Convert a finding to JSON.
+
+    The key ``peer`` is "" if the finding is not about a direction between two hosts. The entries of
+    ``effects`` have no fix.
+    """
+    effects = [replace(effect, fix="") for effect in item.effects]
+    return pick_attributes(
+        item, "check severity host peer seen matters fix", layer=get_check_layer(item.check), effects=effects
+    )
+
+
+@to_json_value.register
+def _fault_to_json(fault: Fault) -> JsonObject:
+    """Convert a fault to JSON. The key "repair" lists what `fab repair` would do, and is empty if the task
+    can't help."""
+    return finding_to_json(fault.finding) | {"repair": [str(step) for step in fault.remedies]}
+
+
+def checkup_to_json(result: Checkup) -> JsonObject:
+    return build_json_report("doctor", result, "healthy seconds hosts", findings=result.faults)
+
+
+def repair_to_json(
     before: Checkup, planned: Plan, done: Done, after: Checkup, seconds: float, error: object = None
-) -> Data:
-    """``seconds`` is the time of the whole run, ``islands`` are those that the gossip had, and ``error`` is
-    what ended the run, if anything did."""
-    return report(
+) -> JsonObject:
+    """Return the JSON report of a repair.
+
+    ``seconds`` covers the whole run, ``islands`` are the partitions that the gossip had, and ``error`` is
+    what ended the run, if anything did.
+    """
+    return build_json_report(
         "repair",
         healthy=after.healthy,
         changed=bool(done.steps),
@@ -157,24 +190,26 @@ def repair(
     )
 
 
-def audit(entries: Sequence[Entry], logs: Mapping[str, AuditLog]) -> Data:
+def audit_to_json(entries: Sequence[AuditEntry], logs: Mapping[str, AuditLog]) -> JsonObject:
     unreadable = {host: log.broken for host, log in logs.items() if log.broken}
-    cut = [host for host, log in logs.items() if log.cut]
-    return report("audit", entries=entries, unreadable=unreadable, older_left_out=cut)
+    truncated_hosts = [host for host, log in logs.items() if log.cut]
+    return build_json_report("audit", entries=entries, unreadable=unreadable, older_left_out=truncated_hosts)
 
 
-@plain.register
-def _entry(entry: Entry) -> Data:
+@to_json_value.register
+def _audit_entry_to_json(entry: AuditEntry) -> JsonObject:
     names = "time host run kind task who sudo_user from overweave plan steps step outcome seconds error"
-    return keys(entry, names, **{"from": entry.came_from}, overweave=entry.version, step=entry.about)
+    return pick_attributes(
+        entry, names, **{"from": entry.came_from}, overweave=entry.version, step=entry.about
+    )
 
 
-def backends(result: Abilities) -> Data:
-    return report("backends", fits=result.fits, **all_keys(result))
+def backends_to_json(result: FleetBackendSupport) -> JsonObject:
+    return build_json_report("backends", fits=result.fits, **dataclass_to_json(result))
 
 
-def state(result: State) -> Data:
-    values = all_keys(result)
+def status_to_json(result: State) -> JsonObject:
+    values = dataclass_to_json(result)
     del values["words"]  # They are for people.
     values |= values.pop("data")
-    return report("status", healthy=result.healthy, **values)
+    return build_json_report("status", healthy=result.healthy, **values)

@@ -8,52 +8,62 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from overweave.core.findings import Finding
-from overweave.hosts.migrate.turn import Turn
+from overweave.hosts.migrate.turn import MigrationTurn
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.steps import Plan
 
 from . import data, text
-from .serialise import Data, keys, plain, report
+from .serialise import JsonObject, build_json_report, pick_attributes, to_json_value
 
-APART = (
+SPLIT_NETWORK_WARNING = (
     "until the last host has moved, containers on moved hosts can't reach those on the others; a host's "
     "containers run again after some seconds, or up to 10 more if one does not end on SIGTERM"
 )
 
 
-def turns(findings: Sequence[Finding], moves: Sequence[Turn], order: Sequence[str]) -> RenderableType:
+def render_migration_plan(
+    findings: Sequence[Finding], moves: Sequence[MigrationTurn], host_order: Sequence[str]
+) -> RenderableType:
     parts = text.findings(findings)
     hosts = [turn.host for turn in moves if turn.host]
     for turn in moves:
         if turn.host:
             number = hosts.index(turn.host) + 1
             parts.append(Text(f"turn {number} of {len(hosts)}: {turn.host}", style="bold"))
-        parts.append(text.plan(turn.plan, order))
+        parts.append(text.plan(turn.plan, host_order))
         if turn.host:
             parts.append(f"stops meanwhile: {', '.join(turn.stops) or 'nothing of a user'}")
         if turn.proves:
             parts.append(f"proven after it: {', '.join(turn.proves)}")
     if len(hosts) > 1:
-        parts.append(APART)
+        parts.append(SPLIT_NETWORK_WARNING)
     return Group(*parts) if moves else Group(*parts, "nothing to do")
 
 
-def planned(to: str, findings: Sequence[Finding], moves: Sequence[Turn]) -> Data:
-    return report("migration-plan", to=to, findings=findings, turns=moves)
+def migration_plan_to_json(
+    to: str, findings: Sequence[Finding], moves: Sequence[MigrationTurn]
+) -> JsonObject:
+    return build_json_report("migration-plan", to=to, findings=findings, turns=moves)
 
 
-def moved(to: str, moves: Sequence[Turn], proof: Matrix | None, seconds: float) -> Data:
-    """``proof`` is null if there was nothing to do."""
-    return report("migration", to=to, changed=bool(moves), seconds=seconds, turns=moves, proof=proof)
+def migration_to_json(
+    to: str, moves: Sequence[MigrationTurn], proof: Matrix | None, seconds: float
+) -> JsonObject:
+    """Return the JSON report of a migration. ``proof`` is null if there was nothing to do."""
+    return build_json_report(
+        "migration", to=to, changed=bool(moves), seconds=seconds, turns=moves, proof=proof
+    )
 
 
-def ended(plan: Plan, proof: Matrix | None, seconds: float) -> Data:
-    """``proof`` is null if nothing was done."""
+def migration_end_to_json(plan: Plan, proof: Matrix | None, seconds: float) -> JsonObject:
+    """Return the JSON report of ending a migration. ``proof`` is null if nothing was done."""
     changed = bool(plan) and proof is not None
-    return report("migration-end", **data.applied(plan, proof, seconds) | {"changed": changed})
+    return build_json_report(
+        "migration-end", **data.applied_plan_to_json(plan, proof, seconds) | {"changed": changed}
+    )
 
 
-@plain.register
-def _turn(turn: Turn) -> Data:
-    """``host`` is null for what is done on all hosts."""
-    return keys(turn, "host stops proves", host=turn.host or None, stages=turn.plan.stages)
+@to_json_value.register
+def _turn_to_json(turn: MigrationTurn) -> JsonObject:
+    """Convert one turn of a migration to JSON. The key ``host`` is null for a turn that runs on all hosts."""
+    return pick_attributes(turn, "host stops proves", host=turn.host or None, stages=turn.plan.stages)

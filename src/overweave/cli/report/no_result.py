@@ -13,29 +13,41 @@ from typing import Any
 
 from overweave.core.findings import error
 from overweave.core.frozen import frozen
-from overweave.core.not_asked import NotAsked
-from overweave.core.printable import lines, one_line
-from overweave.core.render import fill
-from overweave.overlay.check.probes import Probed
-from overweave.overlay.check.verdict import Verdict
+from overweave.core.not_asked import UnreachableHosts
+from overweave.core.printable import to_safe_line, to_safe_text
+from overweave.core.render import render_template_text
+from overweave.overlay.check.probes import ProbeOutcome
+from overweave.overlay.check.verdict import CheckVerdict
 from overweave.overlay.proof.matrix import Matrix
 
-from . import check_data, check_metrics, data, junit, not_asked, prometheus, svg
-from .html import page_file
-from .serialise import report
+from . import data, not_asked, svg
+from .check import check_data, check_metrics
+from .proof import junit, prometheus
+from .proof.html import read_page_asset
+from .serialise import build_json_report
 
-PROVING = ("validate-overlay", "deploy-overlay")
+PROOF_TASKS = ("validate-overlay", "deploy-overlay")
 """Tasks whose JSON has the schema of a proof."""
-VERDICTS = ("green", "healthy", "passed", "ok")
+VERDICT_KEYS = ("green", "healthy", "passed", "ok")
 """The keys under which the JSON of one task or another says that all is well."""
-REASONS = {0: "untested", 2: "usage", 3: "unreachable", 4: "refused", 6: "timeout", 130: "interrupted"}
-"""By exit code; any other is "failed"."""
-MOST_LINES = 30
+REASON_BY_EXIT_CODE = {
+    0: "untested",
+    2: "usage",
+    3: "unreachable",
+    4: "refused",
+    6: "timeout",
+    130: "interrupted",
+}
+"""The reason for each exit code. Any other code means "failed"."""
+MAX_SVG_LINES = 30
 
 
 @frozen
 class NoResult:
-    """``message`` is the error with its remedy. ``hosts`` is empty if the inventory could not be read."""
+    """A run that ended, at the time ``at``, without producing its result.
+
+    ``message`` is the error with its remedy. ``hosts`` is empty if the inventory could not be read.
+    """
 
     task: str
     message: str
@@ -45,12 +57,12 @@ class NoResult:
     hosts: tuple[str, ...] = ()
     dry_run: bool = False
     locked: bool = False
-    missing: NotAsked = field(default_factory=NotAsked)
+    missing: UnreachableHosts = field(default_factory=UnreachableHosts)
 
     @property
     def reason(self) -> str:
-        """One of a few words, for a label."""
-        return "locked" if self.locked else REASONS.get(self.exit_code, "failed")
+        """One word for why the run has no result, from a small set that suits a metric's label."""
+        return "locked" if self.locked else REASON_BY_EXIT_CODE.get(self.exit_code, "failed")
 
     @property
     def is_check(self) -> bool:
@@ -58,57 +70,69 @@ class NoResult:
 
     @property
     def proof(self) -> Matrix:
+        """A proof of the run's hosts in which no pair was measured."""
         return Matrix(self.network, self.hosts, (), {}, checks=())
 
 
-def as_data(result: NoResult) -> dict[str, Any]:
-    why: dict[str, Any] = {"task": result.task, "reason": result.reason, "error": result.message}
-    why |= {"exit_code": result.exit_code, **not_asked.data(result.missing)}
-    if result.task in PROVING and not result.dry_run:
-        return data.matrix(result.proof) | why
+def no_result_to_json(result: NoResult) -> dict[str, Any]:
+    error_keys: dict[str, Any] = {"task": result.task, "reason": result.reason, "error": result.message}
+    error_keys |= {"exit_code": result.exit_code, **not_asked.not_asked_to_json(result.missing)}
+    if result.task in PROOF_TASKS and not result.dry_run:
+        return data.proof_to_json(result.proof) | error_keys
     if result.is_check:
         findings = (error("check.unmeasured", result.message),)
-        return check_data.verdict(Verdict(result.hosts, Probed(), (), findings, (), None, 0)) | why
-    verdicts = dict.fromkeys(VERDICTS if result.exit_code and not result.dry_run else (), False)
-    return report("no-result", **verdicts, **why)
+        return (
+            check_data.verdict_to_json(CheckVerdict(result.hosts, ProbeOutcome(), (), findings, (), None, 0))
+            | error_keys
+        )
+    verdicts = dict.fromkeys(VERDICT_KEYS if result.exit_code and not result.dry_run else (), False)
+    return build_json_report("no-result", **verdicts, **error_keys)
 
 
-def _metrics(it: NoResult) -> str:
-    if it.is_check:
-        return check_metrics.metrics(None, it.network, it.at, reason=it.reason, message=it.message)
-    return prometheus.prometheus(it.proof, it.at, reason=it.reason, message=it.message)
-
-
-def _junit(it: NoResult) -> str:
-    what = "check" if it.is_check else "proof"
-    return junit.not_run(it.network, what, it.at, it.reason, it.message, skipped=not it.exit_code)
-
-
-def _page(result: NoResult) -> str:
-    return fill(
-        page_file("no-result.html.j2"),
-        verdict="healthy" if result.is_check else "proven",
-        network=escape(one_line(result.network)),
-        about=escape(_about(result)),
-        message=escape(lines(result.message)),
+def _format_metrics(result: NoResult) -> str:
+    if result.is_check:
+        return check_metrics.format_check_metrics(
+            None, result.network, result.at, reason=result.reason, message=result.message
+        )
+    return prometheus.format_proof_metrics(
+        result.proof, result.at, reason=result.reason, message=result.message
     )
 
 
-def _picture(result: NoResult) -> str:
-    rows = [_about(result), *result.message.splitlines()[:MOST_LINES]]
-    parts = (f'<text x="16" y="{28 + 22 * n}">{svg.escaped(row, 160)}</text>' for n, row in enumerate(rows))
-    return svg.picture(".page { fill: var(--page); }", 1100, 22 * len(rows) + 24, parts)
+def _format_junit(result: NoResult) -> str:
+    run_kind = "check" if result.is_check else "proof"
+    return junit.format_not_run_junit(
+        result.network, run_kind, result.at, result.reason, result.message, skipped=not result.exit_code
+    )
 
 
-def _about(result: NoResult) -> str:
+def _render_html_page(result: NoResult) -> str:
+    return render_template_text(
+        read_page_asset("no-result.html.j2"),
+        verdict="healthy" if result.is_check else "proven",
+        network=escape(to_safe_line(result.network)),
+        about=escape(_format_headline(result)),
+        message=escape(to_safe_text(result.message)),
+    )
+
+
+def _render_svg(result: NoResult) -> str:
+    rows = [_format_headline(result), *result.message.splitlines()[:MAX_SVG_LINES]]
+    parts = (
+        f'<text x="16" y="{28 + 22 * n}">{svg.escape_svg_text(row, 160)}</text>' for n, row in enumerate(rows)
+    )
+    return svg.build_svg_document(".page { fill: var(--page); }", 1100, 22 * len(rows) + 24, parts)
+
+
+def _format_headline(result: NoResult) -> str:
     return f"{result.task} has no result: exit code {result.exit_code} at {result.at:%Y-%m-%d %H:%M:%S %Z}"
 
 
-FORMATS: Mapping[str, Callable[[NoResult], str]] = {
-    "prometheus": _metrics,
-    "junit": _junit,
-    "html": _page,
-    "svg": _picture,
-    "timeline": _picture,
+FORMATTERS: Mapping[str, Callable[[NoResult], str]] = {
+    "prometheus": _format_metrics,
+    "junit": _format_junit,
+    "html": _render_html_page,
+    "svg": _render_svg,
+    "timeline": _render_svg,
 }
-"""By option, besides ``--json``."""
+"""The formatter for each report option except ``--json``."""

@@ -9,36 +9,44 @@ from typing import Any
 from rich.console import RenderableType
 from rich.text import Text
 
-from overweave.core.not_asked import NotAsked
-from overweave.core.printable import one_line
+from overweave.core.not_asked import UnreachableHosts
+from overweave.core.printable import to_safe_line
 from overweave.overlay.proof.matrix import Matrix
 
-from .terminal import Hanging
+from .terminal import HangingLine
 
 
-def lines(missing: NotAsked) -> Iterator[RenderableType]:
-    """Each host with its reason, and what to do about it."""
-    for host, why, fix in missing.lines():
-        yield Hanging(Text.assemble((f"{host} was not asked", "bold red"), f": {one_line(why, 300)}"), 6)
+def render_unreachable_hosts(missing: UnreachableHosts) -> Iterator[RenderableType]:
+    """Yield each host that did not answer, with the reason and the fix."""
+    for host, reason, fix in missing.list_reasons():
+        yield HangingLine(
+            Text.assemble((f"{host} was not asked", "bold red"), f": {to_safe_line(reason, 300)}"), 6
+        )
         if fix:
-            yield Hanging(Text(f"  -> {one_line(fix, 300)}", style="dim"), 6)
+            yield HangingLine(Text(f"  -> {to_safe_line(fix, 300)}", style="dim"), 6)
 
 
-def reasons(missing: NotAsked) -> str:
-    return "; ".join(f"{host} was not asked: {why}" for host, why, _ in missing.lines())
+def format_reasons(missing: UnreachableHosts) -> str:
+    """Return one line that says why each host was not asked."""
+    return "; ".join(f"{host} was not asked: {reason}" for host, reason, _ in missing.list_reasons())
 
 
-def in_proof(result: Matrix, missing: NotAsked) -> Matrix:
-    """The proof with all hosts. The pairs of those that were not asked are not measured."""
+def add_hosts_to_proof(result: Matrix, missing: UnreachableHosts) -> Matrix:
+    """Return the proof with all hosts. The pairs of hosts that did not answer appear as not measured."""
     return replace(result, hosts=tuple(h for h in missing.hosts or result.hosts if h not in result.closed))
 
 
-def data(missing: NotAsked) -> dict[str, Any]:
-    """The keys that every read-only report has besides its own."""
-    return {"not_asked": [{"host": host, "why": why, "fix": fix} for host, why, fix in missing.lines()]}
+def not_asked_to_json(missing: UnreachableHosts) -> dict[str, Any]:
+    """Return the key that lists unreachable hosts, which every read-only report has."""
+    return {
+        "not_asked": [{"host": host, "why": why, "fix": fix} for host, why, fix in missing.list_reasons()]
+    }
 
 
-def added(values: Mapping[str, Any], missing: NotAsked) -> dict[str, Any]:
-    """A report with these keys. What the other hosts say is no verdict on the fleet."""
+def add_to_report(values: Mapping[str, Any], missing: UnreachableHosts) -> dict[str, Any]:
+    """Add the unreachable hosts to a JSON report.
+
+    If there are any, the report's verdict becomes false: the other hosts can't speak for the whole fleet.
+    """
     verdicts = {verdict: False for verdict in ("green", "healthy") if missing and verdict in values}
-    return {**values, **data(missing), **verdicts}
+    return {**values, **not_asked_to_json(missing), **verdicts}

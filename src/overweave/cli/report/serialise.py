@@ -1,5 +1,5 @@
 """Turns values into JSON's types. A dataclass has its fields as keys, unless its type is registered with
-`plain`. tests/unit/cli/report/keys.txt has the keys of all reports."""
+`to_json_value`. tests/unit/cli/report/keys.txt has the keys of all reports."""
 
 from __future__ import annotations
 
@@ -10,49 +10,53 @@ from enum import Enum
 from functools import singledispatch
 from typing import Any
 
-from overweave.remote.audit import stamp
+from overweave.remote.audit import format_timestamp
 
 VERSION = 1
-"""Rises when a key changes its meaning or disappears. New keys don't raise it."""
-ATTRIBUTES = {"from": "source", "to": "target"}
+"""The version of the report format. It rises when a key changes its meaning or disappears, but not for new
+keys."""
+ATTRIBUTE_BY_KEY = {"from": "source", "to": "target"}
 """The attributes for keys that Python can't have as names."""
-Data = dict[str, Any]
+JsonObject = dict[str, Any]
 
 
 @singledispatch
-def plain(value: Any) -> Any:
+def to_json_value(value: Any) -> Any:
     match value:
         case Enum():
             return value.value
         case datetime():
-            return stamp(value)
+            return format_timestamp(value)
         case Mapping():
-            return {key: plain(item) for key, item in value.items()}
+            return {key: to_json_value(item) for key, item in value.items()}
         case tuple() | list():
-            return [plain(item) for item in value]
+            return [to_json_value(item) for item in value]
         case frozenset():
             return sorted(value)
-    return all_keys(value) if is_dataclass(value) else value
+    return dataclass_to_json(value) if is_dataclass(value) else value
 
 
-def keys(source: object, names: str = "", /, **values: object) -> Data:
-    """A JSON object: the attributes of ``source`` that ``names`` lists, in this order. ``values`` replace
-    some of them, or come after them."""
+def pick_attributes(source: object, names: str = "", /, **values: object) -> JsonObject:
+    """Build a JSON object from the attributes of ``source`` that ``names`` lists, in that order.
+
+    ``names`` is separated by spaces. ``values`` replace some attributes, or are added after them.
+    """
     picked = {
-        name: values[name] if name in values else getattr(source, ATTRIBUTES.get(name, name))
+        name: values[name] if name in values else getattr(source, ATTRIBUTE_BY_KEY.get(name, name))
         for name in names.split()
     }
-    return {name: plain(value) for name, value in (picked | values).items()}
+    return {name: to_json_value(value) for name, value in (picked | values).items()}
 
 
-def all_keys(source: Any, /, **values: object) -> Data:
-    """`keys` for all fields of a dataclass."""
-    return keys(source, " ".join(field.name for field in fields(source)), **values)
+def dataclass_to_json(source: Any, /, **values: object) -> JsonObject:
+    """Build a JSON object from all fields of a dataclass. ``values`` replace or add keys."""
+    return pick_attributes(source, " ".join(field.name for field in fields(source)), **values)
 
 
-def report(kind: str, source: object = None, names: str = "", /, **values: object) -> Data:
-    """`keys`, after those that every report begins with. ``seconds`` is rounded to milliseconds."""
-    whole: Data = {"version": VERSION, "kind": kind} | keys(source, names, **values)
-    if whole.get("seconds") is not None:
-        whole["seconds"] = round(whole["seconds"], 3)
-    return whole
+def build_json_report(kind: str, source: object = None, names: str = "", /, **values: object) -> JsonObject:
+    """Return a report: its version and kind, then what `pick_attributes` picks. The key ``seconds`` is
+    rounded to milliseconds."""
+    document: JsonObject = {"version": VERSION, "kind": kind} | pick_attributes(source, names, **values)
+    if document.get("seconds") is not None:
+        document["seconds"] = round(document["seconds"], 3)
+    return document

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from overweave.backends.cluster_store.backup.format import About
-from overweave.backends.cluster_store.backup.restore import Restored
+from overweave.backends.cluster_store.backup.format import BackupMetadata
+from overweave.backends.cluster_store.backup.restore import RestoreResult
 from overweave.backends.cluster_store.servers.run import Planned
 from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.findings import Finding
@@ -13,56 +13,74 @@ from overweave.remote.facts.store.backups import StoredBackup
 from overweave.remote.steps import Plan
 
 from . import data
-from .serialise import Data, all_keys, report
+from .serialise import JsonObject, build_json_report, dataclass_to_json
 
 
-def state(result: StoreState) -> Data:
-    """``last_contact`` is in seconds. It is null if there was none, and for etcd, which does not report it;
+def store_status_to_json(result: StoreState) -> JsonObject:
+    """Return the JSON report of the store's state.
+
+    ``last_contact`` is in seconds. It is null if there was none, and for etcd, which does not report it;
     for the leader it means nothing. ``host`` of a certificate is "" for the CA, and ``ends`` is null
-    if no certificate works."""
-    return report("store-status", healthy=result.healthy, **all_keys(result))
+    if no certificate works.
+    """
+    return build_json_report("store-status", healthy=result.healthy, **dataclass_to_json(result))
 
 
-def backup(about: About, path: str) -> Data:
-    return report("store-backup", file=path, **all_keys(about))
+def backup_to_json(metadata: BackupMetadata, path: str) -> JsonObject:
+    return build_json_report("store-backup", file=path, **dataclass_to_json(metadata))
 
 
-def backups(by_host: Mapping[str, Sequence[StoredBackup]], folder: str) -> Data:
-    """``index`` is raft's. ``size`` is in bytes, null if unknown."""
-    listed = [{"host": host, **all_keys(kept)} for host, backups in by_host.items() for kept in backups]
-    return report("store-backups", folder=folder, backups=listed)
+def backup_list_to_json(by_host: Mapping[str, Sequence[StoredBackup]], folder: str) -> JsonObject:
+    """Return the JSON list of the hosts' backups. ``index`` is the raft index, and ``size`` is in bytes, or
+    null if unknown."""
+    listed = [
+        {"host": host, **dataclass_to_json(stored)} for host, backups in by_host.items() for stored in backups
+    ]
+    return build_json_report("store-backups", folder=folder, backups=listed)
 
 
-def restore_plan(about: About, path: str, findings: Sequence[Finding], planned: Plan) -> Data:
-    return data.plan(planned, backup=backup(about, path), findings=findings)
+def restore_plan_to_json(
+    metadata: BackupMetadata, path: str, findings: Sequence[Finding], planned: Plan
+) -> JsonObject:
+    return data.plan(planned, backup=backup_to_json(metadata, path), findings=findings)
 
 
-def restored(about: About, path: str, result: Restored, seconds: float) -> Data:
-    """``before`` is the file with the previous store, null if that store did not answer."""
+def restore_result_to_json(
+    metadata: BackupMetadata, path: str, result: RestoreResult, seconds: float
+) -> JsonObject:
+    """Return the JSON report of a finished restore.
+
+    ``before`` is the file with the previous store, null if that store did not answer.
+    """
     repair = result.repair
-    return report(
+    return build_json_report(
         "store-restore",
-        healthy=result.whole,
+        healthy=result.is_healthy,
         seconds=seconds,
-        backup=backup(about, path),
+        backup=backup_to_json(metadata, path),
         before=result.before and str(result.before),
         stages=result.plan.stages,
-        repair=data.repair(repair.before, repair.plan, repair.done, repair.after, repair.after.seconds),
+        repair=data.repair_to_json(
+            repair.before, repair.plan, repair.done, repair.after, repair.after.seconds
+        ),
         proof=result.matrix,
     )
 
 
-def changed(
+def server_change_to_json(
     task: str, planned: Planned, after: StoreState | None = None, seconds: float | None = None
-) -> Data:
-    """A change of the store's servers. ``inventory`` is what to write there, "" for nothing. ``store`` is the
-    state after the change, null if nothing was done."""
-    return report(
+) -> JsonObject:
+    """Return the JSON report of a change of the store's servers.
+
+    ``inventory`` is what to write into the inventory, or "" for nothing. ``store`` is the state after the
+    change, or null if nothing was done.
+    """
+    return build_json_report(
         task,
         empty=not planned.plan,
         findings=planned.findings,
         stages=planned.plan.stages,
         inventory=planned.needs,
-        store=after and state(after),
+        store=after and store_status_to_json(after),
         seconds=seconds,
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from xml.sax.saxutils import escape
 
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 COLOURS = """
 :root { color-scheme: light dark; }
@@ -18,14 +18,14 @@ text { font: 13px system-ui, -apple-system, "Segoe UI", "DejaVu Sans", sans-seri
 """
 
 
-def escaped(words: object, limit: int) -> str:
-    return escape(one_line(words, limit))
+def escape_svg_text(text: object, limit: int) -> str:
+    return escape(to_safe_line(text, limit))
 
 
-def picture(style: str, width: float, height: float, parts: Iterable[str]) -> str:
-    inside = "\n".join(parts)
+def build_svg_document(style: str, width: float, height: float, parts: Iterable[str]) -> str:
+    body = "\n".join(parts)
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:g} {height:g}" width="{width:g}" '
         f'height="{height:g}" role="img">\n<style>{COLOURS}{style}</style>\n'
-        f'<rect class="page" width="{width:g}" height="{height:g}"/>\n{inside}\n</svg>\n'
+        f'<rect class="page" width="{width:g}" height="{height:g}"/>\n{body}\n</svg>\n'
     )

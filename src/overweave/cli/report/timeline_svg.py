@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from overweave.cli.timeline import Span
+from overweave.cli.execution.timeline import Span
 
-from .svg import escaped, picture
+from .svg import build_svg_document, escape_svg_text
 
-WIDTH, LEFT, RIGHT, TOP, LANE, LINE = 1100, 150, 24, 84, 28, 22
-CHARACTER = 6.4
-"""The most pixels that a character in a bar takes."""
-HOSTS, LONGEST = 20, 10
+WIDTH, LEFT_MARGIN, RIGHT_MARGIN, TOP_MARGIN, LANE_HEIGHT, LINE_HEIGHT = 1100, 150, 24, 84, 28, 22
+CHARACTER_WIDTH = 6.4
+"""The maximum width of a character in a bar, in pixels."""
+MAX_HOST_LANES, MAX_LONGEST_STEPS = 20, 10
 """How many lanes of hosts are drawn, and how many steps are listed."""
 STYLE = """\
 .page { fill: var(--page); } .lane { fill: var(--host); } line { stroke: var(--edge); }
@@ -21,64 +21,72 @@ STYLE = """\
 """
 
 
-def timeline(task: str, lanes: Mapping[str, Sequence[Span]]) -> str:
+def render_timeline_svg(task: str, lanes: Mapping[str, Sequence[Span]]) -> str:
     seconds = max((span.end for lane in lanes.values() for span in lane), default=0) or 1
-    scale = (WIDTH - LEFT - RIGHT) / seconds
+    scale = (WIDTH - LEFT_MARGIN - RIGHT_MARGIN) / seconds
     hosts = sorted(filter(None, lanes), key=lambda host: -sum(span.seconds for span in lanes[host]))
-    shown = ["", *hosts[:HOSTS]]
-    bottom = TOP + LANE * len(shown)
-    more = f" {len(hosts) - HOSTS} faster ones are left out." if hosts[HOSTS:] else ""
+    shown = ["", *hosts[:MAX_HOST_LANES]]
+    bottom = TOP_MARGIN + LANE_HEIGHT * len(shown)
+    omitted_note = (
+        f" {len(hosts) - MAX_HOST_LANES} faster ones are left out." if hosts[MAX_HOST_LANES:] else ""
+    )
     parts = [
-        f'<text class="title" x="16" y="28">{escaped(task, 60)}: {seconds:.1f} s</text>',
-        f'<text class="soft" x="16" y="48">The slowest host comes first.{more} In a gap, a host waits for '
+        f'<text class="title" x="16" y="28">{escape_svg_text(task, 60)}: {seconds:.1f} s</text>',
+        f'<text class="soft" x="16" y="48">The slowest host comes first.{omitted_note} In a gap, '
+        "a host waits for "
         "others or for the store. Point at a bar to read it.</text>",
-        *_axis(seconds, scale, bottom),
+        *_draw_time_axis(seconds, scale, bottom),
     ]
     for row, host in enumerate(shown):
-        parts += _lane(host, lanes[host], TOP + LANE * row, scale)
-    y = bottom + LINE // 2
-    for host, span in _longest(lanes):
-        y += LINE
+        parts += _draw_lane(host, lanes[host], TOP_MARGIN + LANE_HEIGHT * row, scale)
+    y = bottom + LINE_HEIGHT // 2
+    for host, span in _find_longest_steps(lanes):
+        y += LINE_HEIGHT
         parts.append(
-            f'<text x="16" y="{y}">{escaped(host or "all hosts", 16)}</text>'
-            f'<text class="number" x="{LEFT + 44}" y="{y}">{span.seconds:.1f} s</text>'
-            f'<text x="{LEFT + 60}" y="{y}">{escaped(span.what, 120)}</text>'
+            f'<text x="16" y="{y}">{escape_svg_text(host or "all hosts", 16)}</text>'
+            f'<text class="number" x="{LEFT_MARGIN + 44}" y="{y}">{span.seconds:.1f} s</text>'
+            f'<text x="{LEFT_MARGIN + 60}" y="{y}">{escape_svg_text(span.what, 120)}</text>'
         )
-    return picture(STYLE, WIDTH, y + LINE, parts)
+    return build_svg_document(STYLE, WIDTH, y + LINE_HEIGHT, parts)
 
 
-def _axis(seconds: float, scale: float, bottom: int) -> Iterator[str]:
+def _draw_time_axis(seconds: float, scale: float, bottom: int) -> Iterator[str]:
     step = next((s for s in (1, 2, 5, 10, 30, 60, 300) if seconds / s <= 16), 3600)
-    for at in range(0, int(seconds) + 1, step):
-        x = LEFT + at * scale
-        yield f'<line x1="{x:.1f}" x2="{x:.1f}" y1="{TOP - 6}" y2="{bottom}"/>'
-        yield f'<text class="soft" text-anchor="middle" x="{x:.1f}" y="{TOP - 10}">{at} s</text>'
+    for tick in range(0, int(seconds) + 1, step):
+        x = LEFT_MARGIN + tick * scale
+        yield f'<line x1="{x:.1f}" x2="{x:.1f}" y1="{TOP_MARGIN - 6}" y2="{bottom}"/>'
+        yield f'<text class="soft" text-anchor="middle" x="{x:.1f}" y="{TOP_MARGIN - 10}">{tick} s</text>'
 
 
-def _lane(host: str, spans: Sequence[Span], y: int, scale: float) -> Iterator[str]:
-    size = f'y="{y}" height="{LANE - 4}"'
+def _draw_lane(host: str, spans: Sequence[Span], y: int, scale: float) -> Iterator[str]:
+    size = f'y="{y}" height="{LANE_HEIGHT - 4}"'
     yield f'<g class="{"one" if host else "all"}">'
-    yield f'<text x="16" y="{y + 17}">{escaped(host or "all hosts", 16)}</text>'
-    yield f'<rect class="lane" x="{LEFT}" width="{WIDTH - LEFT - RIGHT}" {size}/>'
-    strip, busy_until = f'y="{y + LANE - 9}" height="5"', 0.0
+    yield f'<text x="16" y="{y + 17}">{escape_svg_text(host or "all hosts", 16)}</text>'
+    yield f'<rect class="lane" x="{LEFT_MARGIN}" width="{WIDTH - LEFT_MARGIN - RIGHT_MARGIN}" {size}/>'
+    strip, busy_until = f'y="{y + LANE_HEIGHT - 9}" height="5"', 0.0
     for span in spans:
         # What runs beside an upload must not cover its words.
-        beside = span.start < busy_until
-        if span.done and not beside:
+        overlaps = span.start < busy_until
+        if span.done and not overlaps:
             busy_until = span.end
-        x, width = LEFT + span.start * scale, span.seconds * scale
+        x, width = LEFT_MARGIN + span.start * scale, span.seconds * scale
         calls = f", calls: {span.calls}" if span.calls else ""
-        title = f"<title>{escaped(span.what, 200)}: {span.seconds:.2f} s{calls}</title>"
-        yield f'<rect class="bar" x="{x:.1f}" width="{width:.1f}" {strip if beside else size}>{title}</rect>'
-        if not beside and (room := int((width - 12) / CHARACTER)) > 4:
-            yield f'<text class="in" x="{x + 4:.1f}" y="{y + 16}">{escaped(span.what, room)}</text>'
+        title = f"<title>{escape_svg_text(span.what, 200)}: {span.seconds:.2f} s{calls}</title>"
+        yield (
+            f'<rect class="bar" x="{x:.1f}" width="{width:.1f}" {strip if overlaps else size}>{title}</rect>'
+        )
+        if not overlaps and (max_characters := int((width - 12) / CHARACTER_WIDTH)) > 4:
+            yield (
+                f'<text class="in" x="{x + 4:.1f}" '
+                f'y="{y + 16}">{escape_svg_text(span.what, max_characters)}</text>'
+            )
     yield "</g>"
 
 
-def _longest(lanes: Mapping[str, Sequence[Span]]) -> list[tuple[str, Span]]:
-    """Each kind of step once, where it took longest."""
+def _find_longest_steps(lanes: Mapping[str, Sequence[Span]]) -> list[tuple[str, Span]]:
+    """Return the slowest steps. Each kind of step appears once, with the host where it took longest."""
     spans = ((host, span) for host, lane in lanes.items() for span in lane)
     kinds: dict[str, tuple[str, Span]] = {}
-    for host, span in sorted(spans, key=lambda both: -both[1].seconds):
+    for host, span in sorted(spans, key=lambda host_span: -host_span[1].seconds):
         kinds.setdefault(span.what.replace(f"-{host} ", " ") if host else span.what, (host, span))
-    return list(kinds.values())[:LONGEST]
+    return list(kinds.values())[:MAX_LONGEST_STEPS]

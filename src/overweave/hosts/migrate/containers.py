@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from overweave.overlay import anchor
-from overweave.overlay.network import remove_left_over_probes
-from overweave.remote.facts.engine import Engine
-from overweave.remote.facts.swarm.migration import ConnectedContainer, Connection
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.network import remove_left_over_probes
+from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.swarm.migration import ConnectedContainer, NetworkConnection
 from overweave.remote.steps import (
     RemoveContainer,
     RewireContainer,
@@ -18,99 +18,110 @@ from overweave.remote.steps import (
     StopContainers,
 )
 
-from .turn import Site
+from .turn import MigrationState
 
-BESIDE = "container:"
+SHARED_NETWORK_PREFIX = "container:"
 """The network mode of a container that uses another container's network begins with this."""
 
 
-def plan_stop(site: Site, name: str, backend: str, also: Iterable[Step] = ()) -> Stage:
-    """Remove the anchor, and stop the users' containers. ``backend``: the one that the host leaves."""
+def plan_stop(site: MigrationState, name: str, backend: str, extra_steps: Iterable[Step] = ()) -> Stage:
+    """Plan to remove the anchor and stop the users' containers. ``backend`` names the backend that the host
+    leaves."""
     host = site.host(name)
     # The anchor goes before anything stops: a host without one is a host whose turn is not over.
     steps: list[Step] = [*remove_left_over_probes(host)]
-    for container in (*anchor.of_listed_networks(host), *anchor.existing_anchors(site.fleet, host.engine)):
+    for container in (
+        *anchor.find_listed_network_anchors(host),
+        *anchor.find_anchors(site.fleet, host.engine),
+    ):
         steps.append(RemoveContainer(name, f"its network goes with the {backend}", container.name))
-    steps += also
-    if names := site.stops(name):
+    steps += extra_steps
+    if names := site.list_containers_to_stop(name):
         why = f"their networks go with the {backend}, and the engine restarts"
         steps.append(StopContainers(name, why, names))
     return Stage("containers that stop", tuple(steps))
 
 
-def plan_reconnections(site: Site, name: str, *, to_store: bool) -> list[RewireContainer]:
-    """Steps that move a host's containers to the networks of the store, or of the swarm."""
-    before = site.records[name].containers
+def plan_reconnections(site: MigrationState, name: str, *, to_store: bool) -> list[RewireContainer]:
+    """Return the steps that move a host's containers to the networks of the store, or of the swarm."""
+    recorded_containers = site.records[name].containers
     steps = []
-    for container, now in sorted(site.state[name].containers.items()):
-        recorded = before[container].seats if container in before else {}
+    for container, live in sorted(site.state[name].containers.items()):
+        recorded = recorded_containers[container].seats if container in recorded_containers else {}
         leave, join = [], {}
-        for network, seat in {**now.seats, **recorded}.items():
-            current = now.seats.get(network)
+        for network, connection in {**live.seats, **recorded}.items():
+            current = live.seats.get(network)
             if current is not None and _has_moved(site, network, current, to_store=to_store):
                 continue
             if current is not None:
                 leave.append(network)
             keeps_address = network in recorded or not to_store
-            join[network] = dict(seat.settings) if keeps_address else _without_address(seat)
+            join[network] = dict(connection.settings) if keeps_address else _drop_fixed_address(connection)
         if join:
             why = "the container keeps its aliases and addresses"
             steps.append(RewireContainer(name, why, container, tuple(leave), join))
     return steps
 
 
-def _has_moved(site: Site, network: str, seat: Connection, *, to_store: bool) -> bool:
-    """Whether a container is on the right network. A stopped one may know its network by name only."""
-    of_store = site.networks[network].id if network in site.networks else None
-    return seat.network == of_store if to_store else seat.network != of_store
+def _has_moved(site: MigrationState, network: str, connection: NetworkConnection, *, to_store: bool) -> bool:
+    """Return whether a container is on the target backend's network. A stopped container may know its network
+    by name only."""
+    store_network_id = site.networks[network].id if network in site.networks else None
+    return connection.network == store_network_id if to_store else connection.network != store_network_id
 
 
-def _without_address(seat: Connection) -> dict[str, object]:
-    """An engine in a swarm records every address as if it were a fixed one (20.10)."""
-    return {key: value for key, value in seat.settings.items() if key != "IPAMConfig"}
+def _drop_fixed_address(connection: NetworkConnection) -> dict[str, object]:
+    """Return a connection's settings without its address.
+
+    An engine in a swarm records every address as if it were fixed (20.10).
+    """
+    return {key: value for key, value in connection.settings.items() if key != "IPAMConfig"}
 
 
-def plan_connections(
-    site: Site, name: str, reconnections: Sequence[RewireContainer], *, stopped: bool
+def plan_reconnect_and_start(
+    site: MigrationState, name: str, reconnections: Sequence[RewireContainer], *, stopped: bool
 ) -> Iterator[Stage]:
     """Connect containers to their networks while they are stopped, and start those that ran before.
     Containers with a fixed address start first, while it is still free; those that use another container's
     network start after it. ``stopped``: earlier steps have stopped them all."""
     yield Stage("networks of containers", tuple(reconnections))
-    before, now = site.records[name].containers, site.state[name].containers
+    recorded, live = site.records[name].containers, site.state[name].containers
     reconnected = {step.container for step in reconnections}
     starting = [
         container
-        for container, current in sorted(now.items())
-        if current.running or (container in before and before[container].running)
+        for container, current in sorted(live.items())
+        if current.running or (container in recorded and recorded[container].running)
         if stopped or container in reconnected or not current.running
     ]
-    beside = {c for c in starting if now[c].mode.startswith(BESIDE)}
-    fixed = {c for c in starting if _has_fixed_address(before.get(c) or now[c])} - beside
-    for wave in (fixed, set(starting) - fixed - beside, beside):
+    sharing_network = {c for c in starting if live[c].mode.startswith(SHARED_NETWORK_PREFIX)}
+    fixed = {c for c in starting if _has_fixed_address(recorded.get(c) or live[c])} - sharing_network
+    for wave in (fixed, set(starting) - fixed - sharing_network, sharing_network):
         if wave:
             yield Stage("containers", (StartContainers(name, "they ran before", tuple(sorted(wave))),))
 
 
 def _has_fixed_address(container: ConnectedContainer) -> bool:
-    return any(seat.fixed for seat in container.seats.values())
+    return any(connection.static_address for connection in container.seats.values())
 
 
-def plan_anchor(site: Site, name: str, network: str, *, removed: bool) -> Iterator[Step]:
-    """Steps that give a host its anchor on the network with this id; "" stands for any network but the
-    store's. ``removed``: earlier steps have removed the existing anchors."""
+def plan_anchor(site: MigrationState, name: str, network: str, *, removed: bool) -> Iterator[Step]:
+    """Yield the steps that give a host its anchor on the network with this id.
+
+    The id "" stands for any network but the store's. ``removed`` means that earlier steps have removed the
+    existing anchors.
+    """
     engine = site.host(name).engine
-    anchors = () if removed else anchor.existing_anchors(site.fleet, engine)
+    anchors = () if removed else anchor.find_anchors(site.fleet, engine)
     if isinstance(engine, Engine):
-        of_store = site.networks[site.fleet.network.name].id
+        store_network_id = site.networks[site.fleet.network.name].id
         connected = {a.container: a.network for a in engine.attachments if a.running}
-        now = [connected[container.name] for container in anchors if container.name in connected]
-        if any(id_ == network if network else id_ != of_store for id_ in now):
+        anchor_networks = [connected[container.name] for container in anchors if container.name in connected]
+        if any(id_ == network if network else id_ != store_network_id for id_ in anchor_networks):
             return
-    own = anchor.name(site.fleet, name)
+    anchor_name = anchor.make_anchor_name(site.fleet, name)
     for container in anchors:
-        if container.name != own:
+        if container.name != anchor_name:
             yield RemoveContainer(name, "it is on the old network", container.name)
-    exists = any(container.name == own for container in anchors)
-    spec = anchor.spec(site.fleet, site.host(name))
-    yield RunContainer(name, "it keeps the host in the overlay", own, spec, replace=exists)
+    exists = any(container.name == anchor_name for container in anchors)
+    spec = anchor.build_anchor_spec(site.fleet, site.host(name))
+    yield RunContainer(name, "it keeps the host in the overlay", anchor_name, spec, replace=exists)

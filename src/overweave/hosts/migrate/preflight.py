@@ -7,52 +7,63 @@ from collections.abc import Iterator
 from ipaddress import IPv4Network
 from itertools import islice
 
-from overweave.backends.choice import no_swarm
+from overweave.backends.choice import find_swarm_obstacle
 from overweave.backends.cluster_store import placement
 from overweave.backends.cluster_store.preflight import store
-from overweave.backends.swarm.preflight.swarm import ignored_settings
-from overweave.core.engine_versions import version
+from overweave.backends.swarm.preflight.swarm import check_port_and_pool_support
+from overweave.core.engine_versions import parse_docker_version
 from overweave.core.findings import Finding, error, warning
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 from overweave.core.model import ENCRYPTED, ETCD
-from overweave.core.names import SWARM_NAMES, container_name, fits_swarm
-from overweave.overlay.anchor import FOREVER
-from overweave.overlay.free_subnets import swarm_pool
-from overweave.overlay.images import probe_image
-from overweave.remote.facts.docker_unit import STORE_FLAG, Unit
-from overweave.remote.facts.engine import Engine
+from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name, make_container_name
+from overweave.overlay.engines.images import choose_probe_image
+from overweave.overlay.planning.anchor import SLEEP_FOREVER_SECONDS
+from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
+from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.migration import ConnectedContainer, Overlay
+from overweave.remote.facts.swarm.migration import ConnectedContainer, StoreOverlay
 from overweave.remote.facts.swarm.records import INGRESS
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
-from .turn import Site
+from .turn import MigrationState
 
 
-def findings(site: Site) -> list[Finding]:
-    """Errors prevent the migration. A warning says what a network loses in a swarm."""
-    outsiders = [*store.elsewhere(site.facts), *store.others(site.facts, site.nodes)]
-    found = [*outsiders, *_hosts(site), *_networks(site), *_containers(site), *_addresses(site)]
+def check_migration_preconditions(site: MigrationState) -> list[Finding]:
+    """Check what can't move to a swarm. Errors prevent the migration; a warning says what a network loses in
+    a swarm."""
+    outsiders = [
+        *store.check_servers_in_fleet(site.facts),
+        *store.check_no_foreign_engines(site.facts, site.nodes),
+    ]
+    found = [
+        *outsiders,
+        *_check_hosts(site),
+        *_check_networks(site),
+        *_check_containers(site),
+        *_check_fixed_addresses(site),
+    ]
     return [*found, *_check_lone_containers(site)]
 
 
-def pool(site: Site) -> str:
-    """The range for the swarm's own networks, which leaves the subnets of the store's networks free."""
+def choose_swarm_pool(site: MigrationState) -> str:
+    """Return an address range for the swarm's own networks that leaves the subnets of the store's networks
+    free."""
     overlays = [IPv4Network(part.subnet, strict=False) for o in site.networks.values() for part in o.pools]
-    return swarm_pool(site.facts, overlays)
+    return choose_free_swarm_pool(site.facts, overlays)
 
 
-def _hosts(site: Site) -> Iterator[Finding]:
+def _check_hosts(site: MigrationState) -> Iterator[Finding]:
     for name in site.fleet.names:
         host = site.host(name)
         engine, unit = host.engine, host.unit
-        if not isinstance(engine, Engine) or not isinstance(unit, Unit):
+        if not isinstance(engine, Engine) or not isinstance(unit, DockerUnit):
             yield error("move.engine", "Docker is not installed on this host", host=name)
         elif not site.state[name].note:
-            for check, seen, fix in _obstacles(host, engine, unit):
+            for check, seen, fix in _list_host_obstacles(host, engine, unit):
                 yield error(check, seen, fix=fix, host=name)
             swarm = site.fleet.swarm
-            yield from ignored_settings(host, port=swarm.port, pool=swarm.pool is not None)
+            yield from check_port_and_pool_support(host, port=swarm.port, pool=swarm.pool is not None)
         elif engine.member.there and not engine.member.active:
             seen = f"the engine's state in the swarm is {engine.member.state}"
             yield error(
@@ -60,15 +71,15 @@ def _hosts(site: Site) -> Iterator[Finding]:
             )
 
 
-def _obstacles(host: HostFacts, engine: Engine, unit: Unit) -> Iterator[tuple[str, str, str]]:
-    """The check, what was seen, and the fix, for a host that has not begun to move."""
+def _list_host_obstacles(host: HostFacts, engine: Engine, unit: DockerUnit) -> Iterator[tuple[str, str, str]]:
+    """Yield the check, the observation and the fix for each obstacle on a host that has not begun to move."""
     if not engine.running:
         yield "move.engine", "the engine is down", "start it: `systemctl start docker`"
         return
     if engine.member.there:
         fix = "run `docker swarm leave` there if nothing needs that swarm, or leave the host out"
         yield "move.swarm", "the host is already in a swarm, which this migration did not make", fix
-    elif placement.kind_known_to(host) == ETCD:
+    elif placement.detect_store_kind(host) == ETCD:
         fix = "run `fab destroy-overlay`, then `fab deploy-overlay --backend swarm`"
         yield "move.store", "the engine uses a store in etcd, and only a store in Consul can be migrated", fix
     elif STORE_FLAG not in unit.drop_in and unit.uses_store:
@@ -77,11 +88,11 @@ def _obstacles(host: HostFacts, engine: Engine, unit: Unit) -> Iterator[tuple[st
     elif STORE_FLAG not in unit.drop_in:
         fix = "run `fab deploy-overlay` first, or leave the host out and `fab add-host` it afterwards"
         yield "move.flags", "the engine has no cluster store", fix
-    if why := no_swarm(host, engine):
-        yield "move.engine", f"the host has {why}", "see `fab backends`"
+    if reason := find_swarm_obstacle(host, engine):
+        yield "move.engine", f"the host has {reason}", "see `fab backends`"
 
 
-def _networks(site: Site) -> Iterator[Finding]:
+def _check_networks(site: MigrationState) -> Iterator[Finding]:
     if site.fleet.network.name not in site.networks:
         yield error(
             "move.network",
@@ -96,8 +107,8 @@ def _networks(site: Site) -> Iterator[Finding]:
                 f"the store has several networks called {name}",
                 fix="remove all but one: `docker network rm ID`",
             )
-        for what, why in _not_movable(overlay):
-            yield error("move.network", f"network {name} {what}", fix=why)
+        for problem, remedy in _list_network_obstacles(overlay):
+            yield error("move.network", f"network {name} {problem}", fix=remedy)
         if reserved := [a for part in overlay.pools for a in part.reserved]:
             yield warning(
                 "move.network",
@@ -106,11 +117,12 @@ def _networks(site: Site) -> Iterator[Finding]:
             )
 
 
-def _not_movable(overlay: Overlay) -> Iterator[tuple[str, str]]:
+def _list_network_obstacles(overlay: StoreOverlay) -> Iterator[tuple[str, str]]:
+    """Yield each reason why a network can't move to a swarm, with its fix."""
     if overlay.name in (INGRESS, GATEWAY_BRIDGE):
         yield "has a name that every swarm uses itself", "move its containers to a network with another name"
-    elif not fits_swarm(overlay.name):
-        yield "has a name that no swarm accepts", f"move its containers to another network: {SWARM_NAMES}"
+    elif not is_valid_swarm_name(overlay.name):
+        yield "has a name that no swarm accepts", f"move its containers to another network: {SWARM_NAME_RULE}"
     if overlay.driver != "overlay":
         yield (
             f"uses the driver {overlay.driver}, which is not one of Docker's own",
@@ -130,30 +142,31 @@ def _not_movable(overlay: Overlay) -> Iterator[tuple[str, str]]:
         )
 
 
-def _containers(site: Site) -> Iterator[Finding]:
-    ids = {overlay.id: name for name, overlay in site.networks.items()}
+def _check_containers(site: MigrationState) -> Iterator[Finding]:
+    names_by_id = {overlay.id: name for name, overlay in site.networks.items()}
     for host in site.order:
-        if not site.has_flags(host):
+        if not site.has_store_flags(host):
             continue
-        for wired in site.state[host].containers.values():
-            if wired.seats and wired.removes_itself and wired.running:
+        for container in site.state[host].containers.values():
+            if container.seats and container.removes_itself and container.running:
                 yield error(
                     "move.container",
-                    f"container {wired.name} removes itself when it stops (--rm)",
+                    f"container {container.name} removes itself when it stops (--rm)",
                     fix="wait until it has ended, or run it without --rm",
                     host=host,
                 )
-            if name := _by_id(wired, ids):
+            if name := _find_network_given_by_id(container, names_by_id):
                 yield error(
                     "move.container",
-                    f"container {wired.name} was created with the id of network {name} instead of its name",
+                    f"container {container.name} was created with the id of network {name} "
+                    "instead of its name",
                     matters="the network gets another id in the swarm",
                     fix=f"create the container again with --network {name}",
                     host=host,
                 )
 
 
-def _check_lone_containers(site: Site) -> Iterator[Finding]:
+def _check_lone_containers(site: MigrationState) -> Iterator[Finding]:
     """Warn of containers that `docker restart` may leave stopped once their host is in the swarm.
 
     A node removes its copy of an overlay when the last container leaves, and old engines let that overtake
@@ -161,16 +174,18 @@ def _check_lone_containers(site: Site) -> Iterator[Finding]:
     prevents it, but also keeps the network's owner from removing the network, so the owner decides.
     """
     for host, engine in site.facts.engines.items():
-        if version(engine.version) >= (20, 10, 24):
+        if parse_docker_version(engine.version) >= (20, 10, 24):
             continue
-        running = (one for one in site.records[host].containers.values() if one.running)
-        by_network = grouped((network, one.name) for one in running for network in one.seats)
+        running = (container for container in site.records[host].containers.values() if container.running)
+        by_network = group_by_key(
+            (network, container.name) for container in running for network in container.seats
+        )
         for network, names in sorted(by_network.items()):
             if len(names) == 1 and network != site.fleet.network.name:
                 options = ("--restart", "always", "--stop-signal", "KILL", "--entrypoint", "sleep")
-                program = (probe_image(site.fleet, site.host(host)), str(FOREVER))
-                named = ("--name", container_name(f"keep-{network}", host), "--network", network)
-                command = shlex.join(("docker", "run", "-d", *named, *options, *program))
+                program = (choose_probe_image(site.fleet, site.host(host)), str(SLEEP_FOREVER_SECONDS))
+                name_options = ("--name", make_container_name(f"keep-{network}", host), "--network", network)
+                command = shlex.join(("docker", "run", "-d", *name_options, *options, *program))
                 yield warning(
                     "move.restart",
                     f"container {names[0]} is the only one of this host on network {network}",
@@ -180,30 +195,37 @@ def _check_lone_containers(site: Site) -> Iterator[Finding]:
                 )
 
 
-def _by_id(wired: ConnectedContainer, ids: dict[str, str]) -> str:
-    whole = [id_ for id_ in ids if len(wired.mode) >= 12 and id_.startswith(wired.mode)]
-    return ids[whole[0]] if whole and wired.mode not in ids.values() else ""
+def _find_network_given_by_id(container: ConnectedContainer, names_by_id: dict[str, str]) -> str:
+    """Return the network's name if the container was created with that network's id, or else ""."""
+    matching_ids = [
+        id_ for id_ in names_by_id if len(container.mode) >= 12 and id_.startswith(container.mode)
+    ]
+    return names_by_id[matching_ids[0]] if matching_ids and container.mode not in names_by_id.values() else ""
 
 
-def _addresses(site: Site) -> Iterator[Finding]:
-    """A swarm takes the lowest free address of each network for itself when the first container joins
-    (20.10)."""
+def _check_fixed_addresses(site: MigrationState) -> Iterator[Finding]:
+    """Yield an error for each network whose two lowest usable addresses are fixed addresses of containers.
+
+    A swarm takes the lowest free address of each network for itself when the first container joins
+    (20.10).
+    """
     fixed: dict[str, set[str]] = {}
     for host in site.order:
-        for wired in site.state[host].containers.values() if site.has_flags(host) else ():
-            for network, seat in wired.seats.items():
-                if wired.running and seat.fixed:
-                    fixed.setdefault(network, set()).add(seat.fixed)
+        for container in site.state[host].containers.values() if site.has_store_flags(host) else ():
+            for network, connection in container.seats.items():
+                if container.running and connection.static_address:
+                    fixed.setdefault(network, set()).add(connection.static_address)
     for network, addresses in sorted(fixed.items()):
         part = site.networks[network].pools[0]
         subnet = IPv4Network(part.subnet, strict=False)
-        nobodys = (str(subnet.network_address), part.gateway or str(subnet[1]))
-        where = IPv4Network(part.range or part.subnet, strict=False)
-        first = [a for a in map(str, islice(where, 4)) if a not in nobodys][:2]
-        if addresses.issuperset(first):
+        unusable = (str(subnet.network_address), part.gateway or str(subnet[1]))
+        address_range = IPv4Network(part.range or part.subnet, strict=False)
+        lowest = [a for a in map(str, islice(address_range, 4)) if a not in unusable][:2]
+        if addresses.issuperset(lowest):
             yield error(
                 "move.address",
-                f"containers have the first addresses of network {network} as fixed ones: {', '.join(first)}",
+                f"containers have the first addresses of network {network} as fixed ones: "
+                f"{', '.join(lowest)}",
                 matters="a swarm needs one of them for itself",
                 fix=f"run `docker network disconnect {network} CONTAINER`, and connect it with another --ip",
             )

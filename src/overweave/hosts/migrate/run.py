@@ -8,17 +8,17 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.preflight import store
 from overweave.backends.swarm.gather import ask_managers
-from overweave.core.errors import OverweaveError, Refused, refuse
-from overweave.core.findings import Finding, refusals
+from overweave.core.errors import OverweaveError, Refused, raise_refusals
+from overweave.core.findings import Finding, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import CONSUL, SWARM
 from overweave.overlay import changes
 from overweave.overlay.converge import converge
-from overweave.overlay.firewall.findings import once_opened
-from overweave.overlay.firewall.plans import closing, opening
+from overweave.overlay.firewall.findings import replace_fixable_findings
+from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
-from overweave.overlay.preflight.checks import findings
+from overweave.overlay.preflight.checks import run_preflight_checks
 from overweave.overlay.proof import proof_record
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
@@ -26,134 +26,157 @@ from overweave.remote.facts.swarm import migration as facts_of_move
 from overweave.remote.steps import Plan
 
 from . import preflight as migration_preflight
-from .to_store import refusals_for_losses, to_store
-from .to_swarm import finish, to_swarm
-from .turn import Site, Turn
+from .to_store import check_rollback_losses, plan_turns_to_store
+from .to_swarm import plan_store_removal, plan_turns_to_swarm
+from .turn import MigrationState, MigrationTurn
 
-BETWEEN = ("pairs.", "kernel.", "firewall.", "resources.", "identity.", "travel.")
+SWARM_CHECK_PREFIXES = ("pairs.", "kernel.", "firewall.", "resources.", "identity.", "travel.")
 """The preflight checks that hosts need before their engines join a swarm."""
-ROUNDS = 3
+MAX_ROUNDS = 3
 
 
 @frozen
 class Migration:
-    """``to``: `SWARM` or `CONSUL`. ``turns`` is empty if nothing is left to do."""
+    """A planned migration to the backend ``to``, `SWARM` or `CONSUL`. ``turns`` is empty if nothing is left
+    to do."""
 
     to: str
     findings: tuple[Finding, ...]
-    turns: tuple[Turn, ...]
+    turns: tuple[MigrationTurn, ...]
 
 
-def gather_site(session: Session) -> Site:
-    """Like `gather_facts` for a fleet with a store, whichever hosts have already moved."""
+def gather_migration_state(session: Session) -> MigrationState:
+    """Gather the facts as for a fleet with a store, whichever hosts have moved, and how far each host has
+    got."""
     session.continue_with(replace(session.fleet, backend=CONSUL))
     facts = gather_facts(session)
     state = session.each(
         session.fleet.names,
         lambda name: facts_of_move.gather_migration(session.hosts[name], facts.hosts[name]),
     ).all()
-    return Site(facts, state)
+    return MigrationState(facts, state)
 
 
-def make_migration(session: Session, to: str) -> Migration:
-    """Raises `Refused`, or `FleetError` with several of them, for everything that can't move."""
-    site = gather_site(session)
+def plan_migration(session: Session, to: str) -> Migration:
+    """Plan the remaining turns of a migration to the backend ``to``.
+
+    Raises `Refused`, or `FleetError` with several of them, for everything that can't move.
+    """
+    site = gather_migration_state(session)
     if to == CONSUL:
-        refuse(refusals_for_losses(site, ask_managers(session, filter(site.joined, site.fleet.names))))
-        return Migration(to, (), to_store(site))
-    problems, opened = _check(session, site)
-    refuse(refusals(problems))
-    first = (Turn("", opened),) if opened else ()
-    return Migration(to, tuple(problems), (*first, *_turns_to_swarm(site)))
+        raise_refusals(
+            check_rollback_losses(site, ask_managers(session, filter(site.joined, site.fleet.names)))
+        )
+        return Migration(to, (), plan_turns_to_store(site))
+    problems, firewall_plan = _run_preflight(session, site)
+    raise_refusals(findings_to_refusals(problems))
+    firewall_turn = (MigrationTurn("", firewall_plan),) if firewall_plan else ()
+    return Migration(to, tuple(problems), (*firewall_turn, *_plan_remaining_turns(site)))
 
 
-def apply_migration(session: Session, migration: Migration, before: Callable[[Turn], None]) -> Matrix | None:
-    """The last proof; None if there was nothing to do. ``before`` is called with each turn.
+def apply_migration(
+    session: Session, migration: Migration, before_turn: Callable[[MigrationTurn], None]
+) -> Matrix | None:
+    """Apply the turns, and return the last proof, or None if there was nothing to do.
 
-    Raises `OverweaveError` if a proof fails: the hosts whose turn had not come are unchanged.
+    ``before_turn`` is called with each turn. Raises `OverweaveError` if a proof fails: the hosts whose turn
+    had not come are unchanged.
     """
     matrix, turns = None, migration.turns
 
-    def whole() -> Plan:
+    def merge_turn_plans() -> Plan:
         return Plan(tuple(stage for turn in turns for stage in turn.plan.stages))
 
-    def take_turns(_: Plan) -> None:
+    def apply_turns(_: Plan) -> None:
         nonlocal matrix
         for turn in turns:
-            before(turn)
+            before_turn(turn)
             changes.apply_plan(session, turn.plan)
             if turn.proves:
-                matrix = _proven(session, migration.to, turn)
+                matrix = _require_green_proof(session, migration.to, turn)
 
     def plan_again() -> Plan:
         nonlocal turns
-        site = gather_site(session)
-        turns = to_store(site) if migration.to == CONSUL else _turns_to_swarm(site)
-        return whole()
+        site = gather_migration_state(session)
+        turns = plan_turns_to_store(site) if migration.to == CONSUL else _plan_remaining_turns(site)
+        return merge_turn_plans()
 
-    converge(whole(), take_turns, plan_again, rounds=ROUNDS)
+    converge(merge_turn_plans(), apply_turns, plan_again, rounds=MAX_ROUNDS)
     if migration.to == CONSUL and migration.turns:
-        proof_record.forget_proof(_among(session, SWARM, session.fleet.names))
+        proof_record.forget_proof(_narrow_session(session, SWARM, session.fleet.names))
     return matrix
 
 
-def make_finish(session: Session) -> Plan:
-    """Raises `Refused` unless all hosts have moved."""
-    site = gather_site(session)
+def plan_finish_migration(session: Session) -> Plan:
+    """Plan the removal of the store, which ends a migration.
+
+    Raises `Refused` unless all hosts have moved.
+    """
+    site = gather_migration_state(session)
     if not site.has_begun:
         return Plan()
-    left = [turn.host for turn in _turns_to_swarm(site) if turn.host]
-    if left:
+    unmoved = [turn.host for turn in _plan_remaining_turns(site) if turn.host]
+    if unmoved:
         raise Refused(
-            f"these hosts have not moved yet: {', '.join(left)}",
+            f"these hosts have not moved yet: {', '.join(unmoved)}",
             hint="run `fab migrate --to swarm` to continue, or `fab migrate --to consul` to roll back",
         )
-    refuse(refusals([] if site.fleet.store.external else store.others(site.facts, site.nodes)))
-    return finish(site)
+    raise_refusals(
+        findings_to_refusals(
+            [] if site.fleet.store.external else store.check_no_foreign_engines(site.facts, site.nodes)
+        )
+    )
+    return plan_store_removal(site)
 
 
 def finish_migration(session: Session, plan: Plan) -> Matrix:
     changes.apply_plan(session, plan)
     if session.fleet.open_firewall:
-        facts = gather_facts(_among(session, SWARM, session.fleet.names))
-        changes.apply_plan(session, closing(facts, Plan()))
-    return _prove(session, SWARM, session.fleet.names)
+        facts = gather_facts(_narrow_session(session, SWARM, session.fleet.names))
+        changes.apply_plan(session, plan_firewall_closing(facts, Plan()))
+    return _prove_hosts(session, SWARM, session.fleet.names)
 
 
-def _check(session: Session, site: Site) -> tuple[list[Finding], Plan]:
-    """The findings, and the plan that opens the firewalls for the swarm."""
-    problems, opened = migration_preflight.findings(site), Plan()
-    if any(map(site.has_flags, site.fleet.names)) and not refusals(problems):
+def _run_preflight(session: Session, site: MigrationState) -> tuple[list[Finding], Plan]:
+    """Return the preflight findings, and the plan that opens the firewalls for the swarm."""
+    problems, firewall_plan = migration_preflight.check_migration_preconditions(site), Plan()
+    if any(map(site.has_store_flags, site.fleet.names)) and not findings_to_refusals(problems):
         hosts = tuple(replace(host, manager=host.name in site.managers) for host in site.fleet.hosts)
         wanted = replace(site.fleet, backend=SWARM, hosts=hosts)
         facts = gather_details(session.with_fleet(wanted), site.facts.with_fleet(wanted))
-        between = [finding for finding in findings(facts) if finding.check.startswith(BETWEEN)]
-        problems += once_opened(between, facts) if wanted.open_firewall else between
-        opened = opening(facts)
-    return problems, opened
+        swarm_findings = [
+            finding
+            for finding in run_preflight_checks(facts)
+            if finding.check.startswith(SWARM_CHECK_PREFIXES)
+        ]
+        problems += (
+            replace_fixable_findings(swarm_findings, facts) if wanted.open_firewall else swarm_findings
+        )
+        firewall_plan = plan_firewall_opening(facts)
+    return problems, firewall_plan
 
 
-def _turns_to_swarm(site: Site) -> tuple[Turn, ...]:
-    return to_swarm(site, pool=migration_preflight.pool(site))
+def _plan_remaining_turns(site: MigrationState) -> tuple[MigrationTurn, ...]:
+    return plan_turns_to_swarm(site, pool=migration_preflight.choose_swarm_pool(site))
 
 
-def _proven(session: Session, to: str, turn: Turn) -> Matrix:
-    matrix = _prove(session, to, turn.proves)
+def _require_green_proof(session: Session, to: str, turn: MigrationTurn) -> Matrix:
+    matrix = _prove_hosts(session, to, turn.proves)
     if not matrix.green:
         causes = "".join(f"\n    {cause.summary}" for cause in matrix.causes[:3])
         raise OverweaveError(
-            f"after {turn.host} had moved, the proof failed for {changes.red_pairs(matrix.red)}: "
+            f"after {turn.host} had moved, the proof failed for {changes.format_failed_pairs(matrix.red)}: "
             f"the other hosts were not touched{causes}",
             hint="fix that and run the same command again, or go back: `fab migrate --to consul`",
         )
     return matrix
 
 
-def _prove(session: Session, to: str, names: Collection[str]) -> Matrix:
-    part = _among(session, to, names)
-    return changes.proven(part, gather_facts(part))
+def _prove_hosts(session: Session, backend: str, names: Collection[str]) -> Matrix:
+    narrowed = _narrow_session(session, backend, names)
+    return changes.proven(narrowed, gather_facts(narrowed))
 
 
-def _among(session: Session, backend: str, names: Collection[str]) -> Session:
-    """A session for only these hosts, which all have the same backend by now."""
+def _narrow_session(session: Session, backend: str, names: Collection[str]) -> Session:
+    """Return a session for only these hosts, which all have the same backend by now."""
     return session.with_fleet(replace(session.fleet.only(names), backend=backend))

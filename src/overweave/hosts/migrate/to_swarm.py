@@ -9,14 +9,15 @@ from overweave.backends.cluster_store import drop_in
 from overweave.backends.cluster_store.teardown import remove_store
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
-from overweave.core.model import MANAGER_PORT, SPEC_LABEL, spec_digest
-from overweave.core.names import container_name
-from overweave.overlay import anchor, boot_unit
-from overweave.overlay.images import remove_images
-from overweave.overlay.phases import make_plan_of
-from overweave.remote.facts.before import MOVE
-from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.swarm.migration import Overlay
+from overweave.core.model import MANAGER_PORT, SPEC_LABEL, compute_spec_digest
+from overweave.core.names import make_container_name
+from overweave.overlay.engines.images import plan_image_removal
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.overlay.units import boot_unit
+from overweave.remote.facts.docker.docker_unit import DockerUnit
+from overweave.remote.facts.swarm.migration import StoreOverlay
+from overweave.remote.facts.system.before import MIGRATION_FILE
 from overweave.remote.steps import (
     AwaitLeader,
     CreateNetwork,
@@ -34,17 +35,19 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .containers import plan_anchor, plan_connections, plan_reconnections, plan_stop
-from .turn import Site, Turn
+from .containers import plan_anchor, plan_reconnect_and_start, plan_reconnections, plan_stop
+from .turn import MigrationState, MigrationTurn
 
-HOLD = "overweave-hold"
-WHY = "the host moves to the swarm"
-RECORDED = "an engine without its store forgets its networks, and a rollback needs them"
+ADDRESS_HOLDER_PREFIX = "overweave-hold"
+MOVE_REASON = "the host moves to the swarm"
+RECORD_REASON = "an engine without its store forgets its networks, and a rollback needs them"
 
 
-def to_swarm(site: Site, *, pool: str = "") -> tuple[Turn, ...]:
-    """The turns that are left. ``pool``: the range for the subnet of the swarm's own network, "" for the
-    engines' default."""
+def plan_turns_to_swarm(site: MigrationState, *, pool: str = "") -> tuple[MigrationTurn, ...]:
+    """Plan the remaining turns of a migration to a swarm.
+
+    ``pool`` is the range for the subnet of the swarm's own network, or "" for the engines' default.
+    """
     phases = (
         install_boot_unit,
         stop_containers,
@@ -57,20 +60,20 @@ def to_swarm(site: Site, *, pool: str = "") -> tuple[Turn, ...]:
         reconnect_containers,
         run_anchor,
     )
-    turns = [Turn("", make_plan(write_records(site)))]
+    turns = [MigrationTurn("", make_plan(write_records(site)))]
     for position, name in enumerate(site.order):
-        move = Move(site, name, site.order[:position], pool)
-        stops = site.stops(name) if move.restarts else ()
+        move = HostMove(site, name, site.order[:position], pool)
+        stops = site.list_containers_to_stop(name) if move.restarts else ()
         proves = site.order[: position + 1] if position else ()
-        turns.append(Turn(name, make_plan_of(phases, move), stops, proves))
+        turns.append(MigrationTurn(name, make_plan_of(phases, move), stops, proves))
     return tuple(turn for turn in turns if turn.plan)
 
 
 @frozen
-class Move:
+class HostMove:
     """One host's move to the swarm. ``moved``: the hosts that moved before it."""
 
-    site: Site
+    site: MigrationState
     name: str
     moved: tuple[str, ...]
     pool: str
@@ -82,61 +85,67 @@ class Move:
 
     @property
     def address(self) -> str:
+        """The address that the moving host advertises."""
         return self.site.advertise[self.name].address
 
     @cached_property
     def restarts(self) -> bool:
         """Whether the engine restarts, and all containers of the host stop."""
-        return self.site.has_flags(self.name) or not self.site.host(self.name).running
+        return self.site.has_store_flags(self.name) or not self.site.host(self.name).running
 
     @cached_property
     def reconnections(self) -> list[RewireContainer]:
         return plan_reconnections(self.site, self.name, to_store=False)
 
 
-def write_records(site: Site) -> Stage:
+def write_records(site: MigrationState) -> Stage:
     """Record on each host how its containers and networks are now."""
     hosts = (name for name in site.fleet.names if site.state[name].note is None)
     return Stage(
         "migration records",
-        tuple(WriteSecret(name, RECORDED, MOVE, Secret(site.records[name].text())) for name in hosts),
+        tuple(
+            WriteSecret(name, RECORD_REASON, MIGRATION_FILE, Secret(site.records[name].text()))
+            for name in hosts
+        ),
     )
 
 
-def install_boot_unit(move: Move) -> Stage:
+def install_boot_unit(move: HostMove) -> Stage:
     """Change the boot unit to what a host of a swarm needs."""
     boot = move.site.host(move.name).boot
-    return Stage("boot unit", tuple(boot_unit.install(move.name, boot, move.address, {})))
+    return Stage("boot unit", tuple(boot_unit.plan_boot_unit_install(move.name, boot, move.address, {})))
 
 
-def stop_containers(move: Move) -> Iterator[Stage]:
+def stop_containers(move: HostMove) -> Iterator[Stage]:
     """Remove the anchor, and stop the users' containers."""
     if move.restarts:
         yield plan_stop(move.site, move.name, "store")
 
 
-def restart_engine_without_store(move: Move) -> Stage:
+def restart_engine_without_store(move: HostMove) -> Stage:
     """Remove the cluster flags, and restart the engine."""
-    return Stage("its engine", tuple(_restart(move.site, move.name)) if move.restarts else ())
+    return Stage("its engine", tuple(_plan_engine_restart(move.site, move.name)) if move.restarts else ())
 
 
-def _restart(site: Site, name: str) -> Iterator[Step]:
+def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
     host = site.host(name)
-    if site.has_flags(name):
-        assert isinstance(host.unit, Unit)
-        yield from drop_in.remove(host, host.unit, "an engine with a cluster store can't join a swarm")
+    if site.has_store_flags(name):
+        assert isinstance(host.unit, DockerUnit)
+        yield from drop_in.plan_drop_in_removal(
+            host, host.unit, "an engine with a cluster store can't join a swarm"
+        )
     yield RestartEngine(name, "without the cluster flags")
-    if name in site.with_store:
+    if name in site.store_container_hosts:
         yield AwaitLeader(name, "the other hosts need the store until they have moved")
 
 
-def wait_for_engine(move: Move) -> Stage:
+def wait_for_engine(move: HostMove) -> Stage:
     """Wait until the engine runs. If it does not, the migration stops here."""
     gate = PassGate("", "the engine restarts", (move.name,), {}, {}, {})
     return Stage("gate", (gate,) if move.restarts else ())
 
 
-def join_swarm(move: Move) -> Stage:
+def join_swarm(move: HostMove) -> Stage:
     """Create the swarm on the first host; let each other one join it."""
     site, name, first = move.site, move.name, move.first
     if site.joined(name):
@@ -146,22 +155,28 @@ def join_swarm(move: Move) -> Stage:
         return Stage("the swarm", (InitSwarm(name, why, move.address, site.fleet.swarm.port, move.pool),))
     managers = (first, *(n for n in move.moved if n in site.managers and n != first))
     remotes = tuple(f"{site.advertise[n].address}:{MANAGER_PORT}" for n in managers)
-    return Stage("the swarm", (JoinSwarm(name, WHY, move.address, first, remotes, name in site.managers),))
+    return Stage(
+        "the swarm", (JoinSwarm(name, MOVE_REASON, move.address, first, remotes, name in site.managers),)
+    )
 
 
-def create_networks(move: Move) -> Stage:
+def create_networks(move: HostMove) -> Stage:
     """Create all networks of the store in the swarm, on the first host."""
     existing = {network.name for network in move.site.host(move.first).networks if network.scope == "swarm"}
     missing = {name: o for name, o in sorted(move.site.networks.items()) if name not in existing}
     creations = (
-        CreateNetwork(move.first, "the store has it", n, network_spec(o)) for n, o in missing.items()
+        CreateNetwork(move.first, "the store has it", n, build_swarm_network_spec(o))
+        for n, o in missing.items()
     )
     return Stage("networks", tuple(creations) if move.name == move.first else ())
 
 
-def network_spec(overlay: Overlay) -> dict[str, object]:
-    """The body of ``POST /networks/create`` for a swarm network with all settings of the store's network,
-    except reserved addresses, which Swarm does not support."""
+def build_swarm_network_spec(overlay: StoreOverlay) -> dict[str, object]:
+    """Return the body of ``POST /networks/create`` for a swarm network with all settings of the store's
+    network.
+
+    Reserved addresses are left out, because Swarm does not support them.
+    """
     parts = [
         {"Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.range} for pool in overlay.pools
     ]
@@ -180,96 +195,112 @@ def network_spec(overlay: Overlay) -> dict[str, object]:
     }
 
 
-def hold_addresses(move: Move) -> Stage:
+def hold_addresses(move: HostMove) -> Stage:
     """Run a container for each fixed address on the hosts that move later.
 
     Otherwise the swarm may give the address to another container.
     """
     site, first = move.site, move.first
-    existing = address_holders(site)
+    existing = list_address_holders(site)
     later = site.order[1:] if move.name == first else ()
-    wanted = {hold: place for name in later for hold, place in _fixed_addresses(site, name).items()}
+    wanted = {
+        holder: network_address
+        for name in later
+        for holder, network_address in _collect_fixed_addresses(site, name).items()
+    }
     steps = (
         RunContainer(
-            first, f"a container that moves later has {address}", hold, _holder(site, first, network, address)
+            first,
+            f"a container that moves later has {address}",
+            holder,
+            _build_address_holder_spec(site, first, network, address),
         )
-        for hold, (network, address) in sorted(wanted.items())
-        if hold not in existing
+        for holder, (network, address) in sorted(wanted.items())
+        if holder not in existing
     )
     return Stage("addresses of the others", tuple(steps))
 
 
-def release_addresses(move: Move) -> Stage:
+def release_addresses(move: HostMove) -> Stage:
     """Remove the containers that held this host's fixed addresses."""
     site = move.site
     if move.name == move.first:
-        needed = {hold for name in site.order[1:] for hold in _fixed_addresses(site, name)}
-        unneeded = [hold for hold in address_holders(site) if hold not in needed]
+        needed = {holder for name in site.order[1:] for holder in _collect_fixed_addresses(site, name)}
+        unneeded = [holder for holder in list_address_holders(site) if holder not in needed]
     else:
-        unneeded = list(_fixed_addresses(site, move.name))
+        unneeded = list(_collect_fixed_addresses(site, move.name))
     why = "the container with this address moves now"
     return Stage(
-        "addresses of its own", tuple(RemoveContainer(move.first, why, hold) for hold in sorted(unneeded))
+        "addresses of its own", tuple(RemoveContainer(move.first, why, holder) for holder in sorted(unneeded))
     )
 
 
-def address_holders(site: Site) -> list[str]:
-    """Names of the containers on all hosts that only hold an address."""
+def list_address_holders(site: MigrationState) -> list[str]:
+    """Return the names of the containers, on all hosts, that only hold an address."""
     return [
         container.name
         for host in site.facts.hosts.values()
         for container in host.containers
-        if container.name.startswith(f"{HOLD}-") and SPEC_LABEL in container.labels
+        if container.name.startswith(f"{ADDRESS_HOLDER_PREFIX}-") and SPEC_LABEL in container.labels
     ]
 
 
-def _fixed_addresses(site: Site, name: str) -> dict[str, tuple[str, str]]:
-    """The fixed addresses of running containers on a host that has not moved yet: the name of the container
-    that holds each, its network and the address."""
-    if not site.has_flags(name):
+def _collect_fixed_addresses(site: MigrationState, name: str) -> dict[str, tuple[str, str]]:
+    """Return the fixed addresses of running containers on a host that has not moved yet.
+
+    The result maps the name of the placeholder container for each address to the network and the address.
+    """
+    if not site.has_store_flags(name):
         return {}
     return {
-        container_name(HOLD, f"{network}-{seat.fixed.replace('.', '-')}"): (network, seat.fixed)
+        make_container_name(
+            ADDRESS_HOLDER_PREFIX, f"{network}-{connection.static_address.replace('.', '-')}"
+        ): (network, connection.static_address)
         for container in site.state[name].containers.values()
         if container.running
-        for network, seat in container.seats.items()
-        if seat.fixed
+        for network, connection in container.seats.items()
+        if connection.static_address
     }
 
 
-def _holder(site: Site, host: str, network: str, address: str) -> dict[str, object]:
-    body = anchor.spec(site.fleet, site.host(host))
+def _build_address_holder_spec(
+    site: MigrationState, host: str, network: str, address: str
+) -> dict[str, object]:
+    body = anchor.build_anchor_spec(site.fleet, site.host(host))
     del body["Labels"]
     body["HostConfig"] = body["HostConfig"] | {"NetworkMode": network}
     body["NetworkingConfig"] = {"EndpointsConfig": {network: {"IPAMConfig": {"IPv4Address": address}}}}
-    return body | {"Labels": {SPEC_LABEL: spec_digest(body)}}
+    return body | {"Labels": {SPEC_LABEL: compute_spec_digest(body)}}
 
 
-def reconnect_containers(move: Move) -> Iterable[Stage]:
+def reconnect_containers(move: HostMove) -> Iterable[Stage]:
     """Connect the users' containers to the swarm's networks, and start those that ran before."""
     others = (join_swarm(move), create_networks(move), run_anchor(move))
     if not (move.restarts or move.reconnections or any(stage.steps for stage in others)):
         # The host has moved. A container that does not run was stopped by somebody else.
         return ()
-    return plan_connections(move.site, move.name, move.reconnections, stopped=move.restarts)
+    return plan_reconnect_and_start(move.site, move.name, move.reconnections, stopped=move.restarts)
 
 
-def run_anchor(move: Move) -> Stage:
+def run_anchor(move: HostMove) -> Stage:
     """Run the anchor on the swarm's network. With it the host's turn is over."""
     return Stage("anchor", tuple(plan_anchor(move.site, move.name, "", removed=move.restarts)))
 
 
-def finish(site: Site) -> Plan:
-    """For a fleet whose hosts have all moved: remove the store, after which there is no rollback. An external
+def plan_store_removal(site: MigrationState) -> Plan:
+    """Plan the removal of the store once all hosts have moved. After that there is no rollback. An external
     store stays as it is."""
     why, store = "all hosts are in the swarm", site.fleet.store
     steps: list[Step] = []
     for host in map(site.host, site.fleet.names):
         steps += remove_store(host, why)
-        if store.in_engine and not store.external:
-            steps += remove_images(host, (store.image,))
+        if store.runs_as_container and not store.external:
+            steps += plan_image_removal(host, (store.image,))
     return make_plan(
-        Stage("addresses", tuple(RemoveContainer(site.order[0], why, one) for one in address_holders(site))),
+        Stage(
+            "addresses",
+            tuple(RemoveContainer(site.order[0], why, holder) for holder in list_address_holders(site)),
+        ),
         Stage("the store", tuple(steps)),
         site.remove_records("without the store there is no rollback"),
     )

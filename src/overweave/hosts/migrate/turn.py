@@ -8,21 +8,24 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import SWARM, Fleet
-from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.interface.lookup import with_backend
-from overweave.overlay.network import users_containers
-from overweave.remote.facts.before import MOVE
-from overweave.remote.facts.docker_unit import Unit
+from overweave.overlay.planning.network import list_user_containers
+from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.swarm.migration import MigrationRecord, Moving, Overlay
+from overweave.remote.facts.swarm.migration import MigrationFacts, MigrationRecord, StoreOverlay
+from overweave.remote.facts.system.before import MIGRATION_FILE
 from overweave.remote.steps import Plan, RemoveFile, Stage
 
 
 @frozen
-class Turn:
-    """``host`` is "" for a turn of all hosts. ``stops``: the users' containers that stop meanwhile.
-    ``proves``: the hosts whose pairs must be green afterwards, none if there is no pair yet."""
+class MigrationTurn:
+    """One part of a migration: the plan that moves one host, or a plan for all hosts.
+
+    ``host`` is "" for a turn of all hosts. ``stops``: the users' containers that stop meanwhile.
+    ``proves``: the hosts whose pairs must be green afterwards, none if there is no pair yet.
+    """
 
     host: str
     plan: Plan
@@ -31,12 +34,12 @@ class Turn:
 
 
 @frozen
-class Site:
+class MigrationState:
     """The fleet during a migration. ``facts`` describe it with its store; ``state`` is how far each host has
     moved."""
 
     facts: FleetFacts
-    state: Mapping[str, Moving]
+    state: Mapping[str, MigrationFacts]
 
     @property
     def fleet(self) -> Fleet:
@@ -44,10 +47,12 @@ class Site:
 
     @cached_property
     def advertise(self) -> Mapping[str, Advertise]:
-        return addresses(self.facts)[0]
+        """The address that each host advertises, by host name."""
+        return choose_advertise_addresses(self.facts)[0]
 
     @property
     def nodes(self) -> frozenset[str]:
+        """The names under which the fleet's engines register in the store."""
         return frozenset(advertise.node for advertise in self.advertise.values())
 
     @property
@@ -57,57 +62,68 @@ class Site:
     @cached_property
     def records(self) -> Mapping[str, MigrationRecord]:
         """How each host was before the migration, as recorded on it or still to be recorded."""
-        return {name: self._record(name) for name in self.fleet.names}
+        return {name: self._get_or_build_record(name) for name in self.fleet.names}
 
     @property
-    def networks(self) -> Mapping[str, Overlay]:
+    def networks(self) -> Mapping[str, StoreOverlay]:
+        """The store's networks as they were before the migration, by name."""
         return next(iter(self.records.values())).networks
 
     @cached_property
     def order(self) -> tuple[str, ...]:
-        """Hosts that are already in the swarm come first, led by a manager. Hosts with the store come last,
-        because it stops with their engines."""
-        names = sorted(self.fleet.names, key=lambda name: (not self.joined(name), name in self.with_store))
+        """The hosts in the order in which they move.
+
+        Hosts that are already in the swarm come first, led by a manager. Hosts with the store come last,
+        because it stops with their engines.
+        """
+        names = sorted(
+            self.fleet.names, key=lambda name: (not self.joined(name), name in self.store_container_hosts)
+        )
         first = next((n for n in names if self.joined(n) and self.host(n).member.manager), "")
         first = first or next((n for n in names if n in self.managers), names[0])
         return (first, *(n for n in names if n != first))
 
     @property
-    def with_store(self) -> tuple[str, ...]:
-        return self.fleet.servers if self.fleet.store.in_engine else ()
+    def store_container_hosts(self) -> tuple[str, ...]:
+        """The hosts whose server of the store runs as a container, and so stops with the engine."""
+        return self.fleet.servers if self.fleet.store.runs_as_container else ()
 
     @property
     def managers(self) -> tuple[str, ...]:
+        """The hosts that are to be the swarm's managers."""
         return next(iter(self.records.values())).managers
 
     def host(self, name: str) -> HostFacts:
         return self.facts.hosts[name]
 
     def joined(self, name: str) -> bool:
+        """Return whether the host's engine is in a swarm."""
         return self.host(name).member.there
 
-    def has_flags(self, name: str) -> bool:
+    def has_store_flags(self, name: str) -> bool:
         """Whether the host's engine uses a store, or will from its next start."""
         unit = self.host(name).unit
-        return isinstance(unit, Unit) and unit.will_use_store
+        return isinstance(unit, DockerUnit) and unit.will_use_store
 
-    def stops(self, name: str) -> tuple[str, ...]:
-        return users_containers(self.host(name).engine)
+    def list_containers_to_stop(self, name: str) -> tuple[str, ...]:
+        """Return the users' containers that stop when the host's engine restarts."""
+        return list_user_containers(self.host(name).engine)
 
     def remove_records(self, why: str) -> Stage:
+        """Return the stage that removes the migration records from the hosts."""
         hosts = (name for name in self.fleet.names if self.state[name].note)
-        return Stage("migration records", tuple(RemoveFile(name, why, MOVE) for name in hosts))
+        return Stage("migration records", tuple(RemoveFile(name, why, MIGRATION_FILE) for name in hosts))
 
-    def _record(self, name: str) -> MigrationRecord:
+    def _get_or_build_record(self, name: str) -> MigrationRecord:
         recorded = self.state[name].note
         if recorded is not None:
             return recorded
-        known = next((host.note for host in self.state.values() if host.note), None)
+        other_record = next((host.note for host in self.state.values() if host.note), None)
         networks = {overlay.name: overlay for host in self.state.values() for overlay in host.networks}
         wanted = with_backend(replace(self.fleet, backend=SWARM), self.facts.hosts)
         return MigrationRecord(
-            networks=known.networks if known else networks,
+            networks=other_record.networks if other_record else networks,
             containers=dict(self.state[name].containers),
             drop_in=self.host(name).drop_in,
-            managers=known.managers if known else wanted.managers,
+            managers=other_record.managers if other_record else wanted.managers,
         )

@@ -4,30 +4,36 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from overweave.core.declared_networks import LABEL, Joining, WantedNetwork
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedAttachment, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay import anchor
-from overweave.overlay.engine_defaults import default_option_keys
+from overweave.overlay.engines.engine_defaults import get_default_option_keys
 from overweave.overlay.interface.lookup import backend_of
-from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.engine import NetworkFact
+from overweave.overlay.planning import anchor
+from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.networks import HostNetworks
-from overweave.remote.steps import CreateNetwork, LeaveNetwork, RemoveNetwork, some
+from overweave.remote.steps import CreateNetwork, LeaveNetwork, RemoveNetwork, abbreviate_names
 
-from .connections import LISTED, Connection, is_on
-from .spec import Difference, body, differences, scope_of, without_engine_defaults
+from .connections import LISTED_REASON, Connection, is_attached
+from .spec import (
+    AttributeDifference,
+    build_create_body,
+    diff_network,
+    get_network_scope,
+    strip_engine_defaults,
+)
 
 
 @frozen
-class Drift:
+class NetworkDrift:
     """A network that differs from the listed one. ``ours``: it was made because an inventory lists it."""
 
     host: str
     network: str
-    differences: tuple[Difference, ...]
+    differences: tuple[AttributeDifference, ...]
     ours: bool
 
     def __str__(self) -> str:
@@ -35,102 +41,122 @@ class Drift:
 
 
 class NetworkChanges:
-    """Collects the changes. ``remove`` has the ids of networks, since all hosts show an overlay and one
-    removes it. ``disconnect`` are containers that we connected to those networks."""
+    """The planned creations and removals of networks, with the drift and refusals found.
+
+    ``remove`` is keyed by network id, because all hosts show an overlay and only one removes it.
+    ``disconnect`` has the containers that Overweave connected to those networks.
+    """
 
     def __init__(self, facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]) -> None:
         self.facts, self.on_hosts = facts, on_hosts
         self.create: list[CreateNetwork] = []
         self.remove: dict[str, RemoveNetwork] = {}
         self.disconnect: dict[Connection, LeaveNetwork] = {}
-        self.drift: list[Drift] = []
+        self.drift: list[NetworkDrift] = []
         self.refused: list[Refused] = []
 
     def add_listed(self, network: WantedNetwork, *, replace: bool) -> None:
-        """Create a listed network where it is missing. One that differs is refused, or replaced on demand."""
-        existing = {host: fact for host, fact in self.existing() if fact.name == network.name}
-        self.refused += _refuse_equal_names(network, self.facts.fleet)
-        hosts = _hosts_to_change(network, existing, self.facts)
-        if not hosts and network.everywhere:
+        """Plan to create a listed network where it is missing. A network that differs is refused, unless
+        Overweave created it and ``replace`` is set."""
+        existing = {host: fact for host, fact in self.iter_existing_networks() if fact.name == network.name}
+        self.refused += _refuse_duplicate_names(network, self.facts.fleet)
+        hosts = _select_hosts_to_change(network, existing, self.facts)
+        if not hosts and network.is_fleet_wide:
             hint = backend_of(self.facts.fleet).data_path.no_overlay_hint
             self.refused.append(Refused(f"no engine here can create the overlay {network.name}", hint=hint))
         for host in hosts:
-            spec, scope = body(network, host, self.facts), scope_of(network, self.facts.fleet)
+            spec, scope = (
+                build_create_body(network, host, self.facts),
+                get_network_scope(network, self.facts.fleet),
+            )
             if (fact := existing.get(host)) is None:
-                self.create.append(CreateNetwork(host, LISTED, network.name, spec))
+                self.create.append(CreateNetwork(host, LISTED_REASON, network.name, spec))
                 continue
-            defaults = default_option_keys(self.facts.hosts[host], network.driver)
-            as_asked = without_engine_defaults(fact, spec, defaults)
-            if differing := differences(spec, scope, as_asked, shim=network.shim):
-                drift = Drift(host, network.name, differing, ours=LABEL in fact.labels)
+            defaults = get_default_option_keys(self.facts.hosts[host], network.driver)
+            without_defaults = strip_engine_defaults(fact, spec, defaults)
+            if differing := diff_network(spec, scope, without_defaults, shim=network.shim):
+                drift = NetworkDrift(
+                    host, network.name, differing, ours=DECLARED_NETWORK_LABEL in fact.labels
+                )
                 self.drift.append(drift)
                 why = "; ".join(map(str, differing))
-                creates = not network.everywhere or host == hosts[0]
+                creates = not network.is_fleet_wide or host == hosts[0]
                 if not drift.ours or not replace:
                     self.refused.append(_refuse_drift(drift))
-                elif self._remove(fact, host, why, network.containers) and creates:
+                elif self._plan_removal(fact, host, why, network.containers) and creates:
                     self.create.append(CreateNetwork(host, why, network.name, spec))
 
     def remove_unlisted(self, wanted: Mapping[str, WantedNetwork], why: str) -> None:
         """Remove networks that were made for an inventory and are not ``wanted`` on their host any more."""
-        makers, decided = _overlay_makers(self.facts), set(self.remove)
-        for host, fact in self.existing():
+        creators, decided = _list_overlay_creators(self.facts), set(self.remove)
+        for host, fact in self.iter_existing_networks():
             network = wanted.get(fact.name)
-            listed = network is not None and (network.everywhere or host in network.hosts)
-            can_remove = fact.scope != "swarm" or host in makers
-            if LABEL in fact.labels and not listed and can_remove and fact.id not in decided:
+            listed = network is not None and (network.is_fleet_wide or host in network.hosts)
+            can_remove = fact.scope != "swarm" or host in creators
+            if DECLARED_NETWORK_LABEL in fact.labels and not listed and can_remove and fact.id not in decided:
                 decided.add(fact.id)
-                self._remove(fact, host, why)
+                self._plan_removal(fact, host, why)
 
-    def existing(self) -> Iterator[tuple[str, NetworkFact]]:
+    def iter_existing_networks(self) -> Iterator[tuple[str, NetworkFact]]:
+        """Yield (host name, network) for every network on every host."""
         for host in self.facts.fleet.names:
             yield from ((host, network.fact) for network in self.on_hosts[host].networks or ())
 
-    def _remove(self, fact: NetworkFact, host: str, why: str, listed: Collection[Joining] = ()) -> bool:
-        """Remove a network after its containers have left it. It stays if one is on it that is neither
-        ``listed`` nor recorded as connected by us."""
-        ours = {(joining.host, joining.container) for joining in listed}
-        strangers = []
+    def _plan_removal(
+        self, fact: NetworkFact, host: str, why: str, listed: Collection[WantedAttachment] = ()
+    ) -> bool:
+        """Plan to disconnect a network's containers and remove it, and return whether that is allowed. It is
+        refused if a container is neither ``listed`` nor recorded as connected by Overweave."""
+        listed_containers = {(joining.host, joining.container) for joining in listed}
+        unmanaged_containers = []
         for name in [host] if fact.scope == "local" else self.on_hosts:
             recorded = self.facts.hosts[name].notes.connected.get(fact.name, {})
-            anchors = {c.name for c in anchor.of_listed_networks(self.facts.hosts[name])}
-            for container in _containers_on(self.on_hosts[name], fact):
+            anchors = {c.name for c in anchor.find_listed_network_anchors(self.facts.hosts[name])}
+            for container in _iter_attached_containers(self.on_hosts[name], fact):
                 if container.name in anchors:
                     continue
-                if (name, container.name) in ours or recorded.get(container.name) == container.id:
+                if (name, container.name) in listed_containers or recorded.get(
+                    container.name
+                ) == container.id:
                     step = LeaveNetwork(name, why, container.name, fact.id, fact.name)
                     self.disconnect[name, fact.name, container.name] = step
                 else:
-                    strangers.append(f"{container.name} on {name}{'' if container.running else ' (stopped)'}")
-        if strangers:
-            self.refused.append(_refuse_removal(fact.name, host, strangers))
+                    unmanaged_containers.append(
+                        f"{container.name} on {name}{'' if container.running else ' (stopped)'}"
+                    )
+        if unmanaged_containers:
+            self.refused.append(_refuse_removal(fact.name, host, unmanaged_containers))
         else:
             self.remove[fact.id] = RemoveNetwork(host, why, fact.name)
-        return not strangers
+        return not unmanaged_containers
 
 
-def _hosts_to_change(
+def _select_hosts_to_change(
     network: WantedNetwork, existing: Mapping[str, NetworkFact], facts: FleetFacts
 ) -> list[str]:
-    """The hosts of a local network. Of an overlay, the one that creates it, then those where another network
-    has its name; empty where no engine can create it."""
-    if not network.everywhere:
+    """Return the hosts on which to create or compare a network.
+
+    For a local network these are all its hosts. For an overlay they are the host that creates it, then those
+    where another network has its name; the list is empty if no engine can create it.
+    """
+    if not network.is_fleet_wide:
         return [host for host in network.hosts if host in facts.fleet.names]
-    scope = scope_of(network, facts.fleet)
+    scope = get_network_scope(network, facts.fleet)
     # A worker of a swarm knows a network only while a container of its own is on it.
-    makers = _overlay_makers(facts)
-    knowing = [host for host in makers if host in existing and existing[host].scope == scope]
+    creators = _list_overlay_creators(facts)
+    creators_with_network = [host for host in creators if host in existing and existing[host].scope == scope]
     conflicting = [host for host in network.hosts if host in existing and existing[host].scope != scope]
-    return list(dict.fromkeys([*(knowing or makers)[:1], *conflicting])) if makers else []
+    return list(dict.fromkeys([*(creators_with_network or creators)[:1], *conflicting])) if creators else []
 
 
-def _overlay_makers(facts: FleetFacts) -> list[str]:
-    """Hosts whose engines can make an overlay: those of the cluster store, or the swarm's managers."""
-    can = backend_of(facts.fleet).creates_networks
-    return [name for name in facts.fleet.names if name in facts.engines and can(facts.hosts[name])]
+def _list_overlay_creators(facts: FleetFacts) -> list[str]:
+    """Return the hosts whose engines can create an overlay: those that use the cluster store, or the swarm's
+    managers."""
+    can_create = backend_of(facts.fleet).creates_networks
+    return [name for name in facts.fleet.names if name in facts.engines and can_create(facts.hosts[name])]
 
 
-def _refuse_drift(drift: Drift) -> Refused:
+def _refuse_drift(drift: NetworkDrift) -> Refused:
     if drift.ours:
         return Refused(
             str(drift),
@@ -144,9 +170,10 @@ def _refuse_drift(drift: Drift) -> Refused:
     )
 
 
-def _refuse_equal_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Refused]:
-    """On an overlay of a cluster store, a container name can exist only once."""
-    if not network.everywhere or not backend_of(fleet).unique_names:
+def _refuse_duplicate_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Refused]:
+    """Refuse listed containers that share a name. On an overlay of a cluster store, a container name can
+    exist only once."""
+    if not network.is_fleet_wide or not backend_of(fleet).unique_names:
         return
     first_host: dict[str, str] = {}
     for joining in network.containers:
@@ -160,21 +187,24 @@ def _refuse_equal_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Refuse
         first_host.setdefault(joining.container, joining.host)
 
 
-def _refuse_removal(network: str, host: str, strangers: list[str]) -> Refused:
+def _refuse_removal(network: str, host: str, unmanaged_containers: list[str]) -> Refused:
     return Refused(
-        f"network {network} can't be removed: on it are {some(strangers)}, which apply-networks did not "
-        "connect",
+        f"network {network} can't be removed: on it are {abbreviate_names(unmanaged_containers)}, "
+        "which apply-networks did not connect",
         host=host,
         hint=f"list them under `containers:`, or `docker network disconnect {network} CONTAINER`",
     )
 
 
-def _containers_on(host_networks: HostNetworks, fact: NetworkFact) -> Iterator[ContainerFact]:
-    """Containers on a network, stopped ones too, but none that shares another container's network stack."""
+def _iter_attached_containers(host_networks: HostNetworks, fact: NetworkFact) -> Iterator[ContainerFact]:
+    """Yield the containers on a network, including stopped ones, except those that share another container's
+    network stack."""
     for container in host_networks.containers or ():
         if container.shares:
             continue
         for endpoint in container.endpoints:
-            same = endpoint.network_id == fact.id if endpoint.network_id else endpoint.network == fact.name
-            if same and is_on(container, endpoint):
+            is_same_network = (
+                endpoint.network_id == fact.id if endpoint.network_id else endpoint.network == fact.name
+            )
+            if is_same_network and is_attached(container, endpoint):
                 yield container

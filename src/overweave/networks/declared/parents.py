@@ -9,29 +9,30 @@ from dataclasses import field
 from overweave.core.command import query, query_script
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
-from overweave.remote.facts.kernel import links_made, links_query
-from overweave.remote.facts.parsing import objects, text, whole
+from overweave.remote.facts.base.parsing import require_list, require_text, require_uint
+from overweave.remote.facts.system.kernel import build_link_test_query, parse_link_errors
 
-KINDS = {
+TEST_LINKS = {
     "under": "type veth peer name ow-under",
     "macvlan": "link ow-under type macvlan mode bridge",
     "ipvlan": "link ow-link-under type ipvlan mode l2",
     "vlan": "link ow-under type vlan id 5",
 }
-"""Links of each kind, on either end of the first one: the same parent can't have a macvlan and an ipvlan
-("Device or resource busy")."""
+"""The links that are created to test the kernel's support. They use both ends of the veth pair, because one
+parent can't have both a macvlan and an ipvlan ("Device or resource busy")."""
 
 QUERIES = (
     query("ip", "-json", "-details", "link", "show"),
-    links_query(KINDS),
+    build_link_test_query(TEST_LINKS),
     query_script('for path in /sys/class/net/*/wireless; do [ -e "$path" ] && echo "$path"; done; true'),
     query_script("systemd-detect-virt --vm 2> /dev/null; true"),
 )
 
 
 @frozen
-class Parent:
-    """``bridge``: the interface is a port of this bridge, "" for none."""
+class ParentInterface:
+    """A host interface that may be the parent of a network. ``bridge`` is the bridge that it is a port of, or
+    ""."""
 
     name: str
     up: bool
@@ -41,39 +42,46 @@ class Parent:
 
 
 @frozen
-class Parents:
-    """``lacks`` are the kinds of links that the kernel can't create, with its error. ``machine`` is the kind
-    of virtual machine that the host is, "" if none is known."""
+class ParentFacts:
+    """A host's interfaces, and its support for macvlan and ipvlan networks.
 
-    interfaces: Mapping[str, Parent] = field(default_factory=dict)
+    ``lacks`` are the kinds of links that the kernel can't create, with its error. ``machine`` is the kind
+    of virtual machine that the host is, "" if none is known.
+    """
+
+    interfaces: Mapping[str, ParentInterface] = field(default_factory=dict)
     lacks: Mapping[str, str] = field(default_factory=dict)
     machine: str = ""
 
-    def under(self, name: str) -> Parent | None:
-        """An interface; for a VLAN's that does not exist yet, the one that it would be on."""
+    def find_parent(self, name: str) -> ParentInterface | None:
+        """Return the named interface. For a VLAN interface that does not exist yet, return its base
+        interface."""
         return self.interfaces.get(name) or self.interfaces.get(name.partition(".")[0])
 
 
-def gather_parents(reader: Reader) -> Parents:
-    """One round trip. Raises `ValueError` and the like if the answer makes no sense."""
+def gather_parents(reader: Reader) -> ParentFacts:
+    """Read a host's interfaces, supported link kinds and hypervisor in one round trip. Raises `ValueError` or
+    a similar error if the output is malformed."""
     links, kinds, wireless, virt = reader.ask(*QUERIES)
     wireless_names = {line.split("/")[4] for line in wireless.stdout.splitlines() if line.count("/") >= 4}
-    raws = list(objects(json.loads(links.stdout or "[]")))
-    kind_of = {text(raw.get("ifname")): (raw.get("linkinfo") or {}).get("info_kind") for raw in raws}
+    raw_links = list(require_list(json.loads(links.stdout or "[]")))
+    kind_of = {
+        require_text(raw.get("ifname")): (raw.get("linkinfo") or {}).get("info_kind") for raw in raw_links
+    }
     interfaces = {}
-    for raw in raws:
-        name = text(raw.get("ifname"))
-        master = text(raw.get("master") or "")
-        interfaces[name] = Parent(
+    for raw in raw_links:
+        name = require_text(raw.get("ifname"))
+        master = require_text(raw.get("master") or "")
+        interfaces[name] = ParentInterface(
             name=name,
-            up="UP" in objects(raw.get("flags")),
-            mtu=whole(raw.get("mtu")),
+            up="UP" in require_list(raw.get("flags")),
+            mtu=require_uint(raw.get("mtu")),
             bridge=master if kind_of.get(master) in ("bridge", "openvswitch") else "",
             wireless=name in wireless_names,
         )
     machine = virt.stdout.strip()
-    return Parents(
+    return ParentFacts(
         interfaces,
-        {kind: why for kind, why in links_made(kinds.stdout, KINDS).items() if why},
+        {kind: why for kind, why in parse_link_errors(kinds.stdout, TEST_LINKS).items() if why},
         machine if machine != "none" else "",
     )

@@ -6,28 +6,29 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from overweave.core.declared_networks import MACVLAN, ON_PARENT, WantedNetwork
+from overweave.core.declared_networks import MACVLAN, PARENT_INTERFACE_DRIVERS, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.overlay.addresses import known_addresses
-from overweave.overlay.images import probe_image
+from overweave.overlay.engines.images import choose_probe_image
 from overweave.overlay.proof import pairs
 from overweave.overlay.proof.choice import ISOLATION, Choice
-from overweave.overlay.proof.matrix import Cause, Matrix, Outside
-from overweave.overlay.proof.place import Place, refuse_one
-from overweave.overlay.proof.repeated import merged
+from overweave.overlay.proof.matrix import Cause, Matrix, OutsideReachResult
+from overweave.overlay.proof.proof_target import ProofTarget, require_two_hosts
+from overweave.overlay.proof.repeated import merge_matrices
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 
-CHECKS = ("icmp", "udp", "connect", "tcp", "mtu")
-"""Here engines don't know the names of containers on other hosts, and there is no vxlan device."""
-RULE = "frames-dropped"
+MACVLAN_CHECKS = ("icmp", "udp", "connect", "tcp", "mtu")
+"""The checks that apply to macvlan and ipvlan networks, where engines don't know the names of containers on
+other hosts and there is no vxlan device."""
+FRAMES_DROPPED_RULE = "frames-dropped"
 
 
 @frozen
-class Target:
-    """An address of a host. ``on_link``: it is in the network's subnet. ``shim``: it is the host's shim on
-    the network."""
+class HostTarget:
+    """A host address that the probes try to reach. ``on_link`` says that it is in the network's subnet, and
+    ``shim`` that it belongs to the host's shim on the network."""
 
     host: str
     address: str
@@ -39,105 +40,117 @@ class Target:
         return f"{self.host} itself ({self.address})" if self.shim else f"{self.host} ({self.address})"
 
 
-def targets(network: WantedNetwork, by_host: Mapping[str, Sequence[str]]) -> list[Target]:
-    """An address of each host, if possible in the network's subnet, and the shims. ``by_host``
-    has the addresses of each host; the advertised one comes first."""
+def choose_host_targets(
+    network: WantedNetwork, addresses_by_host: Mapping[str, Sequence[str]]
+) -> list[HostTarget]:
+    """Choose one address of each host, preferably in the network's subnet, and add the shims.
+    ``addresses_by_host`` has each host's addresses, the advertised one first."""
     chosen = []
-    for host, addresses in by_host.items():
-        inside = [a for a in addresses if _on_link(network, a)]
+    for host, addresses in addresses_by_host.items():
+        inside = [a for a in addresses if _is_on_link(network, a)]
         shims = {
             str(subnet.shims[host]) for subnet in network.subnets if network.shim and host in subnet.shims
         }
         for address in [a for a in inside if a not in shims][:1] or list(addresses)[:1]:
-            chosen.append(Target(host, address, address in inside))
-        chosen += [Target(host, address, True, shim=True) for address in sorted(shims)]
+            chosen.append(HostTarget(host, address, address in inside))
+        chosen += [HostTarget(host, address, True, shim=True) for address in sorted(shims)]
     return chosen
 
 
-def _on_link(network: WantedNetwork, address: str) -> bool:
+def _is_on_link(network: WantedNetwork, address: str) -> bool:
     return any(IPv4Address(address) in subnet.subnet for subnet in network.subnets)
 
 
-def judged(matrix: Matrix, network: WantedNetwork, tried: list[Target]) -> Matrix:
-    """The matrix with the targets as `Outside`, and with causes. A container never reaches its own parent
-    interface; outside of its subnet, the gateway decides."""
-    by_name = {target.label: target for target in tried}
+def evaluate_host_targets(matrix: Matrix, network: WantedNetwork, tried_targets: list[HostTarget]) -> Matrix:
+    """Return the matrix with its isolation results turned into `OutsideReachResult` entries, and with the
+    causes of failures. A container never reaches its own parent interface; outside its subnet, the gateway
+    decides."""
+    by_name = {target.label: target for target in tried_targets}
     outside = []
     for isolation in matrix.isolation:
         target = by_name[isolation.target]
-        own = target.host == isolation.source
-        if target.shim and not own:
+        is_own_host = target.host == isolation.source
+        if target.shim and not is_own_host:
             continue
-        wanted = target.on_link and own is target.shim
-        outside.append(Outside(isolation.source, isolation.target, bool(isolation.reached), wanted))
+        must_reach = target.on_link and is_own_host is target.shim
+        outside.append(
+            OutsideReachResult(isolation.source, isolation.target, bool(isolation.reached), must_reach)
+        )
     proof = replace(matrix, isolation=(), outside=tuple(outside), evidence={})
-    return replace(proof, causes=_causes_of_silence(proof, network))
+    return replace(proof, causes=_diagnose_silent_pairs(proof, network))
 
 
-def _causes_of_silence(matrix: Matrix, network: WantedNetwork) -> tuple[Cause, ...]:
-    """A cause for the pairs without any answer. Datagrams don't count: they need only one direction."""
-    dead = tuple(
+def _diagnose_silent_pairs(matrix: Matrix, network: WantedNetwork) -> tuple[Cause, ...]:
+    """Return a cause for the pairs that got no answer at all. Datagrams don't count: they need only one
+    direction."""
+    silent_pairs = tuple(
         (p.source, p.target)
         for p in matrix.red
         if not any(verdict.ok for check, verdict in p.checks.items() if check != "udp")
     )
-    if not dead:
+    if not silent_pairs:
         return ()
-    hosts = sorted({name for pair in dead for name in pair}, key=matrix.hosts.index)
+    hosts = sorted({name for pair in silent_pairs for name in pair}, key=matrix.hosts.index)
     if network.driver == MACVLAN:
-        seen = "nothing passes between containers: frames of other MACs than the hosts' own may be dropped"
+        symptom = "nothing passes between containers: frames of other MACs than the hosts' own may be dropped"
         fix = (
             "let the hypervisor or the switch pass them (promiscuous mode, forged transmits, MAC spoofing, "
             "no port security, the VLAN on each port), or use `driver: ipvlan`"
         )
     else:
-        seen = "nothing passes between containers: other addresses than the hosts' own may be dropped"
+        symptom = "nothing passes between containers: other addresses than the hosts' own may be dropped"
         fix = "let the hypervisor or the switch pass them, and the VLAN on each port"
-    return (Cause(RULE, ", ".join(hosts), seen, fix, (), dead),)
+    return (Cause(FRAMES_DROPPED_RULE, ", ".join(hosts), symptom, fix, (), silent_pairs),)
 
 
-def prove_wire(
+def prove_macvlan_network(
     session: Session, facts: FleetFacts, network: WantedNetwork, choice: Choice, *, mtu: int
 ) -> Matrix:
     """Prove a macvlan or ipvlan network between its hosts, with new containers. These also try to reach
     the other hosts' own addresses and the shim of their own host. ``mtu`` in bytes is the parents'."""
     fleet = session.fleet
     names = [name for name in network.hosts if name in fleet.names]
-    refuse_one(session, names, f"of network {network.name} ")
+    require_two_hosts(session, names, f"of network {network.name} ")
     existing = {name: facts.hosts[name].network(network.name) for name in names}
-    ids = {name: fact.id for name, fact in existing.items() if fact and fact.driver in ON_PARENT}
+    ids = {
+        name: fact.id for name, fact in existing.items() if fact and fact.driver in PARENT_INTERFACE_DRIVERS
+    }
     if missing := [name for name in names if name not in ids]:
         raise Refused(
             f"there is no network {network.name} on {', '.join(missing)}",
             hint="`fab apply-networks` makes it",
         )
-    advertise = known_addresses(facts)
-    own = {n: [str(a.ip) for i in facts.hosts[n].interfaces.all for a in i.addresses] for n in names}
-    outside = targets(network, {name: [advertise[name].address, *own[name]] for name in names})
-    checks = tuple(c for c in choice.names if c in CHECKS)
+    advertise = require_advertise_addresses(facts)
+    host_addresses = {
+        n: [str(a.ip) for i in facts.hosts[n].interfaces.all for a in i.addresses] for n in names
+    }
+    host_targets = choose_host_targets(
+        network, {name: [advertise[name].address, *host_addresses[name]] for name in names}
+    )
+    checks = tuple(c for c in choice.names if c in MACVLAN_CHECKS)
     if not checks:
         raise Refused(
             f"none of the chosen checks can be made on a {network.driver} network",
-            hint=f"choose from {', '.join(CHECKS)}",
+            hint=f"choose from {', '.join(MACVLAN_CHECKS)}",
         )
-    place = Place(
+    place = ProofTarget(
         network=network.name,
         network_id=ids[names[0]],
         mtu=mtu,
         vteps={name: advertise[name].address for name in names},
-        images={name: probe_image(fleet, facts.hosts[name]) for name in names},
+        images={name: choose_probe_image(fleet, facts.hosts[name]) for name in names},
         busybox=fleet.images.busybox,
-        avoid={target.label: target.address for target in outside},
+        avoid={target.label: target.address for target in host_targets},
     )
     chosen = replace(choice, names=(*checks, ISOLATION), fresh=True)
     hosts = {name: session.hosts[name] for name in names}
 
-    def prove() -> Matrix:
+    def prove_once() -> Matrix:
         proof = pairs.prove(
             hosts, place, chosen, clock=session.clock, cancel=session.cancel, progress=session.progress
         )
-        return judged(proof.matrix, network, outside)
+        return evaluate_host_targets(proof.matrix, network, host_targets)
 
-    runs = [prove() for _ in range(choice.repeat)]
+    runs = [prove_once() for _ in range(choice.repeat)]
     first_failed = next((run for run in runs if run.failed), runs[-1])
-    return replace(merged(runs), causes=first_failed.causes)
+    return replace(merge_matrices(runs), causes=first_failed.causes)

@@ -10,11 +10,11 @@ from __future__ import annotations
 import hashlib
 
 from overweave.core.declared_networks import DEFAULT_MODES, WantedNetwork
-from overweave.remote.facts.declared_networks import UNITS, unit_of
 from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.installed.declared_networks import UNITS_FOLDER, make_shim_unit_name
 from overweave.remote.steps import InstallUnit, RemoveUnit
 
-UNIT = """\
+UNIT_TEMPLATE = """\
 # Made by Overweave: this host reaches its own containers on network {name}.
 [Unit]
 Description=Overweave: way of this host to its own containers on network {name}
@@ -33,13 +33,13 @@ WantedBy=multi-user.target
 """
 
 
-def device_of(network: str) -> str:
-    """The name of a network's shim, no longer than the kernel takes."""
+def derive_shim_device_name(network: str) -> str:
+    """Return the interface name of a network's shim, within the kernel's length limit."""
     return f"ow-{hashlib.sha256(network.encode()).hexdigest()[:8]}"
 
 
-def unit(network: WantedNetwork, host: str) -> str:
-    device, parent = device_of(network.name), network.parents[host]
+def render_shim_unit(network: WantedNetwork, host: str) -> str:
+    device, parent = derive_shim_device_name(network.name), network.parents[host]
     mode = network.mode or DEFAULT_MODES[network.driver]
     commands = [f"ip link add {device} link {parent} type {network.driver} mode {mode}"]
     commands += [f"ip address add {subnet.shims[host]}/32 dev {device}" for subnet in network.subnets]
@@ -49,28 +49,29 @@ def unit(network: WantedNetwork, host: str) -> str:
         f"ip route add {subnet.ranges[host]} dev {device} src {subnet.shims[host]}"
         for subnet in network.subnets
     ]
-    return UNIT.format(name=network.name, device=device, commands="; ".join(commands))
+    return UNIT_TEMPLATE.format(name=network.name, device=device, commands="; ".join(commands))
 
 
-def path_of(network: str) -> str:
-    return f"{UNITS}/{unit_of(network)}"
+def get_shim_unit_path(network: str) -> str:
+    return f"{UNITS_FOLDER}/{make_shim_unit_name(network)}"
 
 
-def install(network: WantedNetwork, host: HostFacts, *, recreated: bool) -> list[InstallUnit]:
-    """``recreated``: the same plan creates the network, maybe with the parent interface."""
-    wanted, existing = unit(network, host.name), host.notes.shims.get(network.name, "")
-    runs = network.name in host.notes.run
-    if existing == wanted and runs and not recreated:
+def plan_shim_install(network: WantedNetwork, host: HostFacts, *, recreated: bool) -> list[InstallUnit]:
+    """Plan to install a shim's unit unless it is current and running. ``recreated`` forces the installation:
+    the same plan creates the network, perhaps with its parent interface."""
+    wanted, existing = render_shim_unit(network, host.name), host.notes.shims.get(network.name, "")
+    is_running = network.name in host.notes.run
+    if existing == wanted and is_running and not recreated:
         return []
     why = "it lets the host reach its own containers"
     if existing and existing != wanted:
         why = "it differs from the wanted one"
-    elif existing and not runs:
+    elif existing and not is_running:
         why = "it does not run"
-    path = path_of(network.name)
+    path = get_shim_unit_path(network.name)
     previous = {path: existing} if existing else {}
-    return [InstallUnit(host.name, why, unit_of(network.name), {path: wanted}, previous)]
+    return [InstallUnit(host.name, why, make_shim_unit_name(network.name), {path: wanted}, previous)]
 
 
-def remove(network: str, host: str, why: str) -> RemoveUnit:
-    return RemoveUnit(host, why, unit_of(network), (path_of(network),))
+def plan_shim_removal(network: str, host: str, why: str) -> RemoveUnit:
+    return RemoveUnit(host, why, make_shim_unit_name(network), (get_shim_unit_path(network),))

@@ -10,59 +10,61 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from overweave.core.declared_networks import BRIDGE, OVERLAY
-from overweave.overlay import gateway_bridge
-from overweave.overlay.free_subnets import (
+from overweave.overlay.planning import gateway_bridge
+from overweave.overlay.preflight.subnet_overlaps import find_swarm_pool_overlaps
+from overweave.overlay.underlay.free_subnets import (
     ENGINES_POOL,
-    engines_pool_is_taken,
-    free_bridge_subnet,
-    free_overlay_subnet,
+    find_free_bridge_subnet,
+    find_free_overlay_subnet,
+    is_default_pool_taken,
 )
-from overweave.overlay.preflight.covered import covered_by_pools
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import CreateNetwork, Plan, Step
 
-AS_ENGINES_DO = 24
-"""The prefix of an overlay's subnet."""
+OVERLAY_PREFIX_LENGTH = 24
+"""The prefix length of an overlay's subnet, the same that engines choose."""
 
 
-def placed(plan: Plan, facts: FleetFacts) -> Plan:
-    """The plan with these subnets, and with the bridge that the first container of an overlay needs."""
+def assign_subnets(plan: Plan, facts: FleetFacts) -> Plan:
+    """Return the plan with safe subnets for new networks that need one, and with the gateway bridge that an
+    overlay's first container needs."""
     created = [step for step in plan.steps if isinstance(step, CreateNetwork)]
     without_subnet = [step for step in created if not step.spec["IPAM"]["Config"]]
-    chosen = _choose(without_subnet, facts) if without_subnet else {}
+    chosen = _choose_subnets(without_subnet, facts) if without_subnet else {}
 
-    def with_subnet(step: Step) -> Step:
+    def add_subnet_to_step(step: Step) -> Step:
         subnet = chosen.get((step.host, step.name)) if isinstance(step, CreateNetwork) else None
         if not isinstance(step, CreateNetwork) or subnet is None:
             return step
         ipam = {**step.spec["IPAM"], "Config": [{"Subnet": str(subnet)}]}
         return replace(step, spec={**step.spec, "IPAM": ipam})
 
-    stages = tuple(replace(stage, steps=tuple(map(with_subnet, stage.steps))) for stage in plan.stages)
+    stages = tuple(replace(stage, steps=tuple(map(add_subnet_to_step, stage.steps))) for stage in plan.stages)
     # A new overlay is proven with a container on each host.
     joining = facts.fleet.names if any(step.spec["Driver"] == OVERLAY for step in created) else ()
-    return gateway_bridge.make_bridge_first(Plan(stages), facts, joining)
+    return gateway_bridge.prepend_bridge_creation(Plan(stages), facts, joining)
 
 
-def _choose(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tuple[str, str], IPv4Network]:
-    """By host and name of the network. A bridge gets the same subnet on all hosts."""
-    risky = gateway_bridge.risks(facts)
-    overlays = _pool_is_taken(facts)
+def _choose_subnets(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tuple[str, str], IPv4Network]:
+    """Choose free subnets where the engine's choice is risky, keyed by (host, network name). A bridge gets
+    the same subnet on all such hosts."""
+    risky_hosts = gateway_bridge.find_subnet_risks(facts)
+    is_pool_taken = _is_overlay_pool_taken(facts)
     chosen: dict[str, IPv4Network | None] = {}
     subnets = {}
     for step in steps:
-        driver, others = step.spec["Driver"], [range_ for range_ in chosen.values() if range_]
-        if step.name not in chosen and driver == OVERLAY and overlays:
-            chosen[step.name] = free_overlay_subnet(facts, AS_ENGINES_DO, others)
-        elif step.name not in chosen and driver == BRIDGE and step.host in risky:
-            chosen[step.name] = free_bridge_subnet(facts, others)
+        driver, taken_subnets = step.spec["Driver"], [range_ for range_ in chosen.values() if range_]
+        if step.name not in chosen and driver == OVERLAY and is_pool_taken:
+            chosen[step.name] = find_free_overlay_subnet(facts, OVERLAY_PREFIX_LENGTH, taken_subnets)
+        elif step.name not in chosen and driver == BRIDGE and step.host in risky_hosts:
+            chosen[step.name] = find_free_bridge_subnet(facts, taken_subnets)
         subnet = chosen.get(step.name)
-        if subnet and (driver == OVERLAY or step.host in risky):
+        if subnet and (driver == OVERLAY or step.host in risky_hosts):
             subnets[step.host, step.name] = subnet
     return subnets
 
 
-def _pool_is_taken(facts: FleetFacts) -> bool:
-    """Whether the subnet that an overlay would get by itself may cover what a host reaches."""
-    has_own = facts.swarm is not None and facts.swarm.cluster.pools not in ((), (str(ENGINES_POOL),))
-    return bool(covered_by_pools(facts)) if has_own else engines_pool_is_taken(facts)
+def _is_overlay_pool_taken(facts: FleetFacts) -> bool:
+    """Return whether an overlay's default subnet may overlap addresses that a host reaches."""
+    has_custom_pools = facts.swarm is not None and facts.swarm.cluster.pools not in ((), (str(ENGINES_POOL),))
+    return bool(find_swarm_pool_overlaps(facts)) if has_custom_pools else is_default_pool_taken(facts)

@@ -9,59 +9,73 @@ from functools import partial
 from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 
-from overweave.agent.flows import BY_CLIENT, BY_SERVER, MESH, MOST_FLOWS, PROXY, Counted, Owner, merged
-from overweave.agent.policy import EGRESS, INGRESS, LAST_PORT, RANGES, Policy, Rule
-from overweave.agent.records import is_ip
-from overweave.core.errors import Refused
-from overweave.core.printable import one_line
-from overweave.overlay.check.agents import LIFE_SECONDS, Agent
-from overweave.overlay.gather import gather_facts
-from overweave.overlay.interface.lookup import (
-    backend_of,
-    load_data_paths,
+from overweave.agent.model.policy import EGRESS, INGRESS, LAST_PORT, RANGES, Policy, Rule
+from overweave.agent.model.records import is_ip
+from overweave.agent.tools.flows import (
+    MAX_FLOWS,
+    MESH,
+    PROXY,
+    SEEN_BY_CLIENT,
+    SEEN_BY_SERVER,
+    AddressOwner,
+    FlowCount,
+    merge_duplicate_flows,
 )
+from overweave.core.errors import Refused
+from overweave.core.printable import to_safe_line
+from overweave.overlay.check.agents import LIFE_SECONDS, AgentClient
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of, load_data_paths
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
-from .model import CONTAINER, HIDDEN, HOST, OUTSIDE, SERVICE, UNKNOWN, Flow, Flows, Party
+from .model import CONTAINER, HIDDEN, HOST, OUTSIDE, SERVICE, UNKNOWN, Flow, FlowParty, NetworkFlows
 
-AGAIN_SECONDS = 5
-"""Tracking forgets a connection 10 s after its reset."""
+POLL_SECONDS = 5
+"""The time between two readings. Connection tracking forgets a connection 10 s after its reset."""
 
 
-class Answer(NamedTuple):
-    """What `agent.flows.read` returns."""
+class HostFlowReport(NamedTuple):
+    """One host's address owners and counted flows, as `agent.tools.flows.read_host_flows` returns them.
+    ``left_out`` counts the flows beyond the agent's limit."""
 
-    owners: list[Owner]
-    flows: list[Counted]
-    dropped: list[Counted]
+    owners: list[AddressOwner]
+    flows: list[FlowCount]
+    dropped: list[FlowCount]
     left_out: int
 
 
-def watch_flows(session: Session, seconds: float = 0) -> Flows:
-    """All that the hosts remember at any time within ``seconds``. Raises `Refused` without the network."""
+def watch_flows(session: Session, seconds: float = 0) -> NetworkFlows:
+    """Collect every flow that the hosts track at any time within ``seconds``. Raises `Refused` if the network
+    does not exist."""
     facts = session.read_only(partial(gather_facts, session))
-    session.progress("", "reading connections" + f" for {seconds:g} s" * bool(seconds))
+    session.progress("", "reading connections" + (f" for {seconds:g} s" if seconds else ""))
     with ExitStack() as stack:
 
-        def follow_jobs(name: str) -> Agent:
-            agent = Agent(session, session.hosts[name], "flow_jobs", seconds=LIFE_SECONDS + int(seconds))
+        def start_job_watcher(name: str) -> AgentClient:
+            agent = AgentClient(
+                session, session.hosts[name], "flow_jobs", seconds=LIFE_SECONDS + int(seconds)
+            )
             return stack.enter_context(closing(agent))
 
-        jobs = session.each(session.fleet.names if seconds else (), follow_jobs).values
+        jobs = session.each(session.fleet.names if seconds else (), start_job_watcher).values
         read = partial(session.read_only, partial(gather_flows, session, facts, jobs=jobs))
-        end, seen = session.clock.monotonic() + seconds, read()
-        while (left := end - session.clock.monotonic()) > 0:
-            session.clock.pause(min(left, AGAIN_SECONDS))
-            now = read()
-            flows, dropped = _highest((*seen.flows, *now.flows)), _highest((*seen.dropped, *now.dropped))
-            seen = Flows(seen.network, flows, dropped, {**seen.unread, **now.unread})
-    return replace(seen, flows=_drop_unnamed_copies(seen.flows), seconds=seconds)
+        deadline, collected = session.clock.monotonic() + seconds, read()
+        while (remaining := deadline - session.clock.monotonic()) > 0:
+            session.clock.pause(min(remaining, POLL_SECONDS))
+            latest = read()
+            flows, dropped = (
+                _merge_by_peak_counts((*collected.flows, *latest.flows)),
+                _merge_by_peak_counts((*collected.dropped, *latest.dropped)),
+            )
+            collected = NetworkFlows(collected.network, flows, dropped, {**collected.unread, **latest.unread})
+    return replace(collected, flows=_drop_unnamed_copies(collected.flows), seconds=seconds)
 
 
 def _drop_unnamed_copies(flows: Sequence[Flow]) -> tuple[Flow, ...]:
-    """A server remembers a job's connection after the job has ended, and then knows only its address."""
+    """Drop the flows with an unknown end that duplicate a named flow. A server remembers a job's connection
+    after the job has ended, and then knows only its address."""
 
     def find_ends(flow: Flow) -> tuple[object, ...]:
         return flow.client.address, flow.server.address, flow.protocol, flow.port
@@ -71,13 +85,21 @@ def _drop_unnamed_copies(flows: Sequence[Flow]) -> tuple[Flow, ...]:
 
 
 def gather_flows(
-    session: Session, facts: FleetFacts, rules: Sequence[Rule] = (), jobs: Mapping[str, Agent] | None = None
-) -> Flows:
-    """Many outside addresses become one flow only if the hosts' policy and ``rules`` treat them alike.
-    ``jobs`` are the hosts' programs that catch containers which end between two readings."""
+    session: Session,
+    facts: FleetFacts,
+    rules: Sequence[Rule] = (),
+    jobs: Mapping[str, AgentClient] | None = None,
+) -> NetworkFlows:
+    """Read the current flows from the hosts, and name their ends.
+
+    Many outside addresses become one flow only if the hosts' policy and ``rules`` treat them alike. ``jobs``
+    are the hosts' agents that catch containers which end between two readings.
+    """
     network, hosts = facts.fleet.network.name, {name: facts.hosts[name] for name in session.fleet.names}
-    having = {name: its for name, host in hosts.items() if (its := host.network(network)) and its.spans_hosts}
-    if not having:
+    networks_by_host = {
+        name: fact for name, host in hosts.items() if (fact := host.network(network)) and fact.spans_hosts
+    }
+    if not networks_by_host:
         hint = backend_of(facts.fleet).missing_network_hint(facts)
         raise Refused(
             f"there is no network {network} that spans these hosts",
@@ -87,65 +109,71 @@ def gather_flows(
         filter(None, (path.find_policy(hosts.values(), network) for path in load_data_paths())), None
     )
     ranges = (
-        policy.config.ranges if policy else sorted({one for its in having.values() for one in its.subnets})
+        policy.config.ranges
+        if policy
+        else sorted({item for fact in networks_by_host.values() for item in fact.subnets})
     )
     allows = (allow for rule in (*rules, *(policy.rules if policy else ())) for allow in rule.allow)
-    apart = {one for allow in allows if allow.kind == RANGES for one in allow.values}
-    apart.update(address for host in hosts.values() for address in _addresses(host))
-    answers: dict[str, Answer] = {}
-    ended: list[tuple[str, Answer]] = []
+    distinct_ranges = {item for allow in allows if allow.kind == RANGES for item in allow.values}
+    distinct_ranges.update(address for host in hosts.values() for address in _classify_host_addresses(host))
+    answers: dict[str, HostFlowReport] = {}
+    ended_jobs: list[tuple[str, HostFlowReport]] = []
     unread = {name: "its engine does not run" for name, host in hosts.items() if not host.running}
 
-    def ask(name: str) -> None:
+    def read_host_flows(name: str) -> None:
         arguments = (
             network,
             ranges,
-            list(_addresses(hosts[name])),
-            list(apart),
+            list(_classify_host_addresses(hosts[name])),
+            list(distinct_ranges),
             any(path.enforces_policy(hosts[name]) for path in load_data_paths()),
         )
-        with closing(Agent(session, session.hosts[name], "flows")) as program:
+        with closing(AgentClient(session, session.hosts[name], "flows")) as program:
             try:
-                answers[name] = answer = decode(program.ask("read", *arguments))
+                answers[name] = answer = decode_flow_report(program.ask("read", *arguments))
                 if jobs and name in jobs:
-                    ended.extend((name, decode(one)) for one in jobs[name].ask("read", *arguments[:3]))
+                    ended_jobs.extend(
+                        (name, decode_flow_report(item)) for item in jobs[name].ask("read", *arguments[:3])
+                    )
             except (ValueError, TypeError) as e:
-                unread[name] = one_line(e, 200)
+                unread[name] = to_safe_line(e, 200)
                 return
         if answer.left_out:
-            unread[name] = f"it has {answer.left_out} more flows than the {MOST_FLOWS} busiest"
+            unread[name] = f"it has {answer.left_out} more flows than the {MAX_FLOWS} busiest"
 
-    session.each(having, ask).all()
-    flows, dropped = named(answers, hosts, ranges, policy)
+    session.each(networks_by_host, read_host_flows).all()
+    flows, dropped = name_flow_ends(answers, hosts, ranges, policy)
     # Jobs often get one address after each other, so each is named alone.
-    owners = {name: Answer(answer.owners, [], [], 0) for name, answer in answers.items()}
-    for name, job in ended:
-        witnessed = [flow._replace(witnesses=BY_CLIENT | BY_SERVER) for flow in job.flows]
-        with_job = owners | {name: Answer([*owners[name].owners, *job.owners], witnessed, [], 0)}
-        flows = _highest((*flows, *named(with_job, hosts, ranges, policy)[0]))
-    return Flows(network, flows, dropped, {name: unread[name] for name in hosts if name in unread})
+    owners = {name: HostFlowReport(answer.owners, [], [], 0) for name, answer in answers.items()}
+    for name, job in ended_jobs:
+        witnessed = [flow._replace(witnesses=SEEN_BY_CLIENT | SEEN_BY_SERVER) for flow in job.flows]
+        with_job = owners | {name: HostFlowReport([*owners[name].owners, *job.owners], witnessed, [], 0)}
+        flows = _merge_by_peak_counts((*flows, *name_flow_ends(with_job, hosts, ranges, policy)[0]))
+    return NetworkFlows(network, flows, dropped, {name: unread[name] for name in hosts if name in unread})
 
 
-def decode(value: Any) -> Answer:
-    """Raises `ValueError`."""
+def decode_flow_report(value: Any) -> HostFlowReport:
+    """Validate and decode an agent's list of flows. Raises `ValueError` if it is malformed."""
     try:
         owners, flows, dropped, left_out = value
-        flows, dropped = ([Counted(*one) for one in its] for its in (flows, dropped))
-        answer = Answer([Owner(*one) for one in owners], flows, dropped, int(left_out))
-        if all(map(_is_owner, answer.owners)) and all(map(_is_flow, (*answer.flows, *answer.dropped))):
+        flows, dropped = ([FlowCount(*fields) for fields in raw_flows] for raw_flows in (flows, dropped))
+        answer = HostFlowReport([AddressOwner(*fields) for fields in owners], flows, dropped, int(left_out))
+        if all(map(_is_valid_owner, answer.owners)) and all(
+            map(_is_valid_flow, (*answer.flows, *answer.dropped))
+        ):
             return answer
     except (TypeError, ValueError, OverflowError):
         pass
     raise ValueError("its answer is no list of flows")
 
 
-def _is_owner(owner: Owner) -> bool:
+def _is_valid_owner(owner: AddressOwner) -> bool:
     return all(type(text) is str for text in (owner.name, *owner.terms)) and all(map(is_ip, owner.addresses))
 
 
-def _is_flow(flow: Counted) -> bool:
+def _is_valid_flow(flow: FlowCount) -> bool:
     return (
-        [type(one) for one in flow] == [str, str, str, int, int, int, int, str]
+        [type(value) for value in flow] == [str, str, str, int, int, int, int, str]
         and (flow.client in (PROXY, MESH) or is_ip(flow.client))
         and is_ip(flow.server)
         and (not flow.last or (is_ip(flow.last) and (":" in flow.last) == (":" in flow.server)))
@@ -155,37 +183,56 @@ def _is_flow(flow: Counted) -> bool:
     )
 
 
-def _addresses(host: HostFacts) -> dict[str, bool]:
-    """Each with whether it is on one of Docker's bridges."""
-    listed = ((one, a) for one in host.interfaces.all for a in (*one.addresses, *one.addresses6))
-    return {str(a).partition("/")[0]: one.is_dockers for one, a in listed}
+def _classify_host_addresses(host: HostFacts) -> dict[str, bool]:
+    """Map each address of a host to whether it is on one of Docker's bridges."""
+    listed = (
+        (interface, a)
+        for interface in host.interfaces.all
+        for a in (*interface.addresses, *interface.addresses6)
+    )
+    return {str(a).partition("/")[0]: interface.is_dockers for interface, a in listed}
 
 
-def named(
-    answers: Mapping[str, Answer],
+def name_flow_ends(
+    answers: Mapping[str, HostFlowReport],
     hosts: Mapping[str, HostFacts],
     ranges: Sequence[str],
     policy: Policy | None,
 ) -> tuple[tuple[Flow, ...], tuple[Flow, ...]]:
-    """The flows that pass, and those that the policy dropped. Pure."""
-    names = _Names(answers, hosts, ranges)
-    reporters = {flow[:4]: host for host, its in answers.items() for flow in (*its.flows, *its.dropped)}
+    """Name the ends of the reported flows, and return the flows that pass and those that the policy dropped.
+    Pure."""
+    names = _PartyResolver(answers, hosts, ranges)
+    reporters = {
+        flow[:4]: host for host, report in answers.items() for flow in (*report.flows, *report.dropped)
+    }
 
-    def flows_of(counted: Iterable[Counted], *, witnessed: bool) -> Iterator[Flow]:
-        for one in merged(counted):
-            if flow := names.flow(one, reporters[one[:4]], witnessed=witnessed):
-                yield flow.judged(policy) if policy else flow
+    def resolve_flows(counted: Iterable[FlowCount], *, witnessed: bool) -> Iterator[Flow]:
+        for counted_flow in merge_duplicate_flows(counted):
+            if flow := names.resolve_flow(counted_flow, reporters[counted_flow[:4]], witnessed=witnessed):
+                yield flow.with_policy_verdict(policy) if policy else flow
 
-    dropped = _highest(flows_of((one for its in answers.values() for one in its.dropped), witnessed=False))
-    flows = flows_of((one for its in answers.values() for one in its.flows), witnessed=True)
+    dropped = _merge_by_peak_counts(
+        resolve_flows(
+            (counted_flow for report in answers.values() for counted_flow in report.dropped), witnessed=False
+        )
+    )
+    flows = resolve_flows(
+        (counted_flow for report in answers.values() for counted_flow in report.flows), witnessed=True
+    )
     # Its sender still remembers a connection that the policy has cut.
-    cut = {_identity(flow) for flow in dropped if flow.denial}
-    passing = (flow for flow in flows if flow.connections and flow.hosts and _identity(flow) not in cut)
-    return _highest(passing), dropped
+    denied_keys = {_make_flow_key(flow) for flow in dropped if flow.denial}
+    passing = (
+        flow for flow in flows if flow.connections and flow.hosts and _make_flow_key(flow) not in denied_keys
+    )
+    return _merge_by_peak_counts(passing), dropped
 
 
-class _Names:
-    def __init__(self, answers: Mapping[str, Answer], hosts: Mapping[str, HostFacts], ranges: Sequence[str]):
+class _PartyResolver:
+    """Resolves the addresses of flows to containers, services, hosts or outside ranges."""
+
+    def __init__(
+        self, answers: Mapping[str, HostFlowReport], hosts: Mapping[str, HostFacts], ranges: Sequence[str]
+    ):
         self._ranges = [ip_network(one) for one in ranges]
         self._owners = {
             address: (host, owner)
@@ -193,59 +240,74 @@ class _Names:
             for owner in answer.owners
             for address in owner.addresses
         }
-        self._hosts: dict[tuple[str, str], Party] = {}
+        self._hosts: dict[tuple[str, str], FlowParty] = {}
         for name, host in hosts.items():
-            for address, is_dockers in _addresses(host).items():
-                is_inside = self._is_inside(address)
-                by_name = (EGRESS,) * (address == host.advertised)
-                party = Party(
+            for address, is_dockers in _classify_host_addresses(host).items():
+                is_inside = self._is_in_network(address)
+                by_name = (EGRESS,) if address == host.advertised else ()
+                party = FlowParty(
                     HOST, name, address, by_name=(INGRESS, EGRESS) if is_inside or is_dockers else by_name
                 )
                 # The bridges of all hosts have the same addresses.
                 self._hosts[name if is_dockers and not is_inside else "", address] = party
 
-    def _is_inside(self, address: str) -> bool:
+    def _is_in_network(self, address: str) -> bool:
         parsed = ip_address(address)
-        return any(parsed in whole for whole in self._ranges)
+        return any(parsed in subnet for subnet in self._ranges)
 
-    def flow(self, counted: Counted, reporter: str, *, witnessed: bool) -> Flow | None:
-        """None for one of a proof, and for a task's view of what a client sent to its service."""
+    def resolve_flow(self, counted: FlowCount, reporter: str, *, witnessed: bool) -> Flow | None:
+        """Return a counted flow with named ends. Return None for a proof's traffic, and for a task's view of
+        what a client sent to its service."""
         if any(end in self._owners and not self._owners[end][1].terms for end in counted[:2]):
             return None
-        witnesses = counted.witnesses if witnessed else BY_CLIENT | BY_SERVER
-        client = self._party(counted.client, counted.last, reporter, knows=bool(witnesses & BY_CLIENT))
-        server = self._party(counted.server, counted.last, reporter, knows=bool(witnesses & BY_SERVER))
+        witnesses = counted.witnesses if witnessed else SEEN_BY_CLIENT | SEEN_BY_SERVER
+        client = self._resolve_party(
+            counted.client, counted.last, reporter, is_witness=bool(witnesses & SEEN_BY_CLIENT)
+        )
+        server = self._resolve_party(
+            counted.server, counted.last, reporter, is_witness=bool(witnesses & SEEN_BY_SERVER)
+        )
         return Flow(
-            client, server, one_line(counted.protocol, 10), counted.port, counted.connections, counted.open
+            client,
+            server,
+            to_safe_line(counted.protocol, 10),
+            counted.port,
+            counted.connections,
+            counted.open,
         )
 
-    def _party(self, address: str, last: str, reporter: str, *, knows: bool) -> Party:
+    def _resolve_party(
+        self, address: str, last_address: str, reporter: str, *, is_witness: bool
+    ) -> FlowParty:
         if address in (PROXY, MESH):
-            return Party(HIDDEN, address, "")
+            return FlowParty(HIDDEN, address, "")
         if address in self._owners:
             host, owner = self._owners[address]
-            name, terms = one_line(owner.name, 1000), frozenset(owner.terms)
+            name, terms = to_safe_line(owner.name, 1000), frozenset(owner.terms)
             if owner.is_service:
-                return Party(SERVICE, name, address, terms=terms)
+                return FlowParty(SERVICE, name, address, terms=terms)
             # A connection that a container does not know is one of its address's last owner.
-            if knows or not owner.tracks or ":" in address:
-                return Party(CONTAINER, name, address, host, terms)
+            if is_witness or not owner.tracks or ":" in address:
+                return FlowParty(CONTAINER, name, address, host, terms)
         elif party := self._hosts.get((reporter, address)) or self._hosts.get(("", address)):
             return party
-        if self._is_inside(address):
-            return Party(UNKNOWN, address, address)
-        return Party(OUTSIDE, _range(address, last) if last else address, address)
+        if self._is_in_network(address):
+            return FlowParty(UNKNOWN, address, address)
+        return FlowParty(
+            OUTSIDE, _compute_covering_range(address, last_address) if last_address else address, address
+        )
 
 
-def _range(first: str, last: str) -> str:
-    """The smallest that has both."""
+def _compute_covering_range(first: str, last: str) -> str:
+    """Return the smallest CIDR range that contains both addresses."""
     low = ip_address(first)
     length = max(low.max_prefixlen - (int(low) ^ int(ip_address(last))).bit_length(), 0)
     return str(ip_network((low, length), strict=False))
 
 
-def _identity(flow: Flow) -> tuple[Any, ...]:
-    """Also the order of flows. The address that stands for a range changes with its connections."""
+def _make_flow_key(flow: Flow) -> tuple[Any, ...]:
+    """Return the key that identifies and sorts a flow. It omits the address that represents an outside range,
+    because that changes with the connections."""
     server, client = (
         (party.name, party.host, party.kind, "" if party.kind == OUTSIDE else party.address)
         for party in (flow.server, flow.client)
@@ -253,11 +315,12 @@ def _identity(flow: Flow) -> tuple[Any, ...]:
     return server[:2], flow.protocol, flow.port, client, server, flow.denial or ()
 
 
-def _highest(flows: Iterable[Flow]) -> tuple[Flow, ...]:
-    found: dict[tuple[Any, ...], Flow] = {}
+def _merge_by_peak_counts(flows: Iterable[Flow]) -> tuple[Flow, ...]:
+    """Merge duplicate flows, keeping the highest counts, and return them sorted."""
+    by_key: dict[tuple[Any, ...], Flow] = {}
     for flow in flows:
-        old = found.get(key := _identity(flow), flow)
-        found[key] = replace(
+        old = by_key.get(key := _make_flow_key(flow), flow)
+        by_key[key] = replace(
             flow, connections=max(flow.connections, old.connections), open=max(flow.open, old.open)
         )
-    return tuple(found[key] for key in sorted(found))
+    return tuple(by_key[key] for key in sorted(by_key))

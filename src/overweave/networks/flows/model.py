@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 
-from overweave.agent.policy import Denial, End, Policy
+from overweave.agent.model.policy import ConnectionEnd, Denial, Policy
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 
 CONTAINER, SERVICE, HOST, OUTSIDE, HIDDEN, UNKNOWN = (
     "container",
@@ -22,7 +22,7 @@ An `UNKNOWN` address is of the network: its container has gone, or its host was 
 
 
 @frozen
-class Party:
+class FlowParty:
     """One end of a flow.
 
     - ``name`` is the address if nothing else is known, or a range that has many outside addresses. Then
@@ -45,11 +45,14 @@ class Party:
 
 @frozen
 class Flow:
-    """``connections`` are all that the kernels remember, ``open`` or not. ``port`` is 0 for a protocol
-    without ports. ``denial`` says why a policy forbids it."""
+    """The connections from one client to one port of a server.
 
-    client: Party
-    server: Party
+    ``connections`` counts all that the kernels remember, whether ``open`` or not. ``port`` is 0 for a
+    protocol without ports. ``denial`` says why a policy forbids the flow.
+    """
+
+    client: FlowParty
+    server: FlowParty
     protocol: str
     port: int
     connections: int = 0
@@ -58,12 +61,13 @@ class Flow:
 
     @property
     def ports(self) -> str:
+        """The protocol and port as text, such as tcp/80."""
         protocol = f"protocol {self.protocol}" if self.protocol.isdigit() else self.protocol
         return f"{protocol}/{self.port}" if self.port else protocol
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """Those of its containers, the server's first."""
+        """The hosts of the flow's containers, the server's first."""
         return tuple(party.host for party in (self.server, self.client) if party.host)
 
     @property
@@ -71,17 +75,21 @@ class Flow:
         """Whether a rule could name both ends."""
         return UNKNOWN not in (self.client.kind, self.server.kind)
 
-    def judged(self, policy: Policy) -> Flow:
+    def with_policy_verdict(self, policy: Policy) -> Flow:
+        """Return a copy whose ``denial`` is the policy's verdict on this flow."""
         # An address of the network without a container has only the rights that anybody has.
-        nobody = policy.config.subnet.partition("/")[0]
-        client, server = (End(party.address or nobody, party.terms) for party in (self.client, self.server))
-        return replace(self, denial=policy.denial(client, server, self.protocol, self.port))
+        unowned_address = policy.config.subnet.partition("/")[0]
+        client, server = (
+            ConnectionEnd(party.address or unowned_address, party.terms)
+            for party in (self.client, self.server)
+        )
+        return replace(self, denial=policy.find_denial(client, server, self.protocol, self.port))
 
 
 @frozen
-class Flows:
-    """``seconds``: for how long they were watched. ``unread`` says why the list of a host is missing, or not
-    whole."""
+class NetworkFlows:
+    """The passing and the dropped flows of a network. ``seconds`` is how long they were watched. ``unread``
+    says, by host, why its list is missing or incomplete."""
 
     network: str
     flows: tuple[Flow, ...]
@@ -90,12 +98,16 @@ class Flows:
     seconds: float = 0.0
 
 
-def by_names(flows: Iterable[Flow]) -> list[Flow]:
-    """Adds up those that look the same to people, as of IPv4 and IPv6."""
-    alike = grouped(((str(flow.client), str(flow.server), flow.ports, flow.denial), flow) for flow in flows)
+def sum_flows_by_name(flows: Iterable[Flow]) -> list[Flow]:
+    """Add up the flows that would be displayed identically, such as those over IPv4 and IPv6."""
+    groups = group_by_key(
+        ((str(flow.client), str(flow.server), flow.ports, flow.denial), flow) for flow in flows
+    )
     return [
         replace(
-            its[0], connections=sum(flow.connections for flow in its), open=sum(flow.open for flow in its)
+            group[0],
+            connections=sum(flow.connections for flow in group),
+            open=sum(flow.open for flow in group),
         )
-        for its in alike.values()
+        for group in groups.values()
     ]

@@ -6,102 +6,124 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
-from overweave.agent.flows import SWARM_SERVICE_LABEL
-from overweave.agent.policy import EGRESS, INGRESS, PROJECT_LABEL, PROTOCOLS, SERVICE_LABEL, Ports, label_term
+from overweave.agent.model.policy import (
+    EGRESS,
+    INGRESS,
+    PROJECT_LABEL,
+    PROTOCOLS,
+    SERVICE_LABEL,
+    Ports,
+    make_label_term,
+)
+from overweave.agent.tools.flows import SWARM_SERVICE_LABEL
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.inventory.policy import MOST_CHARACTERS, MOST_ITEMS
+from overweave.core.grouping import group_by_key
+from overweave.inventory.policy import MAX_ITEMS, MAX_TEXT_LENGTH
 
-from .model import CONTAINER, HIDDEN, HOST, SERVICE, Flow, Party
+from .model import CONTAINER, HIDDEN, HOST, SERVICE, Flow, FlowParty
 
-NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.-]{{0,{MOST_CHARACTERS // 2}}}")
-Keys = tuple[tuple[str, str], ...]
+NAME_PATTERN = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.-]{{0,{MAX_TEXT_LENGTH // 2}}}")
+SelectorKeys = tuple[tuple[str, str], ...]
 
 
 @frozen
-class Entry:
-    """Of ``allow``. Without a ``peer`` it allows anybody, and without ``ports`` every protocol."""
+class AllowEntry:
+    """An entry of a suggested rule's ``allow`` list. Without a ``peer`` it allows anybody, and without
+    ``ports`` every protocol."""
 
-    peer: Keys | None
+    peer: SelectorKeys | None
     ports: tuple[str, ...] = ()
     remark: str = ""
 
 
 @frozen
-class Suggested:
-    """A rule."""
-
+class SuggestedRule:
     direction: str
-    selector: Keys
-    allow: tuple[Entry, ...] = ()
+    selector: SelectorKeys
+    allow: tuple[AllowEntry, ...] = ()
     remark: str = ""
 
 
-BASE = (
-    Suggested(INGRESS, (), (), "each container accepts only what a rule below allows,"),
-    Suggested(EGRESS, (), (Entry(()),), "and calls only containers, and what a rule below allows"),
+BASE_RULES = (
+    SuggestedRule(INGRESS, (), (), "each container accepts only what a rule below allows,"),
+    SuggestedRule(EGRESS, (), (AllowEntry(()),), "and calls only containers, and what a rule below allows"),
 )
 
 
-def suggest(flows: Iterable[Flow]) -> list[Suggested]:
-    """A flow between containers needs only its server's rule. What the present policy forbids stays so."""
+def suggest_policy(flows: Iterable[Flow]) -> list[SuggestedRule]:
+    """Return the rules that allow the observed flows. A flow between containers needs only its server's rule.
+    What the current policy forbids stays forbidden."""
 
-    def rule_of(flow: Flow) -> tuple[str, Keys]:
-        is_ours = flow.server.kind in (CONTAINER, SERVICE)
-        return (INGRESS, _selector(flow.server)) if is_ours else (EGRESS, _selector(flow.client))
+    def make_rule_key(flow: Flow) -> tuple[str, SelectorKeys]:
+        is_server_on_network = flow.server.kind in (CONTAINER, SERVICE)
+        return (
+            (INGRESS, _choose_selector(flow.server))
+            if is_server_on_network
+            else (EGRESS, _choose_selector(flow.client))
+        )
 
-    rules = grouped((rule_of(flow), flow) for flow in flows if flow.is_named and not flow.denial)
+    rules = group_by_key((make_rule_key(flow), flow) for flow in flows if flow.is_named and not flow.denial)
     order = sorted(rules, key=lambda rule: (rule[0] != INGRESS, rule[1]))
-    return [*BASE, *(Suggested(*rule, tuple(_entries(rule[0], rules[rule]))) for rule in order)]
+    return [
+        *BASE_RULES,
+        *(SuggestedRule(*rule, tuple(_build_allow_entries(rule[0], rules[rule]))) for rule in order),
+    ]
 
 
-def _selector(party: Party) -> Keys:
-    """A label that the inventory would not take as a name is passed over."""
+def _choose_selector(party: FlowParty) -> SelectorKeys:
+    """Select a party by its Compose service, else by its swarm service, else by name. A label value that the
+    inventory would reject as a name is skipped."""
 
-    def value(label: str) -> str:
-        prefix = label_term(f"{label}=")
+    def get_label_value(label: str) -> str:
+        prefix = make_label_term(f"{label}=")
         values = (term.removeprefix(prefix) for term in party.terms if term.startswith(prefix))
-        return next(filter(NAME.fullmatch, values), "")
+        return next(filter(NAME_PATTERN.fullmatch, values), "")
 
-    if (project := value(PROJECT_LABEL)) and (service := value(SERVICE_LABEL)):
+    if (project := get_label_value(PROJECT_LABEL)) and (service := get_label_value(SERVICE_LABEL)):
         return ("project", project), ("service", service)
-    if service := value(SWARM_SERVICE_LABEL):
+    if service := get_label_value(SWARM_SERVICE_LABEL):
         return (("label", f"{SWARM_SERVICE_LABEL}={service}"),)
     return (("name", party.name),)
 
 
-def _peer(direction: str, party: Party) -> tuple[Keys | None, str]:
-    """With a remark."""
+def _choose_peer_selector(direction: str, party: FlowParty) -> tuple[SelectorKeys | None, str]:
+    """Return the selector for the peer of an allow entry (None for anybody), and a remark about it."""
     if party.kind == HIDDEN:
         return None, f"from anybody: {party.name} hides the client"
     if party.kind in (CONTAINER, SERVICE):
-        return _selector(party), ""
+        return _choose_selector(party), ""
     if party.kind != HOST:
-        return (("range", party.name),), "many addresses" * (party.name != party.address)
+        return (("range", party.name),), "many addresses" if party.name != party.address else ""
     if direction in party.by_name:
         return (("host", party.name),), ""
-    return (("range", party.address),), party.name + " and all its containers" * (direction == INGRESS)
-
-
-def _entries(direction: str, flows: list[Flow]) -> Iterator[Entry]:
-    public = {flow.ports for flow in flows if flow.client.kind == HIDDEN}
-    peers = grouped(
-        (_peer(direction, flow.client if direction == INGRESS else flow.server), flow)
-        for flow in flows
-        if flow.client.kind == HIDDEN or flow.ports not in public
+    return (("range", party.address),), party.name + (
+        " and all its containers" if direction == INGRESS else ""
     )
-    for (peer, remark), its in sorted(peers.items(), key=lambda item: item[0][0] or ()):
-        if odd := sorted({flow.ports for flow in its if flow.protocol not in PROTOCOLS}):
-            yield Entry(peer, (), "; ".join(filter(None, (remark, f"all protocols, for {odd[0]}"))))
+
+
+def _build_allow_entries(direction: str, flows: list[Flow]) -> Iterator[AllowEntry]:
+    public_ports = {flow.ports for flow in flows if flow.client.kind == HIDDEN}
+    peers = group_by_key(
+        (_choose_peer_selector(direction, flow.client if direction == INGRESS else flow.server), flow)
+        for flow in flows
+        if flow.client.kind == HIDDEN or flow.ports not in public_ports
+    )
+    for (peer, remark), peer_flows in sorted(peers.items(), key=lambda item: item[0][0] or ()):
+        if other_protocols := sorted({flow.ports for flow in peer_flows if flow.protocol not in PROTOCOLS}):
+            yield AllowEntry(
+                peer, (), "; ".join(filter(None, (remark, f"all protocols, for {other_protocols[0]}")))
+            )
             continue
-        ports = list(_spans(its))
-        for first in range(0, len(ports), MOST_ITEMS):
-            yield Entry(peer, tuple(ports[first : first + MOST_ITEMS]), remark)
+        ports = list(_format_port_ranges(peer_flows))
+        for first in range(0, len(ports), MAX_ITEMS):
+            yield AllowEntry(peer, tuple(ports[first : first + MAX_ITEMS]), remark)
 
 
-def _spans(flows: Iterable[Flow]) -> Iterator[str]:
+def _format_port_ranges(flows: Iterable[Flow]) -> Iterator[str]:
     # Consecutive ports are equally far from their places in the list.
     ports = enumerate(sorted({(flow.protocol, flow.port) for flow in flows}))
-    for (protocol, _), run in groupby(ports, key=lambda at: (at[1][0], at[1][1] - at[0])):
+    for (protocol, _), run in groupby(
+        ports, key=lambda indexed_port: (indexed_port[1][0], indexed_port[1][1] - indexed_port[0])
+    ):
         numbers = [port for _, (_, port) in run]
         yield str(Ports(protocol, numbers[0], numbers[-1])) if numbers[0] else protocol

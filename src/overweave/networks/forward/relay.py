@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import threading
 
-from overweave.agent.forward import IDLE_SECONDS
-from overweave.agent.multiplex import GONE, PING, Link
-from overweave.agent.protocol import words_of
+from overweave.agent.runtime.protocol import parse_report_line
+from overweave.agent.tools.forward import IDLE_SECONDS
+from overweave.agent.tools.multiplex import GONE, PING, MultiplexLink
 from overweave.core.errors import ConnectionProblem, Refused
 from overweave.core.protocols import Reader, Stream
 from overweave.remote import agent
-from overweave.remote.facts.containers import ContainerFact
+from overweave.remote.facts.docker.containers import ContainerFact
 
 TOKEN = "forward"  # noqa: S105 - it only marks the agent's first line
 START_SECONDS, PING_SECONDS = 60, 30
@@ -19,7 +19,10 @@ LOOPBACK = ("127.0.0.1", "::1")
 
 
 class Relay:
-    """``gone``: the container has ended. Its last connections may still have data to deliver."""
+    """The connection to the agent that relays TCP connections into one container.
+
+    ``gone`` says that the container has ended. Its last connections may still have data to deliver.
+    """
 
     def __init__(self, reader: Reader, container: ContainerFact, address: str, port: int) -> None:
         """Raises `Refused` if the agent does not start, and `ConnectionProblem`."""
@@ -27,7 +30,7 @@ class Relay:
         # Loopback comes last, because servers often trust their clients there.
         own = dict.fromkeys(filter(None, (address, *(e.address for e in container.endpoints), *LOOPBACK)))
         arguments = (container.pid, port, *own)
-        self._stream = agent.start(
+        self._stream = agent.start_program_stream(
             reader, "forward", TOKEN, arguments, seconds=IDLE_SECONDS, namespace=container.sandbox
         )
         try:
@@ -35,20 +38,21 @@ class Relay:
         except BaseException:
             self.close()
             raise
-        self.link = Link(self._stream.recv, self._stream.sendall)
+        self.link = MultiplexLink(self._stream.recv, self._stream.sendall)
         self._ended = threading.Event()
-        for work in (self._read, self._ping):
+        for work in (self._read_frames, self._send_keepalives):
             threading.Thread(target=work, daemon=True).start()
 
     @property
-    def usable(self) -> bool:
+    def is_usable(self) -> bool:
+        """Whether the relay can take new connections."""
         return not self.gone and not self.link.ended
 
     def close(self) -> None:
         with contextlib.suppress(OSError, EOFError):
             self._stream.close()
 
-    def _read(self) -> None:
+    def _read_frames(self) -> None:
         self.link.run(self._on_frame)
         self._ended.set()
         self.close()
@@ -56,7 +60,7 @@ class Relay:
     def _on_frame(self, kind: int, _: int) -> None:
         self.gone = self.gone or kind == GONE
 
-    def _ping(self) -> None:
+    def _send_keepalives(self) -> None:
         while not self._ended.wait(PING_SECONDS):
             self.link.send(PING)
 
@@ -72,7 +76,7 @@ def _await_ready(stream: Stream, container: ContainerFact) -> None:
         hint = "is the host up? Then run the same command again"
         raise ConnectionProblem("the agent does not answer", host=container.host, hint=hint) from e
     stream.settimeout(None)
-    words = words_of(TOKEN, line)
+    words = parse_report_line(TOKEN, line)
     if words == ["missing", "python"]:
         raise Refused(agent.NO_PYTHON, host=container.host, hint="`fab deploy-overlay` installs it")
     if words != ["ready"]:

@@ -5,126 +5,135 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from overweave.agent.ping import SMALL
+from overweave.agent.probe.ping import SMALL_PING_BYTES
 from overweave.core.model import VXLAN_OVERHEAD
 
 from . import between_hosts
 from . import on_host as local
-from .capture import Capture, Sight
-from .echo import Echo
-from .ends import End, Switch, enter, switch
-from .model import Hop, Kind, Network, Problem, Sighting, Space, Trace, TracedPath
+from .capture import Capture, CapturedPacket
+from .echo import EchoResult
+from .ends import HostBridge, PathEnd, find_bridge, format_namespace_command
+from .model import Hop, HopKind, HopProblem, NamespaceRef, Sighting, Trace, TracedNetwork, TracedPath
 
-HOW_LOST = {
-    Kind.INTERFACE: "see the firewall inside of the sandbox: `nsenter --net={path} iptables -S`",
-    Kind.VETH: "the pair is cut: restart the container",
-    Kind.VXLAN: "see the bridge's own filter: `ebtables -L`, and `bridge link` in the namespace",
-    Kind.UNDERLAY: "see the firewall of {host}: `iptables-save`, `ip6tables-save` and `nft list ruleset`",
-    Kind.TUNNEL: "see `wg show` and the firewall of {host}; between the hosts, its UDP port must be open",
+LOSS_HINTS = {
+    HopKind.INTERFACE: "see the firewall inside of the sandbox: `nsenter --net={path} iptables -S`",
+    HopKind.VETH: "the pair is cut: restart the container",
+    HopKind.VXLAN: "see the bridge's own filter: `ebtables -L`, and `bridge link` in the namespace",
+    HopKind.UNDERLAY: "see the firewall of {host}: `iptables-save`, `ip6tables-save` and `nft list ruleset`",
+    HopKind.TUNNEL: "see `wg show` and the firewall of {host}; between the hosts, its UDP port must be open",
 }
 """What to check if packets are lost right before a hop, by its kind."""
-BETWEEN_HOSTS = (
+VXLAN_BLOCKED_HINT = (
     "open UDP {port} between the hosts, in both directions: a firewall, a security group or a hypervisor "
     "between them drops it (moby#33416)"
 )
-BETWEEN_DIRECT_HOSTS = (
+DIRECT_BLOCKED_HINT = (
     "let the containers' addresses pass between the hosts: these packets are not encapsulated, and a "
     "firewall or a check of source addresses between the hosts drops them"
 )
-AFTER_INTERFACE = (
+HOST_FIREWALL_HINT = (
     "let UDP {port} in on {host}: its firewall drops what its interface has received (moby#33416)"
 )
 
 
-def network_of(source: End, target: End) -> Network:
-    """The network that two containers share, as the kernels show it."""
+def identify_shared_network(source: PathEnd, target: PathEnd) -> TracedNetwork:
+    """Return the network that two containers share, with the driver that the kernels show."""
     endpoint = source.endpoint
     if source.side.carrier and source.side.host != target.side.host:
-        return Network(endpoint.network, endpoint.network_id, source.side.carrier.driver)
+        return TracedNetwork(endpoint.network, endpoint.network_id, source.side.carrier.driver)
     overlay = source.side.overlay or target.side.overlay
     if overlay or source.side.host != target.side.host:
-        return Network(endpoint.network, endpoint.network_id, "overlay")
+        return TracedNetwork(endpoint.network, endpoint.network_id, "overlay")
     kinds = {end.link.kind for end in (source, target) if end.link} - {"veth"}
-    return Network(endpoint.network, endpoint.network_id, kinds.pop() if kinds else "bridge")
+    return TracedNetwork(endpoint.network, endpoint.network_id, kinds.pop() if kinds else "bridge")
 
 
-def trace_path(source: End, target: End, network: Network, *, known: Mapping[str, str]) -> TracedPath:
-    """All hops from one container to the other. ``known`` are names of hosts by address."""
-    near = switch(source.side, network, source.endpoint)
-    far = switch(target.side, network, target.endpoint)
+def trace_path(
+    source: PathEnd, target: PathEnd, network: TracedNetwork, *, known: Mapping[str, str]
+) -> TracedPath:
+    """Build the path with all hops from one container to the other."""
+    near = find_bridge(source.side, network, source.endpoint)
+    far = find_bridge(target.side, network, target.endpoint)
     hops = [
-        local.container(source, first=True),
-        local.interface(source, target, first=True),
-        local.port(near, source),
-        local.bridge(near, network),
+        local.build_container_hop(source, is_sender=True),
+        local.build_interface_hop(source, target, is_sender=True),
+        local.build_veth_hop(near, source),
+        local.build_bridge_hop(near, network),
     ]
     if (carrier := source.side.carrier) and network.driver == carrier.driver:
-        hops += [*carrier.list_hops(source, target, network, known), local.bridge(far, network)]
+        hops += [*carrier.list_hops(source, target, network, known), local.build_bridge_hop(far, network)]
     elif source.side.host != target.side.host:
         vtep = target.side.vtep
         hops += [
-            between_hosts.vxlan(near, far, network, first=True),
-            between_hosts.neighbour(near, target),
-            between_hosts.forwarding(near, target, vtep, known),
-            *_underlay(near, far),
-            between_hosts.vxlan(far, near, network, first=False),
-            local.bridge(far, network),
+            between_hosts.build_vxlan_hop(near, far, network, is_sender=True),
+            between_hosts.build_neighbour_hop(near, target),
+            between_hosts.build_fdb_hop(near, target, vtep, known),
+            *_build_underlay_hops(near, far),
+            between_hosts.build_vxlan_hop(far, near, network, is_sender=False),
+            local.build_bridge_hop(far, network),
         ]
     hops += [
-        local.port(far, target),
-        local.interface(target, source, first=False),
-        local.container(target, first=False),
+        local.build_veth_hop(far, target),
+        local.build_interface_hop(target, source, is_sender=False),
+        local.build_container_hop(target, is_sender=False),
     ]
-    return TracedPath(source.label, target.label, target.endpoint.address, tuple(narrow(hops)))
+    return TracedPath(source.label, target.label, target.endpoint.address, tuple(flag_small_mtus(hops)))
 
 
-def _underlay(near: Switch, far: Switch) -> list[Hop]:
+def _build_underlay_hops(near: HostBridge, far: HostBridge) -> list[Hop]:
     if near.side.tunnel.settings or far.side.tunnel.settings:
-        return between_hosts.through_tunnel(near, far)
+        return between_hosts.build_tunnel_hops(near, far)
     vtep = far.side.vtep
     route = near.side.routes.get(vtep)
     sender = route.source if route and route.source else near.side.vtep
-    return [between_hosts.leaving(near.side, far.side, vtep), between_hosts.arriving(far, sender, vtep)]
+    return [
+        between_hosts.build_egress_hop(near.side, far.side, vtep),
+        between_hosts.build_ingress_hop(far, sender, vtep),
+    ]
 
 
-def narrow(hops: Iterable[Hop]) -> Iterable[Hop]:
-    """The hops, with a problem at each whose MTU is smaller than the packets of the first interface."""
-    largest, begin = 0, ""
+def flag_small_mtus(hops: Iterable[Hop]) -> Iterable[Hop]:
+    """Yield the hops, adding a problem to each whose MTU is too small for the packets of the first
+    interface."""
+    largest, first_interface = 0, ""
     for hop in hops:
-        if not largest and hop.kind is Kind.INTERFACE:
-            largest, begin = hop.mtu, hop.name
-        need = largest + hop.overhead
-        if hop.mtu and largest and hop.mtu < need:
+        if not largest and hop.kind is HopKind.INTERFACE:
+            largest, first_interface = hop.mtu, hop.name
+        needed_mtu = largest + hop.overhead
+        if hop.mtu and largest and hop.mtu < needed_mtu:
             overhead = f" and {hop.overhead} bytes around them" if hop.overhead else ""
-            seen = f"MTU {hop.mtu}: {begin} sends up to {largest} bytes{overhead}; large packets die here"
-            yield hop.with_problem(Problem(seen, _mtu_remedy(hop, need)))
+            symptom = (
+                f"MTU {hop.mtu}: {first_interface} sends up to {largest} bytes{overhead}; "
+                "large packets die here"
+            )
+            yield hop.with_problem(HopProblem(symptom, _suggest_mtu_fix(hop, needed_mtu)))
         else:
             yield hop
 
 
-def _mtu_remedy(hop: Hop, need: int) -> str:
-    larger = enter(hop.space, f"ip link set {hop.name} mtu {need}")
+def _suggest_mtu_fix(hop: Hop, needed_mtu: int) -> str:
+    raise_mtu = format_namespace_command(hop.space, f"ip link set {hop.name} mtu {needed_mtu}")
     # Engines take 50 bytes off the option, whatever VXLAN needs.
     recreate = f"recreate the network with the MTU option {hop.mtu - max(0, hop.overhead - VXLAN_OVERHEAD)}"
-    if hop.kind is Kind.TUNNEL:
+    if hop.kind is HopKind.TUNNEL:
         return f"{recreate}; if `fab doctor` finds that the tunnel's MTU was changed, `fab repair` instead"
     if hop.tunnel:
         return f"{recreate}: {hop.name} is a tunnel, and the path below it has no room for more"
-    return f"{larger}, or {recreate}" if hop.kind is Kind.UNDERLAY else larger
+    return f"{raise_mtu}, or {recreate}" if hop.kind is HopKind.UNDERLAY else raise_mtu
 
 
-def size_of(end: End) -> int:
-    """Bytes of the largest packet that a container may send."""
-    return max(SMALL, min(end.link.mtu, 65000)) if end.link else 1400
+def get_max_packet_size(end: PathEnd) -> int:
+    """Return the size in bytes of the largest packet that a container may send."""
+    return max(SMALL_PING_BYTES, min(end.link.mtu, 65000)) if end.link else 1400
 
 
-def places(trace: Trace) -> tuple[Space, ...]:
-    """All namespaces on the forward path, to watch."""
+def list_capture_namespaces(trace: Trace) -> tuple[NamespaceRef, ...]:
+    """Return the namespaces on the forward path in which packets can be captured."""
     hops = trace.there.hops if trace.there else ()
     return tuple(dict.fromkeys(hop.space for hop in hops if hop.wire and hop.space.inode))
 
 
-def with_echoes(trace: Trace, echo: Echo, back: Echo) -> Trace:
+def add_echo_results(trace: Trace, echo: EchoResult, back: EchoResult) -> Trace:
     return replace(
         trace,
         there=replace(trace.there, echo=echo) if trace.there else None,
@@ -132,40 +141,43 @@ def with_echoes(trace: Trace, echo: Echo, back: Echo) -> Trace:
     )
 
 
-def after_lookup(before: Trace, after: Trace) -> Trace:
-    """The later trace, where packets have arrived. An entry that the first packet brought is only a note."""
+def note_late_entries(before: Trace, after: Trace) -> Trace:
+    """Return ``after``, the trace taken once packets have arrived, with a note for each entry that only the
+    first packet caused. Such an entry is not a fault."""
     late_entries = dict.fromkeys(
         f"{hop.space.host} had no {hop.kind.label} {hop.name} until a packet asked for it: its "
         "engine looked it up"
         for old, new in zip(before.ways, after.ways, strict=False)
-        for hop, now in zip(old.hops, new.hops, strict=False)
-        if not hop.ok and now.ok
+        for hop, later_hop in zip(old.hops, new.hops, strict=False)
+        if not hop.ok and later_hop.ok
     )
     return replace(after, notes=(*after.notes, *late_entries))
 
 
-def with_capture(trace: Trace, capture: Capture, port: int) -> Trace:
-    """The trace with the packets that each hop saw. If packets were lost and nothing else is wrong, the first
-    hop that did not see them gets a problem. ``capture`` has the requests on the forward path, and their
-    replies."""
-    there, back = trace.there, trace.back
-    if there is None or back is None or (echo := there.echo) is None:
+def add_capture_results(trace: Trace, capture: Capture, port: int) -> Trace:
+    """Return the trace with the packets that each hop saw.
+
+    If packets were lost and nothing else is wrong, the first hop that did not see them gets a problem.
+    ``capture`` has the requests on the forward path, and their replies.
+    """
+    forward, back = trace.there, trace.back
+    if forward is None or back is None or (echo := forward.echo) is None:
         return trace
     notes = (
         f"{space.host}: {space.path or space.name} was not watched: {why}"
         for space, why in capture.failed.items()
     )
-    there = replace(there, hops=tuple(_with_seen(hop, capture) for hop in there.hops))
-    trace = replace(trace, there=there, captured=True, notes=(*trace.notes, *notes))
-    if echo.whole or trace.broken or there.is_closed:
+    forward = replace(forward, hops=tuple(_add_hop_sighting(hop, capture) for hop in forward.hops))
+    trace = replace(trace, there=forward, captured=True, notes=(*trace.notes, *notes))
+    if echo.all_sizes_answered or trace.broken or forward.is_blocked_by_policy:
         return trace
     size = echo.size if echo.answered else 0
-    if lost := _with_loss(there, capture, port, reply=False, size=size):
+    if lost := _mark_first_loss(forward, capture, port, reply=False, size=size):
         return replace(trace, there=lost)
-    return replace(trace, back=_with_loss(back, capture, port, reply=True, size=size) or back)
+    return replace(trace, back=_mark_first_loss(back, capture, port, reply=True, size=size) or back)
 
 
-def _with_seen(hop: Hop, capture: Capture) -> Hop:
+def _add_hop_sighting(hop: Hop, capture: Capture) -> Hop:
     if not hop.wire or hop.space in capture.failed:
         return hop
     requests, replies = (capture.seen(hop.space, hop.index, reply=reply) for reply in (False, True))
@@ -173,47 +185,59 @@ def _with_seen(hop: Hop, capture: Capture) -> Hop:
         (s.seconds for s in capture.sights if s.space.host == hop.space.host and not s.reply), default=0.0
     )
 
-    def after(sights: tuple[Sight, ...]) -> float | None:
+    def compute_delay_ms(sights: tuple[CapturedPacket, ...]) -> float | None:
         return min(s.seconds - start for s in sights) * 1000 if sights else None
 
     first = next(((s.length, s.ttl, s.outer) for s in (*requests, *replies)), (0, 0, ""))
-    return replace(hop, seen=Sighting(len(requests), len(replies), after(requests), after(replies), *first))
+    return replace(
+        hop,
+        seen=Sighting(
+            len(requests), len(replies), compute_delay_ms(requests), compute_delay_ms(replies), *first
+        ),
+    )
 
 
-def _with_loss(path: TracedPath, capture: Capture, port: int, *, reply: bool, size: int) -> TracedPath | None:
-    """The path with a problem at the first hop that did not see the packet; None if all saw it. ``size``:
-    only packets of this length count."""
-    last = None
-    for at, hop in enumerate(path.hops):
+def _mark_first_loss(
+    path: TracedPath, capture: Capture, port: int, *, reply: bool, size: int
+) -> TracedPath | None:
+    """Return the path with a problem at the first hop that did not see the packet, or None if all saw it.
+    Unless ``size`` is 0, only packets of that length count."""
+    previous_hop = None
+    for index, hop in enumerate(path.hops):
         if not hop.wire or hop.space in capture.failed:
             continue
         if not any(size in (0, sight.length) for sight in capture.seen(hop.space, hop.index, reply=reply)):
-            is_direct = all(other.kind is not Kind.VXLAN for other in path.hops)
+            is_direct = all(other.kind is not HopKind.VXLAN for other in path.hops)
             lost = hop.with_problem(
-                _lost(hop, last, port, "reply" if reply else "request", is_direct=is_direct)
+                _describe_loss(hop, previous_hop, port, "reply" if reply else "request", is_direct=is_direct)
             )
-            return replace(path, hops=(*path.hops[:at], lost, *path.hops[at + 1 :]))
-        last = hop
+            return replace(path, hops=(*path.hops[:index], lost, *path.hops[index + 1 :]))
+        previous_hop = hop
     return None
 
 
-def _lost(hop: Hop, last: Hop | None, port: int, what: str, *, is_direct: bool) -> Problem:
-    if last is None:
-        if what == "request":
-            return Problem(
+def _describe_loss(
+    hop: Hop, previous_hop: Hop | None, port: int, packet_kind: str, *, is_direct: bool
+) -> HopProblem:
+    if previous_hop is None:
+        if packet_kind == "request":
+            return HopProblem(
                 f"no request left by {hop.name}: nobody answered its ARP request, or a filter dropped it",
                 f"`nsenter --net={hop.space.path} ip neigh` on {hop.space.host} must have a MAC for it",
             )
-        return Problem(
+        return HopProblem(
             f"requests arrive at {hop.name}, but no reply leaves: the container does not answer echoes, or "
             "its return route leads elsewhere",
             f"`nsenter --net={hop.space.path} sh -c 'ip route; iptables -S'` on {hop.space.host}",
         )
-    seen = f"the {what} was seen at {last.name} ({last.space.host}) but did not arrive here"
-    if hop.kind is Kind.UNDERLAY and last.kind is Kind.UNDERLAY:
-        fix = BETWEEN_DIRECT_HOSTS if is_direct else BETWEEN_HOSTS
-    elif hop.kind is Kind.VXLAN and last.kind in (Kind.UNDERLAY, Kind.TUNNEL):
-        fix = AFTER_INTERFACE
+    symptom = (
+        f"the {packet_kind} was seen at {previous_hop.name} ({previous_hop.space.host}) but did "
+        "not arrive here"
+    )
+    if hop.kind is HopKind.UNDERLAY and previous_hop.kind is HopKind.UNDERLAY:
+        fix = DIRECT_BLOCKED_HINT if is_direct else VXLAN_BLOCKED_HINT
+    elif hop.kind is HopKind.VXLAN and previous_hop.kind in (HopKind.UNDERLAY, HopKind.TUNNEL):
+        fix = HOST_FIREWALL_HINT
     else:
-        fix = HOW_LOST[hop.kind]
-    return Problem(seen, fix.format(port=port, host=hop.space.host, path=hop.space.path))
+        fix = LOSS_HINTS[hop.kind]
+    return HopProblem(symptom, fix.format(port=port, host=hop.space.host, path=hop.space.path))

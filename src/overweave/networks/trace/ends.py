@@ -7,25 +7,24 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface
 
 from overweave.core.frozen import frozen
-from overweave.remote.facts.containers import ContainerFact, Endpoint
-from overweave.remote.facts.namespaces import FOLDER, Link, Namespace
+from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
+from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER, Link, Namespace
 
-from .facts import Side
-from .model import Hop, Kind, Network, Problem, Space
+from .facts import PathHost
+from .model import Hop, HopKind, HopProblem, NamespaceRef, TracedNetwork
 
-TUNNELS = frozenset(
+TUNNEL_LINK_KINDS = frozenset(
     {"tun", "wireguard", "ovpn", "ovpn-dco", "ppp", "xfrm", "vti", "gre", "gretap", "ipip", "ip6tnl", "sit"}
 )
-"""Kinds of links."""
 
 
 @frozen
-class End:
+class PathEnd:
     """A container on the common network, and its host."""
 
     container: ContainerFact
-    endpoint: Endpoint
-    side: Side
+    endpoint: ContainerEndpoint
+    side: PathHost
 
     @property
     def label(self) -> str:
@@ -43,11 +42,11 @@ class End:
 
 
 @frozen
-class Switch:
+class HostBridge:
     """The bridge of a network on a host, and the namespace that it is in."""
 
-    side: Side
-    space: Space
+    side: PathHost
+    space: NamespaceRef
     namespace: Namespace | None
     name: str
 
@@ -55,8 +54,8 @@ class Switch:
     def link(self) -> Link | None:
         return self.namespace.link(self.name) if self.namespace else None
 
-    def port(self, end: End) -> Link | None:
-        """The other end of a container's veth pair."""
+    def find_veth_peer(self, end: PathEnd) -> Link | None:
+        """Return the bridge's end of a container's veth pair."""
         eth = end.link
         return self.namespace.other_end(eth) if self.namespace and eth else None
 
@@ -67,72 +66,92 @@ class Switch:
         return next((v for v in devices if v.master == self.name), devices[0] if len(devices) == 1 else None)
 
 
-def own_space(side: Side) -> Space:
-    return Space(side.host, "the host's own network", "", side.own.inode if side.own else 0)
+def get_host_namespace(side: PathHost) -> NamespaceRef:
+    return NamespaceRef(side.host, "the host's own network", "", side.own.inode if side.own else 0)
 
 
-def sandbox_space(end: End) -> Space:
+def get_sandbox_namespace(end: PathEnd) -> NamespaceRef:
     inode = end.sandbox.inode if end.sandbox else 0
-    return Space(end.side.host, f"sandbox of {end.container.name}", end.container.sandbox, inode)
+    return NamespaceRef(end.side.host, f"sandbox of {end.container.name}", end.container.sandbox, inode)
 
 
-def switch(side: Side, network: Network, endpoint: Endpoint) -> Switch:
-    """A network with several subnets has several bridges: take the one for this container's ``endpoint``."""
+def find_bridge(side: PathHost, network: TracedNetwork, endpoint: ContainerEndpoint) -> HostBridge:
+    """Return a network's bridge on a host. A network with several subnets has several bridges, and the
+    container's ``endpoint`` selects one."""
     if network.driver != "overlay":
         gateways = (
-            b.name for b in side.links if b.kind == "bridge" and endpoint.gateway in plain(b.addresses)
+            b.name
+            for b in side.links
+            if b.kind == "bridge" and endpoint.gateway in strip_prefix_lengths(b.addresses)
         )
-        return Switch(side, own_space(side), side.own, next(gateways, f"br-{network.id[:12]}"))
+        return HostBridge(side, get_host_namespace(side), side.own, next(gateways, f"br-{network.id[:12]}"))
     namespace = side.overlay
     if namespace is None:
-        return Switch(side, Space(side.host, f"overlay of {network.name}", "", 0), None, "br0")
-    space = Space(side.host, f"overlay {namespace.name}", f"{FOLDER}/{namespace.name}", namespace.inode)
+        return HostBridge(side, NamespaceRef(side.host, f"overlay of {network.name}", "", 0), None, "br0")
+    space = NamespaceRef(
+        side.host, f"overlay {namespace.name}", f"{DOCKER_NETNS_FOLDER}/{namespace.name}", namespace.inode
+    )
     bridges = [link for link in namespace.links if link.kind == "bridge"]
-    of_subnet = (b for b in bridges if any(_within(endpoint.address, a) for a in b.addresses))
+    of_subnet = (b for b in bridges if any(_is_in_subnet(endpoint.address, a) for a in b.addresses))
     bridge = next(of_subnet, None) or (bridges[0] if bridges else None)
-    return Switch(side, space, namespace, bridge.name if bridge else "br0")
+    return HostBridge(side, space, namespace, bridge.name if bridge else "br0")
 
 
-def enter(space: Space, command: str) -> str:
+def format_namespace_command(space: NamespaceRef, command: str) -> str:
+    """Return the text that tells a user to run a command in a namespace on its host."""
     inside = f"nsenter --net={space.path} {command}" if space.path else command
     return f"`{inside}` on {space.host}"
 
 
-def link_hop(
-    kind: Kind,
-    space: Space,
+def build_link_hop(
+    kind: HopKind,
+    space: NamespaceRef,
     link: Link,
-    what: str,
-    shows: list[str],
-    problems: list[Problem],
+    description: str,
+    details: list[str],
+    problems: list[HopProblem],
     overhead: int = 0,
 ) -> Hop:
     state = [] if link.up else ["DOWN"]
-    hop = Hop(kind, space, link.name, what, (*shows, *state), tuple(problems), link.index, link.mtu, overhead)
-    return replace(hop, tunnel=link.kind in TUNNELS)
+    hop = Hop(
+        kind,
+        space,
+        link.name,
+        description,
+        (*details, *state),
+        tuple(problems),
+        link.index,
+        link.mtu,
+        overhead,
+    )
+    return replace(hop, tunnel=link.kind in TUNNEL_LINK_KINDS)
 
 
-def down(link: Link, space: Space, *, carrier: bool = True) -> Iterator[Problem]:
+def check_link_up(link: Link, space: NamespaceRef, *, carrier: bool = True) -> Iterator[HopProblem]:
     if not link.up:
-        yield Problem(f"{link.name} is down", enter(space, f"ip link set {link.name} up"))
+        yield HopProblem(
+            f"{link.name} is down", format_namespace_command(space, f"ip link set {link.name} up")
+        )
     elif carrier and not link.carrier:
-        yield Problem(f"{link.name} has no carrier: its other end is down or gone", "bring its other end up")
-
-
-def unplugged(link: Link, at: Switch) -> Iterator[Problem]:
-    if link.master != at.name:
-        into = f"into {link.master}" if link.master else "into nothing"
-        yield Problem(
-            f"{link.name} is plugged {into}, not into {at.name}",
-            enter(at.space, f"ip link set {link.name} master {at.name}"),
+        yield HopProblem(
+            f"{link.name} has no carrier: its other end is down or gone", "bring its other end up"
         )
 
 
-def plain(addresses: tuple[str, ...]) -> tuple[str, ...]:
+def check_link_in_bridge(link: Link, bridge: HostBridge) -> Iterator[HopProblem]:
+    if link.master != bridge.name:
+        into = f"into {link.master}" if link.master else "into nothing"
+        yield HopProblem(
+            f"{link.name} is plugged {into}, not into {bridge.name}",
+            format_namespace_command(bridge.space, f"ip link set {link.name} master {bridge.name}"),
+        )
+
+
+def strip_prefix_lengths(addresses: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(a.partition("/")[0] for a in addresses)
 
 
-def _within(address: str, network: str) -> bool:
+def _is_in_subnet(address: str, network: str) -> bool:
     try:
         return IPv4Address(address) in IPv4Interface(network).network
     except ValueError:

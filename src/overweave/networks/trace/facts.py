@@ -7,21 +7,23 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 
-from overweave.core.command import Result, query, query_file, query_script
+from overweave.core.command import CommandResult, query, query_file, query_script
 from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Reader
-from overweave.remote.facts import containers, firewall, namespaces, tunnel
-from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.docker_unit import query_engine_process
-from overweave.remote.facts.engine import parse_daemon_json
-from overweave.remote.facts.firewall import Firewall
-from overweave.remote.facts.namespaces import HOST, Link, Namespace
-from overweave.remote.facts.parsing import ip, ipv4, reading_answer
-from overweave.remote.facts.question import Question, ask_all
+from overweave.remote.facts.base.parsing import normalize_ip, normalize_ipv4, translate_parse_errors
+from overweave.remote.facts.base.question import Question, ask_all
+from overweave.remote.facts.docker import containers
+from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.remote.facts.docker.docker_unit import query_engine_process
+from overweave.remote.facts.docker.engine import parse_daemon_json
+from overweave.remote.facts.installed import tunnel
+from overweave.remote.facts.installed.tunnel import TunnelFacts
+from overweave.remote.facts.net import firewall, namespaces
+from overweave.remote.facts.net.firewall import Firewall
+from overweave.remote.facts.net.namespaces import HOST_NAMESPACE, Link, Namespace
 from overweave.remote.facts.swarm import certificate
-from overweave.remote.facts.tunnel import TunnelFacts
 
 from .tracer import Carrier, load_tracers
 
@@ -38,10 +40,13 @@ class RouteTo:
 
 
 @frozen
-class Side:
-    """One of the hosts on the path. ``overlay`` is the network's namespace, None without one. ``vtep`` is the
+class PathHost:
+    """One of the hosts on the path.
+
+    ``own`` is the host's own namespace, and ``overlay`` the network's, None if it has none. ``vtep`` is the
     address that the engine advertises, else the one that ssh uses. ``routes`` are by address; ``listens`` are
-    UDP ports with an open socket. ``below`` are the routes of the ``tunnel``'s own packets."""
+    UDP ports with an open socket. ``below`` are the routes of the tunnel's own packets.
+    """
 
     host: str
     own: Namespace | None
@@ -69,60 +74,65 @@ class Side:
 
     @property
     def port(self) -> int:
-        """UDP, of the overlay's vxlan device."""
+        """The UDP port of the network's vxlan device."""
         if self.carrier:
             return self.carrier.port
         return next((v.port for v in (self.overlay.vxlans() if self.overlay else ()) if v.port), VXLAN_PORT)
 
 
-_ENGINE = (
+_ADVERTISE_QUERIES = (
     query_engine_process(
         'tr "\\0" "\\n" < "/proc/$pid/cmdline" | sed -n "s/^--cluster-advertise=//p" | head -n 1'
     ),
     query_file('cat "$1"', "/etc/docker/daemon.json"),
 )
-"""These files spare questions to an engine with a cluster store. While the store is away, the engine takes
-more than 60 s to describe its networks and 30 s to describe itself (measured, 20.10.5). It lists containers
-at once."""
+"""Queries that read the advertised address from files, to avoid asking an engine with a cluster store. While
+the store is down, the engine takes more than 60 s to describe its networks and 30 s to describe itself
+(measured, 20.10.5). It lists containers at once."""
 
 
-def gather_ends(reader: Reader, ends: Sequence[ContainerFact], network_id: str) -> Side:
-    """``ends`` are the containers on this host between which the path goes. One round trip of commands.
+def gather_path_host(reader: Reader, ends: Sequence[ContainerFact], network_id: str) -> PathHost:
+    """Gather one host's namespaces, VTEP and routed settings in one round trip of commands. ``ends`` are the
+    path's containers on this host.
 
     Raises `EngineError` and `ConnectionProblem`.
     """
     name = reader.host.name
-    overlay = namespaces.pattern(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
+    overlay = (
+        namespaces.build_overlay_glob(network_id) if re.fullmatch(r"[0-9a-z]{10,64}", network_id) else ""
+    )
     paths = {end.id: end.sandbox for end in ends if end.running}
-    question = namespaces.ask("", *paths.values(), *([overlay] if overlay else []))
+    question = namespaces.build_namespace_query("", *paths.values(), *([overlay] if overlay else []))
     tracer_queries = [one for tracer in load_tracers() for one in tracer.queries]
-    answer, *results = reader.ask(question.query, *tracer_queries, *_ENGINE, *certificate.question.queries)
-    flag, file, *kept = results[len(tracer_queries) :]
+    answer, *results = reader.ask(
+        question.query, *tracer_queries, *_ADVERTISE_QUERIES, *certificate.question.queries
+    )
+    flag, file, *certificate_results = results[len(tracer_queries) :]
     spaces = namespaces.parse_namespaces(answer, question.mark)
-    own = spaces.get(HOST)
+    host_namespace = spaces.get(HOST_NAMESPACE)
     settings = parse_daemon_json(file).settings
     flag_or_setting = flag.stdout.strip() or str(settings.get("cluster-advertise") or "")
-    node = certificate.question.parse(kept)
+    node = certificate.question.parse(certificate_results)
     endpoint = ends[0].endpoint(network_id)
     carrier = _parse_carrier(results, endpoint.network) if endpoint else None
     if carrier:
         vtep = carrier.vtep
     elif flag_or_setting:
-        vtep = parse_advertised(flag_or_setting, own)
+        vtep = parse_advertised(flag_or_setting, host_namespace)
     else:
-        vtep = (node.data_path if node else "") or containers.swarm_address(reader.engine, name)
-    return Side(
+        vtep = (node.data_path if node else "") or containers.fetch_swarm_address(reader.engine, name)
+    return PathHost(
         host=name,
-        own=own,
-        overlay=namespaces.newest(spaces, network_id) if overlay else None,
+        own=host_namespace,
+        overlay=namespaces.find_newest_namespace(spaces, network_id) if overlay else None,
         sandboxes={id: spaces[path] for id, path in paths.items() if path in spaces},
-        vtep=vtep or ip(reader.reached_at),
+        vtep=vtep or normalize_ip(reader.reached_at),
         uses_store=bool(flag_or_setting),
         carrier=carrier,
     )
 
 
-def _parse_carrier(results: Sequence[Result], network: str) -> Carrier | None:
+def _parse_carrier(results: Sequence[CommandResult], network: str) -> Carrier | None:
     """Return the carrier that a tracer finds. ``results`` start with the answers to all tracers, in order."""
     for tracer in load_tracers():
         count = len(tracer.queries)
@@ -132,24 +142,24 @@ def _parse_carrier(results: Sequence[Result], network: str) -> Carrier | None:
     return None
 
 
-def parse_advertised(value: str, own: Namespace | None) -> str:
-    """The address in ``cluster-advertise``, which is an address or the name of an interface, with a port. ""
-    for anything else."""
-    place = value.rpartition(":")[0] or value
-    link = own.link(place) if own else None
+def parse_advertised(value: str, host_namespace: Namespace | None) -> str:
+    """Return the address that ``cluster-advertise`` names. The value is an address or an interface name, with
+    a port; anything else gives ""."""
+    address_or_interface = value.rpartition(":")[0] or value
+    link = host_namespace.link(address_or_interface) if host_namespace else None
     if link is not None:
         return next((a.partition("/")[0] for a in link.addresses), "")
-    return ipv4(place)
+    return normalize_ipv4(address_or_interface)
 
 
-def gather_underlay(reader: Reader, side: Side, others: Sequence[str]) -> Side:
-    """Add what is under the overlay: routes to ``others`` (addresses of peers), open UDP ports, the
+def gather_underlay(reader: Reader, side: PathHost, peer_addresses: Sequence[str]) -> PathHost:
+    """Add what is under the overlay: routes to ``peer_addresses`` (addresses of peers), open UDP ports, the
     firewall and the tunnel. One round trip, and one more with a tunnel. Raises `ConnectionProblem`."""
-    addresses = [address for other in dict.fromkeys(others) if (address := ip(other))]
-    routes, rules = _routes(addresses), firewall.question
-    sockets = Question((_SOCKETS,), lambda results: ports(results[0].stdout))
+    addresses = [address for other in dict.fromkeys(peer_addresses) if (address := normalize_ip(other))]
+    routes, rules = _build_routes_query(addresses), firewall.question
+    sockets = Question((_UDP_SOCKETS_QUERY,), lambda results: parse_udp_ports(results[0].stdout))
     answers = ask_all(reader, routes, sockets, rules, tunnel.question)
-    with reading_answer("the host's answer about its tunnel can't be read", "`wg show`"):
+    with translate_parse_errors("the host's answer about its tunnel can't be read", "`wg show`"):
         wireguard = answers[tunnel.question]
     side = replace(
         side, routes=answers[routes], listens=answers[sockets], firewall=answers[rules], tunnel=wireguard
@@ -157,39 +167,44 @@ def gather_underlay(reader: Reader, side: Side, others: Sequence[str]) -> Side:
     if not wireguard.settings or not addresses:
         return side
     # Rules lead VXLAN into the tunnel, and the tunnel's own packets to the same address past it.
-    inner = _routes(
+    inner = _build_routes_query(
         addresses, *(("ipproto", "17", "dport", str(side.port)) if wireguard.routes.ports else ())
     )
-    outer = _routes([peer.at for address in addresses if (peer := wireguard.peer_for(address)) and peer.at])
+    outer = _build_routes_query(
+        [peer.at for address in addresses if (peer := wireguard.find_peer_for(address)) and peer.at]
+    )
     answers = ask_all(reader, inner, outer)
     return replace(side, routes=answers[inner], below=answers[outer])
 
 
-def _routes(addresses: Sequence[str], *packet: str) -> Question[dict[str, RouteTo]]:
+def _build_routes_query(addresses: Sequence[str], *packet_selectors: str) -> Question[dict[str, RouteTo]]:
     return Question(
-        tuple(query("ip", "-json", "route", "get", address, *packet) for address in addresses),
-        lambda results: {to: route(r.stdout, r.stderr) for to, r in zip(addresses, results, strict=True)},
+        tuple(query("ip", "-json", "route", "get", address, *packet_selectors) for address in addresses),
+        lambda results: {
+            destination: parse_route(r.stdout, r.stderr)
+            for destination, r in zip(addresses, results, strict=True)
+        },
     )
 
 
-_SOCKETS = query_script("cat /proc/net/udp /proc/net/udp6 | head -c 400000")
+_UDP_SOCKETS_QUERY = query_script("cat /proc/net/udp /proc/net/udp6 | head -c 400000")
 """The socket of a vxlan device belongs to the host's namespace and to no process."""
 
 
-def route(stdout: str, stderr: str) -> RouteTo:
-    """An answer of ``ip -json route get``."""
+def parse_route(stdout: str, stderr: str) -> RouteTo:
+    """Parse the output of ``ip -json route get``."""
     try:
         value = json.loads(stdout or "null")
     except (ValueError, RecursionError):
         value = None
     raw = value[0] if isinstance(value, list) and value and isinstance(value[0], dict) else None
     if raw is None or not isinstance(raw.get("dev"), str):
-        reason = one_line(stderr.strip().rpartition("answers: ")[2], 100) or "there is no answer"
+        reason = to_safe_line(stderr.strip().rpartition("answers: ")[2], 100) or "there is no answer"
         return RouteTo("", "", "", problem=reason)
-    gateway, source = (one_line(raw.get(key) or "", 50) for key in ("gateway", "prefsrc"))
-    return RouteTo(one_line(raw["dev"], 50), gateway, source, local=raw.get("type") == "local")
+    gateway, source = (to_safe_line(raw.get(key) or "", 50) for key in ("gateway", "prefsrc"))
+    return RouteTo(to_safe_line(raw["dev"], 50), gateway, source, local=raw.get("type") == "local")
 
 
-def ports(table: str) -> frozenset[int]:
-    """Local UDP ports of /proc/net/udp and udp6, which no tool gives as JSON."""
+def parse_udp_ports(table: str) -> frozenset[int]:
+    """Parse the local UDP ports from /proc/net/udp and udp6, which no tool gives as JSON."""
     return frozenset(int(port, 16) for port in re.findall(r"^ *\d+: [0-9A-F]+:([0-9A-F]{4}) ", table, re.M))

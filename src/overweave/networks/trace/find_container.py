@@ -9,74 +9,82 @@ from dataclasses import replace
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
+from overweave.overlay.probing.syn_probes import Netns, SynRequest, send_probes
+from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
-from overweave.overlay.syn_probes import Netns, Request, send_probes
-from overweave.overlay.syn_verdicts import some
-from overweave.remote.facts.attachments import Attachment, inspect_aliases, list_attachments
-from overweave.remote.facts.containers import ContainerFact, Listed
+from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases, list_attachments
+from overweave.remote.facts.docker.containers import ContainerFact, ListedContainer
 
-MANY = 8
+MAX_NAMES_SHOWN = 8
 """How many containers an error names."""
 
 
-def matches(word: str, listed: Sequence[Listed]) -> list[Listed]:
-    """The containers with this name, or else those whose id begins so."""
-    host, _, name = word.rpartition(":")
-    among = [container for container in listed if not host or container.host == host]
-    named = [container for container in among if container.name == name]
+def match_containers(reference: str, listed: Sequence[ListedContainer]) -> list[ListedContainer]:
+    """Return the containers with this name, or else those whose id begins with it."""
+    host, _, name = reference.rpartition(":")
+    candidates = [container for container in listed if not host or container.host == host]
+    named = [container for container in candidates if container.name == name]
     is_id = re.fullmatch(r"[0-9a-f]{4,64}", name)
-    return named or [container for container in among if is_id and container.id.startswith(name)]
+    return named or [container for container in candidates if is_id and container.id.startswith(name)]
 
 
-def choose(word: str, listed: Sequence[Listed], silent: Mapping[str, str]) -> Listed:
-    """The container with this name, or whose id begins so. ``HOST:NAME`` chooses between equal names.
+def choose_container(
+    reference: str, listed: Sequence[ListedContainer], unavailable: Mapping[str, str]
+) -> ListedContainer:
+    """Return the one container with this name or id prefix. ``HOST:NAME`` chooses between equal names.
 
-    ``silent`` says why a host's containers are unknown. Raises `UsageError`.
+    ``unavailable`` says why a host's containers are unknown. Raises `UsageError` unless exactly one container
+    matches.
     """
-    host, _, name = word.rpartition(":")
-    among = [container for container in listed if not host or container.host == host]
-    matching = matches(word, listed)
+    host, _, name = reference.rpartition(":")
+    candidates = [container for container in listed if not host or container.host == host]
+    matching = match_containers(reference, listed)
     if len(matching) == 1:
         return matching[0]
     if matching:
         names = [f"{container.host}:{container.name}" for container in matching]
         raise UsageError(
-            f"'{one_line(word, 60)}' is ambiguous: {_some(names)}",
+            f"'{to_safe_line(reference, 60)}' is ambiguous: {_abbreviate_names(names)}",
             hint=f"say which one you mean, as in {names[0]}",
         )
-    hosts = {container.host for container in listed} | set(silent)
+    hosts = {container.host for container in listed} | set(unavailable)
     if host and host not in hosts:
         raise UsageError(
-            f"'{one_line(word, 60)}': there is no host {one_line(host, 60)} here",
-            hint=f"give a port as in `{one_line(host, 60)} --port {one_line(name, 60)}`"
+            f"'{to_safe_line(reference, 60)}': there is no host {to_safe_line(host, 60)} here",
+            hint=f"give a port as in `{to_safe_line(host, 60)} --port {to_safe_line(name, 60)}`"
             if name.isdigit()
-            else f"the hosts are {_some(sorted(hosts))}",
+            else f"the hosts are {_abbreviate_names(sorted(hosts))}",
         )
     where = f" on {host}" if host else ""
-    unknown = "".join(f"; {name} was not asked: {why}" for name, why in silent.items() if host in ("", name))
+    unknown = "".join(
+        f"; {name} was not asked: {why}" for name, why in unavailable.items() if host in ("", name)
+    )
     raise UsageError(
-        f"there is no container '{one_line(name, 60)}'{where}{unknown}", hint=_nearest(name, among or listed)
+        f"there is no container '{to_safe_line(name, 60)}'{where}{unknown}",
+        hint=_suggest_similar_names(name, candidates or listed),
     )
 
 
-def _nearest(name: str, listed: Sequence[Listed]) -> str:
+def _suggest_similar_names(name: str, listed: Sequence[ListedContainer]) -> str:
     names = {container.name: container for container in listed}
     near = difflib.get_close_matches(name, names, n=3, cutoff=0.5)
     if near:
         return f"did you mean {' or '.join(f'{names[n].host}:{n}' for n in near)}?"
     if names:
-        return f"there are {_some([f'{container.host}:{container.name}' for container in listed])}"
+        return (
+            f"there are {_abbreviate_names([f'{container.host}:{container.name}' for container in listed])}"
+        )
     return "no host has any container: start one with `docker run`"
 
 
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - MANY} more" if len(names) > MANY else ""
-    return ", ".join(names[:MANY]) + more
+def _abbreviate_names(names: Sequence[str]) -> str:
+    more = f" and {len(names) - MAX_NAMES_SHOWN} more" if len(names) > MAX_NAMES_SHOWN else ""
+    return ", ".join(names[:MAX_NAMES_SHOWN]) + more
 
 
 @frozen
-class Backend:
+class Replica:
     """A running container on a network. ``project`` is that of Compose, "" for none."""
 
     host: str
@@ -87,7 +95,7 @@ class Backend:
 
     @property
     def word(self) -> str:
-        """How to name it on the command line."""
+        """The container as it is written on the command line: HOST:NAME."""
         return f"{self.host}:{self.container}"
 
     def __str__(self) -> str:
@@ -96,12 +104,15 @@ class Backend:
 
 
 @frozen
-class Alias:
-    """``backends`` have the name on a network of the client; the trace follows the first. ``resolved`` are
-    the addresses that the client's DNS gives for it, None if it could not be asked."""
+class ResolvedAlias:
+    """A network alias, with the containers that have it.
+
+    ``backends`` have the name on a network of the client; the trace follows the first. ``resolved`` are
+    the addresses that the client's DNS gives for it, None if it could not be asked.
+    """
 
     name: str
-    backends: tuple[Backend, ...]
+    backends: tuple[Replica, ...]
     resolved: frozenset[str] | None = None
 
     @property
@@ -111,66 +122,93 @@ class Alias:
 
     @property
     def projects(self) -> frozenset[str]:
+        """The Compose projects of the containers that have the alias."""
         return frozenset(backend.project for backend in self.backends)
 
 
-def by_service(session: Session, word: str) -> str:
-    """HOST:NAME of the one container of a Compose service; "" if there is no such service. Raises
-    `UsageError` if it has several."""
-    host, _, name = word.rpartition(":")
-    running = _running(session, [host] if host else session.fleet.names)
-    words = sorted(
-        {f"{at}:{one.container}" for at, its in running.items() for one in its if one.service == name}
+def resolve_compose_service(session: Session, reference: str) -> str:
+    """Return HOST:NAME of the only container of a Compose service, or "" if there is no such service. Raises
+    `UsageError` if the service has several containers."""
+    host, _, name = reference.rpartition(":")
+    running = _list_running_attachments(session, [host] if host else session.fleet.names)
+    candidates = sorted(
+        {
+            f"{host_name}:{attachment.container}"
+            for host_name, attachments in running.items()
+            for attachment in attachments
+            if attachment.service == name
+        }
     )
-    if name and len(words) > 1:
+    if name and len(candidates) > 1:
         raise UsageError(
-            f"'{one_line(word, 60)}' is a service with several containers: {some(words)}",
-            hint=f"say which one you mean, as in {words[0]}",
+            f"'{to_safe_line(reference, 60)}' is a service with several containers: "
+            f"{format_sorted_names(candidates)}",
+            hint=f"say which one you mean, as in {candidates[0]}",
         )
-    return words[0] if name and words else ""
+    return candidates[0] if name and candidates else ""
 
 
-def find_alias(session: Session, client: ContainerFact, word: str, network: str = "") -> Alias | None:
-    """The containers that have a name on the networks of ``client``, or on one of them; None if none has.
-    ``HOST:NAME`` leaves out those of other hosts."""
-    host, _, name = word.rpartition(":")
+def find_alias(
+    session: Session, client: ContainerFact, reference: str, network: str = ""
+) -> ResolvedAlias | None:
+    """Find the containers that have a name on the networks of ``client``, or only on ``network``. Return None
+    if there is none. ``HOST:NAME`` leaves out the containers of other hosts."""
+    host, _, name = reference.rpartition(":")
     networks = {e.network_id for e in client.endpoints if network in ("", e.network)}
-    running = _running(session, [host] if host else session.fleet.names)
+    running = _list_running_attachments(session, [host] if host else session.fleet.names)
 
-    def backends_on(at: str) -> list[Backend]:
-        near = [one for one in running[at] if one.network in networks and one.has_dns]
-        aliases = inspect_aliases(session.hosts[at].engine, near)
-        named = (one for one in near if name.lower() in one.names(aliases))
-        return [Backend(at, one.container, one.network_name, one.address, one.project) for one in named]
+    def find_replicas_on_host(host_name: str) -> list[Replica]:
+        reachable = [
+            attachment
+            for attachment in running[host_name]
+            if attachment.network in networks and attachment.has_dns
+        ]
+        aliases = inspect_aliases(session.hosts[host_name].engine, reachable)
+        named = (attachment for attachment in reachable if name.lower() in attachment.names(aliases))
+        return [
+            Replica(
+                host_name,
+                attachment.container,
+                attachment.network_name,
+                attachment.address,
+                attachment.project,
+            )
+            for attachment in named
+        ]
 
-    found = session.each(running, backends_on).all()
-    backends = [backend for its in found.values() for backend in its]
+    found = session.each(running, find_replicas_on_host).all()
+    backends = [backend for host_backends in found.values() for backend in host_backends]
     if not backends:
         return None
-    spot = Netns(client.host, client.sandbox)
-    response = send_probes(session, {spot: Request((name,))}, {}).by_spot[spot]
-    return in_order(Alias(name, tuple(backends), response.names.get(name)), client)
+    client_netns = Netns(client.host, client.sandbox)
+    response = send_probes(session, {client_netns: SynRequest((name,))}, {}).by_spot[client_netns]
+    return rank_replicas(ResolvedAlias(name, tuple(backends), response.names.get(name)), client)
 
 
-def in_order(alias: Alias, client: ContainerFact) -> Alias:
-    """With the backend first whose path says the most: one that the client really gets, on another host."""
+def rank_replicas(alias: ResolvedAlias, client: ContainerFact) -> ResolvedAlias:
+    """Return the alias with its most informative container first: one that the client's DNS returns, on
+    another host."""
 
-    def rank(backend: Backend) -> tuple[bool, bool, bool, str]:
-        local = backend.host == client.host
-        itself = local and backend.container == client.name
-        return itself, backend.address not in (alias.resolved or ()), local, backend.word
+    def make_sort_key(backend: Replica) -> tuple[bool, bool, bool, str]:
+        is_local = backend.host == client.host
+        is_client = is_local and backend.container == client.name
+        return is_client, backend.address not in (alias.resolved or ()), is_local, backend.word
 
     # A container that shares several networks with the client counts once.
-    once: dict[str, Backend] = {}
-    for backend in sorted(alias.backends, key=rank):
-        once.setdefault(backend.word, backend)
-    return replace(alias, backends=tuple(once.values()))
+    unique: dict[str, Replica] = {}
+    for backend in sorted(alias.backends, key=make_sort_key):
+        unique.setdefault(backend.word, backend)
+    return replace(alias, backends=tuple(unique.values()))
 
 
-def _running(session: Session, hosts: Collection[str]) -> dict[str, Sequence[Attachment]]:
-    """Hosts that don't answer are left out: the listing of the containers has reported them."""
+def _list_running_attachments(session: Session, hosts: Collection[str]) -> dict[str, Sequence[Attachment]]:
+    """Return the attachments of running containers by host. Hosts that don't answer are left out: the
+    container listing has already reported them."""
     listed = session.each(
         [host for host in hosts if host in session.fleet.names],
         lambda host: list_attachments(session.hosts[host].engine),
     )
-    return {host: [one for one in its if one.running] for host, its in listed.values.items()}
+    return {
+        host: [attachment for attachment in attachments if attachment.running]
+        for host, attachments in listed.values.items()
+    }

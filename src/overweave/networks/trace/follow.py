@@ -7,76 +7,97 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from overweave.overlay.session import Session
-from overweave.remote.facts.containers import ContainerFact, Endpoint
+from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
 
 from . import capture, echo, policy
 from . import facts as sides_of
-from .build import after_lookup, network_of, places, size_of, trace_path, with_capture, with_echoes
+from .build import (
+    add_capture_results,
+    add_echo_results,
+    get_max_packet_size,
+    identify_shared_network,
+    list_capture_namespaces,
+    note_late_entries,
+    trace_path,
+)
 from .capture import Capture
-from .common_network import FOLLOWED, unknown_driver
-from .echo import Echo
-from .ends import End
-from .facts import Side
-from .model import Network, Space, Trace
+from .common_network import TRACEABLE_DRIVERS, explain_untraceable_driver
+from .echo import EchoResult
+from .ends import PathEnd
+from .facts import PathHost
+from .model import NamespaceRef, Trace, TracedNetwork
 from .port import Port, check_port
 
 
-def follow(
+def follow_path(
     session: Session,
     result: Trace,
     ends: Sequence[ContainerFact],
-    shared: Sequence[Endpoint],
+    shared: Sequence[ContainerEndpoint],
     *,
     watch: bool,
     port: Port | None = None,
 ) -> Trace:
-    """``result`` with the paths on the first of the ``shared`` networks, and with the probe of a ``port``."""
+    """Trace both directions on the first of the ``shared`` networks, and return ``result`` with the paths.
+    Also probe ``port`` if it is given."""
     endpoint, *others = shared
     session.progress("", f"reading the path on network {endpoint.network}")
     pair = gather_ends(session, ends, endpoint.network_id)
-    network = network_of(*pair)
-    if network.driver not in FOLLOWED:
-        return replace(result, stopped=unknown_driver(ends[0], ends[1], network.name, network.driver))
+    network = identify_shared_network(*pair)
+    if network.driver not in TRACEABLE_DRIVERS:
+        return replace(
+            result, stopped=explain_untraceable_driver(ends[0], ends[1], network.name, network.driver)
+        )
     names = ", ".join(e.network for e in others)
     notes = (f"they also share {names}: --network NAME follows another",) if others else ()
     uses_store = any(end.side.uses_store for end in pair)
     result = replace(result, network=network.name, driver=network.driver, notes=notes, uses_store=uses_store)
-    traced = _paths(session, result, pair, network)
+    traced = _add_both_paths(session, result, pair, network)
     session.progress("", "sending real packets in both directions" + (", and watching them" if watch else ""))
-    watched, echo_there, echo_back = _send_both(session, pair, places(traced) if watch else ())
-    traced = with_echoes(traced, echo_there, echo_back)
+    captured, echo_forward, echo_back = _ping_both_directions(
+        session, pair, list_capture_namespaces(traced) if watch else ()
+    )
+    traced = add_echo_results(traced, echo_forward, echo_back)
     if traced.arrives and traced.broken:
         # A missing entry may exist now, since an engine looks a peer up when a packet asks for it.
-        again = gather_ends(session, ends, endpoint.network_id)
-        traced = after_lookup(
-            traced, with_echoes(_paths(session, result, again, network), echo_there, echo_back)
+        refreshed_pair = gather_ends(session, ends, endpoint.network_id)
+        traced = note_late_entries(
+            traced,
+            add_echo_results(
+                _add_both_paths(session, result, refreshed_pair, network), echo_forward, echo_back
+            ),
         )
-    traced = policy.with_pings(traced, *pair)
+    traced = policy.add_ping_verdicts(traced, *pair)
     if port:
-        traced = policy.with_port(traced, check_port(session, ends[0], ends[1], network.id, port), *pair)
-    return traced if watched is None else with_capture(traced, watched, pair[0].side.port)
+        traced = policy.add_port_verdict(
+            traced, check_port(session, ends[0], ends[1], network.id, port), *pair
+        )
+    return traced if captured is None else add_capture_results(traced, captured, pair[0].side.port)
 
 
-def _paths(session: Session, result: Trace, pair: tuple[End, End], network: Network) -> Trace:
-    known = {h.reached_at: name for name, h in session.hosts.items()}
-    known |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
+def _add_both_paths(
+    session: Session, result: Trace, pair: tuple[PathEnd, PathEnd], network: TracedNetwork
+) -> Trace:
+    hosts_by_address = {h.reached_at: name for name, h in session.hosts.items()}
+    hosts_by_address |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
     first, second = pair
     return replace(
         result,
-        there=trace_path(first, second, network, known=known),
-        back=trace_path(second, first, network, known=known),
+        there=trace_path(first, second, network, known=hosts_by_address),
+        back=trace_path(second, first, network, known=hosts_by_address),
     )
 
 
-def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[End, End]:
-    """Ask the hosts of both ends twice: the question about routes needs the VTEPs in the first answers."""
+def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[PathEnd, PathEnd]:
+    """Gather the facts about both ends of a path. Each host is asked twice, because the route query needs the
+    VTEPs from the first answers."""
     hosts = list(dict.fromkeys(end.host for end in ends))
 
-    def gather_side(name: str) -> Side:
-        here = [end for end in ends if end.host == name]
-        return sides_of.gather_ends(session.hosts[name], here, network_id)
+    def gather_side(name: str) -> PathHost:
+        local_ends = [end for end in ends if end.host == name]
+        return sides_of.gather_path_host(session.hosts[name], local_ends, network_id)
 
-    def gather_underlay(name: str) -> Side:
+    def gather_underlay(name: str) -> PathHost:
         peers = [sides[other].vtep for other in hosts if other != name]
         if carrier := sides[name].carrier:
             peers += carrier.list_route_targets([end for end in ends if end.host != name], network_id)
@@ -85,42 +106,44 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
     sides = session.each(hosts, gather_side).all()
     sides = session.each(hosts, gather_underlay).all()
     first, second = (
-        End(container, endpoint, sides[container.host])
+        PathEnd(container, endpoint, sides[container.host])
         for container in ends
         if (endpoint := container.endpoint(network_id)) is not None
     )
     return first, second
 
 
-def _send_both(
-    session: Session, pair: tuple[End, End], watched: tuple[Space, ...]
-) -> tuple[Capture | None, Echo, Echo]:
+def _ping_both_directions(
+    session: Session, pair: tuple[PathEnd, PathEnd], watched: tuple[NamespaceRef, ...]
+) -> tuple[Capture | None, EchoResult, EchoResult]:
     """Send echo requests in both directions. Those on the forward path are captured in ``watched``."""
     first, second = pair
     token = secrets.token_hex(8)
     if not watched:
         ends = (pair, pair[::-1])
-        there, back = session.each((0, 1), lambda n: _send(session, *ends[n], token)).all().values()
-        return None, there, back
-    answers: list[Echo] = []
-    captured = capture.watch(
+        forward, back = (
+            session.each((0, 1), lambda n: _ping_one_direction(session, *ends[n], token)).all().values()
+        )
+        return None, forward, back
+    answers: list[EchoResult] = []
+    captured = capture.capture_packets(
         session.hosts,
         watched,
-        lambda: answers.append(_send(session, first, second, token)),
+        lambda: answers.append(_ping_one_direction(session, first, second, token)),
         token=token,
         port=first.side.port,
         clock=session.clock,
         cancel=session.cancel,
     )
-    return captured, answers[0], _send(session, second, first, secrets.token_hex(8))
+    return captured, answers[0], _ping_one_direction(session, second, first, secrets.token_hex(8))
 
 
-def _send(session: Session, source: End, target: End, token: str) -> Echo:
+def _ping_one_direction(session: Session, source: PathEnd, target: PathEnd, token: str) -> EchoResult:
     return echo.send_echoes(
         session.hosts[source.side.host],
         source.container.sandbox,
         target.endpoint.address,
-        size=size_of(source),
+        size=get_max_packet_size(source),
         token=token,
         clock=session.clock,
         cancel=session.cancel,

@@ -10,12 +10,12 @@ from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.overlay.proof.matrix import Verdict
 
-from .echo import Echo
-from .find_container import Alias
+from .echo import EchoResult
+from .find_container import ResolvedAlias
 from .port import PortCheck
 
 
-class Kind(StrEnum):
+class HopKind(StrEnum):
     CONTAINER = "container"
     INTERFACE = "interface"
     VETH = "veth"
@@ -31,12 +31,12 @@ class Kind(StrEnum):
 
     @property
     def label(self) -> str:
-        """What is printed. The value is what JSON reports have."""
-        return {Kind.NEIGHBOUR: "neighbour entry", Kind.FORWARDING: "FDB entry"}.get(self, self.value)
+        """The name that is printed. JSON reports have the enum's value instead."""
+        return {HopKind.NEIGHBOUR: "neighbour entry", HopKind.FORWARDING: "FDB entry"}.get(self, self.value)
 
 
 @frozen
-class Network:
+class TracedNetwork:
     """The network that two containers share."""
 
     name: str
@@ -45,7 +45,7 @@ class Network:
 
 
 @frozen
-class Space:
+class NamespaceRef:
     """A network namespace. ``name`` is for people. ``path`` leads to it on the host, "" for the host's own.
     ``inode`` identifies it, 0 if it is not known."""
 
@@ -56,7 +56,7 @@ class Space:
 
 
 @frozen
-class Problem:
+class HopProblem:
     """What is wrong, and the command or the change that repairs it."""
 
     seen: str
@@ -79,18 +79,20 @@ class Sighting:
 
 @frozen
 class Hop:
-    """``what`` explains in a few words what such a hop does. ``shows`` are its addresses and its state.
+    """One step on a packet's path, such as an interface, a bridge or a table entry.
+
+    ``what`` explains in a few words what such a hop does. ``shows`` are its addresses and its state.
 
     ``index`` is the link's, 0 for a hop without one. ``mtu`` is in bytes, 0 for none. ``overhead`` are the
     bytes around a packet there. ``tunnel``: the link wraps its packets, so the path below it sets its MTU.
     """
 
-    kind: Kind
-    space: Space
+    kind: HopKind
+    space: NamespaceRef
     name: str
     what: str
     shows: tuple[str, ...] = ()
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[HopProblem, ...] = ()
     index: int = 0
     mtu: int = 0
     overhead: int = 0
@@ -104,18 +106,19 @@ class Hop:
     @property
     def wire(self) -> bool:
         """Whether a capture can see packets here: a bridge forwards past its own device."""
-        return self.index > 0 and self.kind not in (Kind.BRIDGE, Kind.NEIGHBOUR, Kind.FORWARDING)
+        return self.index > 0 and self.kind not in (HopKind.BRIDGE, HopKind.NEIGHBOUR, HopKind.FORWARDING)
 
     @property
     def where(self) -> str:
+        """The hop's host, namespace, kind and name, as text."""
         return f"{self.space.host}, {self.space.name}: {self.kind.label} {self.name}"
 
-    def with_problem(self, problem: Problem) -> Hop:
+    def with_problem(self, problem: HopProblem) -> Hop:
         return replace(self, problems=(*self.problems, problem))
 
 
 @frozen
-class Selecting:
+class SelectingRule:
     """A rule of a policy: its number from 1, and its selector in words."""
 
     number: int
@@ -123,7 +126,7 @@ class Selecting:
 
 
 @frozen
-class Forbidden:
+class ForbiddenPacket:
     """A ``packet`` that was sent although the policy forbids it, as in icmp or tcp/5432. It was ``dropped``,
     or else it arrived. The ``rules`` limit the target's ingress or the source's egress, as ``direction``
     says. ``allowed`` are the ports that the source may call."""
@@ -132,38 +135,41 @@ class Forbidden:
     target: str
     packet: str
     direction: str
-    rules: tuple[Selecting, ...]
+    rules: tuple[SelectingRule, ...]
     allowed: tuple[str, ...]
     dropped: bool
 
 
 @frozen
 class TracedPath:
-    """From ``source`` to ``target``, containers as ``NAME on HOST``; ``echo`` is None where none was sent."""
+    """The hops in one direction. ``source`` and ``target`` are containers, written as ``NAME on HOST``.
+    ``echo`` is None if no echo request was sent."""
 
     source: str
     target: str
     address: str
     hops: tuple[Hop, ...]
-    echo: Echo | None = None
-    forbidden: Forbidden | None = None
+    echo: EchoResult | None = None
+    forbidden: ForbiddenPacket | None = None
 
     @property
     def broken(self) -> Hop | None:
+        """The first hop that has a problem, or None."""
         return next((hop for hop in self.hops if not hop.ok), None)
 
     @property
     def arrives(self) -> bool:
-        return self.echo is not None and self.echo.whole
+        """Whether echo requests of all sizes were answered."""
+        return self.echo is not None and self.echo.all_sizes_answered
 
     @property
-    def is_closed(self) -> bool:
+    def is_blocked_by_policy(self) -> bool:
         """Whether the policy has dropped its pings, so that their loss says nothing of the network."""
         return self.forbidden is not None and self.forbidden.dropped
 
 
 @frozen
-class Stopped:
+class NoPathReason:
     """Why there is no path, the remedy, and the networks of both containers."""
 
     seen: str
@@ -172,7 +178,7 @@ class Stopped:
 
 
 @frozen
-class Calls:
+class ServiceCalls:
     """TCP calls from the client to a service. Its tasks saw them come from the addresses ``seen_as``."""
 
     address: str
@@ -183,10 +189,13 @@ class Calls:
 
 @frozen
 class Trace:
-    """The paths ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
+    """The result of `fab trace`.
+
+    The paths ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
     are no faults. ``captured``: the packets on the forward path were watched. ``calls``: only to a service.
     ``alias``: if the target was named by one. ``port``: if one was given. ``cause``: the fault of a lower
-    layer that cuts the two hosts apart. ``uses_store``: one of their engines has a cluster store."""
+    layer that cuts the two hosts apart. ``uses_store``: one of their engines has a cluster store.
+    """
 
     source: str
     target: str
@@ -194,18 +203,19 @@ class Trace:
     driver: str = ""
     there: TracedPath | None = None
     back: TracedPath | None = None
-    stopped: Stopped | None = None
+    stopped: NoPathReason | None = None
     notes: tuple[str, ...] = ()
     captured: bool = False
-    calls: Calls | None = None
-    alias: Alias | None = None
+    calls: ServiceCalls | None = None
+    alias: ResolvedAlias | None = None
     port: PortCheck | None = None
     cause: Finding | None = None
     uses_store: bool = False
-    forbidden_port: Forbidden | None = None
+    forbidden_port: ForbiddenPacket | None = None
 
     @property
     def ways(self) -> Iterator[TracedPath]:
+        """The forward and the return path, where they exist."""
         yield from (path for path in (self.there, self.back) if path is not None)
 
     @property
@@ -221,19 +231,24 @@ class Trace:
         return self.stopped is None and called and bool(paths) and all(path.arrives for path in paths)
 
     @property
-    def forbidden(self) -> tuple[Forbidden, ...]:
+    def forbidden(self) -> tuple[ForbiddenPacket, ...]:
+        """The packets that were sent although the policy forbids them."""
         return tuple(filter(None, (*(path.forbidden for path in self.ways), self.forbidden_port)))
 
     @property
     def passes(self) -> bool:
-        """As `arrives`, without the pings that the policy drops. The source's pings or a port must count."""
-        if not any(path.is_closed for path in self.ways):
+        """Whether packets arrive as for `arrives`, ignoring the pings that the policy drops. The source's
+        pings must still arrive, or a port must have been probed."""
+        if not any(path.is_blocked_by_policy for path in self.ways):
             return self.arrives
         is_tried = self.port is not None or (self.there is not None and self.there.arrives)
-        return is_tried and all(path.arrives or path.is_closed for path in self.ways)
+        return is_tried and all(path.arrives or path.is_blocked_by_policy for path in self.ways)
 
     @property
     def ok(self) -> bool:
+        """Whether allowed packets pass, forbidden ones are dropped, and no hop or check has failed."""
         checks = (check for check in (self.alias, self.port) if check)
-        holds = all(one.dropped for one in self.forbidden)
-        return self.passes and holds and self.broken is None and all(check.ok for check in checks)
+        is_policy_enforced = all(packet.dropped for packet in self.forbidden)
+        return (
+            self.passes and is_policy_enforced and self.broken is None and all(check.ok for check in checks)
+        )

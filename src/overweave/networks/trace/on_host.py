@@ -5,103 +5,132 @@ from __future__ import annotations
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
-from overweave.remote.facts.namespaces import Namespace
+from overweave.remote.facts.net.namespaces import Namespace
 
-from .ends import End, Switch, down, link_hop, plain, sandbox_space, unplugged
-from .model import Hop, Kind, Network, Problem
+from .ends import (
+    HostBridge,
+    PathEnd,
+    build_link_hop,
+    check_link_in_bridge,
+    check_link_up,
+    get_sandbox_namespace,
+    strip_prefix_lengths,
+)
+from .model import Hop, HopKind, HopProblem, TracedNetwork
 
 
-def container(end: End, *, first: bool) -> Hop:
+def build_container_hop(end: PathEnd, *, is_sender: bool) -> Hop:
     fact = end.container
     shares = f", in the sandbox of {fact.shares}" if fact.shares else ""
-    what = (
+    description = (
         "a process with a network namespace of its own, its sandbox"
-        if first
+        if is_sender
         else "the process that the packet is for"
     )
-    gone = Problem("its network namespace is gone", f"`docker restart {fact.name}` on {fact.host}")
-    shows = (f"id {fact.id[:12]}", f"pid {fact.pid}", f"endpoint {end.endpoint.id[:12]}")
+    gone = HopProblem("its network namespace is gone", f"`docker restart {fact.name}` on {fact.host}")
+    details = (f"id {fact.id[:12]}", f"pid {fact.pid}", f"endpoint {end.endpoint.id[:12]}")
     return Hop(
-        Kind.CONTAINER, sandbox_space(end), fact.name, what + shares, shows, () if end.sandbox else (gone,)
+        HopKind.CONTAINER,
+        get_sandbox_namespace(end),
+        fact.name,
+        description + shares,
+        details,
+        () if end.sandbox else (gone,),
     )
 
 
-def interface(end: End, other: End, *, first: bool) -> Hop:
-    """A container's end of its veth pair. ``first``: the packet leaves by it, and needs a route."""
-    space, link = sandbox_space(end), end.link
-    what = "its interface: one end of a veth pair, a cable in software"
-    again = f"`docker restart {end.container.name}` on {space.host} recreates it"
+def build_interface_hop(end: PathEnd, other: PathEnd, *, is_sender: bool) -> Hop:
+    """Return the hop for a container's end of its veth pair. With ``is_sender`` the packet leaves through it,
+    and needs a route."""
+    space, link = get_sandbox_namespace(end), end.link
+    description = "its interface: one end of a veth pair, a cable in software"
+    restart_hint = f"`docker restart {end.container.name}` on {space.host} recreates it"
     if link is None:
-        seen = f"no interface has the MAC {end.endpoint.mac} or the address {end.endpoint.address}"
-        return Hop(Kind.INTERFACE, space, "(none)", what, (), (Problem(seen, again),))
-    problems = [Problem(p.seen, f"{p.fix}; {again}, with its routes") for p in down(link, space)]
-    if end.endpoint.address not in plain(link.addresses):
+        symptom = f"no interface has the MAC {end.endpoint.mac} or the address {end.endpoint.address}"
+        return Hop(HopKind.INTERFACE, space, "(none)", description, (), (HopProblem(symptom, restart_hint),))
+    problems = [
+        HopProblem(p.seen, f"{p.fix}; {restart_hint}, with its routes") for p in check_link_up(link, space)
+    ]
+    if end.endpoint.address not in strip_prefix_lengths(link.addresses):
         existing = ", ".join(link.addresses) or "none"
         if not problems or link.addresses:
-            seen = f"its address is {existing}, but the engine gave {end.endpoint.address}"
-            problems.append(Problem(seen, again))
+            symptom = f"its address is {existing}, but the engine gave {end.endpoint.address}"
+            problems.append(HopProblem(symptom, restart_hint))
     if link.mac != end.endpoint.mac:
-        problems.append(Problem(f"its MAC is {link.mac}, but the engine gave {end.endpoint.mac}", again))
-    shows = [*link.addresses, link.mac, f"MTU {link.mtu}"]
-    if first and not problems and end.sandbox:
-        device = _route(end.sandbox, other.endpoint.address)
+        problems.append(
+            HopProblem(f"its MAC is {link.mac}, but the engine gave {end.endpoint.mac}", restart_hint)
+        )
+    details = [*link.addresses, link.mac, f"MTU {link.mtu}"]
+    if is_sender and not problems and end.sandbox:
+        device = _find_route_device(end.sandbox, other.endpoint.address)
         if device != link.name:
-            seen = f"the route to {other.endpoint.address} goes by {device or 'nothing'}, not by {link.name}"
-            problems.append(Problem(seen, again))
-    return link_hop(Kind.INTERFACE, space, link, what, shows, problems)
+            symptom = (
+                f"the route to {other.endpoint.address} goes by {device or 'nothing'}, not by {link.name}"
+            )
+            problems.append(HopProblem(symptom, restart_hint))
+    return build_link_hop(HopKind.INTERFACE, space, link, description, details, problems)
 
 
-def port(at: Switch, end: End) -> Hop:
-    """The host's end of a veth pair, which is plugged into the bridge."""
-    what = f"the other end of the pair, plugged into {at.name}"
-    link, eth = at.port(end), end.link
+def build_veth_hop(host_bridge: HostBridge, end: PathEnd) -> Hop:
+    """Return the hop for the host's end of a veth pair, which is a port of the bridge."""
+    description = f"the other end of the pair, plugged into {host_bridge.name}"
+    link, eth = host_bridge.find_veth_peer(end), end.link
     if eth is None:
         # The interface's own hop reports this. Without it, the port can't be found.
-        return Hop(Kind.VETH, at.space, "(unknown)", what)
+        return Hop(HopKind.VETH, host_bridge.space, "(unknown)", description)
     if link is None:
-        seen = f"the other end of {eth.name} is not in {at.space.name}"
-        fix = f"`docker restart {end.container.name}` on {at.space.host} recreates the pair"
-        return Hop(Kind.VETH, at.space, "(none)", what, (), (Problem(seen, fix),))
+        symptom = f"the other end of {eth.name} is not in {host_bridge.space.name}"
+        fix = f"`docker restart {end.container.name}` on {host_bridge.space.host} recreates the pair"
+        return Hop(HopKind.VETH, host_bridge.space, "(none)", description, (), (HopProblem(symptom, fix),))
     # If one end is down, both ends lose their carrier: report only the one that is down.
-    problems = [*down(link, at.space, carrier=eth.up), *unplugged(link, at)]
-    shows = [f"MTU {link.mtu}", f"in {link.master or 'no bridge'}"]
-    return link_hop(Kind.VETH, at.space, link, what, shows, problems)
+    problems = [
+        *check_link_up(link, host_bridge.space, carrier=eth.up),
+        *check_link_in_bridge(link, host_bridge),
+    ]
+    details = [f"MTU {link.mtu}", f"in {link.master or 'no bridge'}"]
+    return build_link_hop(HopKind.VETH, host_bridge.space, link, description, details, problems)
 
 
-def bridge(at: Switch, network: Network) -> Hop:
-    what = "a switch in software: what comes in at one port leaves at another"
-    link = at.link
+def build_bridge_hop(host_bridge: HostBridge, network: TracedNetwork) -> Hop:
+    description = "a switch in software: what comes in at one port leaves at another"
+    link = host_bridge.link
     if link is None:
-        seen = f"there is no bridge {at.name}"
-        if at.namespace is None:
-            seen = f"there is no network namespace of {network.name} here"
-        fix = f"restart a container that is on it, or the engine of {at.space.host}"
-        return Hop(Kind.BRIDGE, at.space, at.name, what, (), (Problem(seen, fix),))
-    problems = list(down(link, at.space, carrier=False))
+        symptom = f"there is no bridge {host_bridge.name}"
+        if host_bridge.namespace is None:
+            symptom = f"there is no network namespace of {network.name} here"
+        fix = f"restart a container that is on it, or the engine of {host_bridge.space.host}"
+        return Hop(
+            HopKind.BRIDGE, host_bridge.space, host_bridge.name, description, (), (HopProblem(symptom, fix),)
+        )
+    problems = list(check_link_up(link, host_bridge.space, carrier=False))
     # An engine adds this rule for a network with enable_icc=false, or for its own icc=false.
-    apart = f"-i {at.name} -o {at.name} -j DROP"
+    isolation_rule = f"-i {host_bridge.name} -o {host_bridge.name} -j DROP"
     rules = (
         rule.text
-        for table in at.side.firewall.tables
+        for table in host_bridge.side.firewall.tables
         for chain in table.chains.values()
         for rule in chain.rules
     )
     # With a negated -i, it is the rule by which Docker 28 keeps other networks out of every bridge.
-    if not at.space.path and any(rule.endswith(apart) and not rule.endswith(f"! {apart}") for rule in rules):
+    if not host_bridge.space.path and any(
+        rule.endswith(isolation_rule) and not rule.endswith(f"! {isolation_rule}") for rule in rules
+    ):
         problems.append(
-            Problem(
-                f"`{apart}`: the engine keeps the containers of {network.name} from each other",
+            HopProblem(
+                f"`{isolation_rule}`: the engine keeps the containers of {network.name} from each other",
                 "connect them to a network that was made without enable_icc=false",
             )
         )
-    hop = link_hop(Kind.BRIDGE, at.space, link, what, [*link.addresses, f"MTU {link.mtu}"], problems)
+    hop = build_link_hop(
+        HopKind.BRIDGE, host_bridge.space, link, description, [*link.addresses, f"MTU {link.mtu}"], problems
+    )
     # Frames between ports are limited by the MTU of the ports, not of the bridge.
     return replace(hop, mtu=0)
 
 
-def _route(namespace: Namespace, address: str) -> str:
-    """The device of the route with the longest matching prefix, "" for none."""
-    best, device = -1, ""
+def _find_route_device(namespace: Namespace, address: str) -> str:
+    """Return the device of the route with the longest matching prefix, or "" if none matches."""
+    longest_prefix, device = -1, ""
     if not address:
         return device
     for route in namespace.routes:
@@ -109,6 +138,6 @@ def _route(namespace: Namespace, address: str) -> str:
             network = IPv4Network("0.0.0.0/0" if route.destination == "default" else route.destination)
         except ValueError:
             continue
-        if IPv4Address(address) in network and network.prefixlen > best:
-            best, device = network.prefixlen, route.device
+        if IPv4Address(address) in network and network.prefixlen > longest_prefix:
+            longest_prefix, device = network.prefixlen, route.device
     return device

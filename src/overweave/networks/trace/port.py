@@ -9,20 +9,20 @@ from dataclasses import replace
 from overweave.core.command import query_script
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
-from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
+from overweave.core.printable import to_safe_line
+from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
+from overweave.overlay.probing.syn_probes import CLOSED, OPEN, Netns, SynRequest, send_probes
 from overweave.overlay.session import Session
-from overweave.overlay.syn_probes import CLOSED, OPEN, Netns, Request, send_probes
-from overweave.remote.agent import Program
-from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.parsing import number
+from overweave.remote.agent import AgentProgram
+from overweave.remote.facts.base.parsing import parse_uint
+from overweave.remote.facts.docker.containers import ContainerFact
 
 TCP, UDP = "tcp", "udp"
 DOCKER_DNS = "127.0.0.11"
-"""The engine listens there in each container, at ports of its choice."""
-EVERY_ADDRESS = ("0.0.0.0", "*", "::")  # noqa: S104
-SECONDS = 10
-_SOCKETS = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
+"""The address at which the engine's DNS listens in each container, on ports of its choice."""
+WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::")  # noqa: S104
+PROBE_TIMEOUT_SECONDS = 10
+_LIST_SOCKETS_SCRIPT = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
 
 
 @frozen
@@ -56,7 +56,7 @@ class PortCheck:
     @property
     def listens(self) -> bool:
         """Whether a socket takes packets for ``address``. `ss` shows one for IPv6 alone as [::]."""
-        return self.answer == OPEN or not {self.address, *EVERY_ADDRESS}.isdisjoint(self.bound)
+        return self.answer == OPEN or not {self.address, *WILDCARD_ADDRESSES}.isdisjoint(self.bound)
 
     @property
     def ok(self) -> bool:
@@ -66,11 +66,11 @@ class PortCheck:
 
 
 def parse_port(text: str) -> Port:
-    """Raises `UsageError`."""
+    """Parse a port such as 5432 or 53/udp. Raises `UsageError` for any other text."""
     match = re.fullmatch(r"([0-9]{1,5})(?:/(tcp|udp))?", text.strip().lower())
     if not match or not 0 < int(match[1]) < 1 << 16:
         raise UsageError(
-            f"--port {one_line(text, 60)}: this is no port",
+            f"--port {to_safe_line(text, 60)}: this is no port",
             hint="give a number from 1 to 65535, as in 5432 for TCP, or 53/udp",
         )
     return Port(int(match[1]), match[2] or TCP)
@@ -79,55 +79,72 @@ def parse_port(text: str) -> Port:
 def check_port(
     session: Session, source: ContainerFact, target: ContainerFact, network_id: str, port: Port
 ) -> PortCheck:
-    """Send a SYN whose connection is never completed, or empty datagrams, over a network of both."""
-    own, far = source.endpoint(network_id), target.endpoint(network_id)
-    assert own is not None
-    assert far is not None
+    """Probe a port of the target from the source over a shared network, with a SYN whose connection is never
+    completed, or with empty datagrams."""
+    source_endpoint, target_endpoint = source.endpoint(network_id), target.endpoint(network_id)
+    assert source_endpoint is not None
+    assert target_endpoint is not None
     session.progress("", f"trying {port}")
-    check = ask_sockets(session, target, PortCheck(port, far.address))
-    here, there = Netns(source.host, source.sandbox), Netns(target.host, target.sandbox)
+    check = gather_listening_sockets(session, target, PortCheck(port, target_endpoint.address))
+    source_netns, target_netns = Netns(source.host, source.sandbox), Netns(target.host, target.sandbox)
     if port.protocol == UDP:
-        return send_datagrams(session, check, here, there, own.address)
-    done = send_probes(session, {here: Request(probes={(far.address, port.number): 1})}, {there: target.name})
-    if problem := done.by_spot[here].problem:
+        return probe_udp_port(session, check, source_netns, target_netns, source_endpoint.address)
+    results = send_probes(
+        session,
+        {source_netns: SynRequest(probes={(target_endpoint.address, port.number): 1})},
+        {target_netns: target.name},
+    )
+    if problem := results.by_spot[source_netns].problem:
         return replace(check, problem=problem)
-    (probe,) = done.by_spot[here].probes[far.address, port.number]
-    arrives = bool(probe.task or probe.answer == OPEN) if done.watched else None
+    (probe,) = results.by_spot[source_netns].probes[target_endpoint.address, port.number]
+    arrives = bool(probe.task or probe.answer == OPEN) if results.watched else None
     return replace(check, arrives=arrives, answer=probe.answer)
 
 
-def ask_sockets(session: Session, target: ContainerFact, check: PortCheck) -> PortCheck:
-    """Add where the container listens."""
-    (sockets,) = session.hosts[target.host].ask(query_script(_SOCKETS, target.sandbox, check.port.protocol))
-    return with_sockets(check, sockets.stdout)
+def gather_listening_sockets(session: Session, target: ContainerFact, check: PortCheck) -> PortCheck:
+    """Return the check with the addresses and ports on which the container listens."""
+    (sockets,) = session.hosts[target.host].ask(
+        query_script(_LIST_SOCKETS_SCRIPT, target.sandbox, check.port.protocol)
+    )
+    return parse_listening_sockets(check, sockets.stdout)
 
 
-def with_sockets(check: PortCheck, table: str) -> PortCheck:
-    """Read the output of `ss -ln` for one protocol."""
+def parse_listening_sockets(check: PortCheck, table: str) -> PortCheck:
+    """Return the check with the sockets in ``table``, the output of `ss -ln` for one protocol."""
     ports: dict[int, list[str]] = {}
     for columns in map(str.split, table.splitlines()):
-        at, _, port = "".join(columns[3:4]).rpartition(":")
-        at = re.sub(r"^\[?::ffff:([0-9.]+)\]?$", r"\1", at.partition("%")[0])
-        if (known := number(port)) and at != DOCKER_DNS:
-            ports.setdefault(known, []).append(one_line(at, 50))
+        address, _, port = "".join(columns[3:4]).rpartition(":")
+        address = re.sub(r"^\[?::ffff:([0-9.]+)\]?$", r"\1", address.partition("%")[0])
+        if (port_number := parse_uint(port)) and address != DOCKER_DNS:
+            ports.setdefault(port_number, []).append(to_safe_line(address, 50))
     bound = tuple(dict.fromkeys(ports.pop(check.port.number, ())))
     return replace(check, bound=bound, other_ports=tuple(sorted(ports)))
 
 
-def send_datagrams(session: Session, check: PortCheck, here: Netns, there: Netns, source: str) -> PortCheck:
-    def start(spot: Netns, role: str, peer: str) -> closing[Program[StagedReport]]:
-        host, arguments = session.hosts[spot.host], (role, peer, check.port.number)
+def probe_udp_port(
+    session: Session, check: PortCheck, source_netns: Netns, target_netns: Netns, source_address: str
+) -> PortCheck:
+    def start_agent(netns: Netns, role: str, peer: str) -> closing[AgentProgram[StagedReport]]:
+        host, arguments = session.hosts[netns.host], (role, peer, check.port.number)
         return closing(
-            Program(
-                host, "udp_probe", UDP, arguments, StagedReport(), seconds=3 * SECONDS, namespace=spot.path
+            AgentProgram(
+                host,
+                "udp_probe",
+                UDP,
+                arguments,
+                StagedReport(),
+                seconds=3 * PROBE_TIMEOUT_SECONDS,
+                namespace=netns.path,
             )
         )
 
     clock, cancel = session.clock, session.cancel
-    with start(there, "watch", source) as watcher:
-        watching = reaches(watcher, READY, SECONDS, clock, cancel)
-        with start(here, "send", check.address) as sender:
-            if not reaches(sender, BYE, SECONDS, clock, cancel):
-                return replace(check, problem=f"that needs Python on {here.host}, and a running container")
-        arrives = reaches(watcher, "arrived", 1.0, clock, cancel) if watching else None
+    with start_agent(target_netns, "watch", source_address) as watcher:
+        watching = wait_for_stage(watcher, READY, PROBE_TIMEOUT_SECONDS, clock, cancel)
+        with start_agent(source_netns, "send", check.address) as sender:
+            if not wait_for_stage(sender, BYE, PROBE_TIMEOUT_SECONDS, clock, cancel):
+                return replace(
+                    check, problem=f"that needs Python on {source_netns.host}, and a running container"
+                )
+        arrives = wait_for_stage(watcher, "arrived", 1.0, clock, cancel) if watching else None
     return replace(check, arrives=arrives, answer=CLOSED if "refused" in sender.report.stages else "")

@@ -6,21 +6,27 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from overweave.core.errors import EngineError, UsageError
+from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
-from overweave.overlay.syn_verdicts import some
-from overweave.remote.facts import containers
-from overweave.remote.facts.containers import ContainerFact, Listed
+from overweave.remote.facts.docker import containers
+from overweave.remote.facts.docker.containers import ContainerFact, ListedContainer
 
 from . import to_service
-from .common_network import common
-from .find_container import Alias, by_service, choose, find_alias, matches
-from .follow import follow
-from .model import Stopped, Trace
+from .common_network import find_shared_endpoints
+from .find_container import (
+    ResolvedAlias,
+    choose_container,
+    find_alias,
+    match_containers,
+    resolve_compose_service,
+)
+from .follow import follow_path
+from .model import NoPathReason, Trace
 from .port import Port
 from .tracer import load_tracers
 
 
-def trace(
+def run_trace(
     session: Session,
     source: str,
     target: str,
@@ -29,26 +35,29 @@ def trace(
     watch: bool = False,
     port: Port | None = None,
 ) -> Trace:
-    """The path between two containers, with real packets in both directions. `choose` finds the containers.
-    A target that is no container's name may be that of a service, or an alias.
+    """Trace the path between two containers, with real packets in both directions. `choose_container` finds
+    the containers. A target that is no container's name may be a service or an alias.
 
-    ``network`` chooses one if they share several. ``watch``: also watch the packets on each interface.
-    ``port``: also try that. Changes nothing on the hosts. Raises `UsageError` for an unknown container.
+    ``network`` selects a network if they share several. ``watch`` also captures the packets on each
+    interface, and ``port`` is a port to probe. Changes nothing on the hosts. Raises `UsageError` for an
+    unknown container.
     """
     count = len(session.fleet.hosts)
-    session.progress("", f"looking for {source} and {target} on {count} host{'s' * (count > 1)}")
-    listed, silent = _list_containers(session)
-    if not matches(source, listed):
-        source = by_service(session, source) or source
-    first = _inspect(session, choose(source, listed, silent))
+    session.progress("", f"looking for {source} and {target} on {count} host{'s' if count > 1 else ''}")
+    listed, unavailable = _list_containers(session)
+    if not match_containers(source, listed):
+        source = resolve_compose_service(session, source) or source
+    first = _inspect_container(session, choose_container(source, listed, unavailable))
     is_container = ":" in target or any(container.name == target for container in listed)
-    services = {} if is_container else to_service.known_services(session)
+    services = {} if is_container else to_service.list_swarm_services(session)
     if target in services:
-        return to_service.trace(session, first, *services[target], network=network, watch=watch, port=port)
+        return to_service.trace_to_service(
+            session, first, *services[target], network=network, watch=watch, port=port
+        )
     try:
-        second, alias = _find_target(session, first, target, network, listed, silent)
+        second, alias = _find_target(session, first, target, network, listed, unavailable)
     except UsageError as e:
-        e.also += [f"the services are {some(services)}"] if services else []
+        e.also += [f"the services are {format_sorted_names(services)}"] if services else []
         raise
     if (first.host, first.id) == (second.host, second.id):
         raise UsageError(
@@ -57,43 +66,53 @@ def trace(
     empty = Trace(f"{first.name} on {first.host}", f"{second.name} on {second.host}", alias=alias)
     for tracer in load_tracers():
         second = tracer.align_network_ids(session, first, second)
-    shared = common(first, second, alias.backends[0].network if alias else network)
-    if isinstance(shared, Stopped):
+    shared = find_shared_endpoints(first, second, alias.backends[0].network if alias else network)
+    if isinstance(shared, NoPathReason):
         return replace(empty, stopped=shared)
-    return follow(session, empty, (first, second), shared, watch=watch, port=port)
+    return follow_path(session, empty, (first, second), shared, watch=watch, port=port)
 
 
 def _find_target(
     session: Session,
     client: ContainerFact,
-    word: str,
+    reference: str,
     network: str,
-    listed: Sequence[Listed],
-    silent: Mapping[str, str],
-) -> tuple[ContainerFact, Alias | None]:
-    """A container's own name comes first, unless it means nothing to the client, and an alias does."""
-    named = _inspect(session, choose(word, listed, silent)) if matches(word, listed) else None
+    listed: Sequence[ListedContainer],
+    unavailable: Mapping[str, str],
+) -> tuple[ContainerFact, ResolvedAlias | None]:
+    """Return the target container, and the alias by which it was found, if any. A container's own name wins,
+    unless that container shares no network with the client and an alias matches."""
+    named = (
+        _inspect_container(session, choose_container(reference, listed, unavailable))
+        if match_containers(reference, listed)
+        else None
+    )
     if named and any(named.endpoint(endpoint.network_id) for endpoint in client.endpoints):
         return named, None
-    if client.running and (alias := find_alias(session, client, word, network)):
-        return _inspect(session, choose(alias.backends[0].word, listed, silent)), alias
+    if client.running and (alias := find_alias(session, client, reference, network)):
+        return _inspect_container(
+            session, choose_container(alias.backends[0].word, listed, unavailable)
+        ), alias
     # A service on other networks than the client's: the trace then says that they share none.
-    return named or _inspect(session, choose(by_service(session, word) or word, listed, silent)), None
+    return named or _inspect_container(
+        session,
+        choose_container(resolve_compose_service(session, reference) or reference, listed, unavailable),
+    ), None
 
 
-def _list_containers(session: Session) -> tuple[list[Listed], dict[str, str]]:
-    """All containers, and why some hosts did not list theirs. Raises if none answers."""
+def _list_containers(session: Session) -> tuple[list[ListedContainer], dict[str, str]]:
+    """Return all containers, and why some hosts did not list theirs. Raises if no host answers."""
     outcome = session.each(
-        session.fleet.names, lambda name: containers.listing(session.hosts[name].engine, name)
+        session.fleet.names, lambda name: containers.list_host_containers(session.hosts[name].engine, name)
     )
     if not outcome.values:
         outcome.all()
     for error in outcome.errors.values():
         if not isinstance(error, EngineError):
             raise error
-    everywhere = [container for listed in outcome.values.values() for container in listed]
-    return everywhere, {name: e.message for name, e in outcome.errors.items()}
+    all_containers = [container for listed in outcome.values.values() for container in listed]
+    return all_containers, {name: e.message for name, e in outcome.errors.items()}
 
 
-def _inspect(session: Session, listed: Listed) -> ContainerFact:
-    return containers.inspect(session.hosts[listed.host].engine, listed.host, listed.id)
+def _inspect_container(session: Session, listed: ListedContainer) -> ContainerFact:
+    return containers.inspect_container(session.hosts[listed.host].engine, listed.host, listed.id)

@@ -6,104 +6,140 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from overweave.core.frozen import frozen
-from overweave.overlay.syn_verdicts import judge_name, some
-from overweave.remote.facts.containers import ContainerFact
-from overweave.remote.facts.swarm.balancer import GET_IPVS, Balancer, path_of
-from overweave.remote.facts.swarm.services import Service
+from overweave.overlay.probing.syn_verdicts import format_sorted_names, judge_name
+from overweave.remote.facts.docker.containers import ContainerFact
+from overweave.remote.facts.swarm.balancer import MISSING_IPVS_HINT, Balancer, get_balancer_netns_path
+from overweave.remote.facts.swarm.services import SwarmService
 
 from . import on_host
-from .ends import End, enter, plain, sandbox_space, switch
-from .model import Hop, Kind, Network, Problem, TracedPath
+from .ends import PathEnd, find_bridge, format_namespace_command, get_sandbox_namespace, strip_prefix_lengths
+from .model import Hop, HopKind, HopProblem, TracedNetwork, TracedPath
 
-BALANCER = "the balancer"
+BALANCER_NAME = "the balancer"
 
 
 @frozen
 class BalancerSandbox(ContainerFact):
-    """It is plugged into the overlay like a container, and has no process."""
+    """The namespace of a swarm's load balancer. It is attached to the overlay like a container, but has no
+    process."""
 
     @property
     def sandbox(self) -> str:
-        return path_of(self.endpoints[0].network_id)
+        return get_balancer_netns_path(self.endpoints[0].network_id)
 
 
-def restart(host: str) -> str:
+def format_restart_hint(host: str) -> str:
     return f"`systemctl restart docker` on {host} recreates it, and stops the containers there"
 
 
-def name_hop(client: End, service: Service, resolved: Collection[str]) -> Hop:
+def build_dns_hop(client: PathEnd, service: SwarmService, resolved: Collection[str]) -> Hop:
     network = client.endpoint.network_id
     virtual = service.virtual.get(network)
-    verdict = judge_name(resolved, [virtual] if virtual else service.on(network))
+    verdict = judge_name(resolved, [virtual] if virtual else service.map_tasks_by_address(network))
     fix = "`fab doctor` shows whether the engines hear each other at port 7946, where they learn names"
     return Hop(
-        Kind.NAME,
-        sandbox_space(client),
+        HopKind.NAME,
+        get_sandbox_namespace(client),
         service.name,
         f"the engine's DNS answers with {'the virtual address' if virtual else 'the addresses of all tasks'}",
-        (f"-> {some(resolved)}",) if resolved else (),
-        () if verdict.ok else (Problem(verdict.detail, fix),),
+        (f"-> {format_sorted_names(resolved)}",) if resolved else (),
+        () if verdict.ok else (HopProblem(verdict.detail, fix),),
     )
 
 
-def virtual_hop(at: End, service: Service, table: Balancer | None) -> Hop:
-    """``table`` is None if the kernel has no IPVS."""
+def build_virtual_address_hop(balancer_end: PathEnd, service: SwarmService, table: Balancer | None) -> Hop:
+    """Return the hop for a service's virtual address on the balancer. ``table`` is None if the kernel has no
+    IPVS."""
     return Hop(
-        Kind.VIRTUAL,
-        sandbox_space(at),
-        service.virtual[at.endpoint.network_id],
-        f"IPVS picks a task for each connection, and sends it on from {at.endpoint.address}",
-        (f"mark {table.mark}", f"-> {some(table.targets) or 'no task'}") if table else (),
-        tuple(_problems(at, service, table)),
+        HopKind.VIRTUAL,
+        get_sandbox_namespace(balancer_end),
+        service.virtual[balancer_end.endpoint.network_id],
+        f"IPVS picks a task for each connection, and sends it on from {balancer_end.endpoint.address}",
+        (f"mark {table.mark}", f"-> {format_sorted_names(table.targets) or 'no task'}") if table else (),
+        tuple(_check_balancer(balancer_end, service, table)),
     )
 
 
-def _problems(at: End, service: Service, table: Balancer | None) -> Iterator[Problem]:
-    host, network, space = at.side.host, at.endpoint.network_id, sandbox_space(at)
-    virtual, tasks = service.virtual[network], service.on(network)
+def _check_balancer(
+    balancer_end: PathEnd, service: SwarmService, table: Balancer | None
+) -> Iterator[HopProblem]:
+    host, network, space = (
+        balancer_end.side.host,
+        balancer_end.endpoint.network_id,
+        get_sandbox_namespace(balancer_end),
+    )
+    virtual, tasks = service.virtual[network], service.map_tasks_by_address(network)
     if table is None:
-        yield Problem(f"the kernel of {host} has no IPVS", GET_IPVS)
+        yield HopProblem(f"the kernel of {host} has no IPVS", MISSING_IPVS_HINT)
         return
-    if at.link and virtual not in plain(at.link.addresses):
-        fix = enter(space, f"ip address add {virtual}/32 dev {at.link.name}")
-        yield Problem(f"{at.link.name} does not have {virtual}", fix if table.mark else restart(host))
+    if balancer_end.link and virtual not in strip_prefix_lengths(balancer_end.link.addresses):
+        fix = format_namespace_command(space, f"ip address add {virtual}/32 dev {balancer_end.link.name}")
+        yield HopProblem(
+            f"{balancer_end.link.name} does not have {virtual}",
+            fix if table.mark else format_restart_hint(host),
+        )
     if not table.forwards:
-        yield Problem("the namespace forwards no packets", enter(space, "sysctl net.ipv4.ip_forward=1"))
+        yield HopProblem(
+            "the namespace forwards no packets",
+            format_namespace_command(space, "sysctl net.ipv4.ip_forward=1"),
+        )
     if not table.mark:
-        yield Problem(f"no rule marks packets for {virtual}, so IPVS does not take them", restart(host))
+        yield HopProblem(
+            f"no rule marks packets for {virtual}, so IPVS does not take them", format_restart_hint(host)
+        )
         return
     if stale := table.targets - tasks.keys():
-        yield Problem(f"IPVS sends to {some(stale)}, where no task runs", restart(host))
+        yield HopProblem(
+            f"IPVS sends to {format_sorted_names(stale)}, where no task runs", format_restart_hint(host)
+        )
     if lacking := tasks.keys() - table.targets:
         fix = f"`docker service update --force {service.name}` on a manager replaces the tasks"
-        yield Problem(f"IPVS does not know {some(tasks[address] for address in lacking)}", fix)
+        yield HopProblem(
+            f"IPVS does not know {format_sorted_names(tasks[address] for address in lacking)}", fix
+        )
 
 
-def from_client(
-    client: End, at: End, virtual: Hop, network: Network, there: TracedPath, back: TracedPath
+def extend_paths_to_client(
+    client: PathEnd,
+    balancer_end: PathEnd,
+    virtual: Hop,
+    network: TracedNetwork,
+    forward: TracedPath,
+    back: TracedPath,
 ) -> tuple[TracedPath, TracedPath]:
-    """The paths between the balancer and a task, extended to the client. The balancer is on its host."""
-    bridge = switch(client.side, network, client.endpoint)
+    """Extend the paths between the balancer and a task to the client. The balancer is on the client's
+    host."""
+    bridge = find_bridge(client.side, network, client.endpoint)
     between = (
-        on_host.port(bridge, client),
-        on_host.bridge(bridge, network),
-        on_host.port(bridge, at),
-        on_host.interface(at, client, first=False),
+        on_host.build_veth_hop(bridge, client),
+        on_host.build_bridge_hop(bridge, network),
+        on_host.build_veth_hop(bridge, balancer_end),
+        on_host.build_interface_hop(balancer_end, client, is_sender=False),
     )
-    out = (on_host.container(client, first=True), on_host.interface(client, at, first=True), *between)
-    home = (
+    outbound_hops = (
+        on_host.build_container_hop(client, is_sender=True),
+        on_host.build_interface_hop(client, balancer_end, is_sender=True),
+        *between,
+    )
+    return_hops = (
         *between[::-1],
-        on_host.interface(client, at, first=False),
-        on_host.container(client, first=False),
+        on_host.build_interface_hop(client, balancer_end, is_sender=False),
+        on_host.build_container_hop(client, is_sender=False),
     )
     return (
-        replace(there, hops=tuple(map(_without_container, (*out, virtual, *there.hops[1:])))),
-        replace(back, hops=tuple(map(_without_container, (*back.hops[:-1], virtual, *home)))),
+        replace(
+            forward, hops=tuple(map(_correct_balancer_hint, (*outbound_hops, virtual, *forward.hops[1:])))
+        ),
+        replace(back, hops=tuple(map(_correct_balancer_hint, (*back.hops[:-1], virtual, *return_hops)))),
     )
 
 
-def _without_container(hop: Hop) -> Hop:
-    """`docker restart` can't repair the balancer."""
-    wrong = f"docker restart {BALANCER}"
-    problems = (replace(p, fix=restart(hop.space.host)) if wrong in p.fix else p for p in hop.problems)
+def _correct_balancer_hint(hop: Hop) -> Hop:
+    """Replace the advice to `docker restart` the balancer, which is no container, with a restart of the
+    engine."""
+    useless_command = f"docker restart {BALANCER_NAME}"
+    problems = (
+        replace(p, fix=format_restart_hint(hop.space.host)) if useless_command in p.fix else p
+        for p in hop.problems
+    )
     return replace(hop, problems=tuple(problems))

@@ -8,16 +8,16 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
-from overweave.agent.policy import Ports
-from overweave.core.command import Query, Result
+from overweave.agent.model.policy import Ports
+from overweave.core.command import CommandResult, Query
 from overweave.overlay.interface.lookup import load_data_paths
 from overweave.overlay.session import Session
-from overweave.remote.facts.containers import ContainerFact
+from overweave.remote.facts.docker.containers import ContainerFact
 
-from .model import Forbidden, Hop, Network
+from .model import ForbiddenPacket, Hop, TracedNetwork
 
 if TYPE_CHECKING:
-    from .ends import End
+    from .ends import PathEnd
 
 
 class Carrier(ABC):
@@ -41,11 +41,15 @@ class Carrier(ABC):
         """Return the addresses, besides VTEPs, whose routes `list_hops` needs for these remote containers."""
 
     @abstractmethod
-    def list_hops(self, source: End, target: End, network: Network, known: Mapping[str, str]) -> list[Hop]:
+    def list_hops(
+        self, source: PathEnd, target: PathEnd, network: TracedNetwork, known: Mapping[str, str]
+    ) -> list[Hop]:
         """Return the hops between the bridges of two hosts. ``known`` has the names of hosts by address."""
 
     @abstractmethod
-    def find_denial(self, client: End, server: End, packet: Ports, *, dropped: bool) -> Forbidden | None:
+    def find_denial(
+        self, client: PathEnd, server: PathEnd, packet: Ports, *, dropped: bool
+    ) -> ForbiddenPacket | None:
         """Return why this host's policy forbids a packet, or None if it allows the packet."""
 
 
@@ -56,7 +60,7 @@ class Tracer(ABC):
     """What to ask each of the two hosts."""
 
     @abstractmethod
-    def parse_carrier(self, results: Sequence[Result], network: str) -> Carrier | None:
+    def parse_carrier(self, results: Sequence[CommandResult], network: str) -> Carrier | None:
         """Read a host's answers to the `queries`. Return None if the network has another data path."""
 
     @abstractmethod

@@ -1,17 +1,17 @@
-"""Reads the report of one end of a benchmark (agent/bench.py). Its lines are not trusted. Pure."""
+"""Reads the report of one end of a benchmark (agent/tools/bench.py). Its lines are not trusted. Pure."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
 
-DISTINCT = 20_000
+MAX_DISTINCT_TIMES = 20_000
 """Different round-trip times in one measurement. The program rounds to three digits, which leaves a few
 thousand at most."""
-CORES = 4096
+MAX_CORES = 4096
 # \d would also match the digits of other scripts.
 _ID, _NUMBER = r"[0-9]{1,9}", r"[0-9]{1,18}"
-LINE = re.compile(
+LINE_PATTERN = re.compile(
     rf"ready [0-9]{{1,5}}|done {_ID}|failed {_ID} E[A-Z0-9]{{1,20}}"
     rf"|received {_ID} [0-9]{{1,3}} {_NUMBER} {_NUMBER}"
     rf"|trips {_ID}( {_NUMBER}:{_NUMBER})+"
@@ -19,12 +19,12 @@ LINE = re.compile(
     rf"|cpu {_ID}( {_NUMBER}/{_NUMBER})+"
 )
 
-Ticks = tuple[tuple[int, int], ...]
-"""For all processors together, then for each one: how long it was busy, and how long it is up."""
+CpuTicks = tuple[tuple[int, int], ...]
+"""Pairs of busy time and total time: first for all processors together, then for each one."""
 
 
 @dataclass
-class Answers:
+class BenchAgentReport:
     """What a host has reported so far, by the number of the measurement.
 
     ``received`` has bytes and microseconds of each stream. ``trips`` counts round trips by microseconds.
@@ -38,10 +38,11 @@ class Answers:
     received: dict[int, dict[int, tuple[int, int]]] = field(default_factory=dict)
     trips: dict[int, dict[int, int]] = field(default_factory=dict)
     rates: dict[int, tuple[int, int]] = field(default_factory=dict)
-    cpu: dict[int, Ticks] = field(default_factory=dict)
+    cpu: dict[int, CpuTicks] = field(default_factory=dict)
 
     def read(self, words: list[str], /) -> None:
-        if not LINE.fullmatch(" ".join(words)):
+        """Record one line of the agent's output, unless it is malformed."""
+        if not LINE_PATTERN.fullmatch(" ".join(words)):
             return
         number, rest = int(words[1]), words[2:]
         match words[0]:
@@ -56,10 +57,10 @@ class Answers:
             case "trips":
                 counts = self.trips.setdefault(number, {})
                 for us, count in (word.split(":") for word in rest):
-                    if len(counts) < DISTINCT:
+                    if len(counts) < MAX_DISTINCT_TIMES:
                         counts[int(us)] = counts.get(int(us), 0) + int(count)
             case "rate":
                 self.rates[number] = int(rest[0]), int(rest[1])
             case "cpu":
-                ticks = (word.split("/") for word in rest[:CORES])
+                ticks = (word.split("/") for word in rest[:MAX_CORES])
                 self.cpu[number] = tuple((int(busy), int(up)) for busy, up in ticks)

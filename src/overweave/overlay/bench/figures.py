@@ -16,15 +16,15 @@ from .schedule import Pair
 
 UNDERLAY, OVERLAY = "underlay", "overlay"
 PLANES = (UNDERLAY, OVERLAY)
-ONE, MANY, REQUESTS, DATAGRAMS = "one", "many", "requests", "datagrams"
-MEASURES = (ONE, MANY, REQUESTS, DATAGRAMS)
+ONE_STREAM, MANY_STREAMS, REQUESTS, DATAGRAMS = "one", "many", "requests", "datagrams"
+MEASURES = (ONE_STREAM, MANY_STREAMS, REQUESTS, DATAGRAMS)
 """One TCP stream, several at once, small requests and replies on one TCP connection, and as datagrams."""
-RATES = (ONE, MANY, REQUESTS)
+RATE_MEASURES = (ONE_STREAM, MANY_STREAMS, REQUESTS)
 KERNEL, USER_SPACE = "kernel", "user space"
 
 
 @frozen
-class Busy:
+class CpuLoad:
     """How busy the processors of a host were, from 0 to 1: all ``cores`` together, and the busiest one. Other
     work of the host counts, too."""
 
@@ -34,15 +34,15 @@ class Busy:
 
 
 @frozen
-class Flow:
-    """A stream as it was received. ``busy`` shows the processors of both hosts meanwhile."""
+class Throughput:
+    """The rate at which TCP data was received. ``busy`` has the processor load of both hosts meanwhile."""
 
     bits_per_second: float
-    busy: Mapping[str, Busy] = field(default_factory=dict)
+    busy: Mapping[str, CpuLoad] = field(default_factory=dict)
 
 
 @frozen
-class Trips:
+class RoundTripStats:
     """Round trips, one after the other, for ``seconds``. ``p50``, ``p90``, ``p99`` and ``longest`` are in
     milliseconds. ``lost`` counts requests without an answer."""
 
@@ -60,16 +60,17 @@ class Trips:
 
 
 @frozen
-class Plane:
-    """``missing`` says why a measure has no result."""
+class PlaneResults:
+    """A host pair's results on the underlay or on the overlay, by measure. ``missing`` says why a measure has
+    no result."""
 
-    flows: Mapping[str, Flow] = field(default_factory=dict)
-    trips: Mapping[str, Trips] = field(default_factory=dict)
+    flows: Mapping[str, Throughput] = field(default_factory=dict)
+    trips: Mapping[str, RoundTripStats] = field(default_factory=dict)
     missing: Mapping[str, str] = field(default_factory=dict)
 
-    def figure(self, name: str) -> float | None:
-        """A result by its name: bits per second of a stream, round trips per second as in ``requests``, or
-        milliseconds as in ``requests p99``."""
+    def get_figure(self, name: str) -> float | None:
+        """Return a result by name: a stream's bits per second, round trips per second as for ``requests``, or
+        milliseconds as for ``requests p99``."""
         measure, _, part = name.partition(" ")
         if measure in self.flows:
             return self.flows[measure].bits_per_second
@@ -80,21 +81,21 @@ class Plane:
 
 
 @frozen
-class Measured:
-    """A pair of hosts: ``source`` sends."""
+class MeasuredPair:
+    """The underlay and overlay results of a pair of hosts, of which ``source`` sends."""
 
     source: str
     target: str
-    planes: Mapping[str, Plane]
+    planes: Mapping[str, PlaneResults]
 
     def ratio(self, name: str) -> float | None:
-        """The overlay's result divided by the underlay's; None if one was not measured."""
-        over, under = (self.planes[plane].figure(name) for plane in (OVERLAY, UNDERLAY))
+        """Return the overlay's result divided by the underlay's, or None if either was not measured."""
+        over, under = (self.planes[plane].get_figure(name) for plane in (OVERLAY, UNDERLAY))
         return over / under if over is not None and under else None
 
 
 @frozen
-class Device:
+class EgressDevice:
     """The interface by which a host's packets leave. ``inner_mtu`` is that of a container. ``features`` come
     from ``ethtool -k``, None without it. ``tunnel`` says where WireGuard runs, "" without a tunnel.
     ``overhead``: the bytes that VXLAN adds to a packet."""
@@ -108,7 +109,7 @@ class Device:
 
 
 @frozen
-class Limit:
+class SpeedLimit:
     """Something that keeps the overlay from being faster. ``kind`` is tunnel, mtu, cpu, offload or unknown;
     or advice, for what to do about it."""
 
@@ -119,49 +120,64 @@ class Limit:
 
 @frozen
 class Benchmark:
-    """``seconds`` and ``streams`` are those of each measurement. ``took`` is the whole time in seconds.
-    ``left_out`` are pairs that were skipped on purpose."""
+    """The result of `fab bench-overlay`.
+
+    ``seconds`` and ``streams`` are those of each measurement. ``took`` is the whole time in seconds.
+    ``left_out`` are pairs that were skipped on purpose.
+    """
 
     network: str
     hosts: tuple[str, ...]
-    pairs: tuple[Measured, ...]
-    devices: Mapping[str, Device]
+    pairs: tuple[MeasuredPair, ...]
+    devices: Mapping[str, EgressDevice]
     seconds: float
     streams: int
     left_out: tuple[Pair, ...] = ()
     took: float = 0.0
-    limits: tuple[Limit, ...] = ()
-    advice: tuple[Limit, ...] = ()
+    limits: tuple[SpeedLimit, ...] = ()
+    advice: tuple[SpeedLimit, ...] = ()
 
     @property
-    def failed(self) -> tuple[Measured, ...]:
+    def failed(self) -> tuple[MeasuredPair, ...]:
         """Pairs between which a measurement of the overlay failed."""
         return tuple(pair for pair in self.pairs if pair.planes[OVERLAY].missing)
 
     def median(self, plane: str, name: str) -> float | None:
-        return middle(pair.planes[plane].figure(name) for pair in self.pairs)
+        """Return the median of a named result over all pairs, on one plane."""
+        return compute_low_median(pair.planes[plane].get_figure(name) for pair in self.pairs)
 
     def median_ratio(self, name: str) -> float | None:
-        """The median of all ratios, not the ratio of the medians."""
-        return middle(pair.ratio(name) for pair in self.pairs)
+        """Return the median of the pairs' overlay-to-underlay ratios, which is not the ratio of the
+        medians."""
+        return compute_low_median(pair.ratio(name) for pair in self.pairs)
 
 
-def middle(values: Iterable[float | None]) -> float | None:
-    """The lower median of those that are not None."""
+def compute_low_median(values: Iterable[float | None]) -> float | None:
+    """Return the lower median of the values that are not None, or None if there is none."""
     known = [v for v in values if v is not None]
     return median_low(known) if known else None
 
 
-def trips(micros: Mapping[int, int], *, lost: int, seconds: float) -> Trips:
-    """``micros`` counts round trips by their microseconds. Raises `ValueError` if there are none."""
+def summarize_round_trips(micros: Mapping[int, int], *, lost: int, seconds: float) -> RoundTripStats:
+    """Compute percentiles from ``micros``, which counts round trips by their duration in microseconds. Raises
+    `ValueError` if there are none."""
     count = sum(micros.values())
     if not count or seconds <= 0:
         raise ValueError("no round trips")
     ordered = sorted(micros)
     counted = list(accumulate(micros[us] for us in ordered))
 
-    def percentile(share: float) -> float:
-        """The nearest rank: at least this share of all round trips took no longer."""
+    def compute_percentile(share: float) -> float:
+        """Return the nearest-rank percentile in milliseconds: at least this share of all round trips took no
+        longer."""
         return ordered[bisect_left(counted, math.ceil(share * count))] / 1000
 
-    return Trips(count, lost, seconds, percentile(0.5), percentile(0.9), percentile(0.99), ordered[-1] / 1000)
+    return RoundTripStats(
+        count,
+        lost,
+        seconds,
+        compute_percentile(0.5),
+        compute_percentile(0.9),
+        compute_percentile(0.99),
+        ordered[-1] / 1000,
+    )

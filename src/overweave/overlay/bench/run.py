@@ -6,39 +6,44 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from overweave.core.errors import CommandFailed, FleetError, UsageError
-from overweave.overlay.addresses import known_addresses, underlay_addresses
 from overweave.overlay.changes import apply_plan, step_context
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import choose_underlay_addresses, require_advertise_addresses
 from overweave.remote.apply.run import apply
-from overweave.remote.facts.tuning import LinkSettings, gather_link
+from overweave.remote.facts.installed.tuning import LinkSettings, gather_link_settings
 from overweave.remote.steps import ProvePairs, Stage, TuneLink, make_plan
 
-from .ends import End, find_ends
-from .figures import RATES, Benchmark, Measured
-from .measure import Wanted, measure, overlay_rates
-from .settings import advice, removal
-from .trials import TURNS, Trial, compare, trial_rounds
+from .ends import BenchEnd, find_bench_end
+from .figures import RATE_MEASURES, Benchmark, MeasuredPair
+from .measure import BenchOptions, measure_overlay_rates, run_benchmark
+from .settings import make_untune_step, suggest_speedups
+from .trials import TURNS, Trial, compare_turns, schedule_trial_rounds
 
 
 class Bench:
-    def __init__(self, session: Session, wanted: Wanted) -> None:
+    """Benchmarks the overlay of a session's hosts, and tries interface settings on them."""
+
+    def __init__(self, session: Session, wanted: BenchOptions) -> None:
         """Raises `UsageError` for a single host, and `Refused` if a host is not on the overlay."""
         if len(session.fleet.hosts) < 2:
             raise UsageError("a benchmark needs two hosts", hint="as in fab bench-overlay -H host1,host2")
         self._session, self._wanted, self._facts = session, wanted, gather_facts(session)
-        self._advertise = known_addresses(self._facts)
+        self._advertise = require_advertise_addresses(self._facts)
         self._ends = self._find_ends()
 
-    def links(self) -> Mapping[str, LinkSettings]:
-        """The interfaces by which packets leave the hosts, also below a tunnel."""
-        session, (outer, _) = self._session, underlay_addresses(self._facts)
-        return session.each(outer, lambda name: gather_link(session.hosts[name], outer[name].interface)).all()
+    def gather_links(self) -> Mapping[str, LinkSettings]:
+        """Gather the settings of the interface through which packets leave each host, below any tunnel."""
+        session, (underlay, _) = self._session, choose_underlay_addresses(self._facts)
+        return session.each(
+            underlay, lambda name: gather_link_settings(session.hosts[name], underlay[name].interface)
+        ).all()
 
     def measure(self, tried: Collection[str] = ()) -> Benchmark:
+        """Run the benchmark, and add advice on the kinds of settings that were not ``tried`` yet."""
         session = self._session
         with session.turn():
-            result = measure(
+            result = run_benchmark(
                 session.hosts,
                 self._ends,
                 session.fleet.network.name,
@@ -47,21 +52,23 @@ class Bench:
                 cancel=session.cancel,
                 progress=session.progress,
             )
-        return replace(result, advice=advice(result, self.links(), tried))
+        return replace(result, advice=suggest_speedups(result, self.gather_links(), tried))
 
     def tune(self, kind: str, steps: Sequence[TuneLink]) -> Trial:
         """Try a kind of settings, and keep it where it helps. Raises if the proof is red with it; it is then
         rolled back."""
         trial = Trial(kind, {step.host: step.command for step in steps})
         try:
-            trial = replace(trial, comparisons=compare(self._take_turns(kind, steps)))
+            trial = replace(trial, comparisons=compare_turns(self._measure_on_and_off(kind, steps)))
         except (CommandFailed, FleetError) as e:
             # A driver may refuse what it lists. The other kinds can still have their trials.
             failures = e.failures if isinstance(e, FleetError) else (e,)
             refusals = [
-                f"{one.host}: {one.output.strip()}" for one in failures if isinstance(one, CommandFailed)
+                f"{failure.host}: {failure.output.strip()}"
+                for failure in failures
+                if isinstance(failure, CommandFailed)
             ]
-            if len(refusals) < len(failures) or self._is_left(trial):
+            if len(refusals) < len(failures) or self._is_still_applied(trial):
                 raise
             return replace(trial, error="; ".join(refusals))
         if kept := trial.kept:
@@ -71,41 +78,47 @@ class Bench:
             self._ends = self._find_ends()
         return trial
 
-    def _is_left(self, trial: Trial) -> bool:
-        links = self.links()
+    def _is_still_applied(self, trial: Trial) -> bool:
+        """Return whether any host still has the setting of a trial."""
+        links = self.gather_links()
         return any(trial.kind in links[host].tuned for host in trial.commands)
 
-    def _take_turns(self, kind: str, steps: Sequence[TuneLink]) -> list[list[Measured]]:
-        """All turns are one guarded plan: however this run ends, the hosts roll back by themselves."""
+    def _measure_on_and_off(self, kind: str, steps: Sequence[TuneLink]) -> list[list[MeasuredPair]]:
+        """Measure alternately with and without a setting. All turns are one guarded plan, so the hosts roll
+        back by themselves however this run ends."""
         session = self._session
-        rounds = trial_rounds(session.fleet.names, {step.host for step in steps})
-        seconds = len(TURNS) * len(rounds) * len(RATES) * self._wanted.seconds
+        rounds = schedule_trial_rounds(session.fleet.names, {step.host for step in steps})
+        seconds = len(TURNS) * len(rounds) * len(RATE_MEASURES) * self._wanted.seconds
         session.progress("", f"trying {kind}, {seconds:.0f} s or more")
-        turns: list[list[Measured]] = []
+        turns: list[list[MeasuredPair]] = []
 
         def take_turn(hosts: Sequence[str]) -> None:
             side = "with" if TURNS[len(turns)] else "without"
             session.progress("", f"turn {len(turns) + 1} of {len(TURNS)}, {side} {kind}")
             turns.append(
-                overlay_rates(session.hosts, self._ends, rounds, self._wanted, session.clock, session.cancel)
+                measure_overlay_rates(
+                    session.hosts, self._ends, rounds, self._wanted, session.clock, session.cancel
+                )
             )
 
-        measuring = replace(step_context(session), prove=take_turn, progress=lambda host, what: None)
-        apply(make_plan(*_turn_stages(kind, steps)), measuring)
+        measuring = replace(step_context(session), prove=take_turn, progress=lambda host, message: None)
+        apply(make_plan(*_plan_trial_stages(kind, steps)), measuring)
         return turns
 
-    def _find_ends(self) -> Mapping[str, End]:
+    def _find_ends(self) -> Mapping[str, BenchEnd]:
         session, hosts = self._session, self._facts.hosts
         return session.each(
             session.fleet.names,
-            lambda name: find_ends(session.hosts[name], session.fleet, hosts[name], self._advertise[name]),
+            lambda name: find_bench_end(
+                session.hosts[name], session.fleet, hosts[name], self._advertise[name]
+            ),
         ).all()
 
 
-def _turn_stages(kind: str, steps: Sequence[TuneLink]) -> Iterator[Stage]:
+def _plan_trial_stages(kind: str, steps: Sequence[TuneLink]) -> Iterator[Stage]:
     hosts = tuple(step.host for step in steps)
-    back = tuple(removal(host, kind, "the next turn is without it") for host in hosts)
+    undo_steps = tuple(make_untune_step(host, kind, "the next turn is without it") for host in hosts)
     for was_on, is_on in zip((False, *TURNS), TURNS, strict=False):
         if is_on != was_on:
-            yield Stage(kind, tuple(steps) if is_on else back, guarded=True)
+            yield Stage(kind, tuple(steps) if is_on else undo_steps, guarded=True)
         yield Stage("measurement", (ProvePairs("", "only a measurement shows a gain", hosts),))

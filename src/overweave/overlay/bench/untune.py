@@ -6,20 +6,20 @@ from collections.abc import Sequence
 
 from overweave.overlay.changes import apply_plan
 from overweave.overlay.session import Session
-from overweave.remote.facts.tuning import tuned
+from overweave.remote.facts.installed.tuning import list_installed_tunings
 from overweave.remote.steps import Plan, Stage, make_plan
 
-from .settings import removal
+from .settings import make_untune_step
 
-WHY = "that restores the settings which the interface had before --tune"
+UNTUNE_REASON = "that restores the settings which the interface had before --tune"
 
 
-def make_untuning(session: Session, hosts: Sequence[str]) -> Plan:
-    kinds = session.each(hosts, lambda host: tuned(session.hosts[host])).all()
-    steps = (removal(host, kind, WHY) for host in hosts for kind in reversed(kinds[host]))
+def plan_untuning(session: Session, hosts: Sequence[str]) -> Plan:
+    kinds = session.each(hosts, lambda host: list_installed_tunings(session.hosts[host])).all()
+    steps = (make_untune_step(host, kind, UNTUNE_REASON) for host in hosts for kind in reversed(kinds[host]))
     return make_plan(Stage("tuning", tuple(steps)))
 
 
-def untune(session: Session, plan: Plan) -> None:
+def apply_untuning(session: Session, plan: Plan) -> None:
     if plan:
         apply_plan(session, plan)

@@ -4,40 +4,46 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address
 
-from overweave.agent.records import REMOTE_PORT, Published, Result
+from overweave.agent.model.records import REMOTE_PORT, Published, Result
 from overweave.core.ip import is_ipv6
-from overweave.overlay.addresses import underlay_addresses
 from overweave.overlay.session import Session
-from overweave.remote.facts import firewall
+from overweave.overlay.underlay.addresses import choose_underlay_addresses
+from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.question import ask_all
-from overweave.remote.firewall.evaluate import Dropped, drops
-from overweave.remote.firewall.remedy import DOCKER_USER, chain_of, describe_rule
+from overweave.remote.facts.net import firewall
+from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
+from overweave.remote.firewall.remedy import DOCKER_USER, describe_rule, find_dropping_chain
 from overweave.remote.firewall.rules import Packet, Table
 
 
 class ClosedPorts:
-    """``rules`` describes the rule that drops each closed port, where one is known."""
+    """Decides whether unreachable published ports are closed on purpose.
+
+    ``rules`` describes the rule that drops each closed port, where one is known.
+    """
 
     def __init__(self, session: Session, facts: FleetFacts) -> None:
         self.rules: dict[tuple[str, int], str] = {}
         self._hosts, self._facts = dict(session.hosts), facts
-        self._own = underlay_addresses(facts)[0]
+        self._own = choose_underlay_addresses(facts)[0]
         self._tables: dict[str, tuple[Table, ...]] = {}
 
     def is_intended(self, result: Result, port: Published) -> bool:
-        """Docker accepts every port that it publishes. So whatever else drops one is somebody's firewall: a
-        rule on the host, or a security group before it."""
+        """Return whether a firewall, and not a missing rule of Docker's, closes a port to another host.
+
+        Docker accepts every port that it publishes. So whatever else drops one is somebody's firewall: a rule
+        on the host, or a security group in front of it.
+        """
         if result.check != REMOTE_PORT:
             return False
-        first = min(self._drops(result, port), key=lambda drop: not drop.certain, default=None)
+        first = min(self._find_dropping_rules(result, port), key=lambda drop: not drop.certain, default=None)
         if first is None:
             return True
         verb = "drops" if first.certain else "may drop"
         self.rules[result.target_id, result.port] = f"{describe_rule(first)} {verb} it"
-        return not (first.certain and is_dockers(first))
+        return not (first.certain and is_docker_rule_missing(first))
 
-    def _drops(self, result: Result, port: Published) -> list[Dropped]:
+    def _find_dropping_rules(self, result: Result, port: Published) -> list[PacketDrop]:
         host = result.target_host
         source, target = self._own.get(result.source_host), self._own.get(host)
         if not source or not target or not port.inner_address or is_ipv6(source.address + port.inner_address):
@@ -48,11 +54,11 @@ class ClosedPorts:
             self._tables[host] = ask_all(self._hosts[host], firewall.question)[firewall.question].tables
         ends = IPv4Address(source.address), inner
         packet = Packet("tcp", *ends, port.inner_port, target.interface, forwarded_to=bridge, dnat=True)
-        return list(drops(self._tables[host], packet)) if bridge else []
+        return list(find_packet_drops(self._tables[host], packet)) if bridge else []
 
 
-def is_dockers(drop: Dropped) -> bool:
+def is_docker_rule_missing(drop: PacketDrop) -> bool:
     """Whether a packet is dropped because Docker's rule that accepts it is missing."""
-    chain = chain_of(drop)
+    chain = find_dropping_chain(drop)
     in_filter = (drop.table.family, drop.table.name) == ("ip", "filter")
     return in_filter and (not chain or (chain.startswith("DOCKER") and chain != DOCKER_USER))

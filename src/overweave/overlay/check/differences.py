@@ -5,24 +5,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from overweave.agent.records import FORBIDDEN, NAMES, PEERS, POLICY, Endpoint
-from overweave.agent.routed_config import POLICY_TABLE
+from overweave.agent.model.records import FORBIDDEN, NAMES, PEERS, POLICY, Endpoint
+from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.core.printable import one_line
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
 from overweave.overlay.session import Session
-from overweave.remote.facts import network_state
-from overweave.remote.facts.namespaces import FOLDER
-from overweave.remote.facts.question import ask_all
+from overweave.remote.facts.base.question import ask_all
+from overweave.remote.facts.net import network_state
+from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
 
 from .failures import Failure
 
-REFERENCES, MOST = 2, 8
+MAX_REFERENCES, MAX_DIFFERENCES = 2, 8
 """With how many working namespaces one is compared, and how many differences a failure gets."""
 
 
 @frozen
-class Space:
+class ComparedNamespace:
     """A network namespace. ``pattern`` matches its path; "" is the host's own."""
 
     host: str
@@ -31,42 +31,62 @@ class Space:
 
 
 @frozen
-class Comparison:
-    """With a ``word``, only lines that have it count. ``same_subnets``: subnets must match, too."""
+class NamespaceComparison:
+    """A suspect namespace, ``own``, and the working ``others`` to compare it with.
 
-    own: Space
-    others: tuple[Space, ...]
+    With a ``word``, only lines that contain it count. With ``same_subnets``, subnets must also match.
+    """
+
+    own: ComparedNamespace
+    others: tuple[ComparedNamespace, ...]
     word: str = ""
     same_subnets: bool = False
 
 
-def differences(
+def find_state_differences(
     session: Session, failures: Sequence[Failure], endpoints: Mapping[str, Endpoint]
 ) -> list[tuple[str, ...]]:
-    """For each failure, the likeliest differences first."""
-    suspects = [_suspects(failure, endpoints) for failure in failures]
+    """Return, for each failure, how the network state of its suspects differs from working ones, the
+    likeliest causes first."""
+    suspects = [_select_suspect_endpoints(failure, endpoints) for failure in failures]
     blamed = {(end.host, end.container) for ends in suspects for end in ends}
     working = [end for end in endpoints.values() if (end.host, end.container) not in blamed]
-    joined = grouped((_container(end), end.network_id) for end in endpoints.values())
+    networks_by_container = group_by_key(
+        (_get_container_namespace(end), end.network_id) for end in endpoints.values()
+    )
     compared = [
-        list(_comparisons(f, its, working, joined)) for f, its in zip(failures, suspects, strict=True)
+        list(_plan_comparisons(f, entries, working, networks_by_container))
+        for f, entries in zip(failures, suspects, strict=True)
     ]
-    spaces = {space for its in compared for one in its for space in (one.own, *one.others)}
-    by_host = grouped((space.host, space) for space in spaces)
+    spaces = {
+        space
+        for entries in compared
+        for comparison in entries
+        for space in (comparison.own, *comparison.others)
+    }
+    by_host = group_by_key((space.host, space) for space in spaces)
 
-    def read(host: str) -> dict[Space, list[str]]:
+    def read_host_states(host: str) -> dict[ComparedNamespace, list[str]]:
         questions = {space: network_state.question(space.pattern) for space in by_host[host]}
         answers = ask_all(session.hosts[host], *questions.values())
         return {space: answers[question] for space, question in questions.items()}
 
     states = {
-        space: its for host in session.each(by_host, read).values.values() for space, its in host.items()
+        space: entries
+        for host in session.each(by_host, read_host_states).values.values()
+        for space, entries in host.items()
     }
-    found = (sorted((line for one in its for line in _unlike(one, states)), key=_rank) for its in compared)
-    return [tuple(dict.fromkeys(sentence for _, sentence in lines))[:MOST] for lines in found]
+    found = (
+        sorted(
+            (line for comparison in entries for line in _diff_namespace_states(comparison, states)),
+            key=_rank_suspicious_first,
+        )
+        for entries in compared
+    )
+    return [tuple(dict.fromkeys(sentence for _, sentence in lines))[:MAX_DIFFERENCES] for lines in found]
 
 
-def _suspects(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
+def _select_suspect_endpoints(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
     first, subject = failure.results[0], failure.subject
     ends = [endpoints[id_] for id_ in (first.source_id, first.target_id) if id_ in endpoints]
     if subject is None:
@@ -74,54 +94,79 @@ def _suspects(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpo
     return [end for end in ends if end.host == subject.host and subject.container in ("", end.container)]
 
 
-def _comparisons(
+def _plan_comparisons(
     failure: Failure,
     suspects: Sequence[Endpoint],
     working: Sequence[Endpoint],
-    joined: Mapping[Space, Sequence[str]],
-) -> Iterator[Comparison]:
-    """``joined`` has the networks of each container."""
+    networks_by_container: Mapping[ComparedNamespace, Sequence[str]],
+) -> Iterator[NamespaceComparison]:
+    """Yield the container, overlay and host namespaces to compare for each suspect of a failure."""
     kind, subject = failure.results[0].kind, failure.subject
     for end in suspects:
-        near = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
+        closest_first = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
         if failure.check != FORBIDDEN and (subject is None or subject.container):
-            alike = [e for e in near if joined[_container(e)] == joined[_container(end)]]
-            yield Comparison(_container(end), _first(map(_container, alike or near)), same_subnets=True)
+            on_same_networks = [
+                e
+                for e in closest_first
+                if networks_by_container[_get_container_namespace(e)]
+                == networks_by_container[_get_container_namespace(end)]
+            ]
+            yield NamespaceComparison(
+                _get_container_namespace(end),
+                _pick_references(map(_get_container_namespace, on_same_networks or closest_first)),
+                same_subnets=True,
+            )
         # With two hosts, the other end is all there is to compare with.
-        far = [e for e in near if e.host not in failure.hosts] or [e for e in near if e.host != end.host]
+        on_other_hosts = [e for e in closest_first if e.host not in failure.hosts] or [
+            e for e in closest_first if e.host != end.host
+        ]
         if kind == PEERS:
-            yield Comparison(
-                _overlay(end), _first(_overlay(e) for e in far if e.network_id == end.network_id)
+            yield NamespaceComparison(
+                _get_overlay_namespace(end),
+                _pick_references(
+                    _get_overlay_namespace(e) for e in on_other_hosts if e.network_id == end.network_id
+                ),
             )
         # A host forwards the overlay's packets in VXLAN, and treats those of all containers alike.
-        alone = kind in (PEERS, NAMES, POLICY) and subject is not None and subject.container
-        word = POLICY_TABLE if failure.check == FORBIDDEN else end.address if alone else ""
-        yield Comparison(_host(end), _first(map(_host, far)), word)
+        is_single_container = kind in (PEERS, NAMES, POLICY) and subject is not None and subject.container
+        line_filter = (
+            POLICY_TABLE if failure.check == FORBIDDEN else end.address if is_single_container else ""
+        )
+        yield NamespaceComparison(
+            _get_host_namespace(end), _pick_references(map(_get_host_namespace, on_other_hosts)), line_filter
+        )
 
 
-def _container(end: Endpoint) -> Space:
-    return Space(end.host, end.namespace, f"in {end.container} ({end.host})")
+def _get_container_namespace(end: Endpoint) -> ComparedNamespace:
+    return ComparedNamespace(end.host, end.namespace, f"in {end.container} ({end.host})")
 
 
-def _overlay(end: Endpoint) -> Space:
-    return Space(end.host, f"{FOLDER}/*-{end.network_id[:8]}*", f"in network {end.network} on {end.host}")
+def _get_overlay_namespace(end: Endpoint) -> ComparedNamespace:
+    return ComparedNamespace(
+        end.host, f"{DOCKER_NETNS_FOLDER}/*-{end.network_id[:8]}*", f"in network {end.network} on {end.host}"
+    )
 
 
-def _host(end: Endpoint) -> Space:
-    return Space(end.host, "", f"on {end.host}")
+def _get_host_namespace(end: Endpoint) -> ComparedNamespace:
+    return ComparedNamespace(end.host, "", f"on {end.host}")
 
 
-def _first(spaces: Iterable[Space]) -> tuple[Space, ...]:
-    return tuple(dict.fromkeys(spaces))[:REFERENCES]
+def _pick_references(spaces: Iterable[ComparedNamespace]) -> tuple[ComparedNamespace, ...]:
+    return tuple(dict.fromkeys(spaces))[:MAX_REFERENCES]
 
 
-def _unlike(compared: Comparison, states: Mapping[Space, Sequence[str]]) -> Iterator[tuple[str, str]]:
+def _diff_namespace_states(
+    compared: NamespaceComparison, states: Mapping[ComparedNamespace, Sequence[str]]
+) -> Iterator[tuple[str, str]]:
+    """Yield each line in which a suspect's state differs from its references, with a sentence about it."""
     references = [states[space] for space in compared.others if states.get(space)]
     if states.get(compared.own) and references:
-        for word, line in network_state.compare(states[compared.own], references, compared.same_subnets):
+        for word, line in network_state.diff_network_state(
+            states[compared.own], references, compared.same_subnets
+        ):
             if compared.word in line:
-                yield line, f"{word} {compared.own.title}: {one_line(line, 200)}"
+                yield line, f"{word} {compared.own.title}: {to_safe_line(line, 200)}"
 
 
-def _rank(difference: tuple[str, str]) -> bool:
+def _rank_suspicious_first(difference: tuple[str, str]) -> bool:
     return not network_state.SUSPICIOUS.search(difference[0])

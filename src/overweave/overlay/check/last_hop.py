@@ -6,66 +6,82 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import PurePosixPath
 
-from overweave.agent.hops import sequence
-from overweave.agent.namespaces import HOST
-from overweave.agent.records import EGRESS_SIZE, SIZE, Endpoint, Hop, Result, decode
-from overweave.agent.sender import Probe
-from overweave.core.grouping import grouped
-from overweave.core.printable import one_line
-from overweave.remote.facts.namespaces import belongs
+from overweave.agent.linux.namespaces import HOST_NAMESPACE
+from overweave.agent.model.records import EGRESS_SIZE, SIZE, Endpoint, Hop, Result, decode_records
+from overweave.agent.probe.hops import compute_trace_sequence
+from overweave.agent.probe.sender import Probe
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.remote.facts.net.namespaces import belongs_to_overlay
 
-from .agents import Agents, new_run
+from .agents import CheckAgents, generate_sequence_base
 
 
-def last_hops(
-    agents: Agents, results: Sequence[Result], endpoints: Mapping[str, Endpoint]
+def trace_last_hops(
+    agents: CheckAgents, results: Sequence[Result], endpoints: Mapping[str, Endpoint]
 ) -> dict[Result, str]:
-    """A sentence for each result whose SYN failed, of at most 16 results."""
+    """Resend each failed SYN, and return a sentence on where it was last seen. Pass at most 16 results."""
     traced = [result for result in results if result.port and not result.protocol]
-    run = new_run()
-    places = grouped((e.host, e.namespace) for r in traced for e in _ends(r, endpoints))
+    sequence_base = generate_sequence_base()
+    namespaces_by_host = group_by_key(
+        (e.host, e.namespace) for r in traced for e in _get_probe_endpoints(r, endpoints)
+    )
     hosts = {host for result in traced for host in (result.source_host, result.target_host) if host}
-    probes = grouped((r.source_host, _probe(r, endpoints, sequence(run, n))) for n, r in enumerate(traced))
-    agents.ask("capture", {host: (run, places.get(host, [])) for host in hosts}, bool)
-    agents.ask("resend", {host: ([probe._asdict() for probe in its],) for host, its in probes.items()}, bool)
-    seen = agents.ask("hops", dict.fromkeys(hosts, ()), partial(decode, Hop))
+    probes = group_by_key(
+        (r.source_host, _rebuild_probe(r, endpoints, compute_trace_sequence(sequence_base, n)))
+        for n, r in enumerate(traced)
+    )
+    agents.ask("capture", {host: (sequence_base, namespaces_by_host.get(host, [])) for host in hosts}, bool)
+    agents.ask(
+        "resend",
+        {host: ([probe._asdict() for probe in host_items],) for host, host_items in probes.items()},
+        bool,
+    )
+    hops_by_host = agents.ask("hops", dict.fromkeys(hosts, ()), partial(decode_records, Hop))
     return {
-        result: describe(result, {h: [x for x in its if x.trace == n] for h, its in seen.items()}, endpoints)
+        result: describe_last_hop(
+            result,
+            {h: [x for x in host_items if x.trace == n] for h, host_items in hops_by_host.items()},
+            endpoints,
+        )
         for n, result in enumerate(traced)
-        if result.source_host in seen
+        if result.source_host in hops_by_host
     }
 
 
-def _ends(result: Result, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
+def _get_probe_endpoints(result: Result, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
     return [endpoints[id_] for id_ in (result.source_id, result.target_id) if id_ in endpoints]
 
 
-def _probe(result: Result, endpoints: Mapping[str, Endpoint], number: int) -> Probe:
+def _rebuild_probe(result: Result, endpoints: Mapping[str, Endpoint], sequence_number: int) -> Probe:
     source = endpoints.get(result.source_id)
-    namespace = source.namespace if source else HOST
+    namespace = source.namespace if source else HOST_NAMESPACE
     full = result.check in (SIZE, EGRESS_SIZE)
-    return Probe(namespace, result.address, result.port, full=full, sequence=number)
+    return Probe(namespace, result.address, result.port, full=full, sequence=sequence_number)
 
 
-def describe(result: Result, seen: Mapping[str, Sequence[Hop]], endpoints: Mapping[str, Endpoint]) -> str:
-    """The hosts' clocks differ, so the order of the path decides which sighting is the last."""
-    there, back = result.target_host, result.source_host
-    for host, reply in ((back, True), (there, True), (there, False), (back, False)):
-        for hop in seen.get(host, ()):
+def describe_last_hop(
+    result: Result, hops_by_host: Mapping[str, Sequence[Hop]], endpoints: Mapping[str, Endpoint]
+) -> str:
+    """Say where a SYN or its answer was last seen. The hosts' clocks differ, so the order of the path decides
+    which sighting is the last."""
+    target_host, source_host = result.target_host, result.source_host
+    for host, reply in ((source_host, True), (target_host, True), (target_host, False), (source_host, False)):
+        for hop in hops_by_host.get(host, ()):
             if hop.reply is reply:
                 verb = "leaving" if hop.outgoing else "entering"
-                place = _place(hop.namespace, host, _ends(result, endpoints))
+                place = _describe_namespace(hop.namespace, host, _get_probe_endpoints(result, endpoints))
                 vxlan = " in VXLAN" if hop.in_vxlan else ""
                 packet = "the answer" if reply else "the SYN"
-                return f"{packet} was last seen{vxlan} {verb} {one_line(hop.interface, 20)} {place}"
+                return f"{packet} was last seen{vxlan} {verb} {to_safe_line(hop.interface, 20)} {place}"
     return f"the SYN does not leave the network stack of {result.source or result.source_host}"
 
 
-def _place(path: str, host: str, ends: Sequence[Endpoint]) -> str:
+def _describe_namespace(path: str, host: str, ends: Sequence[Endpoint]) -> str:
     name = PurePosixPath(path).name
     for end in ends:
         if (end.host, end.namespace) == (host, path):
             return f"in {end.container} ({host})"
-        if belongs(name, end.network_id):
+        if belongs_to_overlay(name, end.network_id):
             return f"in the namespace of network {end.network} on {host}"
-    return f"in namespace {one_line(name, 30)} on {host}" if path else f"on {host}"
+    return f"in namespace {to_safe_line(name, 30)} on {host}" if path else f"on {host}"

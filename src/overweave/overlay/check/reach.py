@@ -5,22 +5,22 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from overweave.agent.policy import EVERY, describe
-from overweave.agent.records import ALLOWED, FORBIDDEN, TO_FLEET, Endpoint, Result
+from overweave.agent.model.policy import EVERY_CONTAINER, describe_selector
+from overweave.agent.model.records import ALLOWED, FORBIDDEN, TO_FLEET, Endpoint, Result
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 
 
 @frozen
-class Group:
-    """Containers with the same terms, or hosts if it has no ``containers``."""
+class ReachGroup:
+    """Containers that match the same selector terms of the policy, or hosts if ``containers`` is empty."""
 
     name: str
     containers: tuple[str, ...] = ()
 
 
 @frozen
-class Cell:
+class ReachCell:
     """The TCP ports that were probed from one group to another. Allowed ones are ``open`` or ``blocked``, and
     forbidden ones ``closed`` or ``holes``."""
 
@@ -33,62 +33,75 @@ class Cell:
 
     @property
     def failed(self) -> bool:
+        """Whether a forbidden port is open, or an allowed one is blocked."""
         return bool(self.holes or self.blocked)
 
 
 @frozen
-class Reach:
-    """Two groups between which nothing was probed have no cell."""
+class ReachMatrix:
+    """The table of which groups reach each other under a policy. Two groups between which nothing was probed
+    have no cell."""
 
-    groups: tuple[Group, ...]
-    cells: tuple[Cell, ...]
+    groups: tuple[ReachGroup, ...]
+    cells: tuple[ReachCell, ...]
 
 
-def reach(results: Iterable[Result], endpoints: Sequence[Endpoint], named: Collection[str]) -> Reach | None:
-    """None without a policy. Each of the ``named`` hosts is a group of its own."""
+def build_reach_matrix(
+    results: Iterable[Result], endpoints: Sequence[Endpoint], named: Collection[str]
+) -> ReachMatrix | None:
+    """Sum up the probes by policy group, or return None without a policy. Each of the ``named`` hosts is a
+    group of its own."""
     ends = {endpoint.id: endpoint for endpoint in endpoints if endpoint.policy}
     if not ends:
         return None
-    rest = "anchors" if any(EVERY in end.terms for end in ends.values()) else "other containers"
-    names = {terms: _name(terms) or rest for terms in {end.terms for end in ends.values()}}
-    in_order = sorted(ends.values(), key=lambda end: (not set(end.terms) - {EVERY}, not end.terms, end.terms))
-    members = grouped((names[end.terms], end.container) for end in in_order)
+    fallback_name = (
+        "anchors" if any(EVERY_CONTAINER in end.terms for end in ends.values()) else "other containers"
+    )
+    names = {
+        terms: _format_group_name(terms) or fallback_name for terms in {end.terms for end in ends.values()}
+    }
+    in_order = sorted(
+        ends.values(), key=lambda end: (not set(end.terms) - {EVERY_CONTAINER}, not end.terms, end.terms)
+    )
+    members = group_by_key((names[end.terms], end.container) for end in in_order)
     hosts = {host: f"host {host}" for host in sorted(named)} | {"": "other hosts" if named else "hosts"}
 
-    def group(id_: str, host: str) -> str:
+    def get_group_name(id_: str, host: str) -> str:
         return names[ends[id_].terms] if id_ in ends else hosts.get(host, hosts[""])
 
     on_network = {(end.host, end.container): end.id for end in ends.values()}
-    pairs = grouped(
+    pairs = group_by_key(
         (
             (
-                group(on_network.get((r.source_host, r.source), ""), r.source_host),
-                group(r.target_id, r.target_host),
+                get_group_name(on_network.get((r.source_host, r.source), ""), r.source_host),
+                get_group_name(r.target_id, r.target_host),
             ),
             r,
         )
-        for r in _direct(results, ends, on_network)
+        for r in _select_direct_probes(results, ends, on_network)
     )
     probed = {name for pair in pairs for name in pair}
-    return Reach(
+    return ReachMatrix(
         (
-            *(Group(name, tuple(its)) for name, its in members.items()),
-            *(Group(name) for name in hosts.values() if name in probed),
+            *(ReachGroup(name, tuple(items)) for name, items in members.items()),
+            *(ReachGroup(name) for name in hosts.values() if name in probed),
         ),
-        tuple(_cell(*pair, its) for pair, its in pairs.items()),
+        tuple(_build_cell(*pair, items) for pair, items in pairs.items()),
     )
 
 
-def _name(terms: tuple[str, ...]) -> str:
-    """The term of a label's value implies that of its key."""
+def _format_group_name(terms: tuple[str, ...]) -> str:
+    """Return the display name of the group with these terms. A label's key is left out if a term has its
+    value, which implies it."""
     needed = [term for term in terms if not any(other.startswith(f"{term}=") for other in terms)]
-    return "other containers" if needed == [EVERY] else describe(needed) if needed else ""
+    return "other containers" if needed == [EVERY_CONTAINER] else describe_selector(needed) if needed else ""
 
 
-def _direct(
+def _select_direct_probes(
     results: Iterable[Result], ends: dict[str, Endpoint], on_network: Collection[tuple[str, str]]
 ) -> Iterator[Result]:
-    """Without those for published ports, and for targets of the inventory."""
+    """Yield the TCP probes that test the policy, except those for published ports and for the inventory's
+    targets."""
     for result in results:
         if result.check in (ALLOWED, FORBIDDEN, TO_FLEET) and result.port and not result.protocol:
             if target := ends.get(result.target_id):
@@ -98,17 +111,17 @@ def _direct(
                 yield result
 
 
-def _cell(source: str, target: str, results: Sequence[Result]) -> Cell:
-    def ports(*, forbidden: bool, failed: bool) -> tuple[int, ...]:
-        its = (r for r in results if (r.check == FORBIDDEN, bool(r.problem)) == (forbidden, failed))
-        return tuple(sorted({result.port for result in its}))
+def _build_cell(source: str, target: str, results: Sequence[Result]) -> ReachCell:
+    def select_ports(*, forbidden: bool, failed: bool) -> tuple[int, ...]:
+        matching = (r for r in results if (r.check == FORBIDDEN, bool(r.problem)) == (forbidden, failed))
+        return tuple(sorted({result.port for result in matching}))
 
-    holes, blocked = ports(forbidden=True, failed=True), ports(forbidden=False, failed=True)
-    return Cell(
+    holes, blocked = select_ports(forbidden=True, failed=True), select_ports(forbidden=False, failed=True)
+    return ReachCell(
         source,
         target,
-        tuple(port for port in ports(forbidden=False, failed=False) if port not in blocked),
-        tuple(port for port in ports(forbidden=True, failed=False) if port not in holes),
+        tuple(port for port in select_ports(forbidden=False, failed=False) if port not in blocked),
+        tuple(port for port in select_ports(forbidden=True, failed=False) if port not in holes),
         holes,
         blocked,
     )

@@ -7,7 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
-from overweave.agent.records import (
+from overweave.agent.model.records import (
     FAILED,
     FORBIDDEN,
     LOCAL_PORT,
@@ -20,113 +20,146 @@ from overweave.agent.records import (
 )
 from overweave.core.errors import FleetError, OverweaveError, Refused, UsageError
 from overweave.core.findings import Finding, error
-from overweave.core.not_asked import NotAsked
-from overweave.core.parallel import meanwhile
+from overweave.core.not_asked import UnreachableHosts
+from overweave.core.parallel import start_in_background
 from overweave.overlay.doctor.examine import examine
-from overweave.overlay.doctor.silent import with_silent
+from overweave.overlay.doctor.silent import add_silent_host_faults
 from overweave.overlay.gather import gather_facts
-from overweave.overlay.interface.lookup import (
-    load_data_paths,
-)
-from overweave.overlay.layers import rank
+from overweave.overlay.interface.lookup import load_data_paths
+from overweave.overlay.layers import rank_finding
 from overweave.overlay.proof.choice import ISOLATION, OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.validate import validate
+from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.question import ask_all
-from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
+from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
 
-from .agents import Agents
+from .agents import CheckAgents
 from .closed_ports import ClosedPorts
-from .differences import differences
-from .diverted_ports import with_diverted
-from .failures import NO_BALANCER, Failure, failures, with_cause
-from .last_hop import last_hops
-from .probes import Probed, probe
-from .reach import reach
-from .verdict import Verdict, accept, list_proof_findings, of_doctor, of_probes
+from .differences import find_state_differences
+from .diverted_ports import mark_diverted_ports
+from .failures import IPVS_CHECK, Failure, attach_likely_cause, group_failures
+from .last_hop import trace_last_hops
+from .probes import ProbeOutcome, run_probes
+from .reach import build_reach_matrix
+from .verdict import (
+    CheckVerdict,
+    apply_accept_rules,
+    downgrade_drained_findings,
+    iter_probe_findings,
+    list_proof_findings,
+)
 
-CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
-"""The underlay is measured only if a pair is red."""
-MOST_EXPLAINED = 6
+PROOF_CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
+"""The checks of the proof in `fab check`. The underlay is measured only if a pair fails."""
+MAX_EXPLAINED_FAILURES = 6
 
 
-def check(session: Session) -> Verdict:
+def run_check(session: Session) -> CheckVerdict:
+    """Run the container probes, doctor and the proof, and combine them into one verdict."""
     started = session.clock.monotonic()
     facts = gather_facts(session)
     # The proof comes last: it opens ports in the anchors, and may start containers.
-    measuring = meanwhile(partial(measure, session, facts))
+    measuring = start_in_background(partial(probe_and_explain, session, facts))
     checkup, live = examine(session, facts)
     probed, failed, notes = measuring()
-    missing = session.not_asked or NotAsked(session.fleet.names)
-    found = of_doctor(f.finding for f in with_silent(checkup.faults, missing, session.fleet.control_plane))
-    proof = _prove(session, live.facts)
-    found += list_proof_findings(proof, found) if isinstance(proof, Matrix) else [proof]
-    findings, accepted = accept(
-        session.fleet.check.accept, sorted((*found, *notes), key=rank), probed.results
+    missing = session.not_asked or UnreachableHosts(session.fleet.names)
+    found = downgrade_drained_findings(
+        f.finding for f in add_silent_host_faults(checkup.faults, missing, session.fleet.control_plane)
     )
-    return Verdict(
+    proof = _try_proof(session, live.facts)
+    found += list_proof_findings(proof, found) if isinstance(proof, Matrix) else [proof]
+    findings, accepted = apply_accept_rules(
+        session.fleet.check.accept, sorted((*found, *notes), key=rank_finding), probed.results
+    )
+    return CheckVerdict(
         missing.hosts,
         probed,
-        tuple(with_cause(failure, findings) for failure in failed),
+        tuple(attach_likely_cause(failure, findings) for failure in failed),
         findings,
         accepted,
         proof if isinstance(proof, Matrix) else None,
         session.clock.monotonic() - started,
-        reach(probed.results, probed.endpoints, _list_hosts_in_policies(facts)),
+        build_reach_matrix(probed.results, probed.endpoints, _list_hosts_in_policies(facts)),
     )
 
 
-def measure(session: Session, facts: FleetFacts) -> tuple[Probed, list[Failure], list[Finding]]:
-    """The probes from all containers, their failures, and findings about what they did not cover."""
+def probe_and_explain(
+    session: Session, facts: FleetFacts
+) -> tuple[ProbeOutcome, list[Failure], list[Finding]]:
+    """Probe from all containers. Return the results, the grouped failures, and findings about what was not
+    covered."""
     session.progress("", "probing peers, names, egress and published ports from each container")
     closed = ClosedPorts(session, facts)
-    with closing(Agents(session)) as agents:
-        probed = probe(session, agents, facts, intended=closed.is_intended)
-        probed = replace(probed, results=with_diverted(session, agents, facts, probed.results))
-        dead = {r.target_id for r in probed.results if r.check == LOCAL_PORT and r.problem}
+    with closing(CheckAgents(session)) as agents:
+        probed = run_probes(session, agents, facts, intended=closed.is_intended)
+        probed = replace(probed, results=mark_diverted_ports(session, agents, facts, probed.results))
+        unreachable_ids = {r.target_id for r in probed.results if r.check == LOCAL_PORT and r.problem}
         # A container that its own host does not reach needs no second report.
         results = [
-            r for r in probed.results if r.check != REMOTE_PORT or not r.problem or r.target_id not in dead
+            r
+            for r in probed.results
+            if r.check != REMOTE_PORT or not r.problem or r.target_id not in unreachable_ids
         ]
         probed = replace(probed, results=tuple(results))
         failed = (
-            _with_rule(result, closed.rules)
+            _append_dropping_rule(result, closed.rules)
             for result in results
             if result.state == FAILED and result.check != NOT_STARTED
         )
-        if found := failures(failed, (result for result in results if result.state == PASSED)):
-            found[:MOST_EXPLAINED] = _explained(session, agents, found[:MOST_EXPLAINED], probed)
-    return probed, found, [*of_probes(probed, closed.rules), *_check_balancers(session, found)]
+        if failure_groups := group_failures(failed, (result for result in results if result.state == PASSED)):
+            failure_groups[:MAX_EXPLAINED_FAILURES] = _explain_failures(
+                session, agents, failure_groups[:MAX_EXPLAINED_FAILURES], probed
+            )
+    return (
+        probed,
+        failure_groups,
+        [*iter_probe_findings(probed, closed.rules), *_check_balancers(session, failure_groups)],
+    )
 
 
-def _check_balancers(session: Session, found: Sequence[Failure]) -> list[Finding]:
-    hosts = sorted({host for one in found if one.check in (VIRTUAL_ADDRESS, MESH_PORT) for host in one.hosts})
+def _check_balancers(session: Session, failure_groups: Sequence[Failure]) -> list[Finding]:
+    """Report the hosts with failed service probes whose kernel has no IPVS."""
+    hosts = sorted(
+        {
+            host
+            for failure in failure_groups
+            if failure.check in (VIRTUAL_ADDRESS, MESH_PORT)
+            for host in failure.hosts
+        }
+    )
     has_ipvs = session.each(hosts, lambda host: ask_all(session.hosts[host], HAS_IPVS)[HAS_IPVS]).all()
-    seen = "its kernel has no IPVS, which virtual addresses and the routing mesh need"
-    return [error(NO_BALANCER, seen, fix=GET_IPVS, host=host) for host in hosts if not has_ipvs[host]]
+    message = "its kernel has no IPVS, which virtual addresses and the routing mesh need"
+    return [
+        error(IPVS_CHECK, message, fix=MISSING_IPVS_HINT, host=host) for host in hosts if not has_ipvs[host]
+    ]
 
 
-def _with_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:
+def _append_dropping_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:
     rule = rules.get((result.target_id, result.port)) if result.check == REMOTE_PORT else None
     return result._replace(problem=f"{result.problem}: {rule}") if rule else result
 
 
-def _explained(session: Session, agents: Agents, found: Sequence[Failure], probed: Probed) -> list[Failure]:
+def _explain_failures(
+    session: Session, agents: CheckAgents, failure_groups: Sequence[Failure], probed: ProbeOutcome
+) -> list[Failure]:
+    """Return the failures with their last hops and their differences from working containers."""
     session.progress("", "following the probes that failed, and comparing their ends with others")
     endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
-    hops = last_hops(agents, [f.results[0] for f in found if f.check != FORBIDDEN], endpoints)
+    hops = trace_last_hops(agents, [f.results[0] for f in failure_groups if f.check != FORBIDDEN], endpoints)
     return [
-        replace(failure, last_hop=hops.get(failure.results[0], ""), differences=unlike)
-        for failure, unlike in zip(found, differences(session, found, endpoints), strict=True)
+        replace(failure, last_hop=hops.get(failure.results[0], ""), differences=state_differences)
+        for failure, state_differences in zip(
+            failure_groups, find_state_differences(session, failure_groups, endpoints), strict=True
+        )
     ]
 
 
-def _prove(session: Session, facts: FleetFacts) -> Matrix | Finding:
-    """The proof, or why it can't run."""
+def _try_proof(session: Session, facts: FleetFacts) -> Matrix | Finding:
+    """Run the proof, or return a finding that says why it can't run."""
     try:
-        return validate(session, CHOICE, facts)
+        return validate(session, PROOF_CHOICE, facts)
     except OverweaveError as e:
         first = e.failures[0] if isinstance(e, FleetError) else e
         # With one host left, the proof raises why the others were left out.

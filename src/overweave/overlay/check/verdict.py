@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
-from overweave.agent.records import (
+from overweave.agent.model.records import (
     ACCEPTED,
     FAILED,
     FORBIDDEN,
@@ -24,19 +24,19 @@ from overweave.agent.records import (
 )
 from overweave.core.findings import Finding, Outage, Severity, error, note
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.core.printable import one_line
-from overweave.core.wording import counted
-from overweave.overlay.layers import cause_of
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.core.wording import format_count
+from overweave.overlay.layers import find_outage_cause
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.agent import NO_PYTHON
-from overweave.remote.facts.routed import NAME as AGENT
+from overweave.remote.facts.installed.routed import NAME as AGENT
 
 from .failures import Failure
-from .probes import Probed
-from .reach import Reach
+from .probes import ProbeOutcome
+from .reach import ReachMatrix
 
-DRAINED = "swarm.availability"
+DRAINED_CHECK = "swarm.availability"
 FIXES = {
     NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory",
     FORBIDDEN: f"`systemctl restart {AGENT}` there writes the policy's tables again",
@@ -44,7 +44,7 @@ FIXES = {
 
 
 @frozen
-class Accepted:
+class AcceptedProblems:
     """What a rule of the inventory has accepted: ``findings``, and probes that failed."""
 
     rule: Accept
@@ -53,22 +53,25 @@ class Accepted:
 
 
 @frozen
-class Verdict:
-    """``hosts`` are all of the fleet, also those that did not answer. ``proof`` is None if it could not run;
-    a finding then says why. ``reach`` is None without a policy."""
+class CheckVerdict:
+    """The result of `fab check`.
+
+    ``hosts`` are all of the fleet, also those that did not answer. ``proof`` is None if it could not run;
+    a finding then says why. ``reach`` is None without a policy.
+    """
 
     hosts: tuple[str, ...]
-    probed: Probed
+    probed: ProbeOutcome
     failures: tuple[Failure, ...]
     findings: tuple[Finding, ...]
-    accepted: tuple[Accepted, ...]
+    accepted: tuple[AcceptedProblems, ...]
     proof: Matrix | None
     seconds: float
-    reach: Reach | None = None
+    reach: ReachMatrix | None = None
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """Those that people are shown."""
+        """The kinds of probes that the report shows."""
         return tuple(kind for kind in KINDS if kind != POLICY or self.reach)
 
     @property
@@ -81,50 +84,54 @@ class Verdict:
 
     @cached_property
     def counts(self) -> Mapping[tuple[str, str], int]:
-        """The probes by kind and state. A port that a firewall closes is none."""
+        """The number of probes by kind and state. Ports that a firewall closes are not counted."""
         return Counter((r.kind, r.state) for r in self.probed.results if r.state != SUSPECT)
 
     @property
     def summary(self) -> str:
         if self.healthy:
             passed = sum(count for (_, state), count in self.counts.items() if state == PASSED)
-            where = f"{counted(self.probed.containers, 'container')} on {counted(len(self.hosts), 'host')}"
-            accepted = sum(len(one.findings) + len(one.results) for one in self.accepted)
-            return f"healthy: {passed} probes of {where} passed" + (
+            scope = (
+                f"{format_count(self.probed.containers, 'container')} on "
+                f"{format_count(len(self.hosts), 'host')}"
+            )
+            accepted = sum(len(acceptance.findings) + len(acceptance.results) for acceptance in self.accepted)
+            return f"healthy: {passed} probes of {scope} passed" + (
                 f", {accepted} accepted" if accepted else ""
             )
         failed = sum(len(failure.results) for failure in self.failures)
         parts = (
             "the policy has a hole" if any(failure.check == FORBIDDEN for failure in self.failures) else "",
-            f"{counted(failed, 'probe')} failed" if failed else "",
+            f"{format_count(failed, 'probe')} failed" if failed else "",
             "the proof is red" if self.proof and self.proof.failed else "",
-            counted(len(self.errors), "error") if self.errors else "",
+            format_count(len(self.errors), "error") if self.errors else "",
         )
         return f"NOT healthy: {', '.join(filter(None, parts))}"
 
 
-def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[Finding]:
-    """What was not measured, and the ports that a firewall closes. ``rules`` are those that drop these."""
+def iter_probe_findings(probed: ProbeOutcome, rules: Mapping[tuple[str, int], str]) -> Iterator[Finding]:
+    """Yield findings on what was not measured, on containers that failed to start, and on closed published
+    ports. ``rules`` describes the rules that drop these ports."""
     for host, why in probed.lost.items():
         fix = "`fab deploy-overlay` installs it" if why == NO_PYTHON else ""
         yield error("probes.unmeasured", f"its containers were not probed: {why}", fix=fix, host=host)
-    for one in probed.skipped:
-        yield note("probes.skipped", f"{one.container} was not probed: {one.why}", host=one.host)
+    for skip in probed.skipped:
+        yield note("probes.skipped", f"{skip.container} was not probed: {skip.why}", host=skip.host)
     for result in (r for r in probed.results if r.check == NOT_STARTED and r.state == FAILED):
-        name = one_line(result.source)
-        seen = f"{name} should be running, and failed to start: {one_line(result.problem, 300)}"
+        name = to_safe_line(result.source)
+        message = f"{name} should be running, and failed to start: {to_safe_line(result.problem, 300)}"
         fix = f"remove that cause, then `docker start {shlex.quote(name)}` there"
-        yield error(NOT_STARTED, seen, fix=fix, host=result.source_host)
+        yield error(NOT_STARTED, message, fix=fix, host=result.source_host)
     failing = {host for r in probed.results if r.state == FAILED for host in (r.source_host, r.target_host)}
     for result in probed.results:
         if result.check != REMOTE_PORT:
             continue
-        rule, name = rules.get((result.target_id, result.port)), one_line(result.target)
+        rule, name = rules.get((result.target_id, result.port)), to_safe_line(result.target)
         port, host = f"port {result.port} of {name}", result.target_host
         # Where other probes fail, too, a firewall is a poor guess.
         if result.state == SUSPECT and (rule or host not in failing):
-            seen = f"{port} is closed to {result.source_host}: {rule or 'a firewall may intend that'}"
-            yield note(result.check, seen, host=host)
+            message = f"{port} is closed to {result.source_host}: {rule or 'a firewall may intend that'}"
+            yield note(result.check, message, host=host)
         elif result.state == FAILED and rule:
             fix = f"`docker restart {shlex.quote(name)}` there writes it again"
             yield error(
@@ -132,15 +139,20 @@ def of_probes(probed: Probed, rules: Mapping[tuple[str, int], str]) -> Iterator[
             )
 
 
-def of_doctor(findings: Iterable[Finding]) -> list[Finding]:
-    """Doctor's findings. Only an operator drains or pauses a node, so that is no error here."""
-    return [replace(f, severity=Severity.WARNING) if f.check == DRAINED else f for f in findings]
+def downgrade_drained_findings(findings: Iterable[Finding]) -> list[Finding]:
+    """Return doctor's findings with drained and paused nodes as warnings. Only an operator drains or pauses a
+    node, so that is no error here."""
+    return [replace(f, severity=Severity.WARNING) if f.check == DRAINED_CHECK else f for f in findings]
 
 
 def list_proof_findings(proof: Matrix, known: Sequence[Finding]) -> list[Finding]:
-    """The causes of red pairs that doctor has not found. The proof sees only symptoms, so it would guess at
-    pairs whose path doctor knows to be cut."""
-    seen = {(finding.check, finding.host) for one in known for finding in (one, *one.effects)}
+    """Return the causes of failed pairs that doctor has not found. The proof sees only symptoms, so it would
+    merely guess about pairs whose path doctor knows to be cut."""
+    reported = {
+        (finding.check, finding.host)
+        for known_finding in known
+        for finding in (known_finding, *known_finding.effects)
+    }
     return [
         error(
             cause.check or f"proof.{cause.rule}",
@@ -150,17 +162,17 @@ def list_proof_findings(proof: Matrix, known: Sequence[Finding]) -> list[Finding
             host=cause.host,
         ).about(dict.fromkeys(host for pair in cause.pairs for host in pair))
         for cause in proof.causes
-        if (cause.check, cause.host) not in seen
-        and not (cause.pairs and all(cause_of(Outage.PATH, pair, known) for pair in cause.pairs))
+        if (cause.check, cause.host) not in reported
+        and not (cause.pairs and all(find_outage_cause(Outage.PATH, pair, known) for pair in cause.pairs))
     ]
 
 
-def accept(
+def apply_accept_rules(
     rules: Sequence[Accept], findings: Iterable[Finding], results: Iterable[Result]
-) -> tuple[tuple[Finding, ...], tuple[Accepted, ...]]:
-    """The findings that no rule accepts, and what each rule has accepted."""
+) -> tuple[tuple[Finding, ...], tuple[AcceptedProblems, ...]]:
+    """Return the findings that no rule accepts, and what each rule has accepted."""
 
-    def of_finding(finding: Finding) -> Accept | None:
+    def find_rule_for_finding(finding: Finding) -> Accept | None:
         covering = (rule for rule in rules if rule.covers(finding.check, (finding.host, finding.peer)))
         # The exit code is not 0 for these, whatever is accepted.
         return (
@@ -169,12 +181,14 @@ def accept(
             else next(covering, None)
         )
 
-    def of_result(result: Result) -> Accept | None:
+    def find_rule_for_result(result: Result) -> Accept | None:
         return next((rule for rule in rules if rule.covers_result(result)), None)
 
-    by_rule = grouped((of_finding(finding), finding) for finding in findings)
-    probes = grouped((of_result(result), result) for result in results if result.state == ACCEPTED)
+    by_rule = group_by_key((find_rule_for_finding(finding), finding) for finding in findings)
+    probes = group_by_key(
+        (find_rule_for_result(result), result) for result in results if result.state == ACCEPTED
+    )
     accepted = (
-        Accepted(r, tuple(by_rule.get(r, ())), tuple(probes.get(r, ()))) for r in dict.fromkeys(rules)
+        AcceptedProblems(r, tuple(by_rule.get(r, ())), tuple(probes.get(r, ()))) for r in dict.fromkeys(rules)
     )
     return tuple(by_rule.get(None, ())), tuple(accepted)

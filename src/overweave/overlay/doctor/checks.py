@@ -4,47 +4,51 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from overweave.overlay.backend_checks import merged
+from overweave.overlay.backend_checks import merge_checks
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.layers import rank
+from overweave.overlay.layers import rank_finding
 from overweave.remote.facts.live import Live
 
 from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, monitors, tunnel
 from .fault import Fault
-from .places import Places, find
+from .places import Places, locate_containers
 
 Check = Callable[[Live, Places], Iterable[Fault]]
 
 CHECKS: tuple[Check, ...] = (
-    engines.running,
-    engines.threads,
-    forwarding.devices,
-    forwarding.entries,
-    endpoints.duplicates,
-    endpoints.macs,
-    endpoints.gateways,
-    endpoints.aliases,
-    containers.without_network,
-    containers.without_overlay,
+    engines.check_engines_running,
+    engines.check_stuck_threads,
+    forwarding.check_vxlan_devices_up,
+    forwarding.check_forwarding_entries,
+    endpoints.check_duplicate_addresses,
+    endpoints.check_duplicate_macs,
+    endpoints.check_gateway_conflicts,
+    endpoints.check_alias_collisions,
+    containers.check_missing_networks,
+    containers.check_detached_containers,
     containers.check_network_modes,
-    leftovers.devices,
-    leftovers.namespaces,
-    engines.booting,
-    monitors.running,
-    monitors.peers,
-    from_preflight.preflight_findings,
-    engines.journals,
+    leftovers.check_leftover_devices,
+    leftovers.check_leftover_namespaces,
+    engines.check_boot_units,
+    monitors.check_monitors_running,
+    monitors.check_monitor_peers,
+    from_preflight.run_preflight_checks,
+    engines.check_engine_journals,
 )
-OF_A_TUNNEL: tuple[Check, ...] = (tunnel.interfaces, tunnel.routes, tunnel.peers)
+TUNNEL_CHECKS: tuple[Check, ...] = (
+    tunnel.check_tunnel_interfaces,
+    tunnel.check_tunnel_routes,
+    tunnel.check_tunnel_peers,
+)
 
 
-def faults(live: Live) -> list[Fault]:
-    """All faults, the most severe first, then from the lowest layer up."""
-    places = find(live)
-    checks = merged(CHECKS, backend_of(live.fleet).checks.doctor())
-    all_faults = [fault for check in (*OF_A_TUNNEL, *checks) for fault in check(live, places)]
+def run_doctor_checks(live: Live) -> list[Fault]:
+    """Run all checks and return their faults: the most severe first, then from the lowest layer up."""
+    places = locate_containers(live)
+    checks = merge_checks(CHECKS, backend_of(live.fleet).checks.doctor())
+    all_faults = [fault for check in (*TUNNEL_CHECKS, *checks) for fault in check(live, places)]
     if live.fleet.open_firewall:
-        from .firewall import with_missing_rules
+        from .firewall import add_firewall_repairs
 
-        all_faults = list(with_missing_rules(all_faults, live))
-    return sorted(all_faults, key=lambda fault: rank(fault.finding))
+        all_faults = list(add_firewall_repairs(all_faults, live))
+    return sorted(all_faults, key=lambda fault: rank_finding(fault.finding))

@@ -6,92 +6,106 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 
 from overweave.core.findings import error, warning
-from overweave.core.grouping import grouped
-from overweave.core.printable import one_line
+from overweave.core.grouping import group_by_key
+from overweave.core.printable import to_safe_line
+from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
-from overweave.overlay.syn_verdicts import some
-from overweave.remote.facts.attachments import Attachment, inspect_aliases
+from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import HoldAddresses, RejoinNetwork
 
 from .fault import Fault
-from .places import Place, Places
+from .places import ContainerPlace, Places
 
-FULL = 0.8
+NEARLY_FULL_SHARE = 0.8
 """From this share of a subnet's addresses on, doctor warns."""
-GONE = (
+RETURNING_HOST_HINT = (
     "; if that host does come back, stop its engine, remove /var/lib/docker/network/files/local-kv.db, and "
     "start it: otherwise no container can join there"
 )
 """Measured on 20.10.5: the engine remembers the endpoint, fails to restore it, and then every join fails."""
 
 
-def duplicates(live: Live, places: Places) -> Iterator[Fault]:
-    """Two containers with one address. The one that was created first keeps it."""
-    for (_, address), holders in grouped((place.key, place) for place in places.live.values()).items():
+def check_duplicate_addresses(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that share an address. One that has it as a fixed address keeps it, else the one that
+    was created first."""
+    for (_, address), holders in group_by_key((place.key, place) for place in places.live.values()).items():
         if len(holders) < 2 or not address:
             continue
-        keeps, *others = sorted(holders, key=lambda p: (not p.attachment.fixed, p.attachment.created, p.host))
-        who = " and ".join(f"{p.attachment.container} on {p.host}" for p in (keeps, *others))
-        seen = f"{address} on {keeps.attachment.network_name} is the address of {who}"
+        keeper, *others = sorted(
+            holders, key=lambda p: (not p.attachment.fixed, p.attachment.created, p.host)
+        )
+        holder_names = " and ".join(f"{p.attachment.container} on {p.host}" for p in (keeper, *others))
+        message = f"{address} on {keeper.attachment.network_name} is the address of {holder_names}"
         movable = [p for p in others if not p.attachment.fixed]
-        keep = holding(live, keeps.attachment.network, (address,), seen)
-        steps = tuple(rejoin(p, seen, keep) for p in movable)
+        reservation = plan_address_reservation(live, keeper.attachment.network, (address,), message)
+        steps = tuple(make_rejoin_step(p, message, reservation) for p in movable)
         fix = (
             f"`fab repair` gives {', '.join(p.attachment.container for p in movable)} another, after asking"
             if len(movable) == len(others)
             else "both have it as a fixed address: change one of them"
         )
         matters = "hosts disagree about which of them has it (moby#33402)"
-        yield Fault(error("endpoints.duplicate", seen, matters=matters, fix=fix), steps)
+        yield Fault(error("endpoints.duplicate", message, matters=matters, fix=fix), steps)
 
 
-def macs(live: Live, places: Places) -> Iterator[Fault]:
-    """Two containers with one MAC and different addresses. `duplicates` reports those with the same
-    address."""
-    by_mac = grouped(((p.attachment.network, p.attachment.mac), p) for p in places.live.values())
+def check_duplicate_macs(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that share a MAC but have different addresses. `check_duplicate_addresses` reports
+    those with the same address."""
+    by_mac = group_by_key(((p.attachment.network, p.attachment.mac), p) for p in places.live.values())
     for (_, mac), holders in by_mac.items():
         if not mac or len({place.attachment.address for place in holders}) < 2:
             continue
-        who = " and ".join(f"{p.attachment.container} on {p.host}" for p in holders)
-        seen = f"{mac} on {holders[0].attachment.network_name} is the MAC of {who}"
+        holder_names = " and ".join(f"{p.attachment.container} on {p.host}" for p in holders)
+        message = f"{mac} on {holders[0].attachment.network_name} is the MAC of {holder_names}"
         matters = "packets for one of them go to the other; their FDB entries were not checked"
         fix = "recreate one of them without `--mac-address`"
-        yield Fault(error("endpoints.mac", seen, matters=matters, fix=fix))
+        yield Fault(error("endpoints.mac", message, matters=matters, fix=fix))
 
 
-def gateways(live: Live, places: Places) -> Iterator[Fault]:
+def check_gateway_conflicts(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that have the address of their network's gateway."""
     for place in places.live.values():
         attachment = place.attachment
         network = live.networks.get(attachment.network)
         if network is None or attachment.address not in {s.gateway for s in network.subnets if s.gateway}:
             continue
-        seen = (
+        message = (
             f"container {attachment.container} has the address of the gateway of {network.name}, "
             f"{attachment.address}"
         )
-        step = rejoin(place, seen, holding(live, network.id, (attachment.address,), seen))
+        step = make_rejoin_step(
+            place, message, plan_address_reservation(live, network.id, (attachment.address,), message)
+        )
         fix = "`fab repair` gives it another address, after asking"
         if attachment.fixed:
             fix = "give it another address"
         matters = "every host has that address itself (moby#34149)"
-        fault = error("endpoints.gateway", seen, matters=matters, fix=fix, host=place.host)
+        fault = error("endpoints.gateway", message, matters=matters, fix=fix, host=place.host)
         yield Fault(fault, () if attachment.fixed else (step,))
 
 
-def filling(where: str, used: int, size: int, enlarge: str = "", host: str = "") -> Iterator[Fault]:
-    if size and used > FULL * size:
-        full = used >= size
-        seen = f"{'all' if full else f'{used} of'} {size} addresses of {where} are in use"
-        matters = "no more containers can join" if full else "a container that finds none does not start"
+def report_pool_usage(
+    pool_name: str, used: int, size: int, enlarge: str = "", host: str = ""
+) -> Iterator[Fault]:
+    """Report an address pool that is full or nearly full. ``enlarge`` says how to get more addresses."""
+    if size and used > NEARLY_FULL_SHARE * size:
+        is_full = used >= size
+        message = f"{'all' if is_full else f'{used} of'} {size} addresses of {pool_name} are in use"
+        matters = "no more containers can join" if is_full else "a container that finds none does not start"
         enlarge = enlarge or "recreate the network with a larger subnet"
         fix = f"remove containers that nobody needs, or {enlarge}"
-        make = error if full else warning
-        yield Fault(make("addresses.use", seen, matters=f"{matters} (moby#43052)", fix=fix, host=host))
+        make_finding = error if is_full else warning
+        yield Fault(
+            make_finding("addresses.use", message, matters=f"{matters} (moby#43052)", fix=fix, host=host)
+        )
 
 
-def holding(live: Live, network: str, addresses: tuple[str, ...], why: str) -> HoldAddresses | None:
-    """The step that reserves addresses of a network; None if the store has no mask for them."""
+def plan_address_reservation(
+    live: Live, network: str, addresses: tuple[str, ...], why: str
+) -> HoldAddresses | None:
+    """Return the step that reserves addresses of a network, or None if the store has no allocation mask for
+    them."""
     record = live.networks.get(network)
     subnets = {s.subnet for s in record.subnets} if record else set()
     for pool in live.records.pools if live.records else ():
@@ -100,37 +114,58 @@ def holding(live: Live, network: str, addresses: tuple[str, ...], why: str) -> H
     return None
 
 
-def rejoin(place: Place, why: str, keep: HoldAddresses | None = None) -> RejoinNetwork:
-    a = place.attachment
-    return RejoinNetwork(place.host, why, a.container, a.network, a.network_name, keep, endpoint=a.endpoint)
+def make_rejoin_step(
+    place: ContainerPlace, why: str, reservation: HoldAddresses | None = None
+) -> RejoinNetwork:
+    attachment = place.attachment
+    return RejoinNetwork(
+        place.host,
+        why,
+        attachment.container,
+        attachment.network,
+        attachment.network_name,
+        reservation,
+        endpoint=attachment.endpoint,
+    )
 
 
 def gather_aliases(session: Session, live: Live) -> dict[str, frozenset[str]]:
-    """The aliases of the Compose containers that `aliases` compares, by endpoint."""
-    members = dict.fromkeys(member for _, members in _overlays(live) for member in members)
-    wanted = grouped((host, attachment) for host, attachment in members if attachment.project)
+    """Gather the aliases of the Compose containers that `check_alias_collisions` compares, by endpoint."""
+    members = dict.fromkeys(member for _, members in _iter_dns_scopes(live) for member in members)
+    wanted = group_by_key((host, attachment) for host, attachment in members if attachment.project)
     found = session.each(wanted, lambda host: inspect_aliases(session.hosts[host].engine, wanted[host]))
-    return {endpoint: names for of_host in found.all().values() for endpoint, names in of_host.items()}
+    return {
+        endpoint: names for host_aliases in found.all().values() for endpoint, names in host_aliases.items()
+    }
 
 
-def aliases(live: Live, places: Places) -> Iterator[Fault]:
-    """Names that lead to containers of several Compose projects: Compose makes the name of a service an alias
-    on each of its networks, and an overlay has one DNS for all. Replicas share their alias on purpose."""
-    for network, members in _overlays(live):
-        holders = grouped((name, (host, one)) for host, one in members for name in one.names(live.aliases))
-        for name, its in sorted(holders.items()):
-            on_overlay = [one for _, one in its if one.network == network]
-            if on_overlay and len({one.project for _, one in its}) > 1:
-                yield _shared_alias(name, on_overlay[0].network_name, its)
+def check_alias_collisions(live: Live, places: Places) -> Iterator[Fault]:
+    """Report names that resolve to containers of several Compose projects.
+
+    Compose makes a service's name an alias on each of its networks, and an overlay has one DNS for all
+    projects. Replicas share their alias on purpose.
+    """
+    for network, members in _iter_dns_scopes(live):
+        holders = group_by_key(
+            (name, (host, attachment))
+            for host, attachment in members
+            for name in attachment.names(live.aliases)
+        )
+        for name, owners in sorted(holders.items()):
+            on_overlay = [attachment for _, attachment in owners if attachment.network == network]
+            if on_overlay and len({attachment.project for _, attachment in owners}) > 1:
+                yield _make_alias_fault(name, on_overlay[0].network_name, owners)
 
 
-def _shared_alias(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
-    by_project = grouped((one.project, f"{one.container} on {host}") for host, one in holders)
+def _make_alias_fault(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
+    by_project = group_by_key(
+        (attachment.project, f"{attachment.container} on {host}") for host, attachment in holders
+    )
     owners = "; ".join(
-        f"{f'project {project}' if project else 'outside of Compose'}: {some(containers)}"
+        f"{f'project {project}' if project else 'outside of Compose'}: {format_sorted_names(containers)}"
         for project, containers in sorted(by_project.items())
     )
-    name = one_line(name, 60)
+    name = to_safe_line(name, 60)
     finding = warning(
         "endpoints.aliases",
         f"the name {name} has several owners for containers on {network} ({owners})",
@@ -141,15 +176,29 @@ def _shared_alias(name: str, network: str, holders: list[tuple[str, Attachment]]
     return Fault(finding)
 
 
-def _overlays(live: Live) -> Iterator[tuple[str, list[tuple[str, Attachment]]]]:
-    """For each overlay, the endpoints whose names its containers resolve, with their hosts. Those on the
-    containers' other networks count: a name on the overlay can hide a project's private one."""
+def _iter_dns_scopes(live: Live) -> Iterator[tuple[str, list[tuple[str, Attachment]]]]:
+    """Yield each overlay with the endpoints whose names its containers resolve, and their hosts. Endpoints on
+    the containers' other networks count: a name on the overlay can hide a project's private name."""
     running = [
-        (host, one) for host, its in live.hosts.items() for one in its.attachments or () if one.running
+        (host, attachment)
+        for host, live_host in live.hosts.items()
+        for attachment in live_host.attachments or ()
+        if attachment.running
     ]
     for network in live.networks:
-        on_it = {(host, one.container) for host, one in running if one.network == network}
-        seen = {one.network for host, one in running if (host, one.container) in on_it}
+        members = {
+            (host, attachment.container) for host, attachment in running if attachment.network == network
+        }
+        visible_networks = {
+            attachment.network for host, attachment in running if (host, attachment.container) in members
+        }
         # Other overlays have their own turn.
-        seen -= live.networks.keys() - {network}
-        yield network, [(host, one) for host, one in running if one.network in seen and one.has_dns]
+        visible_networks -= live.networks.keys() - {network}
+        yield (
+            network,
+            [
+                (host, attachment)
+                for host, attachment in running
+                if attachment.network in visible_networks and attachment.has_dns
+            ],
+        )

@@ -5,87 +5,98 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import error, note, warning
-from overweave.overlay import dead_engine, restarts
+from overweave.overlay.engines import dead_engine, restarts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.remote.facts.boot_unit import UNIT
-from overweave.remote.facts.docker_unit import Unit
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.docker.docker_unit import DockerUnit
+from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.installed.boot_unit import UNIT
 from overweave.remote.facts.live import Live
-from overweave.remote.journal import CRASHED, causes
+from overweave.remote.journal import CRASHED, find_logged_causes
 from overweave.remote.steps import Step
 
 from .fault import Fault
 from .places import Places
-from .silent import hanging
+from .silent import mark_as_control_effect
 
-DEPLOY = "`fab deploy-overlay` fixes this"
+DEPLOY_HINT = "`fab deploy-overlay` fixes this"
 
 
-def running(live: Live, places: Places) -> Iterator[Fault]:
+def check_engines_running(live: Live, places: Places) -> Iterator[Fault]:
+    """Report engines that are missing, down, or not part of the overlay."""
     for host, host_facts in live.facts.hosts.items():
         engine = host_facts.engine
         if not isinstance(engine, Engine):
-            yield Fault(error("engines.running", engine.why, fix=DEPLOY, host=host))
+            yield Fault(error("engines.running", engine.why, fix=DEPLOY_HINT, host=host))
         elif engine.last_words:
-            explained = [c.text for c in causes(engine.last_words)[:1] if not c.text.startswith(CRASHED)]
-            seen = f"the engine is down: {'; '.join([*explained, engine.reason])}"
-            fix = dead_engine.remedy(live.facts, host)
-            yield Fault(error("engines.running", seen, fix=fix, host=host))
+            explained = [
+                c.text for c in find_logged_causes(engine.last_words)[:1] if not c.text.startswith(CRASHED)
+            ]
+            message = f"the engine is down: {'; '.join([*explained, engine.reason])}"
+            fix = dead_engine.suggest_engine_remedy(live.facts, host)
+            yield Fault(error("engines.running", message, fix=fix, host=host))
         elif not engine.running:
-            known = () if engine.hangs or host not in live.hosts else causes(live.hosts[host].journal)
-            seen = f"the engine is down: {known[0].text if known else engine.reason}"
-            fix = dead_engine.after_an_upgrade(live.facts, host_facts) or (
-                known[0].remedy if known else DEPLOY
+            known_causes = (
+                () if engine.hangs or host not in live.hosts else find_logged_causes(live.hosts[host].journal)
             )
-            finding = error("engines.running", seen, fix=fix, host=host)
-            yield Fault(hanging(finding, live.fleet.control_plane) if engine.hangs else finding)
+            message = f"the engine is down: {known_causes[0].text if known_causes else engine.reason}"
+            fix = dead_engine.suggest_upgrade_remedy(live.facts, host_facts) or (
+                known_causes[0].remedy if known_causes else DEPLOY_HINT
+            )
+            finding = error("engines.running", message, fix=fix, host=host)
+            yield Fault(
+                mark_as_control_effect(finding, live.fleet.control_plane) if engine.hangs else finding
+            )
         elif host not in live.participating and live.facts.swarm is None and not engine.swarm:
-            seen = f"the running engine {backend_of(live.fleet).checks.not_joined}"
-            yield Fault(error("engines.store", seen, fix=DEPLOY, host=host))
+            message = f"the running engine {backend_of(live.fleet).checks.not_joined}"
+            yield Fault(error("engines.store", message, fix=DEPLOY_HINT, host=host))
 
 
-def restart_step(live: Live, host: str, why: str, engine: Engine) -> tuple[str, tuple[Step, ...]]:
-    """The words for a restart, and its step. There is no step while the store is away: the engine would try
-    once to put its containers on the overlay, fail, and never try again (measured)."""
+def plan_engine_restart(live: Live, host: str, why: str, engine: Engine) -> tuple[str, tuple[Step, ...]]:
+    """Return the fix text and the step for an engine restart. There is no step while the control plane is
+    unavailable: the engine would try once to attach its containers to the overlay, fail, and never try again
+    (measured)."""
     if live.records is None:
         first, needs = ("the swarm's managers", "a leader") if engine.swarm else ("the store", "it")
         return f"fix {first} first: without {needs} `fab repair` restarts no engine", ()
-    step = restarts.restart(host, why, engine, same=True)
+    step = restarts.make_restart_step(host, why, engine, same=True)
     return "`fab repair` restarts the engine, after asking", (step,)
 
 
-def threads(live: Live, places: Places) -> Iterator[Fault]:
-    """See `anchor`: every connection that the engine makes from such a thread fails."""
+def check_stuck_threads(live: Live, places: Places) -> Iterator[Fault]:
+    """Report engines with threads that are stuck in a deleted network namespace. Every connection from such a
+    thread fails; see `anchor`."""
     for host, engine in live.facts.engines.items():
         unit = live.facts.hosts[host].unit
-        if isinstance(unit, Unit) and unit.stray_threads:
-            seen = (
+        if isinstance(unit, DockerUnit) and unit.stray_threads:
+            message = (
                 f"threads of the engine are stuck in a network namespace that is gone: {unit.stray_threads}"
             )
             matters = "it reaches the store and the gossip only now and then (moby#39036)"
-            fix, steps = restart_step(live, host, seen, engine)
-            yield Fault(error("engines.threads", seen, matters=matters, fix=fix, host=host), steps)
+            fix, steps = plan_engine_restart(live, host, message, engine)
+            yield Fault(error("engines.threads", message, matters=matters, fix=fix, host=host), steps)
 
 
-def booting(live: Live, places: Places) -> Iterator[Fault]:
-    """Without the unit that finishes a boot, an engine may come back alone, or without its containers."""
+def check_boot_units(live: Live, places: Places) -> Iterator[Fault]:
+    """Report hosts whose unit that finishes a boot has failed or is disabled. Without it, an engine may come
+    back isolated, or without its containers."""
     for host, host_facts in live.facts.hosts.items():
         if host not in live.participating or not backend_of(live.fleet).checks.needs_boot_unit(host_facts):
             continue
         if host_facts.boot.failed:
-            seen, fix = f"{UNIT} gave up", f"`journalctl -u {UNIT}` says what did not come back"
+            message, fix = f"{UNIT} gave up", f"`journalctl -u {UNIT}` says what did not come back"
         elif not host_facts.boot.enabled:
-            seen, fix = f"{UNIT} is not enabled", DEPLOY
+            message, fix = f"{UNIT} is not enabled", DEPLOY_HINT
         else:
             continue
         matters = "containers that Docker gives up at boot stay down"
-        yield Fault(warning("boot.unit", seen, matters=matters, fix=fix, host=host))
+        yield Fault(warning("boot.unit", message, matters=matters, fix=fix, host=host))
 
 
-def journals(live: Live, places: Places) -> Iterator[Fault]:
-    """What known lines of the engines' journals mean. These are notes, since the problem may be over."""
+def check_engine_journals(live: Live, places: Places) -> Iterator[Fault]:
+    """Explain the known error lines in the engines' journals. They are only notes, since the problem may be
+    over."""
     for host, live_host in live.hosts.items():
-        for cause in causes(live_host.journal) if live.facts.hosts[host].running else ():
+        for cause in find_logged_causes(live_host.journal) if live.facts.hosts[host].running else ():
             if not cause.passing:
-                seen = f"the engine has logged since its start: {cause.text}"
-                yield Fault(note("journal", seen, fix=cause.remedy, host=host))
+                message = f"the engine has logged since its start: {cause.text}"
+                yield Fault(note("journal", message, fix=cause.remedy, host=host))

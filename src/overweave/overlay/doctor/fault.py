@@ -7,18 +7,20 @@ from dataclasses import replace
 
 from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 from overweave.overlay import layers
 from overweave.remote.steps import Step
 
-MOMENT = 2.0
+FAULT_GRACE_SECONDS = 2.0
 """For how many seconds most things may look wrong before they are reported: a container starts or stops in
 less."""
 
 
 @frozen
 class Fault:
-    """``remedies`` is empty if a fix needs more knowledge than the checks have.
+    """A finding of doctor, with the steps that repair it.
+
+    ``remedies`` is empty if a fix needs more knowledge than the checks have.
 
     The finding's ``seen`` must not change while the fault lasts, because `key` identifies the fault by it.
     ``moment``: for how many seconds it may look wrong without being wrong.
@@ -26,21 +28,25 @@ class Fault:
 
     finding: Finding
     remedies: tuple[Step, ...] = ()
-    moment: float = MOMENT
+    moment: float = FAULT_GRACE_SECONDS
 
     @property
     def key(self) -> tuple[str, ...]:
+        """The value that identifies the fault from one pass to the next."""
         finding = self.finding
         return (finding.check, finding.host, finding.peer, finding.seen)
 
 
-def folded(faults: Iterable[Fault], relays: layers.Relays = layers.NO_RELAYS) -> tuple[Fault, ...]:
-    """The faults that follow from no other one, with their effects. Effects lose their remedies."""
+def fold_fault_effects(
+    faults: Iterable[Fault], relays: layers.Relays = layers.NO_RELAYS
+) -> tuple[Fault, ...]:
+    """Return the faults that follow from no other fault, with their effects attached. Effects lose their
+    remedies."""
     faults = tuple(faults)
-    by_finding = grouped((fault.finding, fault) for fault in reversed(faults))
+    by_finding = group_by_key((fault.finding, fault) for fault in reversed(faults))
     return tuple(
         replace(by_finding[finding].pop(), finding=finding)
-        for finding in layers.folded((fault.finding for fault in faults), relays)
+        for finding in layers.fold_effects((fault.finding for fault in faults), relays)
     )
 
 

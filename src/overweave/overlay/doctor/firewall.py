@@ -6,24 +6,30 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from overweave.core.findings import Severity, error, warning
-from overweave.overlay.firewall.plans import gaps
-from overweave.overlay.layers import OF_RULES
+from overweave.overlay.firewall.plans import find_firewall_gaps
+from overweave.overlay.layers import DROP_RULE_CHECKS
 from overweave.remote.facts.live import Live
 
 from .fault import Fault
 
-FIX = "`fab repair` writes Overweave's rules there"
+REPAIR_RULES_HINT = "`fab repair` writes Overweave's rules there"
 
 
-def with_missing_rules(faults: Sequence[Fault], live: Live) -> Iterator[Fault]:
-    """A rule that drops needed packets gets our own as its remedy. Other missing rules are one more fault."""
-    missing = gaps(live.facts)
+def add_firewall_repairs(faults: Sequence[Fault], live: Live) -> Iterator[Fault]:
+    """Yield the faults, with Overweave's rules as the remedy for a rule that drops needed packets. Rules that
+    are missing on any other host are one more fault."""
+    missing = find_firewall_gaps(live.facts)
     explained = set()
     for fault in faults:
         finding, gap = fault.finding, missing.get(fault.finding.host)
-        if gap and not gap.beyond and finding.check in OF_RULES and finding.severity is Severity.ERROR:
+        if (
+            gap
+            and not gap.beyond
+            and finding.check in DROP_RULE_CHECKS
+            and finding.severity is Severity.ERROR
+        ):
             explained.add(finding.host)
-            yield replace(fault, finding=replace(finding, fix=FIX), remedies=(gap.step,))
+            yield replace(fault, finding=replace(finding, fix=REPAIR_RULES_HINT), remedies=(gap.step,))
         else:
             yield fault
     for name, gap in missing.items():
@@ -31,6 +37,10 @@ def with_missing_rules(faults: Sequence[Fault], live: Live) -> Iterator[Fault]:
             matters = "it drops packets of the overlay" + ("" if gap.drops else " after a reload or a reboot")
             report = error if gap.drops else warning
             finding = report(
-                "firewall.open", f"firewall: {gap.step.why}", matters=matters, fix=FIX, host=name
+                "firewall.open",
+                f"firewall: {gap.step.why}",
+                matters=matters,
+                fix=REPAIR_RULES_HINT,
+                host=name,
             )
             yield Fault(finding, (gap.step,), moment=0)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from overweave.core.findings import Severity
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.layers import Layer, layer_of
+from overweave.overlay.layers import Layer, get_check_layer
 from overweave.overlay.preflight import (
     addresses,
     advisories,
@@ -23,42 +23,46 @@ from overweave.overlay.preflight import (
 from overweave.overlay.preflight.checks import Check
 from overweave.remote.facts.live import Live
 
-from .fault import MOMENT, Fault
+from .fault import FAULT_GRACE_SECONDS, Fault
 from .places import Places
 
-OF_ALL: tuple[Check, ...] = (
-    identity.host_names,
-    addresses.nat,
-    routes.findings,
-    advisories.engines,
-    kernel.links,
-    kernel.encryption,
-    kernel.settings,
-    kernel.neighbours,
-    firewall.rules,
-    firewall.tunnel_port,
-    firewall.flavours,
-    firewall.engine_chains,
-    exposed.ports,
-    foreign_vxlan.ports,
-    foreign_vxlan.next_vnis,
-    tunnel.clones,
-    tunnel_move.split_packets,
-    resources.disks,
-    resources.clocks,
+SHARED_PREFLIGHT_CHECKS: tuple[Check, ...] = (
+    identity.check_unique_host_names,
+    addresses.check_virtualbox_nat,
+    routes.check_routes,
+    advisories.check_engine_advisories,
+    kernel.check_kernel_link_types,
+    kernel.check_esp_support,
+    kernel.check_kernel_settings,
+    kernel.check_neighbour_table_size,
+    firewall.check_firewall_rules,
+    firewall.check_tunnel_firewall,
+    firewall.check_mixed_iptables,
+    firewall.check_engine_chains,
+    exposed.check_exposed_ports,
+    foreign_vxlan.check_vxlan_port_conflicts,
+    foreign_vxlan.check_upcoming_vni_conflicts,
+    tunnel.check_unique_tunnel_keys,
+    tunnel_move.check_tunnel_fragmentation,
+    resources.check_disk_space,
+    resources.check_clock_skew,
 )
-REPORTED = frozenset({"engine.installed"})
-"""Doctor has checks of its own for these."""
-SHOWN = frozenset({"firewall.rules", "tunnel.mtu"})
-"""These notes also matter after a deployment."""
+COVERED_BY_DOCTOR = frozenset({"engine.installed"})
+"""The findings for which doctor has its own checks."""
+NOTES_KEPT = frozenset({"firewall.rules", "tunnel.mtu"})
+"""The notes that still matter after a deployment."""
 GATHERED_ONCE = (Layer.ROUTE, Layer.FIREWALL)
-"""A second pass would judge the same facts again."""
+"""The layers whose facts are gathered only once, so that a second pass would judge the same facts again."""
 
 
-def preflight_findings(live: Live, places: Places, *, besides: Check | None = None) -> Iterator[Fault]:
-    """Leaves out notes that matter only before a deployment."""
-    for check in (*OF_ALL, *backend_of(live.fleet).checks.preflight_in_doctor()):
-        for finding in () if check is besides else check(live.facts):
-            matters_now = finding.severity is not Severity.NOTE or finding.check in SHOWN
-            if matters_now and finding.check not in REPORTED:
-                yield Fault(finding, moment=0 if layer_of(finding.check) in GATHERED_ONCE else MOMENT)
+def run_preflight_checks(live: Live, places: Places, *, skip: Check | None = None) -> Iterator[Fault]:
+    """Run the preflight checks that apply to an overlay in use, except ``skip``. Notes that matter only
+    before a deployment are left out."""
+    for check in (*SHARED_PREFLIGHT_CHECKS, *backend_of(live.fleet).checks.preflight_in_doctor()):
+        for finding in () if check is skip else check(live.facts):
+            matters_now = finding.severity is not Severity.NOTE or finding.check in NOTES_KEPT
+            if matters_now and finding.check not in COVERED_BY_DOCTOR:
+                yield Fault(
+                    finding,
+                    moment=0 if get_check_layer(finding.check) in GATHERED_ONCE else FAULT_GRACE_SECONDS,
+                )

@@ -6,55 +6,75 @@ from collections.abc import Iterator
 
 from overweave.core.findings import error, warning
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.monitor import peer_addresses, start, wanted_monitor, why_stopped
+from overweave.overlay.units.monitor import (
+    describe_stopped_monitor,
+    get_wanted_monitor,
+    plan_monitor_start,
+    resolve_peer_addresses,
+)
+from overweave.remote.facts.installed.monitor import FILES, KEY, NAME
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.monitor import FILES, KEY, NAME
-from overweave.remote.steps import some
+from overweave.remote.steps import abbreviate_names
 
-from .engines import DEPLOY
+from .engines import DEPLOY_HINT
 from .fault import Fault
 from .places import Places
 
-UNWATCHED = "nobody watches its containers, and the other monitors are not healthy"
+UNWATCHED_IMPACT = "nobody watches its containers, and the other monitors are not healthy"
 
 
-def running(live: Live, places: Places) -> Iterator[Fault]:
-    if not (monitor := wanted_monitor(live.facts)):
+def check_monitors_running(live: Live, places: Places) -> Iterator[Fault]:
+    """Report monitors that are missing, incomplete, stopped or disabled, or that have the wrong key."""
+    if not (monitor := get_wanted_monitor(live.facts)):
         return
     for name in live.fleet.names:
         installed = live.facts.hosts[name].monitor
-        steps = tuple(start(name, installed))
+        steps = tuple(plan_monitor_start(name, installed))
         if not installed.there:
-            seen, matters = "it has no monitor", "nobody watches its containers"
-            yield Fault(warning("monitor.installed", seen, matters=matters, fix=DEPLOY, host=name))
-        elif lost := [path for path in FILES if path not in installed.digests]:
-            seen = f"its monitor lacks {some(lost)}"
-            yield Fault(error("monitor.installed", seen, matters=UNWATCHED, fix=DEPLOY, host=name))
+            message, matters = "it has no monitor", "nobody watches its containers"
+            yield Fault(warning("monitor.installed", message, matters=matters, fix=DEPLOY_HINT, host=name))
+        elif missing_files := [path for path in FILES if path not in installed.digests]:
+            message = f"its monitor lacks {abbreviate_names(missing_files)}"
+            yield Fault(
+                error("monitor.installed", message, matters=UNWATCHED_IMPACT, fix=DEPLOY_HINT, host=name)
+            )
         elif installed.key != monitor.key:
-            seen = f"{KEY} is not the fleet's key, or others than root can read it"
+            message = f"{KEY} is not the fleet's key, or others than root can read it"
             matters = "monitors answer only those that have their key"
-            yield Fault(error("monitor.key", seen, matters=matters, fix=DEPLOY, host=name))
+            yield Fault(error("monitor.key", message, matters=matters, fix=DEPLOY_HINT, host=name))
         elif not installed.runs:
-            seen = f"the monitor {why_stopped(installed)}"
+            message = f"the monitor {describe_stopped_monitor(installed)}"
             fix = f"`fab repair` starts it; `journalctl -u {NAME}` says why it ended"
-            yield Fault(error("monitor.running", seen, matters=UNWATCHED, fix=fix, host=name), steps)
+            yield Fault(
+                error("monitor.running", message, matters=UNWATCHED_IMPACT, fix=fix, host=name), steps
+            )
         elif not installed.enabled:
-            seen, matters = "the monitor is disabled", "it does not start again after a reboot"
+            message, matters = "the monitor is disabled", "it does not start again after a reboot"
             fix = "`fab repair` enables it"
-            yield Fault(warning("monitor.running", seen, matters=matters, fix=fix, host=name), steps)
+            yield Fault(warning("monitor.running", message, matters=matters, fix=fix, host=name), steps)
 
 
-def peers(live: Live, places: Places) -> Iterator[Fault]:
-    """Monitors that lack another host that has one, or know it by a former address."""
+def check_monitor_peers(live: Live, places: Places) -> Iterator[Fault]:
+    """Report monitors that don't know another monitored host, or know it by a former address."""
     facts = live.facts
-    settings = {name: own for name in live.fleet.names if (own := facts.hosts[name].monitor.settings)}
-    if not (settings and wanted_monitor(facts)):
+    settings = {
+        name: host_config for name in live.fleet.names if (host_config := facts.hosts[name].monitor.settings)
+    }
+    if not (settings and get_wanted_monitor(facts)):
         return
     routers = {} if live.fleet.tunnel else backend_of(live.fleet).routers(facts)
-    at = {name: own.address for name, own in peer_addresses(facts).items() if name in settings}
-    for name, own in settings.items():
-        known = {host.inner_address for host in own.hosts}
-        if unknown := [other for other in at if known.isdisjoint((at[other], routers.get(other)))]:
-            seen = f"its monitor does not know the address of {some(unknown)}"
+    addresses_by_host = {
+        name: host_config.address
+        for name, host_config in resolve_peer_addresses(facts).items()
+        if name in settings
+    }
+    for name, host_config in settings.items():
+        known = {host.inner_address for host in host_config.hosts}
+        if unknown := [
+            other
+            for other in addresses_by_host
+            if known.isdisjoint((addresses_by_host[other], routers.get(other)))
+        ]:
+            message = f"its monitor does not know the address of {abbreviate_names(unknown)}"
             matters = "it does not probe the containers there"
-            yield Fault(warning("monitor.hosts", seen, matters=matters, fix=DEPLOY, host=name))
+            yield Fault(warning("monitor.hosts", message, matters=matters, fix=DEPLOY_HINT, host=name))

@@ -6,16 +6,16 @@ import re
 from collections.abc import Mapping
 
 from overweave.core.frozen import frozen
-from overweave.remote.facts.attachments import Attachment
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store.records import Endpoint, Records
+from overweave.remote.facts.store.records import EndpointRecord, Records
 
-NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+CONTAINER_NAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 """Names that an engine allows for a container. A record of the store may hold anything."""
 
 
 @frozen
-class Place:
+class ContainerPlace:
     """A running container on an overlay. ``vtep`` is the address that its host advertises."""
 
     host: str
@@ -24,35 +24,40 @@ class Place:
 
     @property
     def key(self) -> tuple[str, str]:
+        """The network's id and the container's address on it."""
         return self.attachment.network, self.attachment.address
 
 
 @frozen
 class Places:
-    """``live`` are the running containers, by endpoint. ``stale`` are endpoints that no engine has any more;
+    """The locations of all containers and endpoints of the overlays.
+
+    ``live`` are the running containers, by endpoint. ``stale`` are endpoints that no engine has any more;
     ``unseen`` those of engines that could not be asked, by the engine's address; ``starting`` those that an
     engine has but does not list yet. ``asked`` are the addresses of engines that listed their containers,
-    ``others`` those of all other known engines."""
+    ``others`` those of all other known engines.
+    """
 
-    live: Mapping[str, Place]
-    stale: tuple[Endpoint, ...]
-    unseen: Mapping[str, tuple[Endpoint, ...]]
-    starting: tuple[Endpoint, ...] = ()
+    live: Mapping[str, ContainerPlace]
+    stale: tuple[EndpointRecord, ...]
+    unseen: Mapping[str, tuple[EndpointRecord, ...]]
+    starting: tuple[EndpointRecord, ...] = ()
     others: frozenset[str] = frozenset()
     asked: frozenset[str] = frozenset()
 
-    def on(self, network: str) -> tuple[Place, ...]:
+    def list_on_network(self, network: str) -> tuple[ContainerPlace, ...]:
+        """Return the running containers on the network with this id."""
         return tuple(place for place in self.live.values() if place.attachment.network == network)
 
 
-def find(live: Live) -> Places:
-    """A container's place is only what its own engine says. Without the store's records there are no
-    places."""
+def locate_containers(live: Live) -> Places:
+    """Locate the running containers, and classify the store's remaining endpoints. Only a container's own
+    engine is trusted for its location. Without the store's records the result is empty."""
     records = live.records
     if records is None:
         return Places({}, (), {})
     running = {
-        attachment.endpoint: Place(host, live.vteps.get(host, ""), attachment)
+        attachment.endpoint: ContainerPlace(host, live.vteps.get(host, ""), attachment)
         for host, live_host in live.hosts.items()
         for attachment in live_host.attachments or ()
         if attachment.running and attachment.endpoint and attachment.network in records.networks
@@ -62,26 +67,30 @@ def find(live: Live) -> Places:
         for host, live_host in live.hosts.items()
         if live_host.attachments is not None and host in live.vteps
     )
-    others = _maybe_alive(live, records) - asked
+    unasked_engines = _find_possibly_live_engines(live, records) - asked
     inspected = {id_ for live_host in live.hosts.values() for id_ in live_host.inspected}
-    stale, starting, unseen = list[Endpoint](), list[Endpoint](), dict[str, list[Endpoint]]()
+    stale, starting, unseen = (
+        list[EndpointRecord](),
+        list[EndpointRecord](),
+        dict[str, list[EndpointRecord]](),
+    )
     for endpoint in records.endpoints:
         if endpoint.id in running:
             continue
         # An endpoint without a locator may belong to any engine that was not asked.
-        if endpoint.locator in others or (not endpoint.locator and others):
+        if endpoint.locator in unasked_engines or (not endpoint.locator and unasked_engines):
             unseen.setdefault(endpoint.locator, []).append(endpoint)
         else:
             (starting if endpoint.id in inspected else stale).append(endpoint)
-    by_engine = {where: tuple(endpoints) for where, endpoints in unseen.items()}
-    return Places(running, tuple(stale), by_engine, tuple(starting), others, asked)
+    by_engine = {engine_address: tuple(endpoints) for engine_address, endpoints in unseen.items()}
+    return Places(running, tuple(stale), by_engine, tuple(starting), unasked_engines, asked)
 
 
-def doubtful(live: Live) -> dict[str, frozenset[str]]:
-    """The containers to ask each host's engine for by name, before their endpoints count as stale: an engine
+def list_containers_to_inspect(live: Live) -> dict[str, frozenset[str]]:
+    """Return, by host, the containers to inspect by name before their endpoints count as stale. An engine
     writes the endpoint first, and lists it only when the container runs."""
     by_host: dict[str, frozenset[str]] = {}
-    for endpoint in find(live).stale:
+    for endpoint in locate_containers(live).stale:
         for host, live_host in live.hosts.items():
             if live_host.attachments is None or live.vteps.get(host) != endpoint.locator:
                 continue
@@ -89,12 +98,12 @@ def doubtful(live: Live) -> dict[str, frozenset[str]]:
             unlisted = {
                 a.container for a in live_host.attachments if a.network == endpoint.network and not a.endpoint
             }
-            names = {name for name in (*unlisted, endpoint.name) if NAME.fullmatch(name)}
+            names = {name for name in (*unlisted, endpoint.name) if CONTAINER_NAME_PATTERN.fullmatch(name)}
             by_host[host] = by_host.get(host, frozenset()) | names
     return by_host
 
 
-def _maybe_alive(live: Live, records: Records) -> frozenset[str]:
+def _find_possibly_live_engines(live: Live, records: Records) -> frozenset[str]:
     """The addresses of all engines that may still be there.
 
     Seconds after a host goes down, its registration expires and it leaves the store; then its peers give it

@@ -11,7 +11,7 @@ from overweave.core.frozen import frozen
 from overweave.overlay.converge import NotConverged, converge
 from overweave.overlay.gather import await_engines
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.proof.again import SWARM_SETTLE_SECONDS
+from overweave.overlay.proof.retry import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
@@ -30,24 +30,28 @@ from overweave.remote.steps.firewall import ChangeFirewall
 
 from .examine import examine
 from .fault import Checkup
-from .plan import by_interruption, plan_repair
+from .plan import plan_repair, split_by_interruption
 
-LONG_SECONDS = 1.0
-"""After a question that took longer, what was seen before it may have changed."""
+SLOW_PROMPT_SECONDS = 1.0
+"""If a prompt takes longer than this, the facts from before it may be outdated."""
 
 Examine = Callable[[Iterable[Step]], tuple[Checkup, Plan]]
 """Given what was done so far, returns what is wrong now and the plan that fixes it."""
-Act = Callable[[Plan, Done], object]
-Show = Callable[[Checkup, Plan], None]
-Ask = Callable[[Plan], bool]
-"""Whether somebody had to answer. Raises `UsageError` for a no."""
+ApplyPlan = Callable[[Plan, Done], object]
+ShowPlan = Callable[[Checkup, Plan], None]
+ConfirmPlan = Callable[[Plan], bool]
+"""Asks for confirmation of a plan, and returns whether a person had to answer. Raises `UsageError` if it is
+declined."""
 
 
 @frozen
-class Repair:
-    """What was wrong ``before`` and ``after``, and what was done in between: ``plan`` has the stages of all
+class RepairOutcome:
+    """The result of `fab repair`.
+
+    What was wrong ``before`` and ``after``, and what was done in between: ``plan`` has the stages of all
     rounds. ``refused``: somebody said no to the rest, or nobody could be asked. ``failed``: any other error
-    that ended the repair; ``after`` is then what was seen last."""
+    that ended the repair; ``after`` is then what was seen last.
+    """
 
     before: Checkup
     plan: Plan
@@ -61,19 +65,20 @@ def repair_entries(session: Session, context: StepContext) -> Plan:
     """Fix only the gossip and the FDB and neighbour entries, which is harmless. Returns what was done."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)
-    entries = make_plan(*(stage for stage in plan.stages if _writes_entries(stage)))
+    entries = make_plan(*(stage for stage in plan.stages if _is_entry_repair_stage(stage)))
     if entries:
         apply(entries, context)
     return entries
 
 
-def _writes_entries(stage: Stage) -> bool:
+def _is_entry_repair_stage(stage: Stage) -> bool:
     return all(isinstance(step, JoinGossip | RepairFdb | AnnounceLeft) for step in stage.steps)
 
 
-def next_plan(
+def plan_next_repair(
     session: Session, live: Live, checkup: Checkup, gone: Collection[str], done: Iterable[Step] = ()
 ) -> Plan:
+    """Return the backend's repair that must come first, if there is one, else the plan for all faults."""
     done = tuple(done)
     first = backend_of(live.fleet).checks.first_repair(session, live.facts, checkup.faults, done)
     return first or plan_repair(live, checkup.faults, gone, done)
@@ -82,10 +87,10 @@ def next_plan(
 def repair(
     session: Session,
     context: StepContext,
-    show: Show,
-    ask: Ask,
+    show: ShowPlan,
+    ask: ConfirmPlan,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),
-) -> Repair:
+) -> RepairOutcome:
     """Fix what is wrong and can be explained, and check again; see `repair_in_rounds`.
 
     ``gone`` returns the addresses of hosts that won't come back. Only their endpoints are disconnected.
@@ -93,26 +98,26 @@ def repair(
 
     def examine_and_plan(done: Iterable[Step]) -> tuple[Checkup, Plan]:
         checkup, live = examine(session)
-        asked = session.clock.monotonic()
+        asked_at = session.clock.monotonic()
         lost = gone(checkup)
-        if session.clock.monotonic() - asked > LONG_SECONDS:
+        if session.clock.monotonic() - asked_at > SLOW_PROMPT_SECONDS:
             checkup, live = examine(session)
-        return checkup, next_plan(session, live, checkup, lost, done)
+        return checkup, plan_next_repair(session, live, checkup, lost, done)
 
-    def act(plan: Plan, done: Done) -> None:
-        _, interrupting = by_interruption(plan)
+    def apply_repair_plan(plan: Plan, done: Done) -> None:
+        _, interrupting = split_by_interruption(plan)
         apply(plan, context, done, go_on=not interrupting)
         if any(isinstance(step, InstallTunnel | ChangeFirewall) for step in plan.steps):
             # They do so by themselves. Until then, they look as if they had to restart.
             session.progress("", "waiting until the engines have found each other")
             await_engines(session, SWARM_SETTLE_SECONDS)
 
-    return repair_in_rounds(examine_and_plan, act, show, ask, lambda: examine(session)[0])
+    return repair_in_rounds(examine_and_plan, apply_repair_plan, show, ask, lambda: examine(session)[0])
 
 
 def repair_in_rounds(
-    examine: Examine, act: Act, show: Show, ask: Ask, recheck: Callable[[], Checkup]
-) -> Repair:
+    examine: Examine, act: ApplyPlan, show: ShowPlan, ask: ConfirmPlan, recheck: Callable[[], Checkup]
+) -> RepairOutcome:
     """Fix in rounds: first what disrupts nothing, then what interrupts something, if ``ask`` allows it.
 
     ``show`` is given every plan before it is carried out. Ctrl-C ends the repair, and so does an error in a
@@ -120,23 +125,25 @@ def repair_in_rounds(
     raises: any later error is in the result.
     """
     before, plan = examine(())
-    state = _Repairing(examine, act, show, ask, now=before, left=plan)
+    state = _RepairState(examine, act, show, ask, now=before, left=plan)
     try:
         # What is left after the last round shows in the result.
         with contextlib.suppress(NotConverged):
-            converge(state.next_part(), state.carry_out, state.plan_again, confirm=state.confirm)
+            converge(state.choose_next_part(), state.carry_out, state.plan_again, confirm=state.confirm)
     except (OverweaveError, KeyboardInterrupt) as e:
         if e is not state.refused:
-            state.failed = state.check_after(_as_error(e), recheck)
-    return Repair(before, Plan(tuple(state.stages)), state.done, state.now, state.refused, state.failed)
+            state.failed = state.recheck_after_error(_to_overweave_error(e), recheck)
+    return RepairOutcome(
+        before, Plan(tuple(state.stages)), state.done, state.now, state.refused, state.failed
+    )
 
 
-def _as_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveError:
+def _to_overweave_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveError:
     return error if isinstance(error, OverweaveError) else Interrupted("interrupted")
 
 
 @dataclass
-class _Repairing:
+class _RepairState:
     """A repair under way: what is wrong ``now``, and the plan that is ``left``.
 
     ``failed`` is the first error of a harmless plan: what comes later may fix its cause, too.
@@ -145,9 +152,9 @@ class _Repairing:
     """
 
     examine: Examine
-    act: Act
-    show: Show
-    ask: Ask
+    act: ApplyPlan
+    show: ShowPlan
+    ask: ConfirmPlan
     now: Checkup
     left: Plan
     done: Done = field(default_factory=Done)
@@ -158,16 +165,20 @@ class _Repairing:
     shown: Plan | None = None
     agreed: Plan | None = None
 
-    def next_part(self) -> Plan:
-        harmless, interrupting = by_interruption(self.left)
+    def choose_next_part(self) -> Plan:
+        """Return the harmless part of the remaining plan while it has untried steps, else the interrupting
+        part."""
+        harmless, interrupting = split_by_interruption(self.left)
         return harmless if any(step not in self.tried for step in harmless.steps) else interrupting
 
     def plan_again(self) -> Plan:
         self.now, self.left = self.examine(self.done.steps)
-        return self.next_part()
+        return self.choose_next_part()
 
     def confirm(self, part: Plan) -> bool:
-        _, interrupting = by_interruption(self.left)
+        """Show a part of the plan, and ask for confirmation if it interrupts something. Return whether a
+        person had to answer."""
+        _, interrupting = split_by_interruption(self.left)
         if part != interrupting:
             self.show(self.now, self.left)
             # That showed the rest, too: the question for it need not show it again.
@@ -179,16 +190,17 @@ class _Repairing:
             self.show(self.now, part)
         try:
             answered = self.ask(part)
-        except UsageError as no:
-            self.refused = no
+        except UsageError as refusal:
+            self.refused = refusal
             raise
         if answered:
             self.agreed = self.shown = part
         return answered
 
     def carry_out(self, part: Plan) -> None:
+        """Apply a part of the plan. An error in a harmless part is recorded, and does not end the repair."""
         self.stages += part.stages
-        if by_interruption(part)[1]:
+        if split_by_interruption(part)[1]:
             self.tried, self.agreed = [], None
             self.act(part, self.done)
             return
@@ -200,13 +212,13 @@ class _Repairing:
         except OverweaveError as e:
             self.failed = self.failed or e
 
-    def check_after(self, failed: OverweaveError, recheck: Callable[[], Checkup]) -> OverweaveError:
-        """See how things are after an error, but not after Ctrl-C. Returns the error to report: Ctrl-C during
-        that check counts more."""
+    def recheck_after_error(self, failed: OverweaveError, recheck: Callable[[], Checkup]) -> OverweaveError:
+        """Examine the network again after an error, but not after Ctrl-C. Return the error to report: a
+        Ctrl-C during this check takes precedence."""
         if isinstance(failed, Interrupted):
             return failed
         try:
             self.now = recheck()
         except (OverweaveError, KeyboardInterrupt) as e:
-            return last if isinstance(last := _as_error(e), Interrupted) else failed
+            return last if isinstance(last := _to_overweave_error(e), Interrupted) else failed
         return failed

@@ -7,60 +7,73 @@ from dataclasses import replace
 
 from overweave.core.errors import EngineSilent
 from overweave.core.findings import Finding, Outage, error
-from overweave.core.not_asked import NotAsked
+from overweave.core.not_asked import UnreachableHosts
 
-from .fault import Fault, folded
-from .plan import steps_for_lost_hosts
+from .fault import Fault, fold_fault_effects
+from .plan import group_lost_host_steps
 
-LEADER, BACKUPS = "store.leader", "store.backups"
-OF_STRANGERS = ("nodes.strangers", "endpoints.unseen")
+LEADER_CHECK, BACKUPS_CHECK = "store.leader", "store.backups"
+UNLISTED_ENGINE_CHECKS = ("nodes.strangers", "endpoints.unseen")
 """These checks would take an engine that was not asked for one that is missing in the inventory."""
 
 
-def silent(missing: NotAsked, control: Sequence[str] = ()) -> tuple[Finding, ...]:
-    """An error for each of them. ``control``: the managers, or the servers of the store."""
+def report_silent_hosts(missing: UnreachableHosts, control_plane: Sequence[str] = ()) -> tuple[Finding, ...]:
+    """Return an error for each host that could not be asked. ``control_plane`` names the managers, or the
+    servers of the store."""
     matters = "the state of its engine and its containers is unknown"
     findings = []
-    for host, why, fix in missing.lines():
+    for host, why, fix in missing.list_reasons():
         finding = error("host.silent", f"it was not asked: {why}", matters=matters, fix=fix, host=host)
         findings.append(
-            hanging(finding, control) if isinstance(missing.errors[host], EngineSilent) else finding
+            mark_as_control_effect(finding, control_plane)
+            if isinstance(missing.errors[host], EngineSilent)
+            else finding
         )
     return tuple(findings)
 
 
-def hanging(finding: Finding, control: Sequence[str]) -> Finding:
-    """An engine that hangs may only be waiting for its managers or its store."""
-    return replace(finding.about(control), breaks=Outage(0), follows=Outage.CONTROL)
+def mark_as_control_effect(finding: Finding, control_plane: Sequence[str]) -> Finding:
+    """Mark the finding about a hanging engine as a possible effect of a control plane outage. The engine may
+    only be waiting for its managers or its store."""
+    return replace(finding.about(control_plane), breaks=Outage(0), follows=Outage.CONTROL)
 
 
-def with_silent(faults: Iterable[Fault], missing: NotAsked, control: Sequence[str] = ()) -> tuple[Fault, ...]:
-    """The silent hosts, then the faults of the others.
+def add_silent_host_faults(
+    faults: Iterable[Fault], missing: UnreachableHosts, control_plane: Sequence[str] = ()
+) -> tuple[Fault, ...]:
+    """Return a fault for each silent host, followed by the faults of the other hosts.
 
     An endpoint that seems left over from a lost host most likely belongs to a host that is silent now. Such
     faults count only when all hosts answer.
     """
     if not missing:
         return tuple(faults)
-    others = [
+    other_faults = [
         fault
         for fault in faults
-        if fault.finding.check not in OF_STRANGERS and not steps_for_lost_hosts([fault])
+        if fault.finding.check not in UNLISTED_ENGINE_CHECKS and not group_lost_host_steps([fault])
     ]
-    if missing.store and any(fault.finding.check == LEADER for fault in others):
-        others = [_keeping_store(fault, missing) for fault in others if fault.finding.check != BACKUPS]
-    return folded((*map(_with_removal, silent(missing, control)), *others))
+    if missing.store and any(fault.finding.check == LEADER_CHECK for fault in other_faults):
+        other_faults = [
+            _advise_restoring_servers(fault, missing)
+            for fault in other_faults
+            if fault.finding.check != BACKUPS_CHECK
+        ]
+    return fold_fault_effects(
+        (*map(_add_remove_host_hint, report_silent_hosts(missing, control_plane)), *other_faults)
+    )
 
 
-def _keeping_store(fault: Fault, missing: NotAsked) -> Fault:
-    """If the store's servers are silent, nobody should create a new store elsewhere."""
-    if fault.finding.check != LEADER:
+def _advise_restoring_servers(fault: Fault, missing: UnreachableHosts) -> Fault:
+    """Replace the fix for a leaderless store with the advice to bring back its silent servers, so that nobody
+    creates a new store elsewhere."""
+    if fault.finding.check != LEADER_CHECK:
         return fault
     fix = f"bring back {' and '.join(missing.store)}: servers of the store are there"
     return Fault(replace(fault.finding, fix=fix))
 
 
-def _with_removal(finding: Finding) -> Fault:
-    end = "" if finding.fix.endswith("?") else ";"
-    fix = f"{finding.fix}{end} if it won't come back: `fab remove-host {finding.host} --dead`"
+def _add_remove_host_hint(finding: Finding) -> Fault:
+    separator = "" if finding.fix.endswith("?") else ";"
+    fix = f"{finding.fix}{separator} if it won't come back: `fab remove-host {finding.host} --dead`"
     return Fault(replace(finding, fix=fix))

@@ -5,9 +5,9 @@ from __future__ import annotations
 from overweave.core.model import VXLAN_PORT
 from overweave.overlay.base_backend import BaseBackend
 from overweave.overlay.interface.data_path import DataPath
-from overweave.overlay.network import overlay_differences
-from overweave.overlay.proof.again import SETTLE_SECONDS
-from overweave.remote.facts.engine import NetworkFact
+from overweave.overlay.planning.network import list_overlay_differences
+from overweave.overlay.proof.retry import SETTLE_SECONDS
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
 from .data_path import OVERLAY_DRIVER
@@ -23,7 +23,7 @@ class OverlayDriverBackend(BaseBackend):
         return OVERLAY_DRIVER
 
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
-        return overlay_differences(facts, existing)
+        return list_overlay_differences(facts, existing)
 
     def vxlan_port(self, facts: FleetFacts) -> int:
         return VXLAN_PORT

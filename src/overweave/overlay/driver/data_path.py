@@ -5,27 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from overweave.core.findings import Finding, error
-from overweave.core.model import (
-    ENCRYPTED,
-    ESP_EXPANSION,
-    ESP_UNIT,
-    MTU_OPTION,
-    VXLAN_OVERHEAD,
-    Fleet,
-)
+from overweave.core.model import ENCRYPTED, ESP_EXPANSION, ESP_UNIT, MTU_OPTION, VXLAN_OVERHEAD, Fleet
 from overweave.overlay.interface.data_path import DataPath, Transport
-from overweave.overlay.interface.ports import Need
+from overweave.overlay.interface.ports import RequiredPort
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.host import HostFacts
 
-ENGINE = frozenset({"dockerd", "dockerd-current", "docker"})
+ENGINE_PROCESS_NAMES = frozenset({"dockerd", "dockerd-current", "docker"})
 GOSSIP_ISSUES = "moby#33416, moby#29979, swarmkit#1434"
 GOSSIP_PORT = 7946
 GOSSIP = tuple(
-    Need(
+    RequiredPort(
         Port(protocol, GOSSIP_PORT),
-        ENGINE,
+        ENGINE_PROCESS_NAMES,
         f"engines that don't gossip form islands, whose containers don't reach each other ({GOSSIP_ISSUES})",
         everywhere=True,
     )
@@ -58,7 +51,7 @@ class OverlayDriverDataPath(DataPath):
                 "policy.backend", "Docker's overlay driver can't enforce a policy", matters=matters, fix=fix
             )
 
-    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[Need]) -> str:
+    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[RequiredPort]) -> str:
         if any(need.port in blocked for need in GOSSIP):
             return "engines would not know of each other's containers (moby/swarmkit#1434)"
         return "engines would not register in the store (moby/swarmkit#1434)"

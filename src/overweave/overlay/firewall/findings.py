@@ -7,37 +7,42 @@ from dataclasses import replace
 from itertools import permutations
 
 from overweave.core.findings import Finding, note
-from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.layers import OF_RULES, rank
-from overweave.overlay.tunnel.connections import endpoint
+from overweave.overlay.layers import DROP_RULE_CHECKS, rank_finding
+from overweave.overlay.tunnel.connections import choose_tunnel_endpoint
+from overweave.overlay.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.fleet import FleetFacts
 
-from .plans import gaps
+from .plans import find_firewall_gaps
 
 
-def without_closed_paths(facts: FleetFacts) -> FleetFacts:
-    """The facts without what was measured against a firewall that is yet to be opened. Until the next
-    measurement, the tunnel is taken to pass there."""
-    closed = gaps(facts).keys()
+def discard_closed_paths(facts: FleetFacts) -> FleetFacts:
+    """Return the facts without what was measured against a firewall that is yet to be opened. Until the next
+    measurement, the tunnel is assumed to pass there."""
+    closed = find_firewall_gaps(facts).keys()
     if not closed or not facts.pairs:
         return facts
     paths = {pair: path for pair, path in facts.pairs.paths.items() if closed.isdisjoint(pair)}
     facts = replace(facts, pairs=replace(facts.pairs, paths=paths))
     if not facts.survey:
         return facts
-    own = underlay_addresses(facts)[0]
-    pairs = (pair for pair in permutations(own, 2) if not closed.isdisjoint(pair))
-    assumed = {(a, b): endpoint(facts.fleet, b, own[b].address) for a, b in pairs}
+    underlay = choose_underlay_addresses(facts)[0]
+    pairs = (pair for pair in permutations(underlay, 2) if not closed.isdisjoint(pair))
+    assumed = {(a, b): choose_tunnel_endpoint(facts.fleet, b, underlay[b].address) for a, b in pairs}
     return replace(facts, survey=replace(facts.survey, reached=assumed | dict(facts.survey.reached)))
 
 
-def once_opened(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
-    """The findings with one note in place of all that our rules will end on a host."""
-    ending = {name: gap.step for name, gap in gaps(facts).items() if not gap.beyond}
-    left = [finding for finding in problems if not (finding.check in OF_RULES and finding.host in ending)]
+def replace_fixable_findings(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
+    """Return the findings with one note for each host in place of those that Overweave's firewall rules will
+    resolve."""
+    fixing_steps = {name: gap.step for name, gap in find_firewall_gaps(facts).items() if not gap.beyond}
+    remaining = [
+        finding
+        for finding in problems
+        if not (finding.check in DROP_RULE_CHECKS and finding.host in fixing_steps)
+    ]
     matters = "the deployment measures its paths after that, and rolls back if they stay closed"
     notes = (
         note("firewall.open", f"the plan will {step}", matters=matters, host=name)
-        for name, step in ending.items()
+        for name, step in fixing_steps.items()
     )
-    return sorted((*left, *notes), key=rank)
+    return sorted((*remaining, *notes), key=rank_finding)

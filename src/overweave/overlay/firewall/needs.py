@@ -9,53 +9,66 @@ from ipaddress import ip_address
 
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
-from overweave.overlay.addresses import Advertise, addresses, underlay_addresses
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.preflight.firewall_tunnel import as_it_will_run
-from overweave.overlay.preflight.needed_ports import needs_by_host, peer_need, vxlan_udp_ports
-from overweave.overlay.tunnel.connections import unnamed_peers
-from overweave.overlay.tunnel.interface import inner_addresses
+from overweave.overlay.preflight.firewall_tunnel import predict_tunnel_connections
+from overweave.overlay.preflight.needed_ports import (
+    get_monitor_peer_port,
+    list_required_ports_by_host,
+    list_vxlan_udp_ports,
+)
+from overweave.overlay.tunnel.connections import list_unnamed_peers
+from overweave.overlay.tunnel.interface import get_tunnel_ips
+from overweave.overlay.underlay.addresses import (
+    Advertise,
+    choose_advertise_addresses,
+    choose_underlay_addresses,
+)
+from overweave.remote.facts.base.parsing import normalize_ip, normalize_ipv4
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.openings import ESP, IN, OUT, RELAY, TUNNEL_IN, TUNNEL_OUT, Openings
-from overweave.remote.facts.parsing import ip, ipv4
-from overweave.remote.facts.tunnel import INTERFACE
-from overweave.remote.firewall.evaluate import Dropped, drops, samples
+from overweave.remote.facts.installed.openings import ESP, IN, OUT, RELAY, TUNNEL_IN, TUNNEL_OUT, Openings
+from overweave.remote.facts.installed.tunnel import INTERFACE
+from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops, pick_sample_addresses
 from overweave.remote.firewall.rules import Address, Packet
 
 
 @frozen
-class Needs:
+class FirewallNeeds:
+    """The traffic that each host's firewall has to let through."""
+
     facts: FleetFacts
 
-    def of(self, name: str) -> Openings:
-        """The addresses and ports for a host, without places."""
-        others = [other for other in self._addresses if other != name]
-        peers = {address for other in others for address in self._addresses[other]}
+    def compute_openings(self, name: str) -> Openings:
+        """Return the peer addresses and ports that a host must allow, without the places for the rules."""
+        others = [other for other in self._source_addresses if other != name]
+        peers = {address for other in others for address in self._source_addresses[other]}
         if self.has_unnamed_hosts and not self.facts.hosts[name].openings:
             peers.update(*(host.openings.peers for host in self.facts.hosts.values()))
         return Openings(
-            peers=frozenset(peers - self._addresses.get(name, set())),
-            ports=self._ports[name],
-            peer_ports=frozenset().union(*{self._ports[other] for other in others}),
+            peers=frozenset(peers - self._source_addresses.get(name, set())),
+            ports=self._underlay_ports[name],
+            peer_ports=frozenset().union(*{self._underlay_ports[other] for other in others}),
         )
 
-    def traffic(self, name: str) -> tuple[str, ...]:
+    def list_traffic_kinds(self, name: str) -> tuple[str, ...]:
+        """Return the kinds of traffic that a host must allow: in, out, through the tunnel, and relayed."""
         if not self.facts.fleet.tunnel:
             return (IN, OUT)
         return (IN, OUT, TUNNEL_IN, TUNNEL_OUT, *([RELAY] if name in self._relays else []))
 
-    def dropped(self, name: str, needed: Openings) -> Iterator[tuple[Dropped, str]]:
-        """Each chain of a host that drops some of this traffic, unless a rule that can't be judged lets it
-        pass. ``certain`` says whether there is none."""
+    def find_drops(self, name: str, needed: Openings) -> Iterator[tuple[PacketDrop, str]]:
+        """Yield each chain of a host that drops needed packets, with the kind of traffic. A drop is marked as
+        certain unless a rule that can't be judged might let the packet pass."""
         firewall = self.facts.machines[name].firewall
         # The tunnel itself lets what it relays through the engine's table.
-        own = (firewall.tool, "ip", "filter")
-        for traffic in self.traffic(name):
-            tables = [t for t in firewall.tables if traffic != RELAY or (t.tool, t.family, t.name) != own]
-            for packet in self._packets(name, traffic, needed):
-                for dropped in drops(tables, packet, guess=True):
-                    certain = any(one.certain for one in drops([dropped.table], packet))
+        engine_table = (firewall.tool, "ip", "filter")
+        for traffic in self.list_traffic_kinds(name):
+            tables = [
+                t for t in firewall.tables if traffic != RELAY or (t.tool, t.family, t.name) != engine_table
+            ]
+            for packet in self._iter_sample_packets(name, traffic, needed):
+                for dropped in find_packet_drops(tables, packet, skip_unknown=True):
+                    certain = any(drop.certain for drop in find_packet_drops([dropped.table], packet))
                     yield replace(dropped, certain=certain), traffic
 
     @cached_property
@@ -64,46 +77,56 @@ class Needs:
         facts, backend = self.facts, backend_of(self.facts.fleet)
         if not backend.checks.knows_all_members(facts):
             return any(backend.is_member(facts.hosts[name]) for name in facts.fleet.names)
-        return bool(backend.checks.unnamed_engines(facts) or (facts.fleet.tunnel and unnamed_peers(facts)))
+        return bool(
+            backend.checks.unnamed_engines(facts) or (facts.fleet.tunnel and list_unnamed_peers(facts))
+        )
 
     @cached_property
     def _relays(self) -> frozenset[str]:
-        return as_it_will_run(self.facts).relays
+        return predict_tunnel_connections(self.facts).relays
 
     @cached_property
-    def _planes(self) -> tuple[Mapping[str, Advertise], ...]:
+    def _addresses_by_plane(self) -> tuple[Mapping[str, Advertise], ...]:
         """The hosts' own addresses outside of any tunnel. A swarm may have others for its control plane."""
-        own = underlay_addresses(self.facts)[0]
+        underlay = choose_underlay_addresses(self.facts)[0]
         control = (
-            own if self.facts.fleet.tunnel else backend_of(self.facts.fleet).control_addresses(self.facts)
+            underlay
+            if self.facts.fleet.tunnel
+            else backend_of(self.facts.fleet).control_addresses(self.facts)
         )
-        return (own,) if control == own else (own, control)
+        return (underlay,) if control == underlay else (underlay, control)
 
     @cached_property
-    def _inside(self) -> Mapping[str, Advertise]:
-        return addresses(self.facts)[0]
+    def _advertised(self) -> Mapping[str, Advertise]:
+        return choose_advertise_addresses(self.facts)[0]
 
     @cached_property
-    def _addresses(self) -> dict[str, set[Address]]:
-        """Those from which a host's packets may arrive: its own, and that of a router in front of it."""
+    def _source_addresses(self) -> dict[str, set[Address]]:
+        """The addresses from which each host's packets may arrive: its own, and that of a router in front of
+        it."""
         facts, backend = self.facts, backend_of(self.facts.fleet)
-        known = [{name: own.address for name, own in plane.items()} for plane in self._planes]
+        known = [
+            {name: advertise.address for name, advertise in plane.items()}
+            for plane in self._addresses_by_plane
+        ]
         if facts.fleet.tunnel:
             reached = {name: facts.hosts[name] for name in facts.fleet.names}
             known += [
-                {n: h.reached_at for n, h in reached.items() if h.is_behind(ipv4(h.reached_at))},
-                {host.name: ipv4(host.endpoint.rpartition(":")[0]) for host in facts.fleet.hosts},
+                {n: h.reached_at for n, h in reached.items() if h.is_behind(normalize_ipv4(h.reached_at))},
+                {host.name: normalize_ipv4(host.endpoint.rpartition(":")[0]) for host in facts.fleet.hosts},
             ]
         else:
             known += [backend.routers(facts), backend.routers(facts, control=True)]
         return {
-            name: {ip_address(address) for by_host in known if (address := ip(by_host.get(name, "")))}
+            name: {
+                ip_address(address) for by_host in known if (address := normalize_ip(by_host.get(name, "")))
+            }
             for name in facts.fleet.names
         }
 
     @cached_property
-    def _ports(self) -> dict[str, frozenset[Port]]:
-        """Those that a host's peers have to reach outside of any tunnel."""
+    def _underlay_ports(self) -> dict[str, frozenset[Port]]:
+        """The ports that each host's peers have to reach outside of any tunnel."""
         facts, fleet = self.facts, self.facts.fleet
         if fleet.tunnel:
             return dict.fromkeys(fleet.names, frozenset({Port("udp", fleet.tunnel.port)}))
@@ -116,31 +139,46 @@ class Needs:
 
     @cached_property
     def _overlay_ports(self) -> dict[str, frozenset[Port]]:
-        monitors = peer_need(self.facts)
-        of_all = {*vxlan_udp_ports(self.facts), *([monitors.port] if monitors else [])}
+        monitors = get_monitor_peer_port(self.facts)
+        common_ports = {*list_vxlan_udp_ports(self.facts), *([monitors.port] if monitors else [])}
         return {
-            name: frozenset(of_all | {need.port for need in needs if need.vital})
-            for name, needs in needs_by_host(self.facts).items()
+            name: frozenset(common_ports | {need.port for need in needs if need.vital})
+            for name, needs in list_required_ports_by_host(self.facts).items()
         }
 
-    def _packets(self, name: str, traffic: str, needed: Openings) -> Iterator[Packet]:
+    def _iter_sample_packets(self, name: str, traffic: str, needed: Openings) -> Iterator[Packet]:
         tables, outgoing = self.facts.machines[name].firewall.tables, traffic in (OUT, TUNNEL_OUT)
         if traffic in (IN, OUT):
-            owns = [(plane[name].address, plane[name].interface) for plane in self._planes if name in plane]
-            peers, ports = samples(tables, needed.peers), needed.peer_ports if outgoing else needed.ports
+            local_ends = [
+                (plane[name].address, plane[name].interface)
+                for plane in self._addresses_by_plane
+                if name in plane
+            ]
+            peers, ports = (
+                pick_sample_addresses(tables, needed.peers),
+                needed.peer_ports if outgoing else needed.ports,
+            )
         else:
-            owns = [(self._inside[name].address, INTERFACE)] if name in self._inside else []
-            peers = samples(tables, (at for other, at in self._inside_addresses if other != name))
+            local_ends = [(self._advertised[name].address, INTERFACE)] if name in self._advertised else []
+            peers = pick_sample_addresses(
+                tables, (inner_address for other, inner_address in self._tunnel_addresses if other != name)
+            )
             ports = self._overlay_ports[name]
-        for (address, interface), peer, port in ((o, a, p) for o in owns for a in peers for p in ports):
-            own = ip_address(address)
-            if own.version == peer.version:
-                ends = (own, peer) if outgoing else (peer, own)
-                leaves = INTERFACE if traffic == RELAY else ""
-                yield Packet(port.protocol, *ends, port.number, interface, outgoing, forwarded_to=leaves)
+        for (address, interface), peer, port in ((o, a, p) for o in local_ends for a in peers for p in ports):
+            local_address = ip_address(address)
+            if local_address.version == peer.version:
+                ends = (local_address, peer) if outgoing else (peer, local_address)
+                out_interface = INTERFACE if traffic == RELAY else ""
+                yield Packet(
+                    port.protocol, *ends, port.number, interface, outgoing, forwarded_to=out_interface
+                )
 
     @cached_property
-    def _inside_addresses(self) -> list[tuple[str, Address]]:
-        """A host that keeps its own address has two. Our rules for that one go when it has moved in."""
-        advertised = ((name, own.address) for name, own in self._inside.items())
-        return [(name, ip_address(at)) for name, at in (*inner_addresses(self.facts).items(), *advertised)]
+    def _tunnel_addresses(self) -> list[tuple[str, Address]]:
+        """The (host, address) pairs inside the tunnel. A host that keeps its own address has two; Overweave's
+        rules for the kept address are removed once the host has moved in."""
+        advertised = ((name, advertise.address) for name, advertise in self._advertised.items())
+        return [
+            (name, ip_address(address))
+            for name, address in (*get_tunnel_ips(self.facts).items(), *advertised)
+        ]

@@ -10,53 +10,66 @@ from dataclasses import replace
 from ipaddress import ip_address
 
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.overlay.addresses import own_addresses
+from overweave.core.grouping import group_by_key
+from overweave.overlay.underlay.addresses import collect_fleet_addresses
+from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.openings import OUT, Openings, Place
-from overweave.remote.facts.parsing import ip
-from overweave.remote.firewall.opening import place_for
+from overweave.remote.facts.installed.openings import OUT, Openings, RuleLocation
+from overweave.remote.firewall.opening import choose_rule_location
 from overweave.remote.firewall.rules import Tool
 from overweave.remote.steps import Plan, Stage, make_plan
 from overweave.remote.steps.firewall import ChangeFirewall
 
-from .needs import Needs
+from .needs import FirewallNeeds
 
-OPEN, CLOSE = "firewall", "unneeded rules"
+OPEN_STAGE, CLOSE_STAGE = "firewall", "unneeded rules"
 """The titles of the stages."""
 
 
 @frozen
-class Gap:
-    """What a host's firewall lacks. ``drops``: needed packets are certainly dropped now. ``beyond``: the
-    ``step`` does not end all of that."""
+class FirewallGap:
+    """The rules that a host's firewall lacks, and the ``step`` that adds them.
+
+    ``drops`` says that needed packets are certainly dropped now, and ``beyond`` that some will still be
+    dropped after the step.
+    """
 
     step: ChangeFirewall
     drops: bool
     beyond: bool
 
 
-def gaps(facts: FleetFacts) -> dict[str, Gap]:
-    needs = Needs(facts)
+def find_firewall_gaps(facts: FleetFacts) -> dict[str, FirewallGap]:
+    """Return what each host's firewall lacks, or nothing unless Overweave is to open the firewalls."""
+    needs = FirewallNeeds(facts)
     names = facts.fleet.names if facts.fleet.open_firewall else ()
-    return {name: gap for name in names if (gap := _gap(needs, name))}
+    return {name: gap for name in names if (gap := _find_host_gap(needs, name))}
 
 
-def _gap(needs: Needs, name: str) -> Gap | None:
-    """None also if all our rules are there, and packets are still dropped: the user has put a rule before
-    them."""
+def _find_host_gap(needs: FirewallNeeds, name: str) -> FirewallGap | None:
+    """Return what a host's firewall lacks, or None. It is also None if all of Overweave's rules exist and
+    packets are still dropped: the user has put a rule before them."""
     recorded, machine = needs.facts.hosts[name].openings, needs.facts.machines.get(name)
     if not (recorded or machine):
         return None
-    needed, places, lacking, drops, beyond = needs.of(name), set(recorded.places), "", False, False
+    needed, places, lacking, has_certain_drop, has_unfixable_drop = (
+        needs.compute_openings(name),
+        set(recorded.places),
+        "",
+        False,
+        False,
+    )
     if machine:
         firewall, lacking = machine.firewall, " and ".join(machine.lacks_rules_in)
-        places = {(_as_saved(place, firewall.saved), traffic) for place, traffic in places}
-        for dropped, traffic in needs.dropped(name, needed):
-            place = place_for(dropped, traffic, firewall)
+        places = {(_update_rules_file(place, firewall.saved), traffic) for place, traffic in places}
+        for dropped, traffic in needs.find_drops(name, needed):
+            place = choose_rule_location(dropped, traffic, firewall)
             places |= {(place, traffic)} if place else set()
-            drops, beyond = drops or dropped.certain, beyond or (dropped.certain and not place)
-    wanted = _at(recorded | needed, frozenset(places))
+            has_certain_drop, has_unfixable_drop = (
+                has_certain_drop or dropped.certain,
+                has_unfixable_drop or (dropped.certain and not place),
+            )
+    wanted = _assign_rule_places(recorded | needed, frozenset(places))
     if not wanted or (wanted == recorded and not lacking):
         return None
     if not recorded:
@@ -65,18 +78,20 @@ def _gap(needs: Needs, name: str) -> Gap | None:
         why = f"Overweave's rules are missing from {lacking}"
     else:
         why = "the fleet needs more than Overweave's rules let through"
-    return Gap(ChangeFirewall(name, why, recorded, wanted), drops, beyond)
+    return FirewallGap(ChangeFirewall(name, why, recorded, wanted), has_certain_drop, has_unfixable_drop)
 
 
-def _at(needed: Openings, places: frozenset[tuple[Place, str]]) -> Openings:
-    """Without what none of the places uses: a change of that would be a step that changes no rule."""
+def _assign_rule_places(needed: Openings, places: frozenset[tuple[RuleLocation, str]]) -> Openings:
+    """Return the openings for these places, without what none of the places uses. A change of that would be a
+    step that changes no rule."""
     sends = any(traffic == OUT for _, traffic in places)
     used = replace(needed, places=places, peer_ports=needed.peer_ports if sends else frozenset())
     return used if places else Openings()
 
 
-def _as_saved(place: Place, saved: Mapping[tuple[Tool, str, str, str], str]) -> Place:
-    """The user may have enabled a service that restores the chain."""
+def _update_rules_file(place: RuleLocation, saved: Mapping[tuple[Tool, str, str, str], str]) -> RuleLocation:
+    """Return the place with the file from which its chain is restored now. The user may have enabled a
+    service that restores the chain."""
     if not place.chain:
         return place
     return replace(
@@ -84,43 +99,52 @@ def _as_saved(place: Place, saved: Mapping[tuple[Tool, str, str, str], str]) -> 
     )
 
 
-def opening(facts: FleetFacts) -> Plan:
-    """The plan that adds what the fleet needs, and takes nothing away. It is not guarded: later steps that
-    can't be rolled back may need the rules."""
-    return make_plan(Stage(OPEN, tuple(gap.step for gap in gaps(facts).values())))
+def plan_firewall_opening(facts: FleetFacts) -> Plan:
+    """Plan to add the rules that the fleet needs, without removing any. The plan is not guarded: later steps
+    that can't be rolled back may need the rules."""
+    return make_plan(Stage(OPEN_STAGE, tuple(gap.step for gap in find_firewall_gaps(facts).values())))
 
 
-def closing(facts: FleetFacts, opened: Plan, *, gone: Collection[str] | None = None) -> Plan:
-    """The plan that takes away what the fleet no longer needs, after ``opened``.
+def plan_firewall_closing(facts: FleetFacts, opened: Plan, *, gone: Collection[str] | None = None) -> Plan:
+    """Plan to remove the rules that the fleet no longer needs after ``opened`` is applied.
 
-    The hosts must have the roles and addresses that the facts want for them. Or else ``gone`` has the
-    addresses of a host that leaves: then only addresses are taken away.
+    The hosts must have the roles and addresses that the facts want for them. Alternatively, ``gone`` has the
+    addresses of a host that leaves: then only addresses are removed.
     """
-    return make_plan(Stage(CLOSE, tuple(_closings(facts, opened, gone))))
+    return make_plan(Stage(CLOSE_STAGE, tuple(_iter_closing_steps(facts, opened, gone))))
 
 
-def _closings(facts: FleetFacts, opened: Plan, gone: Collection[str] | None) -> Iterator[ChangeFirewall]:
-    needs, steps = Needs(facts), grouped((step.host, step) for step in opened.steps)
-    leaving = {ip_address(address) for address in gone or () if ip(address)}
-    held = {ip_address(address) for address in own_addresses(facts) if ip(address)}
+def _iter_closing_steps(
+    facts: FleetFacts, opened: Plan, gone: Collection[str] | None
+) -> Iterator[ChangeFirewall]:
+    needs, steps = FirewallNeeds(facts), group_by_key((step.host, step) for step in opened.steps)
+    leaving = {ip_address(address) for address in gone or () if normalize_ip(address)}
+    fleet_addresses = {
+        ip_address(address) for address in collect_fleet_addresses(facts) if normalize_ip(address)
+    }
     for name in facts.fleet.names if facts.fleet.open_firewall else ():
         earlier = (step.wanted for step in steps.get(name, ()) if isinstance(step, ChangeFirewall))
-        if not (now := next(earlier, facts.hosts[name].openings)):
+        if not (current := next(earlier, facts.hosts[name].openings)):
             continue
-        needed = needs.of(name)
+        needed = needs.compute_openings(name)
         if needs.has_unnamed_hosts:
-            wanted = replace(now, peers=now.peers - (leaving - needed.peers))
+            wanted = replace(current, peers=current.peers - (leaving - needed.peers))
         elif gone is not None:
-            wanted = replace(now, peers=now.peers & (needed.peers | (held - leaving)))
+            wanted = replace(current, peers=current.peers & (needed.peers | (fleet_addresses - leaving)))
         else:
-            places = frozenset(one for one in now.places if one[1] in needs.traffic(name))
-            wanted = _at(needed, places)
-        if wanted != now:
-            yield ChangeFirewall(name, "the fleet needs less than before", now, wanted)
+            places = frozenset(
+                place_and_traffic
+                for place_and_traffic in current.places
+                if place_and_traffic[1] in needs.list_traffic_kinds(name)
+            )
+            wanted = _assign_rule_places(needed, places)
+        if wanted != current:
+            yield ChangeFirewall(name, "the fleet needs less than before", current, wanted)
 
 
-def addresses_of(facts: FleetFacts, name: str, addresses: Collection[str]) -> set[str]:
-    """All that the others may have rules for, of a host with this name or one of these addresses."""
+def collect_host_addresses(facts: FleetFacts, name: str, addresses: Collection[str]) -> set[str]:
+    """Return every address of a host that the other hosts may have rules for. The host is identified by its
+    name or by one of ``addresses``."""
     entries = (entry for host in facts.hosts.values() for entry in host.tunnel.entries)
     known = {*addresses, *(e.endpoint.rpartition(":")[0] for e in entries if e.advertised[0] in addresses)}
     if host := facts.hosts.get(name):
@@ -128,9 +152,13 @@ def addresses_of(facts: FleetFacts, name: str, addresses: Collection[str]) -> se
     return known
 
 
-def removal(facts: FleetFacts, names: Collection[str]) -> Plan:
+def plan_firewall_removal(facts: FleetFacts, names: Collection[str]) -> Plan:
+    """Plan to remove all of Overweave's firewall rules from these hosts."""
     records = ((name, facts.hosts[name].openings) for name in names)
     why = "the deployment added them"
     return make_plan(
-        Stage(CLOSE, tuple(ChangeFirewall(n, why, its, Openings()) for n, its in records if its))
+        Stage(
+            CLOSE_STAGE,
+            tuple(ChangeFirewall(n, why, openings, Openings()) for n, openings in records if openings),
+        )
     )

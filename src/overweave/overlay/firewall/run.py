@@ -16,10 +16,10 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage
 
-from .plans import OPEN
+from .plans import OPEN_STAGE
 
 
-def open_first(
+def open_firewalls_first(
     session: Session,
     plan: Plan,
     plan_again: Callable[[], Plan],
@@ -34,45 +34,46 @@ def open_first(
     """
     done, applied = Done(), list[Stage]()
 
-    def open_() -> None:
-        """There is a second stage if only the survey shows which host relays, or if one rule hid another."""
-        stage = next((stage for stage in plan.stages if stage.title == OPEN), None)
-        if stage and applied and _rules(stage) == _rules(applied[-1]):
+    def apply_opening_stage() -> None:
+        """Apply the plan's firewall stage, if it has one. A second stage follows if only the survey shows
+        which host relays, or if one rule hid another."""
+        stage = next((stage for stage in plan.stages if stage.title == OPEN_STAGE), None)
+        if stage and applied and _fingerprint_stage(stage) == _fingerprint_stage(applied[-1]):
             step = stage.steps[0]
             hint = "see whether another program rewrites the host's firewall"
             raise OverweaveError(f"just after they were written, {step.why}", host=step.host, hint=hint)
         if stage:
             applied.append(stage)
             guarded = Plan((replace(stage, guarded=True),))
-            apply(guarded, step_context(session), done, then=partial(measure, stage), later=later)
+            apply(guarded, step_context(session), done, then=partial(measure_and_replan, stage), later=later)
 
-    def measure(stage: Stage) -> None:
+    def measure_and_replan(stage: Stage) -> None:
         nonlocal plan
         shown, plan = Plan(tuple(other for other in plan.stages if other is not stage)), plan_again()
-        if _lines(plan) != _lines(shown):
+        if _describe_plan_steps(plan) != _describe_plan_steps(shown):
             before(plan)
-        open_()
+        apply_opening_stage()
 
-    open_()
+    apply_opening_stage()
     return plan, done
 
 
-def newcomers(facts: FleetFacts) -> set[str]:
-    """The hosts whose rules are to stay only if their deployment succeeds. On others, steps that are never
-    rolled back may need them, as when a manager has joined."""
+def select_provisional_hosts(facts: FleetFacts) -> set[str]:
+    """Return the hosts whose rules are to stay only if their deployment succeeds. On other hosts, steps that
+    are never rolled back may need the rules, as when a manager has joined."""
     fleet = facts.fleet
     new = {name for name in fleet.names if not is_in_overlay(facts.hosts[name])}
     return new if len(new) == len(fleet.names) else new - {*fleet.control_plane}
 
 
-def _lines(plan: Plan) -> list[tuple[str, str]]:
+def _describe_plan_steps(plan: Plan) -> list[tuple[str, str]]:
     return [(step.host, str(step)) for step in plan.steps]
 
 
-def _rules(stage: Stage) -> set[tuple[str, str, str]]:
+def _fingerprint_stage(stage: Stage) -> set[tuple[str, str, str]]:
     return {(step.host, str(step), step.why) for step in stage.steps}
 
 
-def with_rules(session: Session, facts: FleetFacts) -> FleetFacts:
-    """The facts with the rules of the hosts' firewalls, for a task that runs no preflight."""
+def gather_firewall_rules(session: Session, facts: FleetFacts) -> FleetFacts:
+    """Return the facts with the rules of the hosts' firewalls, for a task that runs no preflight."""
     return replace(facts, machines=gather_machines(session.with_fleet(facts.fleet), facts))

@@ -7,13 +7,13 @@ from dataclasses import field
 from overweave.core.frozen import frozen
 
 ENGINE_PORT = 2376
-"""Nothing listens on it. It is only a part of an engine's name in the store, ``address:port``."""
+"""The port in an engine's name in the store, ``address:port``. Nothing listens on it."""
 
 
 @frozen
 class Advertise:
-    """The address that a host advertises. ``setting``: the interface if the inventory names one, else the
-    address. ``why`` it is this address."""
+    """The address that a host advertises. ``setting`` is the interface if the inventory names one, else the
+    address. ``why`` is the reason for the choice."""
 
     interface: str
     address: str
@@ -23,8 +23,10 @@ class Advertise:
 
     @property
     def flag(self) -> str:
+        """The value for the engine's ``--cluster-advertise``."""
         return f"{self.setting}:{ENGINE_PORT}"
 
     @property
     def node(self) -> str:
+        """The engine's name in the cluster store."""
         return f"{self.address}:{ENGINE_PORT}"

@@ -15,7 +15,7 @@ from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.core.model import Batch, Fleet
 from overweave.core.store_protocols import KeyValue
-from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
@@ -64,11 +64,13 @@ class Backend(ABC):
 
     @property
     @abstractmethod
-    def checks(self) -> Checks: ...
+    def checks(self) -> Checks:
+        """The backend's additions to preflight and doctor."""
 
     @property
     @abstractmethod
-    def status(self) -> Status: ...
+    def status(self) -> Status:
+        """The backend's part of `fab status`."""
 
     @property
     @abstractmethod
@@ -77,26 +79,26 @@ class Backend(ABC):
     # Facts
 
     def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-        """The fleet with the hosts marked that run the control plane, and the settings that they keep."""
+        """Return the fleet with its control plane hosts marked, and with the settings that they keep."""
         return fleet
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        """The fleet with the roles that a deployment's plan has given."""
+        """Return the fleet with the roles that a deployment's plan has assigned."""
         return fleet
 
     def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
-        """The facts of the hosts, with those of the control plane."""
+        """Gather the control plane's facts, and return them together with the hosts' facts."""
         return FleetFacts(session.fleet, hosts)
 
     def gather_details(self, session: Session, facts: FleetFacts) -> FleetFacts:
-        """The facts with what only its checks in preflight need."""
+        """Add the facts that only the backend's preflight checks need."""
         return facts
 
     # Topology. Pure.
 
     @abstractmethod
     def is_member(self, host: HostFacts) -> bool:
-        """Whether a host's running engine takes part."""
+        """Return whether a host's running engine is part of the overlay."""
 
     def creates_networks(self, host: HostFacts) -> bool:
         """Whether a host's engine can create and remove networks that span the hosts."""
@@ -104,48 +106,50 @@ class Backend(ABC):
 
     @abstractmethod
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
-        """How a network differs from the wanted one, in words; empty if it doesn't."""
+        """Describe how a network differs from the wanted one. The list is empty if they match."""
 
     def images(self, fleet: Fleet) -> tuple[str, ...]:
-        """The images that its deployments bring to hosts, besides the probe's."""
+        """Return the images that deployments bring to hosts, besides the probe image."""
         return ()
 
     @abstractmethod
     def vxlan_port(self, facts: FleetFacts) -> int:
-        """0 if the network needs none."""
+        """Return the network's UDP port for VXLAN, or 0 if it needs none."""
 
     @abstractmethod
     def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:
-        """The address of each host for the control plane."""
+        """Return each host's address for the control plane."""
 
     def routers(self, facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
-        """Hosts that are known by the address of a router in front of them, with that address."""
+        """Return the router's address for each host that is known by the address of a router in front of
+        it."""
         return {}
 
     def drained(self, facts: FleetFacts) -> dict[str, str]:
-        """Hosts that take no containers and have no part in the overlay, each with a word for why."""
+        """Return the hosts that take no containers and have no part in the overlay, each with a one-word
+        reason."""
         return {}
 
     def reserved_subnets(self, facts: FleetFacts) -> list[IPv4Network]:
-        """Ranges that it takes subnets from, and that no bridge may get."""
+        """Return the ranges that the backend allocates subnets from, and that no bridge may use."""
         return []
 
     # Refusals. Pure.
 
     def refuse_containers(self, facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
-        """For each of these hosts where no container can start on the overlay."""
+        """Return a refusal for each of these hosts where no container can start on the overlay."""
         return []
 
     def name_rule(self, network: str) -> str:
-        """The rule for the names of its networks, if this one breaks it; else ""."""
+        """Return the naming rule that this network name breaks, or "" if the name is valid."""
         return ""
 
     def refuse_version(self, version: str) -> list[Refused]:
-        """For a version of Docker that engines are to be upgraded to."""
+        """Return the refusals against upgrading the engines to this Docker version."""
         return []
 
     def network_users(self, facts: FleetFacts, network: str) -> list[Refused]:
-        """For what keeps a network in use besides the containers of the hosts."""
+        """Return a refusal for everything that keeps a network in use, other than the hosts' containers."""
         return []
 
     def hides_networks(self, facts: FleetFacts) -> bool:
@@ -153,21 +157,23 @@ class Backend(ABC):
         return False
 
     def missing_network_hint(self, facts: FleetFacts) -> str:
-        """Another reason than its absence why the hosts don't list a network; "" for none."""
+        """Return why the hosts may not list a network although it exists, or "" if there is no such
+        reason."""
         return ""
 
     # Changes
 
     @abstractmethod
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
-        """What is missing; empty if nothing is. Pure."""
+        """Plan the steps that are missing for a complete deployment; the plan is empty if none is. Pure."""
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
         """Add to a deployment's plan what needs further questions, such as the connections that it cuts."""
         return plan
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
-        """The plan that replaces the CA and all certificates; None if the session's next deployment does."""
+        """Plan to replace the CA and all certificates. Return None if the session's next deployment does
+        that."""
         raise Refused(f"this {self.noun} has no certificates to replace", hint="there is nothing to do")
 
     def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
@@ -175,17 +181,18 @@ class Backend(ABC):
         return {}
 
     def store(self, session: Session, at: str = "") -> KeyValue | None:
-        """The key-value store that its steps write to, reached through the host ``at``, or through any."""
+        """Return the key-value store that the backend's steps write to, or None if it has none. It is reached
+        through the host ``at``, or through any host."""
         return None
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        """The hosts' gossip addresses, if an engine does not rejoin by itself after a restart."""
+        """Return the hosts' gossip addresses, if an engine does not rejoin by itself after a restart."""
         return {}
 
     @abstractmethod
     def write_proof(self, session: Session, value: bytes) -> None:
-        """Keep the fingerprint of a green proof; an empty one removes it."""
+        """Store the fingerprint of a passed proof. An empty value removes it."""
 
     @abstractmethod
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
-        """Tell whether this fingerprint is the recorded one."""
+        """Return whether the stored fingerprint of a passed proof equals ``value``."""

@@ -8,18 +8,18 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Sequence
 
-from overweave.agent.policy import Policy
+from overweave.agent.model.policy import Policy
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.interfaces import Route
+from overweave.remote.facts.net.interfaces import Route
 from overweave.remote.steps import Plan
 
-from .ports import Need
+from .ports import RequiredPort
 
 
 @frozen
@@ -46,7 +46,7 @@ class DataPath(ABC):
 
     # The wanted network: ask `backend_of(fleet).data_path`.
 
-    ports: tuple[Need, ...] = ()
+    ports: tuple[RequiredPort, ...] = ()
     """The ports that it needs under any backend, besides that of VXLAN."""
     probe_port: int
     """A port that firewalls leave open between the hosts, at which `check` probes the underlay."""
@@ -62,7 +62,7 @@ class DataPath(ABC):
         return ()
 
     @abstractmethod
-    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[Need]) -> str:
+    def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[RequiredPort]) -> str:
         """Say what breaks if a firewall blocks these ports, none of which is that of VXLAN."""
 
     # An existing network: ask `find_data_path(network)`.

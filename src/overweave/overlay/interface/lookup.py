@@ -12,37 +12,40 @@ from overweave.core.errors import Refused
 from overweave.core.model import AUTO, Fleet
 from overweave.core.protocols import Progress
 from overweave.overlay.driver.data_path import OVERLAY_DRIVER
-from overweave.remote.facts.engine import NetworkFact
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.host import HostFacts
 
 if TYPE_CHECKING:
     from .backend import Backend
     from .data_path import DataPath
 
-CHOICE = "overweave.backends.choice:with_choice"
-"""Imported by its name: the backends build on this package."""
+BACKEND_CHOOSER_PATH = "overweave.backends.choice:resolve_auto_backend"
+"""The function that chooses a backend for ``auto``. It is imported by name, because the backends depend on
+this package."""
 
 
 def backend_of(fleet: Fleet) -> Backend:
-    return _load(fleet.backend)
+    """Return the backend that runs a fleet's network."""
+    return _load_backend(fleet.backend)
 
 
 @cache
-def _load(name: str) -> Backend:
-    backend: Backend = resolve_name(registry.find(name))
+def _load_backend(name: str) -> Backend:
+    backend: Backend = resolve_name(registry.find_backend_path(name))
     return backend
 
 
 def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None = None) -> Fleet:
-    """The fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
+    """Return the fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
     if fleet.backend == AUTO:
-        fleet = resolve_name(CHOICE)(fleet, hosts, progress)
-    _refuse_other_kind(fleet, hosts)
+        fleet = resolve_name(BACKEND_CHOOSER_PATH)(fleet, hosts, progress)
+    _refuse_backend_mismatch(fleet, hosts)
     return backend_of(fleet).assign_roles(fleet, hosts)
 
 
-def _refuse_other_kind(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> None:
-    """No task may take a routed network for an overlay of Docker's, or the other way round."""
+def _refuse_backend_mismatch(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> None:
+    """Raise `Refused` if the existing network is routed and the backend uses Docker's overlay driver, or the
+    other way round. No task may mistake one kind for the other."""
     name, kind = fleet.network.name, backend_of(fleet).data_path.kind
     other_paths = [path for path in load_data_paths() if path.kind != kind]
     for host in hosts.values():

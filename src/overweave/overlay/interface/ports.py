@@ -7,11 +7,13 @@ from overweave.remote.facts.between.report import Port
 
 
 @frozen
-class Need:
-    """A port that all other hosts have to reach: on every host if ``everywhere``, else on those with the
-    store or a manager. ``matters`` says what breaks without it; if it is not ``vital``, nothing does yet.
+class RequiredPort:
+    """A port that all other hosts have to reach.
 
-    ``local``: the program also listens on loopback. ``reached``: False if only the host itself uses the port.
+    It is needed on every host if ``everywhere``, else on those with the store or a manager. ``owners`` names
+    the processes that may hold it. ``matters`` says what breaks without it; if it is not ``vital``, nothing
+    does yet. ``local`` means that the program also listens on loopback. ``reached`` is False if only the host
+    itself uses the port.
     """
 
     port: Port

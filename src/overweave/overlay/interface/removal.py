@@ -20,13 +20,14 @@ class Dead(Protocol):
     """What a backend can do about the hosts that `destroy-overlay --dead` names."""
 
     def forget(self) -> Plan:
-        """Their removal, as by `remove-host --dead`."""
+        """Plan the removal of the dead hosts, as `remove-host --dead` does."""
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:
-        """Raises `Refused` if other hosts are missing, too, or if one of them answers."""
+        """Check that exactly the named hosts are gone. Raises `Refused` if other hosts are also missing, or
+        if a named host answers."""
 
     def teardown(self, facts: FleetFacts, *, alone: bool = False) -> Plan:
-        """The teardown of the other hosts. ``alone``: without regard for those that are absent."""
+        """Plan the teardown of the remaining hosts. With ``alone`` the plan disregards the absent hosts."""
 
 
 class RemovalInterface(ABC):
@@ -39,36 +40,41 @@ class RemovalInterface(ABC):
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
     ) -> tuple[Plan, str]:
-        """The removal of a host that answers, and its address: the given one, if there is one."""
+        """Plan the removal of a reachable host. Return the plan and the host's address, which is ``address``
+        if that is given."""
 
     @abstractmethod
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
     ) -> tuple[Plan, str]:
-        """The removal of a host that is gone for good, and the address that it had."""
+        """Plan the removal of a host that is gone for good. Return the plan and the address that the host
+        had."""
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        """The fleet with the roles that hosts have taken over by one of these plans."""
+        """Return the fleet with the roles that hosts have taken over through a removal plan."""
         return fleet
 
     def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
-        """The facts without what a plan of `plan_forget` removes, as far as a deployment would notice."""
+        """Return the facts without what a plan of `plan_forget` removes, as far as a deployment would
+        notice."""
         return facts
 
     def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
-        """The fleet in which a new machine has the role of the one of its name that the plan forgets."""
+        """Return the fleet in which a new machine takes over the role of the dead host of the same name,
+        which the plan removes."""
         return fleet
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
-        """What has to happen before a teardown can be planned."""
+        """Plan what has to happen before a teardown can be planned."""
         return Plan()
 
     @abstractmethod
     def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
-        """``alone``: all machines that are `absent` are known to be dead."""
+        """Plan the teardown of the overlay. ``alone`` says that all machines that are `absent` are known to
+        be dead."""
 
     def unseen_users(self, session: Session, facts: FleetFacts, plan: Plan) -> list[Refused]:
-        """For containers on the overlay that only the control plane knows."""
+        """Return refusals for containers on the overlay that only the control plane knows."""
         return []
 
     @abstractmethod
@@ -76,7 +82,8 @@ class RemovalInterface(ABC):
         """Called once before a teardown is applied."""
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        """Addresses of the overlay's machines that may be dead, each with a TCP port of its engine."""
+        """Return the addresses of the overlay's machines that may be dead, each with a TCP port of its
+        engine."""
         return {}
 
     @abstractmethod

@@ -12,8 +12,11 @@ from .lookup import backend_of
 
 @frozen
 class Membership:
-    """``sees``: how many other engines a host sees alive. ``role``: its part of the control plane, in words.
-    ``down``: what is wrong with that, "" for nothing."""
+    """A host's state in the control plane.
+
+    ``sees`` is how many other engines the host sees alive. ``role`` describes its part in the control plane,
+    and ``down`` what is wrong with that part, "" for nothing.
+    """
 
     registered: bool
     sees: int
@@ -23,8 +26,11 @@ class Membership:
 
 @frozen
 class Words:
-    """``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
-    "none of these hosts". ``label`` precedes the summary. ``gossip``: the report has a line on it."""
+    """The terms that `fab status` uses for a backend's control plane.
+
+    ``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
+    "none of these hosts". ``label`` precedes the summary. ``gossip``: the report has a line on it.
+    """
 
     noun: str = "control plane"
     member: str = "host of the control plane"
@@ -41,17 +47,18 @@ class Status:
     """Its own fields of the JSON report."""
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
+        """Return each host's state in the control plane, by name."""
         members = {name for name, host in facts.hosts.items() if backend_of(facts.fleet).is_member(host)}
         outside = Membership(False, 0, down="the engine is not part of the overlay")
         return {n: Membership(True, len(members) - 1) if n in members else outside for n in facts.fleet.names}
 
     def summary(self, facts: FleetFacts) -> str:
-        """The control plane, in a line."""
+        """Describe the state of the control plane in one line."""
         members = self.hosts(facts).values()
         return f"{sum(member.registered for member in members)} of {len(members)} engines take part"
 
     def down(self, facts: FleetFacts) -> str:
-        """What is wrong with the control plane as a whole; "" for nothing."""
+        """Return what is wrong with the control plane as a whole, or "" if nothing is."""
         return ""
 
     def is_led_elsewhere(self, facts: FleetFacts) -> bool:
@@ -59,9 +66,9 @@ class Status:
         return False
 
     def unlisted(self, facts: FleetFacts) -> list[str]:
-        """A sentence for each member that is none of the hosts."""
+        """Return a sentence for each cluster member that is not one of the fleet's hosts."""
         return []
 
     def listing(self, facts: FleetFacts, network: str) -> set[str]:
-        """The hosts whose engines should list a network."""
+        """Return the hosts whose engines should list a network."""
         return set(facts.fleet.names)

@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from overweave.core.findings import Finding
-from overweave.overlay import dead_engine
-from overweave.overlay.backend_checks import merged
+from overweave.overlay.backend_checks import merge_checks
+from overweave.overlay.engines import dead_engine
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.layers import rank
+from overweave.overlay.layers import rank_finding
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import (
     addresses,
     advisories,
-    covered,
     exposed,
     firewall,
     foreign_vxlan,
@@ -28,6 +27,7 @@ from . import (
     paths,
     resources,
     routes,
+    subnet_overlaps,
     systemd,
     tunnel,
     tunnel_move,
@@ -36,64 +36,68 @@ from . import (
 Check = Callable[[FleetFacts], Iterable[Finding]]
 
 CHECKS: tuple[Check, ...] = (
-    migration.under_way,
-    dead_engine.findings,
-    network.routed,
-    addresses.advertised,
-    tunnel.tools,
-    tunnel.clones,
-    tunnel.range_,
-    tunnel.port,
-    tunnel.endpoints,
-    tunnel.reachability,
-    tunnel_move.whole_fleet,
-    tunnel_move.hosts,
-    tunnel_move.split_packets,
-    addresses.subnets,
-    covered.gateway_bridges,
-    identity.host_names,
-    addresses.nat,
-    routes.findings,
-    addresses.resolvers,
-    addresses.engine_pools,
-    addresses.room,
-    covered.by_bridges,
-    covered.by_overlays,
-    identity.machine_ids,
-    identity.engine_ids,
-    systemd.engine_condition,
-    systemd.service_condition,
-    advisories.engines,
-    kernel.links,
-    kernel.encryption,
-    kernel.settings,
-    kernel.neighbours,
-    kernel.checksums,
-    firewall.rules,
-    firewall.tunnel_port,
-    firewall.flavours,
-    firewall.engine_chains,
-    exposed.ports,
-    resources.disks,
-    resources.clocks,
-    resources.own_names,
-    monitor.hosts,
-    needed_ports.taken_ports,
-    needed_ports.ports_of_monitors,
-    foreign_vxlan.ports,
-    foreign_vxlan.vnis,
-    foreign_vxlan.next_vnis,
-    paths.measured,
-    paths.paths,
-    path_quality.sizes,
-    path_quality.loss,
-    path_quality.round_trips,
-    path_quality.echoes,
+    migration.check_no_migration_running,
+    dead_engine.check_dead_engines,
+    network.check_routed_only_features,
+    addresses.check_advertise_addresses,
+    tunnel.check_wireguard_available,
+    tunnel.check_unique_tunnel_keys,
+    tunnel.check_tunnel_subnet,
+    tunnel.check_tunnel_port_free,
+    tunnel.check_endpoints_resolve,
+    tunnel.check_tunnel_reachability,
+    tunnel_move.check_whole_fleet_moves,
+    tunnel_move.check_hosts_can_move,
+    tunnel_move.check_tunnel_fragmentation,
+    addresses.check_subnet_overlaps,
+    subnet_overlaps.check_gateway_bridge_subnet,
+    identity.check_unique_host_names,
+    addresses.check_virtualbox_nat,
+    routes.check_routes,
+    addresses.check_resolvers_outside_subnet,
+    addresses.check_engine_address_pools,
+    addresses.check_subnet_size,
+    subnet_overlaps.check_bridge_overlaps,
+    subnet_overlaps.check_overlay_overlaps,
+    identity.check_unique_machine_ids,
+    identity.check_unique_engine_ids,
+    systemd.check_engine_configuration,
+    systemd.check_engine_units,
+    advisories.check_engine_advisories,
+    kernel.check_kernel_link_types,
+    kernel.check_esp_support,
+    kernel.check_kernel_settings,
+    kernel.check_neighbour_table_size,
+    kernel.check_checksum_offload,
+    firewall.check_firewall_rules,
+    firewall.check_tunnel_firewall,
+    firewall.check_mixed_iptables,
+    firewall.check_engine_chains,
+    exposed.check_exposed_ports,
+    resources.check_disk_space,
+    resources.check_clock_skew,
+    resources.check_own_name_resolves,
+    monitor.check_monitor_prerequisites,
+    needed_ports.check_required_ports_free,
+    needed_ports.check_monitor_ports,
+    foreign_vxlan.check_vxlan_port_conflicts,
+    foreign_vxlan.check_vni_conflicts,
+    foreign_vxlan.check_upcoming_vni_conflicts,
+    paths.check_paths_measured,
+    paths.check_path_reachability,
+    path_quality.check_path_mtus,
+    path_quality.check_packet_loss,
+    path_quality.check_round_trip_times,
+    path_quality.check_icmp_echo,
 )
 
 
-def findings(facts: FleetFacts, *, replace_network: bool = False) -> list[Finding]:
-    """All findings, the most severe first, then from the lowest layer up."""
-    chosen = merged(CHECKS, backend_of(facts.fleet).checks.preflight())
-    checks = (*chosen, network.in_use if replace_network else network.attributes)
-    return sorted((finding for check in checks for finding in check(facts)), key=rank)
+def run_preflight_checks(facts: FleetFacts, *, replace_network: bool = False) -> list[Finding]:
+    """Run all preflight checks, and return their findings: the most severe first, then from the lowest layer
+    up."""
+    chosen = merge_checks(CHECKS, backend_of(facts.fleet).checks.preflight())
+    checks = (
+        *chosen,
+        network.check_replaced_network_unused if replace_network else network.check_network_attributes,
+    )
+    return sorted((finding for check in checks for finding in check(facts)), key=rank_finding)

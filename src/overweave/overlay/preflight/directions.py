@@ -5,19 +5,22 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 
 Direction = tuple[str, str]
-MANY = 12
+MAX_SEPARATE_DIRECTIONS = 12
 """Up to this many directions without a common host get a finding each. More than that share one."""
-NAMED = 5
+MAX_NAMED_HOSTS = 5
 """The most hosts that one sentence names."""
 
 
 @frozen
-class Group:
-    """Directions with one cause. ``host`` is the one that they have in common; ``peer`` is set for a single
-    direction. ``one_way``: a single direction whose reverse is fine."""
+class DirectionGroup:
+    """A set of failing (source, target) directions that share one cause.
+
+    ``host`` is the host that they have in common, and ``peer`` is set for a single direction. ``one_way``
+    marks a single direction whose reverse works.
+    """
 
     directions: tuple[Direction, ...]
     host: str = ""
@@ -25,12 +28,13 @@ class Group:
     one_way: bool = False
 
     @property
-    def into(self) -> bool:
-        """Whether ``host`` is where some of them end."""
+    def has_inbound(self) -> bool:
+        """Whether any direction ends at ``host``."""
         return any(to == self.host for _, to in self.directions)
 
     @property
-    def out_of(self) -> bool:
+    def has_outbound(self) -> bool:
+        """Whether any direction starts at ``host``."""
         return any(from_ == self.host for from_, _ in self.directions)
 
     @property
@@ -39,46 +43,52 @@ class Group:
         return tuple(dict.fromkeys(n for d in self.directions for n in d if n != self.host))
 
 
-def groups(failing: Collection[Direction], measured: Collection[Direction]) -> Iterator[Group]:
-    """The fewest groups that hold all ``failing`` directions, which are among those ``measured``. First all
-    directions at once; then hosts whose directions all fail, both ways, inwards or outwards; then single
-    directions."""
+def group_failing_directions(
+    failing: Collection[Direction], measured: Collection[Direction]
+) -> Iterator[DirectionGroup]:
+    """Yield the fewest groups that hold all ``failing`` directions, which are among those ``measured``.
+
+    One group of all directions is tried first; then hosts whose directions all fail, both ways, inwards or
+    outwards; then single directions.
+    """
     if not failing:
         return
-    order = dict.fromkeys(measured)
-    whole = order.keys() & failing
-    left = {direction: None for direction in order if direction in whole}
-    hosts = grouped((name, direction) for direction in order for name in direction)
-    targets = {to for _, to in order}
-    if len(left) == len(order) and len(hosts) > 2 and len(targets) > 1:
-        yield Group(tuple(left))
+    ordered = dict.fromkeys(measured)
+    all_failing = ordered.keys() & failing
+    ungrouped = {direction: None for direction in ordered if direction in all_failing}
+    directions_by_host = group_by_key((name, direction) for direction in ordered for name in direction)
+    targets = {to for _, to in ordered}
+    if len(ungrouped) == len(ordered) and len(directions_by_host) > 2 and len(targets) > 1:
+        yield DirectionGroup(tuple(ungrouped))
         return
     for inwards, outwards in ((True, True), (True, False), (False, True)):
-        for host, own in hosts.items():
-            on_host = [d for d in own if (inwards and d[1] == host) or (outwards and d[0] == host)]
-            if not whole.issuperset(on_host) or left.keys().isdisjoint(on_host):
+        for host, host_directions in directions_by_host.items():
+            on_host = [
+                d for d in host_directions if (inwards and d[1] == host) or (outwards and d[0] == host)
+            ]
+            if not all_failing.issuperset(on_host) or ungrouped.keys().isdisjoint(on_host):
                 continue
             peers = {name for direction in on_host for name in direction} - {host}
             if len(peers) < 2 or (inwards and outwards and len(on_host) < 2 * len(peers)):
                 continue
-            yield Group(tuple(on_host), host)
+            yield DirectionGroup(tuple(on_host), host)
             for direction in on_host:
-                left.pop(direction, None)
-    if len(left) > MANY:
-        yield Group(tuple(left))
+                ungrouped.pop(direction, None)
+    if len(ungrouped) > MAX_SEPARATE_DIRECTIONS:
+        yield DirectionGroup(tuple(ungrouped))
         return
-    for a, b in left:
-        yield Group(((a, b),), a, b, one_way=(b, a) in order and (b, a) not in whole)
+    for a, b in ungrouped:
+        yield DirectionGroup(((a, b),), a, b, one_way=(b, a) in ordered and (b, a) not in all_failing)
 
 
-def some_names(hosts: Collection[str]) -> str:
-    """``host1, host2 and 3 more``."""
+def format_name_list(hosts: Collection[str]) -> str:
+    """Join names for a sentence, and shorten a long list: ``host1, host2 and 3 more``."""
     listed = list(hosts)
-    if len(listed) <= NAMED:
+    if len(listed) <= MAX_NAMED_HOSTS:
         return " and ".join(filter(None, (", ".join(listed[:-1]), *listed[-1:])))
-    return f"{', '.join(listed[:NAMED])} and {len(listed) - NAMED} more"
+    return f"{', '.join(listed[:MAX_NAMED_HOSTS])} and {len(listed) - MAX_NAMED_HOSTS} more"
 
 
-def arrows(directions: Collection[Direction]) -> str:
-    """``host1 -> host2, host2 -> host3 and 5 more``."""
-    return some_names([f"{a} -> {b}" for a, b in directions])
+def format_directions(directions: Collection[Direction]) -> str:
+    """Join directions for a sentence: ``host1 -> host2, host2 -> host3 and 5 more``."""
+    return format_name_list([f"{a} -> {b}" for a, b in directions])

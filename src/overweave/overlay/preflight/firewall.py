@@ -10,73 +10,91 @@ from operator import or_
 
 from overweave.core.findings import Finding, Outage, Severity, note, warning
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
-from overweave.overlay.addresses import Advertise, addresses
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.layers import OF_RULES
-from overweave.overlay.monitor import peer_addresses
+from overweave.overlay.layers import DROP_RULE_CHECKS
+from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.overlay.units.monitor import resolve_peer_addresses
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.tunnel import INTERFACE
-from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops, samples
-from overweave.remote.firewall.remedy import describe_rule, remedy, with_comment
+from overweave.remote.facts.installed.tunnel import INTERFACE
+from overweave.remote.firewall.evaluate import (
+    PacketDrop,
+    find_packet_drops,
+    list_address_ranges,
+    pick_sample_addresses,
+)
+from overweave.remote.firewall.remedy import append_shell_comment, describe_rule, format_allow_command
 from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
 
-from .engine import writes_no_rules
-from .firewall_relay import Samples, relays
-from .firewall_tunnel import tunnel_port as tunnel_port
-from .needed_ports import needs, needs_by_host, peer_need, vxlan_udp_port, vxlan_udp_ports
+from .engine import is_iptables_disabled
+from .firewall_relay import PeerSampler, check_relay_firewalls
+from .firewall_tunnel import check_tunnel_firewall as check_tunnel_firewall
+from .needed_ports import (
+    get_monitor_peer_port,
+    get_vxlan_udp_port,
+    list_required_ports,
+    list_required_ports_by_host,
+    list_vxlan_udp_ports,
+)
 
-MANY = 10
-"""The most findings about rules for one host, which may drop everything in a thousand ways."""
+MAX_FINDINGS_PER_HOST = 10
+"""The limit on findings about the rules of one host, which may drop everything in a thousand ways."""
 
 
-def with_option(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
-    """With `--open-firewall`, the findings but for those that it will end. Else their commands name it."""
+def apply_open_firewall_option(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
+    """Drop the findings that `--open-firewall` will resolve if it is given; otherwise suggest it in their
+    fixes."""
     if facts.fleet.open_firewall:
-        from overweave.overlay.firewall.findings import once_opened
+        from overweave.overlay.firewall.findings import replace_fixable_findings
 
-        return once_opened(problems, facts)
+        return replace_fixable_findings(problems, facts)
     return [
-        replace(finding, fix=with_comment(finding.fix, "or use --open-firewall"))
-        if finding.check in OF_RULES and finding.severity is Severity.ERROR
+        replace(finding, fix=append_shell_comment(finding.fix, "or use --open-firewall"))
+        if finding.check in DROP_RULE_CHECKS and finding.severity is Severity.ERROR
         else finding
         for finding in problems
     ]
 
 
-def rules(facts: FleetFacts) -> list[Finding]:
-    """An error for each rule that certainly drops a needed packet, a note for each that may drop one."""
-    dropping = (_as_finding(facts, verdict) for verdict in _judge_rules(facts))
-    by_host = grouped((finding.host, finding) for finding in (*dropping, *relays(facts)))
+def check_firewall_rules(facts: FleetFacts) -> list[Finding]:
+    """Report an error for each rule that certainly drops a needed packet, and a note for each that may drop
+    one."""
+    dropping = (_make_rule_finding(facts, verdict) for verdict in _find_dropping_rules(facts))
+    by_host = group_by_key((finding.host, finding) for finding in (*dropping, *check_relay_firewalls(facts)))
     for name, machine in facts.machines.items():
         if machine.firewall.problem:
             findings = by_host.setdefault(name, [])
-            findings[MANY:] = [
+            findings[MAX_FINDINGS_PER_HOST:] = [
                 note("firewall.rules", f"not all rules could be read: {machine.firewall.problem}", host=name)
             ]
-    return [finding for findings in by_host.values() for finding in findings[: MANY + 1]]
+    return [finding for findings in by_host.values() for finding in findings[: MAX_FINDINGS_PER_HOST + 1]]
 
 
-def explained(facts: FleetFacts) -> frozenset[tuple[str, str, Port]]:
-    """Sender, receiver and port of all packets that a rule certainly drops. The finding about the rule covers
-    them, so measurements of them need no finding of their own."""
+def find_flows_dropped_by_rules(facts: FleetFacts) -> frozenset[tuple[str, str, Port]]:
+    """Return the sender, receiver and port of every packet that a firewall rule certainly drops.
+
+    The finding about the rule covers them, so their failed measurements need no finding of their own.
+    """
     return frozenset(
-        (*((verdict.host, peer) if verdict.outgoing else (peer, verdict.host)), _port_of(packet))
-        for verdict in _judge_rules(facts)
+        (*((verdict.host, peer) if verdict.outgoing else (peer, verdict.host)), _get_packet_port(packet))
+        for verdict in _find_dropping_rules(facts)
         if verdict.certain
         for packet, peer in verdict.packets.items()
     )
 
 
 @frozen
-class _Verdict:
-    """What a rule of a host drops, or may drop. ``packets`` has the host at the other end of each."""
+class _RuleDrops:
+    """The needed packets that one rule of a host drops, or may drop.
+
+    ``packets`` maps each to the host at its other end. ``own`` is this host's address.
+    """
 
     host: str
-    dropped: Dropped
+    dropped: PacketDrop
     packets: Mapping[Packet, str]
     certain: bool
     outgoing: bool
@@ -84,60 +102,89 @@ class _Verdict:
 
 
 @frozen
-class _Plane:
-    """The hosts' addresses, the ``routers`` at which others know some of them, and their vital ports."""
+class _TrafficPlane:
+    """The addresses and required ports of all hosts for one kind of traffic: data, control or monitoring.
+
+    ``routers`` has the NAT addresses by which the others know some of the hosts.
+    """
 
     advertise: Mapping[str, Advertise]
     routers: Mapping[str, str]
     ports: Mapping[str, list[Port]]
 
     def seen_as(self, name: str) -> Address:
+        """Return the address at which the others see a host: its NAT router's, or else its own."""
         return ip_address(self.routers.get(name, self.advertise[name].address))
 
 
-def _planes(facts: FleetFacts) -> list[_Plane]:
-    """The overlay's, with the monitors' port. At the same addresses, one rule gets one finding."""
-    first, *others = _planes_of_overlay(facts)
-    if not (need := peer_need(facts)):
+def _list_traffic_planes(facts: FleetFacts) -> list[_TrafficPlane]:
+    """List the overlay's traffic planes, with the monitors' port added.
+
+    If the monitors use the same addresses, their port joins the first plane, so that one rule gets one
+    finding.
+    """
+    first, *others = _list_overlay_planes(facts)
+    if not (need := get_monitor_peer_port(facts)):
         return [first, *others]
-    own = peer_addresses(facts)
-    if all(name in own and own[name].address == at.address for name, at in first.advertise.items()):
+    monitor_addresses = resolve_peer_addresses(facts)
+    if all(
+        name in monitor_addresses and monitor_addresses[name].address == advertised.address
+        for name, advertised in first.advertise.items()
+    ):
         return [replace(first, ports={n: [*ports, need.port] for n, ports in first.ports.items()}), *others]
-    return [first, *others, _Plane(own, {}, {name: [need.port] for name in own})]
+    return [
+        first,
+        *others,
+        _TrafficPlane(monitor_addresses, {}, {name: [need.port] for name in monitor_addresses}),
+    ]
 
 
-def _planes_of_overlay(facts: FleetFacts) -> list[_Plane]:
-    """Two if VXLAN has addresses of its own."""
+def _list_overlay_planes(facts: FleetFacts) -> list[_TrafficPlane]:
+    """List the overlay's traffic planes: one, or separate data and control planes if VXLAN has addresses of
+    its own."""
     backend = backend_of(facts.fleet)
-    data = (addresses(facts)[0], backend.routers(facts))
+    data = (choose_advertise_addresses(facts)[0], backend.routers(facts))
     control = (backend.control_addresses(facts), backend.routers(facts, control=True))
-    frames = vxlan_udp_ports(facts)
-    vital = {name: [n.port for n in its if n.vital] for name, its in needs_by_host(facts).items()}
+    vxlan_ports = list_vxlan_udp_ports(facts)
+    vital = {
+        name: [n.port for n in host_needs if n.vital]
+        for name, host_needs in list_required_ports_by_host(facts).items()
+    }
     if data == control:
-        return [_Plane(*data, {name: [*frames, *ports] for name, ports in vital.items()})]
-    return [_Plane(*data, {name: [*frames] for name in vital}), _Plane(*control, vital)]
+        return [_TrafficPlane(*data, {name: [*vxlan_ports, *ports] for name, ports in vital.items()})]
+    return [_TrafficPlane(*data, {name: [*vxlan_ports] for name in vital}), _TrafficPlane(*control, vital)]
 
 
-def _judge_rules(facts: FleetFacts) -> Iterator[_Verdict]:
-    return (verdict for plane in _planes(facts) for verdict in _judge_plane(facts, plane))
+def _find_dropping_rules(facts: FleetFacts) -> Iterator[_RuleDrops]:
+    return (
+        verdict
+        for plane in _list_traffic_planes(facts)
+        for verdict in _find_dropping_rules_in_plane(facts, plane)
+    )
 
 
-def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
-    fleet, frames, edges = facts.fleet, vxlan_udp_port(facts), Samples(plane.advertise)
+def _find_dropping_rules_in_plane(facts: FleetFacts, plane: _TrafficPlane) -> Iterator[_RuleDrops]:
+    fleet, vxlan_port, sampler = facts.fleet, get_vxlan_udp_port(facts), PeerSampler(plane.advertise)
     for name, machine in facts.machines.items():
         if name not in plane.advertise:
             continue
-        own = own_address(facts.hosts[name], plane.advertise[name].address)
+        local_address = find_interface_address(facts.hosts[name], plane.advertise[name].address)
         tables = machine.firewall.tables
-        near = {plane.seen_as(other): other for other in edges.peers(name, address_ranges(tables))}
-        few = {*(near[address] for address in samples(tables, near)), *fleet.control_plane, *plane.routers}
+        peers_by_address = {
+            plane.seen_as(other): other for other in sampler.pick_peers(name, list_address_ranges(tables))
+        }
+        sample_hosts = {
+            *(peers_by_address[address] for address in pick_sample_addresses(tables, peers_by_address)),
+            *fleet.control_plane,
+            *plane.routers,
+        }
         for outgoing in (False, True):
-            tried = _needed(fleet, name, few, plane, outgoing=outgoing)
-            if not any(any(drops(tables, packet)) for packet, _ in tried):
+            sample_packets = _build_needed_packets(fleet, name, sample_hosts, plane, outgoing=outgoing)
+            if not any(any(find_packet_drops(tables, packet)) for packet, _ in sample_packets):
                 continue
-            by_rule: dict[tuple[object, ...], tuple[Dropped, dict[Packet, str]]] = {}
-            for packet, peer in _needed(fleet, name, fleet.names, plane, outgoing=outgoing):
-                for dropped in drops(tables, packet):
+            by_rule: dict[tuple[object, ...], tuple[PacketDrop, dict[Packet, str]]] = {}
+            for packet, peer in _build_needed_packets(fleet, name, fleet.names, plane, outgoing=outgoing):
+                for dropped in find_packet_drops(tables, packet):
                     table = dropped.table
                     text = dropped.rule.text if dropped.rule else ""
                     key = (table.tool, table.family, table.name, dropped.chain.name, text, dropped.certain)
@@ -147,77 +194,94 @@ def _judge_plane(facts: FleetFacts, plane: _Plane) -> Iterator[_Verdict]:
                 lost = {
                     packet: peer
                     for packet, peer in packets.items()
-                    if not _arrived(facts, (name, peer) if outgoing else (peer, name), packet, frames)
+                    if not _has_packet_arrived(
+                        facts, (name, peer) if outgoing else (peer, name), packet, vxlan_port
+                    )
                 }
-                yield _Verdict(name, dropped, lost or packets, dropped.certain and bool(lost), outgoing, own)
+                yield _RuleDrops(
+                    name, dropped, lost or packets, dropped.certain and bool(lost), outgoing, local_address
+                )
 
 
-def _as_finding(facts: FleetFacts, verdict: _Verdict) -> Finding:
-    frames, peers = vxlan_udp_port(facts), tuple(dict.fromkeys(verdict.packets.values()))
+def _make_rule_finding(facts: FleetFacts, verdict: _RuleDrops) -> Finding:
+    vxlan_port, peers = get_vxlan_udp_port(facts), tuple(dict.fromkeys(verdict.packets.values()))
     firewall = facts.machines[verdict.host].firewall
-    need = peer_need(facts)
-    of_overlay = [packet for packet in verdict.packets if not need or _port_of(packet) != need.port]
-    planes = (Outage.DATA if _port_of(p) == frames else Outage.CONTROL for p in of_overlay)
+    need = get_monitor_peer_port(facts)
+    overlay_packets = [
+        packet for packet in verdict.packets if not need or _get_packet_port(packet) != need.port
+    ]
+    outages = (Outage.DATA if _get_packet_port(p) == vxlan_port else Outage.CONTROL for p in overlay_packets)
     ports = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in verdict.packets))
     return Finding(
         "firewall.output" if verdict.outgoing else "firewall.input",
         Severity.ERROR if verdict.certain else Severity.NOTE,
         f"{describe_rule(verdict.dropped)} {'drops' if verdict.certain else 'may drop'} {ports} "
         f"{'to' if verdict.outgoing else 'from'} {', '.join(peers)}",
-        need.matters if need and not of_overlay else _matters(facts, of_overlay, frames),
-        remedy(verdict.dropped, list(verdict.packets), own=verdict.own, firewall=firewall),
+        need.matters
+        if need and not overlay_packets
+        else _describe_drop_impact(facts, overlay_packets, vxlan_port),
+        format_allow_command(
+            verdict.dropped, list(verdict.packets), local_address=verdict.own, firewall=firewall
+        ),
         verdict.host,
         others=peers,
-        breaks=reduce(or_, planes, Outage(0)),
+        breaks=reduce(or_, outages, Outage(0)),
     )
 
 
-def _arrived(facts: FleetFacts, direction: tuple[str, str], packet: Packet, frames: Port) -> bool:
+def _has_packet_arrived(
+    facts: FleetFacts, direction: tuple[str, str], packet: Packet, vxlan_port: Port
+) -> bool:
+    """Return whether the measurement between the hosts saw such a packet arrive."""
     path = facts.pairs.paths.get(direction) if facts.pairs else None
-    return bool(path and path.passes(_port_of(packet), frames))
+    return bool(path and path.passes(_get_packet_port(packet), vxlan_port))
 
 
-def _port_of(packet: Packet) -> Port:
+def _get_packet_port(packet: Packet) -> Port:
     return Port(packet.protocol, packet.port)
 
 
-def own_address(host: HostFacts, address: str) -> IPv4Interface | IPv6Interface:
-    owned = (a for i in host.interfaces.all for a in i.of_family(address) if str(a.ip) == address)
+def find_interface_address(host: HostFacts, address: str) -> IPv4Interface | IPv6Interface:
+    """Return an address with the prefix length that it has on the host's interface, or as a single address if
+    none has it."""
+    owned = (a for i in host.interfaces.all for a in i.list_family_addresses(address) if str(a.ip) == address)
     return next(owned, ip_interface(address))
 
 
-def _needed(
-    fleet: Fleet, name: str, others: Iterable[str], plane: _Plane, *, outgoing: bool
+def _build_needed_packets(
+    fleet: Fleet, name: str, others: Iterable[str], plane: _TrafficPlane, *, outgoing: bool
 ) -> Iterator[tuple[Packet, str]]:
-    """The first packet of each connection between a host and the others, with the other host."""
-    own = ip_address(plane.advertise[name].address)
+    """Yield the first packet of each needed connection between a host and ``others``, with the other host's
+    name."""
+    local_address = ip_address(plane.advertise[name].address)
     # Also where a host keeps its own address in the tunnel.
     interface = INTERFACE if fleet.tunnel else plane.advertise[name].interface
     for other in others:
         if other == name or other not in plane.advertise:
             continue
         peer = plane.seen_as(other)
-        for port in plane.ports[other if outgoing else name] if peer.version == own.version else ():
-            ends = (own, peer) if outgoing else (peer, own)
+        for port in plane.ports[other if outgoing else name] if peer.version == local_address.version else ():
+            ends = (local_address, peer) if outgoing else (peer, local_address)
             yield Packet(port.protocol, *ends, port.number, interface, outgoing), other
 
 
-def _matters(facts: FleetFacts, packets: Iterable[Packet], frames: Port) -> str:
-    ports = {_port_of(p) for p in packets}
-    if frames in ports:
+def _describe_drop_impact(facts: FleetFacts, packets: Iterable[Packet], vxlan_port: Port) -> str:
+    ports = {_get_packet_port(p) for p in packets}
+    if vxlan_port in ports:
         return "names would resolve and nothing would answer (moby/moby#29979, moby/moby#33416)"
-    return backend_of(facts.fleet).data_path.explain_blocked_ports(ports, needs(facts))
+    return backend_of(facts.fleet).data_path.explain_blocked_ports(ports, list_required_ports(facts))
 
 
-def flavours(facts: FleetFacts) -> Iterator[Finding]:
+def check_mixed_iptables(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of hosts that have rules in both iptables-nft and iptables-legacy."""
     for name, machine in facts.machines.items():
         tools = {t.tool for t in machine.firewall.tables if t.family == "ip" and t.rules} - {Tool.NFT}
         if len(tools) > 1:
-            plain = machine.firewall.tool
-            other = next(tool for tool in tools if tool is not plain)
+            default_tool = machine.firewall.tool
+            other = next(tool for tool in tools if tool is not default_tool)
             yield warning(
                 "firewall.flavours",
-                f"both iptables-nft and iptables-legacy have rules; `iptables` is {plain or 'none'}",
+                f"both iptables-nft and iptables-legacy have rules; `iptables` is {default_tool or 'none'}",
                 matters="neither shows the rules of the other, and a packet must pass both "
                 "(firewalld/firewalld#503)",
                 fix=f"see `{other}-save`; move what is needed, then flush it with `{other} -F`",
@@ -225,8 +289,11 @@ def flavours(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def engine_chains(facts: FleetFacts) -> Iterator[Finding]:
-    """An engine writes its rules when it starts. A firewall that starts or reloads later may remove them."""
+def check_engine_chains(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of hosts whose firewall lacks Docker's chains, so that containers lose their egress.
+
+    An engine writes its rules when it starts. A firewall that starts or reloads later may remove them.
+    """
     for name, machine in facts.machines.items():
         host, tables = facts.hosts[name], machine.firewall.tables
         filters = (t for t in tables if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT)
@@ -235,7 +302,7 @@ def engine_chains(facts: FleetFacts) -> Iterator[Finding]:
         in_nftables = any("docker" in table.name for table in tables)
         if not host.running or in_iptables or in_nftables or machine.firewall.problem:
             continue
-        if writes_no_rules(host):
+        if is_iptables_disabled(host):
             if any(chain.policy == RuleAction.DROP for chain in forward):
                 yield warning(
                     "firewall.forward",

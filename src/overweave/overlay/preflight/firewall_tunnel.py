@@ -1,7 +1,7 @@
-"""Would a host's packet filter drop the tunnel's own packets?
+"""Checks whether a host's packet filter would drop the tunnel's own packets.
 
-Two hosts need one of them to call the other. So a firewall that lets in only replies, as a router does, cuts
-a host off only from those that it can't call.
+Of two hosts, only one has to initiate the connection. So a firewall that lets in only replies, as a router
+does, cuts a host off only from the peers to which it can't connect itself.
 """
 
 from __future__ import annotations
@@ -14,43 +14,60 @@ from itertools import combinations, product
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.overlay.addresses import Advertise, underlay_addresses
-from overweave.overlay.tunnel.connections import Connections, Pair, connections
+from overweave.core.grouping import group_by_key
+from overweave.overlay.tunnel.connections import Pair, TunnelTopology, plan_tunnel_topology
+from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.remote.facts.base.parsing import normalize_ipv4, parse_uint
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.parsing import ipv4, number
-from overweave.remote.firewall.evaluate import Dropped, address_ranges, drops, samples
-from overweave.remote.firewall.remedy import describe_rule, joined, remedy
+from overweave.remote.firewall.evaluate import (
+    PacketDrop,
+    find_packet_drops,
+    list_address_ranges,
+    pick_sample_addresses,
+)
+from overweave.remote.firewall.remedy import describe_rule, format_allow_command, join_remedies
 from overweave.remote.firewall.rules import Packet
-from overweave.remote.steps import some
+from overweave.remote.steps import abbreviate_names
 
 
 @frozen
-class _Loss:
-    """A rule of ``host`` drops a packet from or to ``peer``."""
+class _DroppedPacket:
+    """A packet from or to ``peer`` that a rule of ``host`` drops."""
 
     host: str
     peer: str
-    dropped: Dropped
+    dropped: PacketDrop
     packet: Packet
 
 
-def tunnel_port(facts: FleetFacts) -> Iterator[Finding]:
-    """One finding for each host whose rules drop the tunnel's port: an error if that cuts it off from a peer,
-    a warning if the tunnel depends on the host calling first."""
-    losses = grouped(((loss.host, cut), loss) for _, lost, cut in _judge_pairs(facts) for loss in lost)
+def check_tunnel_firewall(facts: FleetFacts) -> Iterator[Finding]:
+    """Report each host whose firewall drops the tunnel's port.
+
+    It is an error if that cuts the host off from a peer, and a warning if the tunnel depends on this host
+    initiating the connection.
+    """
+    losses = group_by_key(
+        ((loss.host, is_cut_off), loss)
+        for _, lost, is_cut_off in _evaluate_pair_firewalls(facts)
+        for loss in lost
+    )
     for name in facts.fleet.names:
-        cut = (name, True) in losses
-        if (name, cut) in losses:
-            yield _as_finding(facts, name, losses[name, cut], cut=cut)
+        is_cut_off = (name, True) in losses
+        if (name, is_cut_off) in losses:
+            yield _make_tunnel_firewall_finding(facts, name, losses[name, is_cut_off], is_cut_off=is_cut_off)
 
 
-def cut_by_rules(facts: FleetFacts) -> frozenset[Pair]:
-    """The pairs without a connection that an error of `tunnel_port` covers, in the order of the fleet. That
-    includes those whose possible relay is cut off by a rule."""
-    apart = {frozenset(pair): bool(losses) for pair, losses, cut in _judge_pairs(facts) if cut}
-    cut_off = connections(facts).cut_off
-    unexplained = {frozenset(pair) for pair in cut_off if not apart.get(frozenset(pair))}
+def find_pairs_cut_by_firewall(facts: FleetFacts) -> frozenset[Pair]:
+    """Return the unconnected pairs of hosts that an error of `check_tunnel_firewall` explains, each in the
+    fleet's order.
+
+    This includes pairs whose possible relay is cut off by a rule.
+    """
+    has_rule_by_pair = {
+        frozenset(pair): bool(losses) for pair, losses, cut in _evaluate_pair_firewalls(facts) if cut
+    }
+    cut_off = plan_tunnel_topology(facts).cut_off
+    unexplained = {frozenset(pair) for pair in cut_off if not has_rule_by_pair.get(frozenset(pair))}
     return frozenset(
         (a, b)
         for a, b in cut_off
@@ -63,68 +80,95 @@ def cut_by_rules(facts: FleetFacts) -> frozenset[Pair]:
     )
 
 
-def _as_finding(facts: FleetFacts, name: str, losses: list[_Loss], *, cut: bool) -> Finding:
+def _make_tunnel_firewall_finding(
+    facts: FleetFacts, name: str, losses: list[_DroppedPacket], *, is_cut_off: bool
+) -> Finding:
     seen, fixes = [], []
-    for rule, lost in grouped((describe_rule(loss.dropped), loss) for loss in losses).items():
+    for rule, lost in group_by_key((describe_rule(loss.dropped), loss) for loss in losses).items():
         packets = [loss.packet for loss in lost]
         ports = ", ".join(dict.fromkeys(str(packet.port) for packet in packets))
-        peers = some(dict.fromkeys(loss.peer for loss in lost))
+        peers = abbreviate_names(dict.fromkeys(loss.peer for loss in lost))
         side = "to" if packets[0].outgoing else "from"
         seen.append(f"{rule} drops the tunnel's udp {ports} {side} {peers}")
         # WireGuard answers only its peers, and their addresses may change.
-        fixes.append(remedy(lost[0].dropped, packets, own=None, firewall=facts.machines[name].firewall))
+        fixes.append(
+            format_allow_command(
+                lost[0].dropped, packets, local_address=None, firewall=facts.machines[name].firewall
+            )
+        )
     matters = (
         "no packet of the overlay passes between them"
-        if cut
+        if is_cut_off
         else "they may not find it again after a pause or a boot"
     )
-    fix = joined(fixes)
-    return (error if cut else warning)(
+    fix = join_remedies(fixes)
+    return (error if is_cut_off else warning)(
         "tunnel.firewall", "; ".join(seen), matters=matters, fix=fix, host=name
     ).about(dict.fromkeys(loss.peer for loss in losses))
 
 
-def _judge_pairs(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Loss], bool]]:
-    """What rules drop between two hosts, and whether that leaves them without a connection."""
+def _evaluate_pair_firewalls(facts: FleetFacts) -> Iterator[tuple[Pair, list[_DroppedPacket], bool]]:
+    """Yield pairs of hosts, with the tunnel packets that rules drop between them, and whether that leaves
+    them unconnected."""
     if not facts.fleet.tunnel:
         return
-    own = underlay_addresses(facts)[0]
-    ends = {name: _End(facts, name, own) for name in facts.fleet.names if name in own}
-    strict = {name for name, end in ends.items() if end.drops_any()}
-    if not strict:
+    underlay = choose_underlay_addresses(facts)[0]
+    firewalls = {name: _HostFirewall(facts, name, underlay) for name in facts.fleet.names if name in underlay}
+    dropping_hosts = {name for name, firewall in firewalls.items() if firewall.drops_any()}
+    if not dropping_hosts:
         return
-    calls, begins, cut_off = _calls(facts)
-    for a, b in (pair for pair in combinations(ends, 2) if not strict.isdisjoint(pair)):
-        both = ((a, b), (b, a))
-        tried = [call for call in both if call in calls]
+    calls, keepalive_calls, cut_off = _list_connection_attempts(facts)
+    for a, b in (pair for pair in combinations(firewalls, 2) if not dropping_hosts.isdisjoint(pair)):
+        directions = ((a, b), (b, a))
+        tried = [call for call in directions if call in calls]
         if (a, b) in cut_off:
             # To open the port of a host behind a router helps only if the router forwards it.
-            tried = [(x, y) for x, y in both if not ends[y].hidden_from(x)] or list(both)
-        first, later = {}, {}
-        for x, y in tried:
-            port = calls.get((x, y), 0)
-            first[x, y] = [*ends[x].sent(y, port), *ends[y].received(x)]
-            later[x, y] = [
-                *ends[x].sent(y, port, established=True),
-                *ends[y].received(x, established=True),
-                *ends[y].sent(x, calls.get((y, x), 0), established=True),
-                *ends[x].received(y, established=True),
+            tried = [
+                (initiator, responder)
+                for initiator, responder in directions
+                if not firewalls[responder].is_behind_nat_for(initiator)
+            ] or list(directions)
+        initial_drops, established_drops = {}, {}
+        for initiator, responder in tried:
+            port = calls.get((initiator, responder), 0)
+            initial_drops[initiator, responder] = [
+                *firewalls[initiator].list_outgoing_drops(responder, port),
+                *firewalls[responder].list_incoming_drops(initiator),
             ]
-        if (a, b) in cut_off or (tried and all(later.values())):
-            yield (a, b), [loss for call in tried for loss in (*first[call], *later[call])], True
-        elif len(tried) == 1 and not facts.survey and first[tried[0]]:
-            yield (a, b), first[tried[0]], True
+            established_drops[initiator, responder] = [
+                *firewalls[initiator].list_outgoing_drops(responder, port, established=True),
+                *firewalls[responder].list_incoming_drops(initiator, established=True),
+                *firewalls[responder].list_outgoing_drops(
+                    initiator, calls.get((responder, initiator), 0), established=True
+                ),
+                *firewalls[initiator].list_incoming_drops(responder, established=True),
+            ]
+        if (a, b) in cut_off or (tried and all(established_drops.values())):
+            yield (
+                (a, b),
+                [loss for call in tried for loss in (*initial_drops[call], *established_drops[call])],
+                True,
+            )
+        elif len(tried) == 1 and not facts.survey and initial_drops[tried[0]]:
+            yield (a, b), initial_drops[tried[0]], True
         elif not facts.survey:
             # If both call, each firewall takes the other's call for a reply.
-            yield (a, b), [loss for call in tried if call in begins for loss in first[call]], False
+            yield (
+                (a, b),
+                [loss for call in tried if call in keepalive_calls for loss in initial_drops[call]],
+                False,
+            )
 
 
-def as_it_will_run(facts: FleetFacts) -> Connections:
-    """As the survey has it, or else as the hosts' files have it. Nothing is assumed of other hosts."""
+def predict_tunnel_connections(facts: FleetFacts) -> TunnelTopology:
+    """Return the connections that the tunnel will have: from the survey, or else from the hosts' files.
+
+    Nothing is assumed about other hosts.
+    """
     if facts.survey:
-        return connections(facts)
+        return plan_tunnel_topology(facts)
     names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
-    return Connections(
+    return TunnelTopology(
         {
             name: tuple(replace(e, host=names.get(e.key, e.host)) for e in facts.hosts[name].tunnel.entries)
             for name in facts.fleet.names
@@ -132,69 +176,82 @@ def as_it_will_run(facts: FleetFacts) -> Connections:
     )
 
 
-def _calls(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:
-    """The port at which one host calls another; the calls that keep a connection open; and the pairs for
-    which the survey found no connection."""
-    planned = as_it_will_run(facts)
+def _list_connection_attempts(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:
+    """Return the port to which each host connects at each peer, the directions that keep a connection open,
+    and the pairs for which the survey found no connection."""
+    planned = predict_tunnel_connections(facts)
     calls = {(a, e.host): e for a, entries in planned.entries.items() for e in entries if e.endpoint}
     return (
-        {call: number(entry.endpoint.rpartition(":")[2]) or 0 for call, entry in calls.items()},
+        {call: parse_uint(entry.endpoint.rpartition(":")[2]) or 0 for call, entry in calls.items()},
         {call for call, entry in calls.items() if entry.begins},
         set(planned.cut_off),
     )
 
 
-class _End:
-    """The rules of one host. Each verdict holds for all peers that the rules don't tell apart."""
+class _HostFirewall:
+    """Evaluates one host's firewall rules for the tunnel's packets. Each result is reused for all peers that
+    the rules don't tell apart."""
 
-    def __init__(self, facts: FleetFacts, name: str, own: Mapping[str, Advertise]) -> None:
+    def __init__(self, facts: FleetFacts, name: str, underlay: Mapping[str, Advertise]) -> None:
         assert facts.fleet.tunnel
-        self._facts, self._name, self._own, self._port = facts, name, own, facts.fleet.tunnel.port
+        self._facts, self._name, self._own, self._port = facts, name, underlay, facts.fleet.tunnel.port
         host = facts.hosts[name]
         self._tables = facts.machines[name].firewall.tables if name in facts.machines else ()
-        self._edges = sorted({0, *(e for low, high in address_ranges(self._tables) for e in (low, high + 1))})
+        self._edges = sorted(
+            {0, *(e for low, high in list_address_ranges(self._tables) for e in (low, high + 1))}
+        )
         self._networks = [address.network for link in host.interfaces.all for address in link.addresses]
         self._peers = {peer.key: peer for peer in host.tunnel.running.peers} if host.tunnel.running else {}
-        self._known: dict[tuple[int, int, bool, bool], list[tuple[Dropped, Packet]]] = {}
+        self._known: dict[tuple[int, int, bool, bool], list[tuple[PacketDrop, Packet]]] = {}
 
     def drops_any(self) -> bool:
-        peers = samples(self._tables, (IPv4Address(edge) for edge in self._edges if edge < 2**32))
+        """Return whether the rules drop any packet of the tunnel, from or to any address."""
+        peers = pick_sample_addresses(
+            self._tables, (IPv4Address(edge) for edge in self._edges if edge < 2**32)
+        )
         return any(
-            self._judge(IPv4Address(peer), self._port, outgoing, established)
+            self._find_certain_drops(IPv4Address(peer), self._port, outgoing, established)
             for peer, outgoing, established in product(peers, (False, True), (False, True))
         )
 
-    def hidden_from(self, peer: str) -> bool:
-        """Whether a router is between them, and the inventory names no port that it forwards."""
+    def is_behind_nat_for(self, peer: str) -> bool:
+        """Return whether a NAT router separates this host from ``peer``, and the inventory names no forwarded
+        port."""
         named = self._facts.fleet.host(self._name).endpoint
-        return not named and bool(self._router(self._name)) and not self._shares_network(peer)
+        return not named and bool(self._get_nat_address(self._name)) and not self._shares_network(peer)
 
-    def sent(self, peer: str, port: int, *, established: bool = False) -> list[_Loss]:
-        lost = self._judge(self._address_of(peer), port or self._port, True, established)
-        return [_Loss(self._name, peer, *one) for one in lost]
+    def list_outgoing_drops(self, peer: str, port: int, *, established: bool = False) -> list[_DroppedPacket]:
+        """List the drops that a tunnel packet to ``peer`` suffers on this host."""
+        lost = self._find_certain_drops(self._get_peer_address(peer), port or self._port, True, established)
+        return [_DroppedPacket(self._name, peer, *drop) for drop in lost]
 
-    def received(self, peer: str, *, established: bool = False) -> list[_Loss]:
-        lost = self._judge(self._address_of(peer), self._port, False, established)
-        return [_Loss(self._name, peer, *one) for one in lost]
+    def list_incoming_drops(self, peer: str, *, established: bool = False) -> list[_DroppedPacket]:
+        """List the drops that a tunnel packet from ``peer`` suffers on this host."""
+        lost = self._find_certain_drops(self._get_peer_address(peer), self._port, False, established)
+        return [_DroppedPacket(self._name, peer, *drop) for drop in lost]
 
-    def _judge(
+    def _find_certain_drops(
         self, peer: IPv4Address, port: int, outgoing: bool, established: bool
-    ) -> list[tuple[Dropped, Packet]]:
+    ) -> list[tuple[PacketDrop, Packet]]:
         key = (bisect_right(self._edges, int(peer)), port, outgoing, established)
         if key not in self._known:
-            own = self._own[self._name]
-            ends = (IPv4Address(own.address), peer)[:: 1 if outgoing else -1]
+            local = self._own[self._name]
+            ends = (IPv4Address(local.address), peer)[:: 1 if outgoing else -1]
             # A router may change the port from which a peer's packets come.
             source_port = self._port if outgoing else 0
-            packet = Packet("udp", ends[0], ends[1], port, own.interface, outgoing, established, source_port)
-            self._known[key] = [(drop, packet) for drop in drops(self._tables, packet) if drop.certain]
+            packet = Packet(
+                "udp", ends[0], ends[1], port, local.interface, outgoing, established, source_port
+            )
+            self._known[key] = [
+                (drop, packet) for drop in find_packet_drops(self._tables, packet) if drop.certain
+            ]
         return self._known[key]
 
-    def _address_of(self, peer: str) -> IPv4Address:
-        """As this host sees it."""
+    def _get_peer_address(self, peer: str) -> IPv4Address:
+        """Return a peer's address as this host sees it."""
         if (running := self._peers.get(self._facts.hosts[peer].tunnel.key)) and running.at:
             return IPv4Address(running.at)
-        router = "" if self._shares_network(peer) else self._router(peer)
+        router = "" if self._shares_network(peer) else self._get_nat_address(peer)
         return IPv4Address(router or self._own[peer].address)
 
     def _shares_network(self, peer: str) -> bool:
@@ -203,9 +260,11 @@ class _End:
             IPv4Address(address) in network for network in self._networks
         )
 
-    def _router(self, name: str) -> str:
-        """The address at which ssh reaches a host, unless that is the host's own."""
+    def _get_nat_address(self, name: str) -> str:
+        """Return the address at which ssh reaches a host; empty if that is the host's own."""
         host = self._facts.hosts[name]
-        address = ipv4(host.reached_at)
-        foreign = address and not IPv4Address(address).is_loopback and not host.interfaces.holding(address)
+        address = normalize_ipv4(host.reached_at)
+        foreign = (
+            address and not IPv4Address(address).is_loopback and not host.interfaces.find_by_address(address)
+        )
         return address if foreign else ""

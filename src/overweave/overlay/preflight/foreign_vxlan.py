@@ -10,71 +10,74 @@ from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import VNIS_OPTION
-from overweave.overlay.addresses import vxlan_port
 from overweave.overlay.backend_checks import Vnis
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.vxlan_devices import VxlanDevice
+from overweave.remote.facts.net.vxlan_devices import VxlanDevice
 
-SOON = 100
+VNI_LOOKAHEAD = 100
 """A VNI that is further than this above the highest one in use is no concern yet."""
-FILE_EXISTS = "error creating vxlan interface: file exists"
+VNI_CONFLICT_ERROR = "error creating vxlan interface: file exists"
 
 
-def ports(facts: FleetFacts) -> Iterator[Finding]:
-    """Devices that keep the port to themselves."""
-    for host, device in _on_our_port(facts):
+def check_vxlan_port_conflicts(facts: FleetFacts) -> Iterator[Finding]:
+    """Report other programs' VXLAN devices that can't share the overlay's UDP port."""
+    for host, device in _find_devices_on_vxlan_port(facts):
         if device.mode and device.up:
             yield error(
                 "pairs.vxlan-port",
                 f"UDP {device.port} is taken by {device.name}, a {device.mode} VXLAN device",
                 matters="the engine's devices can't share a port with it, and fail with "
                 "`address already in use`",
-                fix=_vnis(facts).other_port or f"give {device.name} another port in the program that made it",
+                fix=_get_vni_allocation(facts).other_port
+                or f"give {device.name} another port in the program that made it",
                 host=host,
             )
 
 
-def vnis(facts: FleetFacts) -> Iterator[Finding]:
-    """Devices with the VNI of a network that exists, or that the deployment creates. Only the overlay's own
-    is an error, since it works without the others."""
-    devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
+def check_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
+    """Report other programs' devices that have the VNI of an existing or planned network.
+
+    Only a conflict with the fleet's own overlay is an error, since that works without the other networks.
+    """
+    devices = [(host, device) for host, device in _find_devices_on_vxlan_port(facts) if not device.mode]
     if not devices:
         return
     noun = backend_of(facts.fleet).noun
-    in_use, planned = networks_by_vni(facts), _vnis(facts).planned
+    in_use, planned = map_vnis_to_networks(facts), _get_vni_allocation(facts).planned
     for host, device in devices:
         if name := in_use.get(device.vni) or planned.get(device.vni):
-            whose = f"as {name} has" if in_use else f"which a {noun} gives to {name}"
+            owner_text = f"as {name} has" if in_use else f"which a {noun} gives to {name}"
             yield (error if name == facts.fleet.network.name else warning)(
                 "vxlan.foreign",
-                f"{_describe(device)}, {whose}",
-                matters=f"nothing on this host can join {name}: {FILE_EXISTS}",
-                fix=remedy(facts, device.name),
+                f"{_describe_device(device)}, {owner_text}",
+                matters=f"nothing on this host can join {name}: {VNI_CONFLICT_ERROR}",
+                fix=format_vni_conflict_fix(facts, device.name),
                 host=host,
             )
 
 
-def next_vnis(facts: FleetFacts) -> Iterator[Finding]:
-    """Devices with a VNI that one of the next networks would get."""
-    devices = [(host, device) for host, device in _on_our_port(facts) if not device.mode]
-    if not devices or (first := _vnis(facts).first) is None:
+def check_upcoming_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of other programs' devices with a VNI that one of the next networks would get."""
+    devices = [(host, device) for host, device in _find_devices_on_vxlan_port(facts) if not device.mode]
+    if not devices or (first := _get_vni_allocation(facts).first) is None:
         return
     noun = backend_of(facts.fleet).noun
-    taken = {*networks_by_vni(facts), *_vnis(facts).planned}
+    taken = {*map_vnis_to_networks(facts), *_get_vni_allocation(facts).planned}
     for host, device in devices:
-        if device.vni not in taken and first <= device.vni <= max(taken, default=first) + SOON:
+        if device.vni not in taken and first <= device.vni <= max(taken, default=first) + VNI_LOOKAHEAD:
             yield warning(
                 "vxlan.foreign",
-                f"{_describe(device)}, which a {noun} will give to one of its next networks",
-                matters=f"nothing on this host could join that network: {FILE_EXISTS}",
-                fix=remedy(facts, device.name),
+                f"{_describe_device(device)}, which a {noun} will give to one of its next networks",
+                matters=f"nothing on this host could join that network: {VNI_CONFLICT_ERROR}",
+                fix=format_vni_conflict_fix(facts, device.name),
                 host=host,
             )
 
 
-def networks_by_vni(facts: FleetFacts) -> dict[int, str]:
-    """The names of a swarm's networks, with its ingress network."""
+def map_vnis_to_networks(facts: FleetFacts) -> dict[int, str]:
+    """Return the names of a swarm's networks, including its ingress network, by VNI."""
     return {
         int(vni): network.name
         for host in facts.hosts.values()
@@ -83,20 +86,24 @@ def networks_by_vni(facts: FleetFacts) -> dict[int, str]:
     }
 
 
-def remedy(facts: FleetFacts, device: str) -> str:
-    theirs = f"give {device} another VNI or port in the program that made it"
-    return f"{ours}; or {theirs}" if (ours := _vnis(facts).other_port) else theirs
+def format_vni_conflict_fix(facts: FleetFacts, device: str) -> str:
+    device_fix = f"give {device} another VNI or port in the program that made it"
+    return (
+        f"{overlay_fix}; or {device_fix}"
+        if (overlay_fix := _get_vni_allocation(facts).other_port)
+        else device_fix
+    )
 
 
-def _on_our_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanDevice]]:
-    port = vxlan_port(facts)
+def _find_devices_on_vxlan_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanDevice]]:
+    port = get_vxlan_port(facts)
     for host, machine in facts.machines.items():
         yield from ((host, device) for device in machine.vxlans if device.port == port)
 
 
-def _vnis(facts: FleetFacts) -> Vnis:
+def _get_vni_allocation(facts: FleetFacts) -> Vnis:
     return backend_of(facts.fleet).checks.vnis(facts)
 
 
-def _describe(device: VxlanDevice) -> str:
+def _describe_device(device: VxlanDevice) -> str:
     return f"the VXLAN device {device.name} has VNI {device.vni} on UDP {device.port}"

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from overweave.core.findings import Finding, warning
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
 
 
-def host_names(facts: FleetFacts) -> Iterator[Finding]:
+def check_unique_host_names(facts: FleetFacts) -> Iterator[Finding]:
     fleet = facts.fleet
-    by_name = grouped((facts.hosts[name].identity.hostname, name) for name in fleet.names)
+    by_name = group_by_key((facts.hosts[name].identity.hostname, name) for name in fleet.names)
     severity, matters = backend_of(fleet).checks.same_host_name
     for hostname, names in by_name.items():
         if len(names) > 1:
@@ -26,8 +26,8 @@ def host_names(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def machine_ids(facts: FleetFacts) -> Iterator[Finding]:
-    return _clones(
+def check_unique_machine_ids(facts: FleetFacts) -> Iterator[Finding]:
+    return _report_duplicate_ids(
         {name: facts.hosts[name].identity.machine_id for name in facts.fleet.names},
         "identity.machine-id",
         "machine-id",
@@ -36,8 +36,8 @@ def machine_ids(facts: FleetFacts) -> Iterator[Finding]:
     )
 
 
-def engine_ids(facts: FleetFacts) -> Iterator[Finding]:
-    return _clones(
+def check_unique_engine_ids(facts: FleetFacts) -> Iterator[Finding]:
+    return _report_duplicate_ids(
         {name: facts.engines[name].id for name in facts.fleet.names if name in facts.engines},
         "identity.engine-id",
         "engine ID",
@@ -46,9 +46,11 @@ def engine_ids(facts: FleetFacts) -> Iterator[Finding]:
     )
 
 
-def _clones(ids: Mapping[str, str], check: str, what: str, matters: str, fix: str) -> Iterator[Finding]:
-    """A warning for each host that has the same ID as an earlier one."""
-    firsts: dict[str, str] = {}
+def _report_duplicate_ids(
+    ids: Mapping[str, str], check: str, id_kind: str, matters: str, fix: str
+) -> Iterator[Finding]:
+    """Yield a warning for each host that has the same ID as an earlier one."""
+    first_host_by_id: dict[str, str] = {}
     for name, id_ in ids.items():
-        if id_ and (first := firsts.setdefault(id_, name)) != name:
-            yield warning(check, f"it has the {what} of {first}", matters=matters, fix=fix, host=name)
+        if id_ and (first := first_host_by_id.setdefault(id_, name)) != name:
+            yield warning(check, f"it has the {id_kind} of {first}", matters=matters, fix=fix, host=name)

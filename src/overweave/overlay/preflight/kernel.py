@@ -6,19 +6,19 @@ from collections.abc import Iterator
 
 from overweave.core.findings import Finding, Severity, error, note, warning
 from overweave.core.model import ENCRYPTED
-from overweave.core.printable import one_line
-from overweave.overlay.addresses import addresses
+from overweave.core.printable import to_safe_line
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.kernel import KINDS, Kernel, Nic
+from overweave.remote.facts.system.kernel import LINK_KINDS, Kernel, Nic
 
-from .addresses import ENOUGH
+from .addresses import WANTED_ADDRESSES_PER_HOST
 
-RISKY = {"vmxnet3": Severity.WARNING, "virtio_net": Severity.NOTE, "hv_netvsc": Severity.NOTE}
+RISKY_OFFLOAD_DRIVERS = {"vmxnet3": Severity.WARNING, "virtio_net": Severity.NOTE, "hv_netvsc": Severity.NOTE}
 """With these drivers, the NIC or the hypervisor was seen to compute wrong checksums inside VXLAN."""
 STACKED_DRIVERS = ("bonding", "bridge", "802.1Q VLAN Support", "team", "openvswitch")
 """Interfaces with these drivers leave checksums to the interfaces under them."""
-EXTRA_MODULES = {
+EXTRA_MODULES_HINTS = {
     "apt-get": "on Ubuntu, `apt-get install linux-modules-extra-$(uname -r)`",
     "dnf": "`dnf install kernel-modules-extra-$(uname -r)`",
     "yum": "`yum install kernel-modules-extra-$(uname -r)`",
@@ -27,25 +27,27 @@ EXTRA_MODULES = {
 
 
 def advise_modules(host: HostFacts, modules: str) -> str:
-    """Say how a host gets kernel modules, which are separated by blanks."""
+    """Return instructions for loading or installing kernel modules on a host. ``modules`` is
+    space-separated."""
     load = f"`modprobe {'-a ' if ' ' in modules else ''}{modules}`"
-    if package := EXTRA_MODULES.get(host.package_manager):
+    if package := EXTRA_MODULES_HINTS.get(host.package_manager):
         return f"{load}; if a module is not found: {package}, or install a kernel that has it"
     return f"{load}, or install a kernel that has it, such as the stock one"
 
 
-def links(facts: FleetFacts) -> Iterator[Finding]:
+def check_kernel_link_types(facts: FleetFacts) -> Iterator[Finding]:
+    """Report kernels that can't create the types of link that an overlay is made of."""
     for name, machine in facts.machines.items():
-        for kind in KINDS:
+        for kind in LINK_KINDS:
             if why := machine.kernel.links.get(kind):
                 yield error(
                     "kernel.links",
-                    f"no {kind} link can be made: {one_line(why, 200)}",
+                    f"no {kind} link can be made: {to_safe_line(why, 200)}",
                     matters="an overlay is made of them (moby/libnetwork#1166)",
                     fix=advise_modules(facts.hosts[name], kind),
                     host=name,
                 )
-        if set(machine.kernel.links) != set(KINDS):
+        if set(machine.kernel.links) != set(LINK_KINDS):
             yield note(
                 "kernel.links",
                 "it could not be tested whether the kernel has what an overlay needs",
@@ -54,7 +56,8 @@ def links(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def settings(facts: FleetFacts) -> Iterator[Finding]:
+def check_kernel_settings(facts: FleetFacts) -> Iterator[Finding]:
+    """Report disabled IP forwarding, and missing xt_addrtype and br_netfilter modules."""
     for name, machine in facts.machines.items():
         # An engine turns it on when it starts.
         if machine.kernel.forwards is False and name in facts.engines:
@@ -83,25 +86,31 @@ def settings(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def encryption(facts: FleetFacts) -> Iterator[Finding]:
-    """Without ESP, containers fail to join, and the engine prints its keys in its journal (measured)."""
+def check_esp_support(facts: FleetFacts) -> Iterator[Finding]:
+    """Report kernels without ESP if the overlay is to be encrypted.
+
+    Without ESP, containers fail to join, and the engine prints its keys in its journal (measured).
+    """
     if ENCRYPTED not in facts.fleet.network.options:
         return
     for name, machine in facts.machines.items():
         if why := machine.kernel.unencrypted:
             yield error(
                 "kernel.encryption",
-                f"the kernel can't encrypt packets (ESP): {one_line(why, 200)}",
+                f"the kernel can't encrypt packets (ESP): {to_safe_line(why, 200)}",
                 matters=f"no container could join the encrypted network {facts.fleet.network.name}",
                 fix=advise_modules(facts.hosts[name], "esp4"),
                 host=name,
             )
 
 
-def neighbours(facts: FleetFacts) -> Iterator[Finding]:
-    """A host has a neighbour entry for each endpoint of the overlay, wherever that is."""
+def check_neighbour_table_size(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of neighbour tables that are too small for the fleet.
+
+    A host has a neighbour entry for each endpoint of the overlay, wherever that is.
+    """
     running = sum(container.running for host in facts.hosts.values() for container in host.containers)
-    need = max(ENOUGH * len(facts.fleet.hosts), running)
+    need = max(WANTED_ADDRESSES_PER_HOST * len(facts.fleet.hosts), running)
     power_of_two = 1 << (2 * need - 1).bit_length()
     for name, machine in facts.machines.items():
         if (limit := machine.kernel.neighbours) is not None and limit < need:
@@ -114,24 +123,25 @@ def neighbours(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def checksums(facts: FleetFacts) -> Iterator[Finding]:
-    advertise, _ = addresses(facts)
+def check_checksum_offload(facts: FleetFacts) -> Iterator[Finding]:
+    """Report NICs that offload checksums with a driver known to get them wrong inside VXLAN."""
+    advertise, _ = choose_advertise_addresses(facts)
     for name, machine in facts.machines.items():
-        for nic in _sending(machine.kernel, advertise[name].interface if name in advertise else ""):
-            if nic.driver in RISKY and nic.checksums is not False:
+        for nic in _list_sending_nics(machine.kernel, advertise[name].interface if name in advertise else ""):
+            if nic.driver in RISKY_OFFLOAD_DRIVERS and nic.checksums is not False:
                 yield Finding(
                     "kernel.checksums",
-                    RISKY[nic.driver] if nic.checksums else Severity.NOTE,
-                    f"{one_line(nic.name, 20)} computes checksums of packets, and is a {nic.driver}",
+                    RISKY_OFFLOAD_DRIVERS[nic.driver] if nic.checksums else Severity.NOTE,
+                    f"{to_safe_line(nic.name, 20)} computes checksums of packets, and is a {nic.driver}",
                     "some compute them wrongly inside VXLAN: ping works and TCP hangs (moby/moby#41775)",
-                    f"if so, `ethtool -K {one_line(nic.name, 20)} tx-checksum-ip-generic off`",
+                    f"if so, `ethtool -K {to_safe_line(nic.name, 20)} tx-checksum-ip-generic off`",
                     name,
                 )
 
 
-def _sending(kernel: Kernel, interface: str) -> list[Nic]:
-    """The NICs that send what leaves by an interface."""
-    own = [nic for nic in kernel.nics if nic.interface == interface]
-    if any(nic.name == interface and nic.driver in STACKED_DRIVERS for nic in own):
-        return [nic for nic in own if nic.name != interface]
-    return [nic for nic in own if nic.name == interface]
+def _list_sending_nics(kernel: Kernel, interface: str) -> list[Nic]:
+    """List the NICs that transmit an interface's packets: itself, or those below a bond, bridge or VLAN."""
+    interface_nics = [nic for nic in kernel.nics if nic.interface == interface]
+    if any(nic.name == interface and nic.driver in STACKED_DRIVERS for nic in interface_nics):
+        return [nic for nic in interface_nics if nic.name != interface]
+    return [nic for nic in interface_nics if nic.name == interface]

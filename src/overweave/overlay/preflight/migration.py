@@ -6,7 +6,7 @@ from overweave.core.findings import Finding, error
 from overweave.remote.facts.fleet import FleetFacts
 
 
-def under_way(facts: FleetFacts) -> list[Finding]:
+def check_no_migration_running(facts: FleetFacts) -> list[Finding]:
     names = [name for name, host in facts.hosts.items() if host.moving]
     seen = f"a move to a swarm is under way: {', '.join(names)}"
     fix = "`fab migrate --to swarm` continues it, `--finish` ends it, `--to consul` rolls it back"

@@ -5,20 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error
-from overweave.overlay.monitor import wanted_monitor
-from overweave.overlay.python import gets_python
+from overweave.overlay.engines.python import will_install_python
+from overweave.overlay.units.monitor import get_wanted_monitor
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.python import FAILED
+from overweave.remote.facts.system.python import INSTALL_FAILURE_FILE
 
 
-def hosts(facts: FleetFacts) -> Iterator[Finding]:
-    if not (monitor := wanted_monitor(facts)):
+def check_monitor_prerequisites(facts: FleetFacts) -> Iterator[Finding]:
+    """Report hosts that lack the Python or the textfile folder that their monitor needs."""
+    if not (monitor := get_wanted_monitor(facts)):
         return
     for name in facts.fleet.names:
         host, machine = facts.hosts[name], facts.machines.get(name)
-        if host.python.missing and not gets_python(host):
+        if host.python.missing and not will_install_python(host):
             why = (
-                f"it could not be installed: see {FAILED}"
+                f"it could not be installed: see {INSTALL_FAILURE_FILE}"
                 if host.python.failed
                 else "no known package manager"
             )

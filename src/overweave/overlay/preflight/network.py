@@ -5,29 +5,31 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from overweave.core.findings import Finding, error
-from overweave.overlay.addresses import addresses
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.network import network_differences
-from overweave.overlay.occupied import refusals
+from overweave.overlay.planning.network import list_network_differences
+from overweave.overlay.planning.network_in_use import check_network_unused
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 
 
-def routed(facts: FleetFacts) -> Iterator[Finding]:
-    """Report wanted features that the backend's data path lacks."""
+def check_routed_only_features(facts: FleetFacts) -> Iterator[Finding]:
+    """Report requested features that only the routed backend supports, if the fleet uses Docker's overlay
+    driver."""
     yield from backend_of(facts.fleet).data_path.check_wanted_features(facts.fleet)
 
 
-def attributes(facts: FleetFacts) -> Iterator[Finding]:
-    if addresses(facts)[1]:
+def check_network_attributes(facts: FleetFacts) -> Iterator[Finding]:
+    """Report an existing network that has the wanted name but different attributes."""
+    if choose_advertise_addresses(facts)[1]:
         return
     # All hosts list the same network, and what is wanted of it depends on all of them.
     compared: dict[str, Sequence[str]] = {}
     for host in facts.hosts.values():
         if (network := host.network(facts.fleet.network.name)) is None:
             continue
-        if (seen := repr(network)) not in compared:
-            compared[seen] = network_differences(facts, network)
-        if differences := compared[seen]:
+        if (cache_key := repr(network)) not in compared:
+            compared[cache_key] = list_network_differences(facts, network)
+        if differences := compared[cache_key]:
             yield error(
                 "network.attributes",
                 f"network {network.name} exists with other attributes: {'; '.join(differences)}",
@@ -37,14 +39,14 @@ def attributes(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def in_use(facts: FleetFacts) -> Iterator[Finding]:
-    """Users of a network that is to be replaced: they prevent its removal."""
-    if addresses(facts)[1] or backend_of(facts.fleet).reconnects_containers:
+def check_replaced_network_unused(facts: FleetFacts) -> Iterator[Finding]:
+    """Report the users of a network that is to be replaced, since they prevent its removal."""
+    if choose_advertise_addresses(facts)[1] or backend_of(facts.fleet).reconnects_containers:
         return
     name = facts.fleet.network.name
     networks = (host.network(name) for host in facts.hosts.values())
-    if not any(network_differences(facts, network) for network in networks if network):
+    if not any(list_network_differences(facts, network) for network in networks if network):
         return
-    for refusal in refusals(facts):
+    for refusal in check_network_unused(facts):
         seen = f"network {name} can't be replaced: {refusal.message}"
         yield error("network.in-use", seen, fix=refusal.hint, host=refusal.host)

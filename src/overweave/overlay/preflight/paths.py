@@ -8,24 +8,31 @@ from functools import cache
 
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import Fleet
-from overweave.overlay.addresses import INFERRED, addresses
-from overweave.overlay.driver.data_path import ENGINE, GOSSIP, GOSSIP_ISSUES
-from overweave.overlay.flows import in_vpn
+from overweave.overlay.driver.data_path import ENGINE_PROCESS_NAMES, GOSSIP, GOSSIP_ISSUES
+from overweave.overlay.underlay.addresses import INFERRED_REASONS, choose_advertise_addresses
+from overweave.overlay.underlay.expected_routes import find_vpn_interfaces
 from overweave.remote.agent import NO_PYTHON
-from overweave.remote.facts.between.paths import PairFacts, Path
+from overweave.remote.facts.between.paths import MeasuredPath, PairFacts
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.docker_unit import Unit
+from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import foreign_vxlan
-from .directions import Direction, Group, arrows, groups, some_names
-from .firewall import explained
-from .needed_ports import needs, peer_need, vxlan_udp_port, vxlan_udp_ports
+from .directions import (
+    Direction,
+    DirectionGroup,
+    format_directions,
+    format_name_list,
+    group_failing_directions,
+)
+from .firewall import find_flows_dropped_by_rules
+from .needed_ports import get_monitor_peer_port, get_vxlan_udp_port, list_required_ports, list_vxlan_udp_ports
 
 
-def measured(facts: FleetFacts) -> Iterator[Finding]:
+def check_paths_measured(facts: FleetFacts) -> Iterator[Finding]:
+    """Report hosts whose paths, or whose VXLAN traffic, could not be measured."""
     # Other checks report a port that is taken, and a kernel that can't create a VXLAN link anywhere.
-    reported = {finding.host for finding in foreign_vxlan.ports(facts)}
+    reported = {finding.host for finding in foreign_vxlan.check_vxlan_port_conflicts(facts)}
     reported |= {name for name, machine in facts.machines.items() if machine.kernel.links.get("vxlan")}
     for name, end in facts.pairs.ends.items() if facts.pairs else ():
         if end.lost:
@@ -38,10 +45,10 @@ def measured(facts: FleetFacts) -> Iterator[Finding]:
                 host=name,
             )
         elif end.no_vxlan and name not in reported:
-            yield _no_vxlan(name, end.no_vxlan, vxlan_udp_port(facts))
+            yield _explain_vxlan_setup_failure(name, end.no_vxlan, get_vxlan_udp_port(facts))
 
 
-def _no_vxlan(name: str, why: str, port: Port) -> Finding:
+def _explain_vxlan_setup_failure(name: str, why: str, port: Port) -> Finding:
     why = why.partition(" Command failed")[0]
     if "use" in why.lower():
         return error(
@@ -69,101 +76,132 @@ def _no_vxlan(name: str, why: str, port: Port) -> Finding:
     )
 
 
-def paths(facts: FleetFacts) -> Iterator[Finding]:
-    """What does not get from one host to another. A direction where nothing arrives gets a single finding."""
+def check_path_reachability(facts: FleetFacts) -> Iterator[Finding]:
+    """Report the traffic that does not get from one host to another. A direction in which nothing arrives
+    gets a single finding."""
     fleet, pairs = facts.fleet, facts.pairs
     if pairs is None:
         return
     # Judging firewall rules is the slowest check, and needed only if something does not arrive.
-    dropped_by_rules = cache(lambda: explained(facts))
-    frames = vxlan_udp_port(facts)
-    vital = {*vxlan_udp_ports(facts), *(need.port for need in needs(facts) if need.vital)}
-    nothing = {
+    dropped_by_rules = cache(lambda: find_flows_dropped_by_rules(facts))
+    vxlan_port = get_vxlan_udp_port(facts)
+    vital = {*list_vxlan_udp_ports(facts), *(need.port for need in list_required_ports(facts) if need.vital)}
+    dead_directions = {
         d
         for d, path in pairs.paths.items()
-        if nothing_arrives(replace(path, underlay=None) if _pings_bypass_tunnel(fleet, d) else path)
+        if is_path_dead(replace(path, underlay=None) if _pings_bypass_tunnel(fleet, d) else path)
     }
     # A firewall rule drops everything that is needed there, and has a finding.
-    without = {
+    explained_directions = {
         d
-        for d in nothing
-        if all((*d, port) in dropped_by_rules() for port in vital & {frames, *pairs.paths[d].ports})
+        for d in dead_directions
+        if all((*d, port) in dropped_by_rules() for port in vital & {vxlan_port, *pairs.paths[d].ports})
     }
-    for group in groups(nothing - without, pairs.paths):
-        yield _in_tunnel(fleet, _no_path(facts, pairs, group))
-    rest = {d: path for d, path in pairs.paths.items() if d not in nothing}
+    for group in group_failing_directions(dead_directions - explained_directions, pairs.paths):
+        yield _adapt_fix_to_tunnel(fleet, _make_dead_path_error(facts, pairs, group))
+    live_paths = {d: path for d, path in pairs.paths.items() if d not in dead_directions}
     # Without a return path, no connection works and no program's answer arrives.
-    two_way = {d: path for d, path in rest.items() if d[::-1] not in nothing}
+    two_way = {d: path for d, path in live_paths.items() if d[::-1] not in dead_directions}
 
-    def check(port: Port, matters: str) -> Iterator[Finding]:
-        relevant = rest if port == frames else two_way
-        known = {d: open_ for d, path in relevant.items() if (open_ := path.passes(port, frames)) is not None}
-        dead = [d for d, open_ in known.items() if not open_ and (*d, port) not in dropped_by_rules()]
-        stuck = dict.fromkeys(to for _, to in dead if _listens_for_a_swarm(facts, to, port))
-        for name in stuck:
+    def check_port(port: Port, matters: str) -> Iterator[Finding]:
+        relevant = live_paths if port == vxlan_port else two_way
+        open_by_direction = {
+            d: open_ for d, path in relevant.items() if (open_ := path.passes(port, vxlan_port)) is not None
+        }
+        blocked = [
+            d for d, open_ in open_by_direction.items() if not open_ and (*d, port) not in dropped_by_rules()
+        ]
+        stale_listeners = dict.fromkeys(
+            to for _, to in blocked if _has_stale_gossip_listener(facts, to, port)
+        )
+        for name in stale_listeners:
             seen = f"{port}: its engine still listens there for a swarm that it has left"
-            yield error(_check_of(port), seen, matters=matters, fix="`systemctl restart docker`", host=name)
-        for group in groups([d for d in dead if d[1] not in stuck], known):
-            yield _in_tunnel(fleet, _blocked(pairs, group, port, matters, frames))
+            yield error(
+                _format_port_check_name(port),
+                seen,
+                matters=matters,
+                fix="`systemctl restart docker`",
+                host=name,
+            )
+        for group in group_failing_directions(
+            [d for d in blocked if d[1] not in stale_listeners], open_by_direction
+        ):
+            yield _adapt_fix_to_tunnel(
+                fleet, _make_blocked_port_error(pairs, group, port, matters, vxlan_port)
+            )
 
-    yield from check(frames, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
-    spare: dict[Direction, list[Port]] = {}
-    for need in filter(None, (*needs(facts), peer_need(facts))):
+    yield from check_port(vxlan_port, f"names resolve and nothing answers ({GOSSIP_ISSUES})")
+    closed_optional_ports: dict[Direction, list[Port]] = {}
+    for need in filter(None, (*list_required_ports(facts), get_monitor_peer_port(facts))):
         if need.vital:
-            yield from check(need.port, need.matters)
+            yield from check_port(need.port, need.matters)
         else:
-            for direction in [d for d, path in two_way.items() if path.passes(need.port, frames) is False]:
-                spare.setdefault(direction, []).append(need.port)
-    if spare:
-        yield _closed_but_unneeded(fleet, spare)
+            for direction in [
+                d for d, path in two_way.items() if path.passes(need.port, vxlan_port) is False
+            ]:
+                closed_optional_ports.setdefault(direction, []).append(need.port)
+    if closed_optional_ports:
+        yield _make_optional_ports_note(fleet, closed_optional_ports)
 
 
-def _check_of(port: Port) -> str:
+def _format_port_check_name(port: Port) -> str:
     return f"pairs.{port.protocol}-{port.number}"
 
 
-def _in_tunnel(fleet: Fleet, finding: Finding) -> Finding:
-    """What is between the hosts sees only the tunnel's port, and the others must stay closed there."""
+def _adapt_fix_to_tunnel(fleet: Fleet, finding: Finding) -> Finding:
+    """If the fleet has a tunnel, replace a finding's fix with the advice to open the tunnel's port.
+
+    Firewalls between the hosts see only that port, and the other ports must stay closed there.
+    """
     if not fleet.tunnel:
         return finding
     fix = f"let UDP {fleet.tunnel.port} pass between the hosts: see the firewalls and routers between them"
     return replace(finding, fix=fix)
 
 
-def _listens_for_a_swarm(facts: FleetFacts, name: str, port: Port) -> bool:
+def _has_stale_gossip_listener(facts: FleetFacts, name: str, port: Port) -> bool:
     """Whether an engine has kept a port of the gossip after `docker swarm leave`, as some do. That swarm's
     gossip was encrypted, so the engine does not answer."""
     engine, unit = facts.engines.get(name), facts.hosts[name].unit
-    if not engine or engine.swarm or not isinstance(unit, Unit) or unit.uses_store:
+    if not engine or engine.swarm or not isinstance(unit, DockerUnit) or unit.uses_store:
         return False
     ends = facts.pairs.ends if facts.pairs else {}
-    return any(taken.port == port and taken.process in ENGINE for taken in ends[name].taken)
+    return any(taken.port == port and taken.process in ENGINE_PROCESS_NAMES for taken in ends[name].taken)
 
 
-def nothing_arrives(path: Path) -> bool:
-    travels = [travel.arrived for travel in (path.underlay, path.vxlan) if travel is not None]
-    return len(travels) + len(path.ports) > 1 and not any(travels) and "ok" not in path.ports.values()
+def is_path_dead(path: MeasuredPath) -> bool:
+    """Return whether several kinds of probe were sent on a path, and none arrived."""
+    arrivals = [pings.arrived for pings in (path.underlay, path.vxlan) if pings is not None]
+    return len(arrivals) + len(path.ports) > 1 and not any(arrivals) and "ok" not in path.ports.values()
 
 
 def _pings_bypass_tunnel(fleet: Fleet, direction: Direction) -> bool:
-    """To a host that keeps its own address, only the overlay's ports are routed through the tunnel."""
+    """Return whether pings in this direction travel outside the tunnel.
+
+    To a host that keeps its own address, only the overlay's ports are routed through the tunnel.
+    """
     return bool(fleet.tunnel and direction[1] in fleet.tunnel.keeping)
 
 
-def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group) -> Finding:
-    targets = some_names([pairs.ends[to].address for to in dict.fromkeys(to for _, to in group.directions)])
-    vpn = in_vpn(facts).get(group.directions[0][0])
+def _make_dead_path_error(facts: FleetFacts, pairs: PairFacts, group: DirectionGroup) -> Finding:
+    targets = format_name_list(
+        [pairs.ends[to].address for to in dict.fromkeys(to for _, to in group.directions)]
+    )
+    vpn = find_vpn_interfaces(facts).get(group.directions[0][0])
     other_address = "set `advertise:` in the inventory to an address that they reach"
-    reach = f"see that the VPN of {vpn} is up on both hosts" if vpn else other_address
+    reach_hint = f"see that the VPN of {vpn} is up on both hosts" if vpn else other_address
     bypass = _pings_bypass_tunnel(facts.fleet, group.directions[0])
     seen = f"nothing arrives, no VXLAN, no gossip{'' if bypass else ', no echo'}"
-    everywhere = [need for need in needs(facts) if need.everywhere]
+    everywhere = [need for need in list_required_ports(facts) if need.everywhere]
     control = "TCP and UDP 7946" if GOSSIP[0] in everywhere else everywhere[0].port
-    ports = ", ".join(map(str, (*vxlan_udp_ports(facts), control)))
-    fix = f"do the other hosts reach {targets}? If not, {reach}. If so, let firewalls pass {ports}"
-    own = addresses(facts)[0]
+    ports = ", ".join(map(str, (*list_vxlan_udp_ports(facts), control)))
+    fix = f"do the other hosts reach {targets}? If not, {reach_hint}. If so, let firewalls pass {ports}"
+    advertised = choose_advertise_addresses(facts)[0]
     if not vpn and any(
-        own[name].why in INFERRED for pair in group.directions for name in pair if name in own
+        advertised[name].why in INFERRED_REASONS
+        for pair in group.directions
+        for name in pair
+        if name in advertised
     ):
         seen = f"the hosts don't reach each other at their own addresses ({targets}): {seen}"
         fix = (
@@ -173,7 +211,7 @@ def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group) -> Finding:
         )
     return error(
         "pairs.path",
-        _where(group, seen),
+        _append_directions(group, seen),
         matters="all other hosts have to reach the address that a host advertises (moby#17248, moby#27647)",
         fix=fix,
         host=group.host,
@@ -181,38 +219,43 @@ def _no_path(facts: FleetFacts, pairs: PairFacts, group: Group) -> Finding:
     ).about(group.peers)
 
 
-def _where(group: Group, what: str) -> str:
-    """What is wrong, and where, unless the finding's host and peer already say it."""
+def _append_directions(group: DirectionGroup, problem: str) -> str:
+    """Append the affected directions to a problem's text, unless the finding's host and peer already give
+    them."""
     if group.one_way:
-        return f"{what}; one way: from {group.peer} to {group.host} it is fine"
+        return f"{problem}; one way: from {group.peer} to {group.host} it is fine"
     if group.peer:
-        return what
+        return problem
     if group.host:
-        which = {
+        direction_text = {
             (True, True): "from it and to it, with all of its peers",
             (True, False): "to it, from all of its peers",
-        }.get((group.into, group.out_of), "from it, to all of its peers")
-        return f"{what}: {which} ({some_names(group.peers)})"
+        }.get((group.has_inbound, group.has_outbound), "from it, to all of its peers")
+        return f"{problem}: {direction_text} ({format_name_list(group.peers)})"
     count = len(group.directions)
-    return f"{what}, in {count} directions: {arrows(group.directions)}"
+    return f"{problem}, in {count} directions: {format_directions(group.directions)}"
 
 
-def _blocked(pairs: PairFacts, group: Group, port: Port, matters: str, frames: Port) -> Finding:
+def _make_blocked_port_error(
+    pairs: PairFacts, group: DirectionGroup, port: Port, matters: str, vxlan_port: Port
+) -> Finding:
     results = {pairs.paths[d].ports.get(port, "") for d in group.directions}
-    how = (
-        "VXLAN frames do not arrive" if port == frames else ", ".join(sorted(HOW.get(r, r) for r in results))
+    symptom = (
+        "VXLAN frames do not arrive"
+        if port == vxlan_port
+        else ", ".join(sorted(PROBE_RESULT_TEXTS.get(r, r) for r in results))
     )
     return error(
-        "pairs.vxlan" if port == frames else _check_of(port),
-        _where(group, f"{port}: {how}"),
+        "pairs.vxlan" if port == vxlan_port else _format_port_check_name(port),
+        _append_directions(group, f"{port}: {symptom}"),
         matters=matters,
-        fix=_where_to_open(pairs, group, port, "EPERM" in results),
+        fix=_format_open_port_fix(pairs, group, port, "EPERM" in results),
         host=group.host,
         peer=group.peer,
     ).about(group.peers)
 
 
-HOW = {
+PROBE_RESULT_TEXTS = {
     "silent": "no answer",
     "mute": "the connection opens, but no data passes",
     "ECONNREFUSED": "refused",
@@ -221,25 +264,33 @@ HOW = {
 }
 
 
-def _where_to_open(pairs: PairFacts, group: Group, port: Port, forbidden: bool) -> str:
-    """No rule of a host certainly drops the packets, or it would have the finding. So there is no command."""
-    where = (
+def _format_open_port_fix(
+    pairs: PairFacts, group: DirectionGroup, port: Port, is_blocked_by_sender: bool
+) -> str:
+    """Say between which hosts a blocked port has to be opened.
+
+    There is no command to give: if a host's rule certainly dropped the packets, that rule would have the
+    finding.
+    """
+    advice = (
         "the sender's own firewall drops it, by a rule that could not be judged"
-        if forbidden
+        if is_blocked_by_sender
         else "check what filters between the hosts, such as a security group"
     )
     if not group.peer:
-        return f"open {port} {f'for {group.host}' if group.host else 'between the hosts'}: {where}"
+        return f"open {port} {f'for {group.host}' if group.host else 'between the hosts'}: {advice}"
     ends = (pairs.ends[name] for name in (group.host, group.peer))
     a, b = (end.address if port == Port("udp", pairs.vxlan) else end.control or end.address for end in ends)
-    return f"open {port} from {a} to {b}: {where}"
+    return f"open {port} from {a} to {b}: {advice}"
 
 
-def _closed_but_unneeded(fleet: Fleet, spare: Mapping[Direction, list[Port]]) -> Finding:
-    closed = sorted({port for ports in spare.values() for port in ports})
+def _make_optional_ports_note(fleet: Fleet, closed_by_direction: Mapping[Direction, list[Port]]) -> Finding:
+    """Build the note about closed ports of the store that nothing needs yet."""
+    closed = sorted({port for ports in closed_by_direction.values() for port in ports})
     return note(
         "pairs.store-peers",
-        f"{some_names([str(port) for port in closed])} closed: {arrows(spare)}",
+        f"{format_name_list([str(port) for port in closed])} closed: "
+        f"{format_directions(closed_by_direction)}",
         matters="nothing needs them while the store has one server; several servers need them"
         if len(fleet.servers) == 1
         else "nothing needs them while the store is in one place",

@@ -6,64 +6,71 @@ from collections.abc import Iterator
 
 from overweave.core.findings import Finding, note, warning
 from overweave.core.model import Fleet
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.lookup import backend_of
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.systemd import Service
+from overweave.remote.facts.system.systemd import EngineUnitState
 
 from .engine import LIVE_RESTORE
 
-OWN = "cluster-store"
-COPYING = ("vfs", "native")
+IGNORED_WARNING_KEYWORD = "cluster-store"
+COPYING_STORAGE_DRIVERS = ("vfs", "native")
 """The drivers without layers: Docker's own, and the one of containerd's image store."""
-OFTEN = 3
+CRASH_LOOP_RESTARTS = 3
 """An engine that systemd has restarted this often keeps dying."""
 
 
-def engine_condition(facts: FleetFacts) -> Iterator[Finding]:
+def check_engine_configuration(facts: FleetFacts) -> Iterator[Finding]:
+    """Report harmful live-restore, slow storage drivers, and the engines' own warnings."""
     for name in facts.fleet.names:
         if engine := facts.engines.get(name):
-            yield from _engine_condition(facts.fleet, facts.hosts[name], engine)
+            yield from _check_host_engine(facts.fleet, facts.hosts[name], engine)
 
 
-def _engine_condition(fleet: Fleet, host: HostFacts, engine: Engine) -> Iterator[Finding]:
+def _check_host_engine(fleet: Fleet, host: HostFacts, engine: Engine) -> Iterator[Finding]:
+    """Report one engine's harmful live-restore, slow storage driver and own warnings."""
     if LIVE_RESTORE.is_on(host) and (harm := backend_of(fleet).checks.harm_of_live_restore):
-        fix = LIVE_RESTORE.turning_off(host)
+        fix = LIVE_RESTORE.format_disable_hint(host)
         yield warning("engine.live-restore", LIVE_RESTORE.seen, matters=harm, fix=fix, host=host.name)
-    if engine.storage in COPYING or engine.on_loop:
-        copies = engine.storage in COPYING
-        how = "copies every layer in full" if copies else "keeps its data behind a loop device"
+    if engine.storage in COPYING_STORAGE_DRIVERS or engine.on_loop:
+        copies = engine.storage in COPYING_STORAGE_DRIVERS
+        drawback = "copies every layer in full" if copies else "keeps its data behind a loop device"
         yield warning(
             "engine.storage",
-            f"the storage driver {one_line(engine.storage, 40)} {how}",
+            f"the storage driver {to_safe_line(engine.storage, 40)} {drawback}",
             matters="it is slow and fills the disk: the engine fell back to it, or is configured to use it",
             fix=f"use {'overlayfs' if engine.in_containerd else 'overlay2'} on ext4 or xfs: see "
             "`storage-driver` in /etc/docker/daemon.json",
             host=host.name,
         )
     # Whoever chose a cluster store knows that it is deprecated.
-    warnings = [one_line(w, 120).removeprefix("WARNING: ") for w in engine.warnings if OWN not in w]
+    warnings = [
+        to_safe_line(w, 120).removeprefix("WARNING: ")
+        for w in engine.warnings
+        if IGNORED_WARNING_KEYWORD not in w
+    ]
     if warnings:
         text = "; ".join(warnings[:5])
         yield note("engine.warnings", f"the engine warns: {text}", host=host.name)
 
 
-def service_condition(facts: FleetFacts) -> Iterator[Finding]:
+def check_engine_units(facts: FleetFacts) -> Iterator[Finding]:
+    """Report the engines' systemd units that have failed, have changed on disk, or keep restarting."""
     for name, machine in facts.machines.items():
         for service in machine.services:
-            yield from _service_condition(name, service)
+            yield from _check_unit_state(name, service)
 
 
-def _service_condition(name: str, service: Service) -> Iterator[Finding]:
+def _check_unit_state(name: str, service: EngineUnitState) -> Iterator[Finding]:
     if service.state == "failed":
-        limit = service.result == "start-limit-hit"
+        hit_start_limit = service.result == "start-limit-hit"
         yield warning(
-            "engine.start-limit" if limit else "engine.units",
-            f"{service.name} has failed: {one_line(service.result, 40)}",
+            "engine.start-limit" if hit_start_limit else "engine.units",
+            f"{service.name} has failed: {to_safe_line(service.result, 40)}",
             matters="systemd refuses to start it again until it is reset, which a deployment does"
-            if limit
+            if hit_start_limit
             else "the engine may not start again",
             fix=f"`systemctl reset-failed {service.name}`, and see `journalctl -u {service.name}`",
             host=name,
@@ -76,7 +83,7 @@ def _service_condition(name: str, service: Service) -> Iterator[Finding]:
             fix=f"see `systemctl cat {service.name}`, then `systemctl daemon-reload`",
             host=name,
         )
-    if service.restarts >= OFTEN:
+    if service.restarts >= CRASH_LOOP_RESTARTS:
         yield note(
             "engine.restarts",
             f"systemd has restarted {service.name} {service.restarts} times by itself",

@@ -1,4 +1,4 @@
-"""Checks between containers, made by `agent.proof` in the network namespace of each.
+"""Checks between containers, made by `agent.probe.proof` in the network namespace of each.
 
 It uses nothing of the container's image and starts nothing in the container. One process on each host talks
 to all its peers at once, so 600 pairs take seconds.
@@ -12,13 +12,13 @@ import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from overweave.agent.transfer import PAYLOAD
+from overweave.agent.probe.transfer import STREAM_BYTES
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.parallel import Cancel, each, turns_among, width_among
+from overweave.core.parallel import CancelFlag, compute_probe_concurrency, count_probe_rounds, run_parallel
 from overweave.core.protocols import Clock, Reader
-from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
-from overweave.remote.agent import Program
+from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
+from overweave.remote.agent import AgentProgram
 
 from .matrix import Verdict
 
@@ -35,13 +35,13 @@ EXPLANATIONS = {
 }
 # \d would also match the digits of other scripts.
 _PEER, _MILLISECONDS, _ERRNO = r"[0-9]{1,6}", r"[0-9]{1,6}\.[0-9]{1,6}", r"E[A-Z0-9]{1,20}"
-SERIES = rf"[0-9]{{1,4}} [0-9]{{1,4}} (-|{_MILLISECONDS}) (-|{_ERRNO})"
-"""An `agent.ping.Series`."""
-_RESULTS = {
+PING_SERIES_PATTERN = rf"[0-9]{{1,4}} [0-9]{{1,4}} (-|{_MILLISECONDS}) (-|{_ERRNO})"
+"""The pattern for an `agent.probe.ping.PingSeries` in an agent's output."""
+_RESULT_PATTERNS = {
     "dns": re.compile(
         rf"[0-9.]{{7,15}}|[0-9a-f]{{1,4}}:[0-9a-f:]{{1,34}}|rcode [0-9]{{1,2}}|no address|no answer|{_ERRNO}"
     ),
-    "icmp": re.compile(SERIES),
+    "icmp": re.compile(PING_SERIES_PATTERN),
     "mtu": re.compile("[01]"),
     "connect": re.compile(f"{_MILLISECONDS}|{_ERRNO}"),
     "tcp": re.compile(
@@ -54,8 +54,11 @@ _RESULTS = {
 
 @dataclass
 class AgentReport(StagedReport):
-    """``ports``: where it listens, TCP and UDP. ``results`` are by the first word of their line and the
-    number of the peer."""
+    """The parsed output of the proof agent on one host.
+
+    ``ports`` are the TCP and the UDP port on which it listens. ``results`` are keyed by the first word of
+    their line and the peer's number.
+    """
 
     ports: tuple[int, ...] = (0, 0)
     results: dict[tuple[str, int], str] = field(default_factory=dict)
@@ -68,42 +71,45 @@ class AgentReport(StagedReport):
             if all(0 < int(port) < 1 << 16 for port in (peer, result)):
                 self.stages.add(READY)
                 self.ports = int(peer), int(result)
-        elif kind in _RESULTS and _RESULTS[kind].fullmatch(result):
+        elif kind in _RESULT_PATTERNS and _RESULT_PATTERNS[kind].fullmatch(result):
             self.results[kind, int(peer)] = result
 
-    def verdict(self, check: str, peer: int, *, address: str, mtu: int) -> Verdict | None:
-        """None if this host reported nothing. ``address`` is the peer's."""
+    def get_verdict(self, check: str, peer: int, *, address: str, mtu: int) -> Verdict | None:
+        """Return the verdict of one check against a peer, or None if this host reported nothing. ``address``
+        is the peer's."""
         result = self.results.get((check, peer))
         if result is None:
             return None
         match check, result:
             case "icmp", _:
-                return _pings(*result.split())
+                return _judge_pings(*result.split())
             case "mtu", "1":
                 return Verdict(True, str(mtu))
             case "mtu", _:
                 return Verdict(False, f"no reply to a packet of {mtu} bytes")
             case "tcp", "ok":
-                return Verdict(True, str(PAYLOAD))
+                return Verdict(True, str(STREAM_BYTES))
             case "connect", _ if not result.startswith("E"):
                 return Verdict(True, f"{float(result):g} ms", float(result))
         return Verdict(result == address, EXPLANATIONS.get(result, result))
 
 
-def _pings(sent: str, answered: str, trip: str, error: str) -> Verdict:
-    if trip == "-" or not int(answered) or not int(sent):
+def _judge_pings(sent: str, answered: str, round_trip: str, error: str) -> Verdict:
+    if round_trip == "-" or not int(answered) or not int(sent):
         why = f"no reply to {int(sent)} pings" if error == "-" else EXPLANATIONS.get(error, error)
         return Verdict(False, why, None, 1.0)
     lost = max(0.0, 1 - int(answered) / int(sent))
-    return Verdict(True, f"{float(trip):.3g} ms" + (f", {lost:.0%} lost" if lost else ""), float(trip), lost)
+    return Verdict(
+        True, f"{float(round_trip):.3g} ms" + (f", {lost:.0%} lost" if lost else ""), float(round_trip), lost
+    )
 
 
-LIGHT, HEAVY = "light-done", "heavy-done"
-LIMIT = 4 << 20
+LIGHT_STAGE, HEAVY_STAGE = "light-done", "heavy-done"
+MAX_OUTPUT_BYTES = 4 << 20
 """Bytes that are read from one host: 1000 peers need a tenth of it."""
 READY_SECONDS, LIGHT_SECONDS, HEAVY_SECONDS, BYE_SECONDS = 15.0, 10.0, 90.0, 5.0
 """How long the stages may take; the timeout is added for light and heavy checks."""
-Directed = tuple[str, str]
+DirectedPair = tuple[str, str]
 """The hosts that a check goes from and to."""
 
 
@@ -121,11 +127,14 @@ class ProbeEndpoint:
 
 
 @frozen
-class Answers:
-    """``lost`` says why hosts with Python could not take part. ``reached`` names what answered a host and
-    must not."""
+class AgentResults:
+    """The results of the proof agents on all hosts.
 
-    verdicts: Mapping[Directed, dict[str, Verdict]]
+    ``lost`` says why hosts with Python could not take part. ``reached`` names, for each host, the targets
+    that answered although they must be unreachable.
+    """
+
+    verdicts: Mapping[DirectedPair, dict[str, Verdict]]
     lost: Mapping[str, str]
     no_python: frozenset[str]
     reached: Mapping[str, tuple[str, ...]]
@@ -134,75 +143,81 @@ class Answers:
 def run_checks(
     readers: Mapping[str, Reader],
     endpoints: Mapping[str, ProbeEndpoint],
-    wanted: Mapping[Directed, tuple[str, ...]],
+    wanted: Mapping[DirectedPair, tuple[str, ...]],
     *,
     mtu: int,
     timeout: float,
     avoid: Mapping[str, str],
     clock: Clock,
-    cancel: Cancel,
-) -> Answers:
-    """Make the ``wanted`` checks of each directed pair. ``avoid``: addresses that must not answer, by name.
+    cancel: CancelFlag,
+) -> AgentResults:
+    """Run the ``wanted`` checks of each directed pair with an agent on each host.
 
-    ``mtu`` in bytes is the containers'; ``timeout`` is how many seconds a check waits. A host that can't take
-    part raises nothing. Raises `Interrupted`.
+    ``avoid`` has the addresses that must not answer, by name. ``mtu`` is the containers' MTU in bytes, and
+    ``timeout`` is how many seconds a check waits. A host that can't take part raises nothing. Raises
+    `Interrupted`.
     """
     token = secrets.token_hex(8)
     numbers = {name: number for number, name in enumerate(endpoints)}
     reports = {name: AgentReport() for name in endpoints}
-    programs: dict[str, Program[AgentReport]] = {}
+    programs: dict[str, AgentProgram[AgentReport]] = {}
     lost: dict[str, str] = {}
 
-    def start(name: str) -> None:
-        programs[name] = Program(
+    def start_agent(name: str) -> None:
+        programs[name] = AgentProgram(
             readers[name],
             "proof",
             token,
             (numbers[name], endpoints[name].address, mtu, timeout),
             reports[name],
-            seconds=lifetime(timeout, len(endpoints)),
-            limit=LIMIT,
+            seconds=compute_agent_lifetime(timeout, len(endpoints)),
+            limit=MAX_OUTPUT_BYTES,
             namespace=f"/proc/{endpoints[name].pid}/ns/net",
         )
 
-    def begin_light(name: str) -> None:
+    def start_light_checks(name: str) -> None:
         peers = [
-            (numbers[other], at.address, at.name, *reports[other].ports, *checks)
-            for other, at in endpoints.items()
+            (numbers[other], endpoint.address, endpoint.name, *reports[other].ports, *checks)
+            for other, endpoint in endpoints.items()
             if other not in lost and (checks := wanted.get((name, other)))
         ]
         lines = [f"peer {' '.join(map(str, peer))}" for peer in peers]
         lines += [f"avoid {number} {address}" for number, address in enumerate(avoid.values())]
-        programs[name].tell([*lines, "light"])
+        programs[name].send_lines([*lines, "light"])
 
     def run_stage(begin: Callable[[str], None], stage: str, seconds: float) -> None:
-        def on_host(name: str) -> None:
+        def run_stage_on_host(name: str) -> None:
             begin(name)
-            if not reaches(programs[name], stage, seconds, clock, cancel):
-                raise OverweaveError(_why_lost(programs[name]))
+            if not wait_for_stage(programs[name], stage, seconds, clock, cancel):
+                raise OverweaveError(_describe_agent_failure(programs[name]))
 
         names = [name for name in endpoints if name not in lost]
-        outcome = each(names, on_host, cancel=cancel, width=width_among(len(names)))
+        outcome = run_parallel(
+            names, run_stage_on_host, cancel=cancel, width=compute_probe_concurrency(len(names))
+        )
         lost.update({name: error.message for name, error in outcome.errors.items()})
 
-    def verdict(source: str, target: str, check: str) -> Verdict | None:
+    def get_pair_verdict(source: str, target: str, check: str) -> Verdict | None:
         if check == "udp":
-            return _datagrams(reports[source], reports[target], numbers[source])
-        return reports[source].verdict(check, numbers[target], address=endpoints[target].address, mtu=mtu)
+            return _judge_udp_delivery(reports[source], reports[target], numbers[source])
+        return reports[source].get_verdict(check, numbers[target], address=endpoints[target].address, mtu=mtu)
 
     try:
-        run_stage(start, READY, READY_SECONDS)
-        run_stage(begin_light, LIGHT, LIGHT_SECONDS + timeout)
+        run_stage(start_agent, READY, READY_SECONDS)
+        run_stage(start_light_checks, LIGHT_STAGE, LIGHT_SECONDS + timeout)
         if any("tcp" in checks for checks in wanted.values()):
-            run_stage(lambda name: programs[name].tell(["heavy"]), HEAVY, HEAVY_SECONDS + timeout)
+            run_stage(lambda name: programs[name].send_lines(["heavy"]), HEAVY_STAGE, HEAVY_SECONDS + timeout)
         # Until all are done, each one has to answer the others.
-        run_stage(lambda name: programs[name].tell(["end"]), BYE, BYE_SECONDS)
+        run_stage(lambda name: programs[name].send_lines(["end"]), BYE, BYE_SECONDS)
     finally:
         for program in programs.values():
             program.close()
     no_python = frozenset(name for name, program in programs.items() if program.no_python)
-    return Answers(
-        {pair: {c: v for c in checks if (v := verdict(*pair, c))} for pair, checks in wanted.items()},
+    return AgentResults(
+        {
+            pair: {c: v for c in checks if (v := get_pair_verdict(*pair, c))}
+            for pair, checks in wanted.items()
+        },
         {name: why for name, why in lost.items() if name not in no_python},
         no_python,
         {
@@ -212,20 +227,20 @@ def run_checks(
     )
 
 
-def lifetime(timeout: float, hosts: int) -> int:
-    """Seconds after which a program ends by itself, should the connection be lost."""
-    turn = math.ceil(READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * timeout)
-    return turns_among(hosts) * turn + 30
+def compute_agent_lifetime(timeout: float, host_count: int) -> int:
+    """Return the seconds after which an agent exits by itself, in case the connection is lost."""
+    seconds_per_turn = math.ceil(READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * timeout)
+    return count_probe_rounds(host_count) * seconds_per_turn + 30
 
 
-def _datagrams(sender: AgentReport, receiver: AgentReport, number: int) -> Verdict | None:
-    if LIGHT not in sender.stages or BYE not in receiver.stages:
+def _judge_udp_delivery(sender: AgentReport, receiver: AgentReport, sender_number: int) -> Verdict | None:
+    if LIGHT_STAGE not in sender.stages or BYE not in receiver.stages:
         return None
-    count = int(receiver.results.get(("came", number), 0))
+    count = int(receiver.results.get(("came", sender_number), 0))
     return Verdict(count > 0, f"{count or 'none'} of 3 datagrams arrived")
 
 
-def _why_lost(program: Program[AgentReport]) -> str:
+def _describe_agent_failure(program: AgentProgram[AgentReport]) -> str:
     if program.report.failed:
         return f"the checks can't be made: {program.report.failed}"
     return "its checks ended early" if program.ended else "its checks did not end in time"

@@ -3,34 +3,38 @@
 from __future__ import annotations
 
 from overweave.core.waiting import holds_within
-from overweave.overlay.anchor import existing_anchors
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.planning.anchor import find_anchors
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
-SECONDS = 60
+BOOT_WAIT_SECONDS = 60
 
 
-def after_boot(session: Session, facts: FleetFacts) -> FleetFacts:
-    """The facts when no boot unit has an anchor left to start. The proof would start a container in its
-    place, and one that leaves an overlay alone harms engines up to 20.10: see `anchor`."""
+def wait_for_boot_anchors(session: Session, facts: FleetFacts) -> FleetFacts:
+    """Wait until no boot unit has an anchor left to start, and return the facts of that moment.
 
-    def booted() -> bool:
+    The proof would otherwise start a container in the anchor's place, and the last container that leaves an
+    overlay harms engines up to 20.10: see `anchor`.
+    """
+
+    def have_all_booted() -> bool:
         nonlocal facts
         facts = gather_facts(session)
-        return not _booting(facts)
+        return not _list_booting_hosts(facts)
 
-    if hosts := _booting(facts):
+    if hosts := _list_booting_hosts(facts):
         session.progress("", f"waiting until the boot unit has started the anchor on {', '.join(hosts)}")
-        holds_within(SECONDS, booted, session.clock, interval=1)
+        holds_within(BOOT_WAIT_SECONDS, have_all_booted, session.clock, interval=1)
     return facts
 
 
-def _booting(facts: FleetFacts) -> list[str]:
+def _list_booting_hosts(facts: FleetFacts) -> list[str]:
+    """List the hosts whose boot unit is running and has not started the anchor yet."""
     return [
         name
         for name, host in facts.hosts.items()
         if host.boot.running
-        and (anchors := existing_anchors(facts.fleet, host.engine))
+        and (anchors := find_anchors(facts.fleet, host.engine))
         and not any(anchor.running for anchor in anchors)
     ]

@@ -7,68 +7,83 @@ import re
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
 
-from .matrix import CHECKS, UNDERLAY
+from .matrix import OVERLAY_CHECKS, UNDERLAY_CHECKS
 
 ISOLATION, CLEAR = "isolation", "clear"
-NAMES = (*CHECKS, *(f"underlay.{check}" for check in UNDERLAY), ISOLATION, CLEAR)
+ALL_CHECK_NAMES = (*OVERLAY_CHECKS, *(f"underlay.{check}" for check in UNDERLAY_CHECKS), ISOLATION, CLEAR)
 """All checks, as ``--check`` and ``--exclude`` know them."""
-PACKETS = {"icmp", "udp", "connect", "tcp", "mtu"}
-TIMEOUT = 3.0
+PACKET_SENDING_CHECKS = {"icmp", "udp", "connect", "tcp", "mtu"}
+DEFAULT_CHECK_TIMEOUT = 3.0
 
 
 @frozen
 class Choice:
-    """``names`` are the checks, out of `NAMES`. ``timeout`` is how many seconds one check waits for an
-    answer. ``repeat`` is the number of proofs, which must all be green. ``fresh``: between new containers."""
+    """The checks that a proof runs, and how it runs them.
 
-    names: tuple[str, ...] = NAMES
-    timeout: float = TIMEOUT
+    ``names`` are the checks, out of `ALL_CHECK_NAMES`. ``timeout`` is how many seconds one check waits for an
+    answer. ``repeat`` is the number of proofs, which must all pass. ``fresh`` runs them between new
+    containers.
+    """
+
+    names: tuple[str, ...] = ALL_CHECK_NAMES
+    timeout: float = DEFAULT_CHECK_TIMEOUT
     repeat: int = 1
     fresh: bool = False
 
     @property
     def overlay(self) -> tuple[str, ...]:
-        return tuple(check for check in CHECKS if check in self.names)
+        """The selected checks between containers, in the order of reports."""
+        return tuple(check for check in OVERLAY_CHECKS if check in self.names)
 
     @property
     def underlay(self) -> tuple[str, ...]:
-        return tuple(check for check in UNDERLAY if f"underlay.{check}" in self.names)
+        """The selected checks between hosts, without the prefix of their names."""
+        return tuple(check for check in UNDERLAY_CHECKS if f"underlay.{check}" in self.names)
 
     @property
     def isolation(self) -> bool:
+        """Whether the isolation check is selected."""
         return ISOLATION in self.names
 
     @property
     def clear(self) -> bool:
-        """Whether to look for packets in clear, if the overlay is said to be encrypted."""
-        return CLEAR in self.names and not PACKETS.isdisjoint(self.names)
+        """Whether to look for unencrypted packets, if the overlay is supposed to be encrypted."""
+        return CLEAR in self.names and not PACKET_SENDING_CHECKS.isdisjoint(self.names)
 
     @property
     def whole(self) -> bool:
         """Whether a green proof covers the network: no check of the overlay was left out."""
-        return self.overlay == CHECKS and self.clear
+        return self.overlay == OVERLAY_CHECKS and self.clear
 
 
-OVERLAY_ONLY = Choice(names=(*CHECKS, CLEAR))
-"""After a deployment, whose preflight has just measured the underlay."""
+OVERLAY_ONLY = Choice(names=(*OVERLAY_CHECKS, CLEAR))
+"""The selection for the proof after a deployment, whose preflight has just measured the underlay."""
 
 
-def choose(
-    check: str = "", exclude: str = "", *, timeout: float = TIMEOUT, repeat: int = 1, fresh: bool = False
+def select_checks(
+    check: str = "",
+    exclude: str = "",
+    *,
+    timeout: float = DEFAULT_CHECK_TIMEOUT,
+    repeat: int = 1,
+    fresh: bool = False,
 ) -> Choice:
-    """``check`` and ``exclude`` are regular expressions that match anywhere in a name.
+    """Select a proof's checks from the options of the command line.
+
+    ``check`` and ``exclude`` are regular expressions that match anywhere in a name.
 
     Raises `UsageError` for an invalid expression or number, and if no check of the overlay is left.
     """
-    wanted = _pattern("--check", check)
-    unwanted = _pattern("--exclude", exclude or r"(?!)")
-    names = tuple(name for name in NAMES if wanted.search(name) and not unwanted.search(name))
-    if ("vxlan" in names or names == (CLEAR,)) and not PACKETS & set(names):
+    wanted = _compile_option_regex("--check", check)
+    unwanted = _compile_option_regex("--exclude", exclude or r"(?!)")
+    names = tuple(name for name in ALL_CHECK_NAMES if wanted.search(name) and not unwanted.search(name))
+    if ("vxlan" in names or names == (CLEAR,)) and not PACKET_SENDING_CHECKS & set(names):
         # These checks need packets in flight, so another check has to send some.
-        names = tuple(name for name in NAMES if name in names or name == "icmp")
-    if not any(name in CHECKS for name in names):
+        names = tuple(name for name in ALL_CHECK_NAMES if name in names or name == "icmp")
+    if not any(name in OVERLAY_CHECKS for name in names):
         raise UsageError(
-            "--check and --exclude leave no check of the overlay", hint=f"checks: {', '.join(NAMES)}"
+            "--check and --exclude leave no check of the overlay",
+            hint=f"checks: {', '.join(ALL_CHECK_NAMES)}",
         )
     if not 0.1 <= timeout <= 60:
         raise UsageError(f"--timeout {timeout:g} is not between 0.1 and 60 s", hint="as in --timeout 3")
@@ -77,7 +92,7 @@ def choose(
     return Choice(names, timeout, repeat, fresh)
 
 
-def _pattern(option: str, text: str) -> re.Pattern[str]:
+def _compile_option_regex(option: str, text: str) -> re.Pattern[str]:
     try:
         return re.compile(text)
     except (re.error, OverflowError, RecursionError) as e:

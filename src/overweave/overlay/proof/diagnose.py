@@ -6,114 +6,130 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from overweave.core.findings import Finding
-from overweave.core.ip import vxlan_overhead
+from overweave.core.ip import get_vxlan_overhead
 from overweave.core.model import MTU_OPTION, VXLAN_OVERHEAD
-from overweave.overlay.layers import Relays, cause_of
+from overweave.overlay.layers import Relays, find_outage_cause
 
-from .agents import Directed
+from .agents import DirectedPair
 from .matrix import Cause, Matrix
-from .rules import FOLLOWS, IN_CLEAR, RULES, UNEXPLAINED, Rule
-from .signs import IN_TUNNEL, Context, of_pair
+from .rules import CLEARTEXT_RULES, OUTAGE_BY_RULE, RULES, UNEXPLAINED_RULE, Rule
+from .signs import IN_TUNNEL, DiagnosisContext, collect_pair_signs
 
 
-def causes(matrix: Matrix, context: Context) -> tuple[Cause, ...]:
-    """One cause for all pairs that a rule explains at the same place: all hosts, one host, or two hosts. What
-    goes in clear comes first: hosts that encrypt drop it."""
-    signs = {(p.source, p.target): of_pair(p, matrix, context) for p in matrix.pairs}
-    red = {(p.source, p.target) for p in matrix.red}
-    left = dict.fromkeys(pair for pair in signs if pair in red)
+def diagnose_causes(matrix: Matrix, context: DiagnosisContext) -> tuple[Cause, ...]:
+    """Return the causes of a proof's failures.
+
+    There is one cause for all pairs that a rule explains at the same place: all hosts, one host, or two
+    hosts. Unencrypted traffic comes first, because hosts that encrypt drop it.
+    """
+    signs = {(p.source, p.target): collect_pair_signs(p, matrix, context) for p in matrix.pairs}
+    failed_pairs = {(p.source, p.target) for p in matrix.red}
+    unexplained = dict.fromkeys(pair for pair in signs if pair in failed_pairs)
     distinct: dict[tuple[str, str], Cause] = {}
 
-    def add(rule: Rule, matching: list[Directed]) -> None:
-        for where, pairs in _places(matching, matrix.hosts):
-            cause = _explain(rule, where, pairs, context)
+    def add_causes(rule: Rule, matching: list[DirectedPair]) -> None:
+        for where, pairs in _group_pairs_by_location(matching, matrix.hosts):
+            cause = _build_cause(rule, where, pairs, context)
             distinct.setdefault((cause.where, cause.seen), cause)
 
     for rule in RULES:
-        among = [pair for pair in signs if pair not in red] if rule.warns else list(left)
-        matching = [pair for pair in among if rule.signs <= signs[pair] and not rule.but & signs[pair]]
-        add(rule, matching)
+        candidates = [pair for pair in signs if pair not in failed_pairs] if rule.warns else list(unexplained)
+        matching = [pair for pair in candidates if rule.signs <= signs[pair] and not rule.but & signs[pair]]
+        add_causes(rule, matching)
         for pair in matching:
-            left.pop(pair, None)
+            unexplained.pop(pair, None)
         if matching and IN_TUNNEL in rule.signs:
             # The gossip stops with the tunnel, so the other direction soon lacks its FDB entries, too.
-            left = dict.fromkeys(pair for pair in left if "-back u:udp-4789" not in signs[pair])
+            unexplained = dict.fromkeys(pair for pair in unexplained if "-back u:udp-4789" not in signs[pair])
     # The pairs that are left lack only answers, so their other direction has the cause, unless that one is
     # left, too.
-    add(UNEXPLAINED, [(a, b) for a, b in left if (b, a) in left])
-    return (*_in_clear(matrix), *distinct.values())
+    add_causes(UNEXPLAINED_RULE, [(a, b) for a, b in unexplained if (b, a) in unexplained])
+    return (*_diagnose_cleartext_traffic(matrix), *distinct.values())
 
 
-def with_lower_layers(
-    found: Sequence[Cause], outages: Sequence[Finding], relays: Relays
+def attribute_to_lower_layers(
+    diagnosed: Sequence[Cause], outages: Sequence[Finding], relays: Relays
 ) -> tuple[Cause, ...]:
-    """The ``outages`` that explain red pairs, and then the causes of the pairs that are left."""
+    """Return the ``outages`` of lower layers that explain failed pairs as causes, followed by the causes of
+    the remaining pairs."""
     explained: dict[Finding, Cause] = {}
-    left = []
-    for cause in found:
-        by_outage: dict[Finding | None, list[Directed]] = {}
-        for pair in cause.pairs if cause.rule in FOLLOWS else ():
+    remaining = []
+    for cause in diagnosed:
+        by_outage: dict[Finding | None, list[DirectedPair]] = {}
+        for pair in cause.pairs if cause.rule in OUTAGE_BY_RULE else ():
             # All of them: the pair stays red until the last one is fixed.
-            cutting = [one for one in outages if cause_of(FOLLOWS[cause.rule], pair, [one], relays)]
-            for one in cutting or (None,):
-                by_outage.setdefault(one, []).append(pair)
+            explaining = [
+                candidate
+                for candidate in outages
+                if find_outage_cause(OUTAGE_BY_RULE[cause.rule], pair, [candidate], relays)
+            ]
+            for candidate in explaining or (None,):
+                by_outage.setdefault(candidate, []).append(pair)
         if not by_outage:
-            left.append(cause)
+            remaining.append(cause)
         for outage, pairs in by_outage.items():
             if outage is None:
-                left.append(replace(cause, pairs=tuple(pairs)))
+                remaining.append(replace(cause, pairs=tuple(pairs)))
                 continue
-            known = explained.get(outage) or Cause(
+            merged = explained.get(outage) or Cause(
                 cause.rule, cause.where, outage.seen, outage.fix, check=outage.check, host=outage.host
             )
-            effects = (*known.effects, f"{cause.where}: {cause.seen}")
-            explained[outage] = replace(known, pairs=(*known.pairs, *pairs), effects=effects)
-    return (*(explained[outage] for outage in outages if outage in explained), *left)
+            effects = (*merged.effects, f"{cause.where}: {cause.seen}")
+            explained[outage] = replace(merged, pairs=(*merged.pairs, *pairs), effects=effects)
+    return (*(explained[outage] for outage in outages if outage in explained), *remaining)
 
 
-def _in_clear(matrix: Matrix) -> list[Cause]:
+def _diagnose_cleartext_traffic(matrix: Matrix) -> list[Cause]:
     leaking = [host for host, sent in matrix.traffic.items() if sent.clear]
     where = "all hosts" if len(leaking) == len(matrix.hosts) > 2 else ", ".join(leaking)
     if not leaking:
         return []
-    rule = IN_CLEAR[matrix.encryption]
+    rule = CLEARTEXT_RULES[matrix.encryption]
     return [Cause(rule.name, where, rule.seen, rule.fix, rule.issues)]
 
 
-def _places(pairs: list[Directed], hosts: tuple[str, ...]) -> Iterable[tuple[str, list[Directed]]]:
-    """Group pairs by the widest place of which all pairs are there: all hosts, one host (to it, from it,
-    or both), or two hosts."""
-    left = dict.fromkeys(pairs)
-    everything = [(a, b) for a in hosts for b in hosts if a != b]
-    if len(hosts) > 2 and all(pair in left for pair in everything):
-        yield "all hosts", everything
+def _group_pairs_by_location(
+    pairs: list[DirectedPair], hosts: tuple[str, ...]
+) -> Iterable[tuple[str, list[DirectedPair]]]:
+    """Group failed pairs by the widest location whose pairs all fail: all hosts, one host (to it, from it, or
+    both), or two hosts."""
+    ungrouped = dict.fromkeys(pairs)
+    all_pairs = [(a, b) for a in hosts for b in hosts if a != b]
+    if len(hosts) > 2 and all(pair in ungrouped for pair in all_pairs):
+        yield "all hosts", all_pairs
         return
     if len(hosts) > 2:
         for arrow in ("<->", "to", "from"):
-            around = {host: _around(host, hosts, arrow) for host in hosts}
-            full = {host: there for host, there in around.items() if all(pair in left for pair in there)}
+            pairs_by_host = {host: _list_host_pairs(host, hosts, arrow) for host in hosts}
+            fully_failed = {
+                host: host_pairs
+                for host, host_pairs in pairs_by_host.items()
+                if all(pair in ungrouped for pair in host_pairs)
+            }
             # Two hosts that only lost each other are one pair, not two faulty hosts.
-            for host, there in full.items():
-                if rest := [pair for pair in there if pair in left]:
+            for host, there in fully_failed.items():
+                if rest := [pair for pair in there if pair in ungrouped]:
                     yield host if arrow == "<->" else f"{arrow} {host}", rest
                     for pair in rest:
-                        del left[pair]
-    while left:
-        a, b = next(iter(left))
-        both = (b, a) in left
-        yield (f"{a} <-> {b}" if both else f"{a} -> {b}"), [(a, b), *([(b, a)] if both else [])]
-        left.pop((a, b))
-        left.pop((b, a), None)
+                        del ungrouped[pair]
+    while ungrouped:
+        a, b = next(iter(ungrouped))
+        is_mutual = (b, a) in ungrouped
+        yield (f"{a} <-> {b}" if is_mutual else f"{a} -> {b}"), [(a, b), *([(b, a)] if is_mutual else [])]
+        ungrouped.pop((a, b))
+        ungrouped.pop((b, a), None)
 
 
-def _around(host: str, hosts: tuple[str, ...], arrow: str) -> list[Directed]:
-    to = [(other, host) for other in hosts if other != host]
+def _list_host_pairs(host: str, hosts: tuple[str, ...], direction: str) -> list[DirectedPair]:
+    """List the directed pairs to a host, from it, or both, as ``direction`` says."""
+    inwards = [(other, host) for other in hosts if other != host]
     outwards = [(host, other) for other in hosts if other != host]
-    return {"<->": to + outwards, "to": to, "from": outwards}[arrow]
+    return {"<->": inwards + outwards, "to": inwards, "from": outwards}[direction]
 
 
-def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) -> Cause:
-    a, b = _hosts_named(where, pairs)
+def _build_cause(rule: Rule, location: str, pairs: list[DirectedPair], context: DiagnosisContext) -> Cause:
+    """Build a cause by filling in a rule's texts for these pairs."""
+    a, b = _describe_source_and_target(location, pairs)
     largest = min((context.largest[pair] for pair in pairs if pair in context.largest), default=0)
     values = {
         "a": a,
@@ -124,32 +140,34 @@ def _explain(rule: Rule, where: str, pairs: list[Directed], context: Context) ->
             (context.lost[name] for pair in pairs for name in pair if name in context.lost), "no answer"
         ),
         "largest": f"the underlay carries {largest} bytes at most" if largest else "the cause is unknown",
-        "smaller_mtu": _smaller_mtu(largest, context),
+        "smaller_mtu": _format_mtu_fix_hint(largest, context),
         "vxlan": context.vxlan,
         "tunnel": context.tunnel,
     }
     return Cause(
-        rule.name, where, rule.seen.format(**values), rule.fix.format(**values), rule.issues, tuple(pairs)
+        rule.name, location, rule.seen.format(**values), rule.fix.format(**values), rule.issues, tuple(pairs)
     )
 
 
-def _hosts_named(where: str, pairs: list[Directed]) -> tuple[str, str]:
-    if where == "all hosts":
+def _describe_source_and_target(location: str, pairs: list[DirectedPair]) -> tuple[str, str]:
+    if location == "all hosts":
         return "any host", "any other"
-    if where.startswith("to "):
+    if location.startswith("to "):
         return "the others", pairs[0][1]
-    if " " not in where:
-        return where, "the others"
-    return (pairs[0][0], "the others") if where.startswith("from ") else pairs[0]
+    if " " not in location:
+        return location, "the others"
+    return (pairs[0][0], "the others") if location.startswith("from ") else pairs[0]
 
 
-def _smaller_mtu(largest: int, context: Context) -> str:
+def _format_mtu_fix_hint(largest: int, context: DiagnosisContext) -> str:
     if not largest:
         # To replace a network is too costly for a guess.
         return "`fab preflight` measures the hosts' MTU; if that fits, look for a filter or a shaper"
     if not context.foreign:
         return "set `network: mtu:` to the smallest on the path and deploy with --replace-network"
     # Engines take 50 bytes off the option, whatever VXLAN needs.
-    more = max(map(vxlan_overhead, context.vteps.values()), default=VXLAN_OVERHEAD) - VXLAN_OVERHEAD
-    mtu = largest - more
+    extra_overhead = (
+        max(map(get_vxlan_overhead, context.vteps.values()), default=VXLAN_OVERHEAD) - VXLAN_OVERHEAD
+    )
+    mtu = largest - extra_overhead
     return f"recreate this network with `-o {MTU_OPTION}={mtu}`, or with `mtu: {mtu}` if `networks:` lists it"

@@ -11,30 +11,31 @@ from dataclasses import field
 from enum import StrEnum
 from functools import cached_property
 
-from overweave.agent.records import ACCEPTED, FAILED, PASSED
+from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
+OVERLAY_CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
 """Checks of the overlay, in the order of reports. ``udp`` is seen by the receiver, so it tests one direction
 only. ``connect`` opens a TCP connection, ``tcp`` sends 1 MiB. ``mtu`` sends a packet of the largest size
 with DF. ``vxlan``: the FDB entry leads to the other host, and packets went through the device."""
-HEAVY = ("tcp", "mtu")
-"""With more than `RING_ABOVE` hosts, each host makes these checks only with its next `RING` hosts."""
-RING_ABOVE, RING = 32, 10
-UNDERLAY = ("icmp", "mtu", "udp-4789", "tcp-7946", "udp-7946")
+HEAVY_CHECKS = ("tcp", "mtu")
+"""With more than `MAX_FULL_MESH_HOSTS` hosts, each host makes these checks only with its next
+`RING_PEER_COUNT` hosts."""
+MAX_FULL_MESH_HOSTS, RING_PEER_COUNT = 32, 10
+UNDERLAY_CHECKS = ("icmp", "mtu", "udp-4789", "tcp-7946", "udp-7946")
 """Checks of the underlay. ``udp-4789`` is a real VXLAN frame of the largest size, seen by the receiver. It
 has that name also where a swarm uses another port."""
 ESP, WIREGUARD = "ESP", "WireGuard"
 """What may encrypt an overlay's packets between the hosts."""
 SLOW_FACTOR, SLOW_MILLISECONDS, SLOW_LOSS = 5.0, 10.0, 0.05
-ANCHORS = "containers that stand on the network"
+BETWEEN_ANCHORS = "containers that stand on the network"
 """`Matrix.between` of a proof between the anchors, as JSON reports have it."""
 UNMEASURED = "unmeasured"
 EGRESS_STATES = FAILED, PASSED, ACCEPTED, UNMEASURED
 
 
-class Cell(StrEnum):
+class PairState(StrEnum):
     """The state of a directed pair."""
 
     OK = "ok"
@@ -49,8 +50,11 @@ class Cell(StrEnum):
 
 @frozen
 class Verdict:
-    """``detail`` is what was measured or, if not ok, what went wrong. ``milliseconds`` is a round trip, and
-    ``loss`` a share from 0 to 1, where the check measures them."""
+    """The result of one check of one directed pair.
+
+    ``detail`` is what was measured or, if not ok, what went wrong. ``milliseconds`` is a round trip, and
+    ``loss`` a share from 0 to 1, where the check measures them.
+    """
 
     ok: bool
     detail: str
@@ -59,18 +63,18 @@ class Verdict:
 
 
 @frozen
-class Pair:
-    """From the container on one host to the one on another.
+class PairResult:
+    """The results of the checks from the container on one host to the container on another.
 
-    ``checks`` are the verdicts of the overlay, ``underlay`` those between the hosts, if they were measured.
-    ``wanted`` are the chosen checks of the overlay: one without a verdict has failed.
+    ``checks`` are the verdicts of the overlay, and ``underlay`` those between the hosts, if they were
+    measured. ``wanted`` are the chosen checks of the overlay: one without a verdict has failed.
     """
 
     source: str
     target: str
     checks: Mapping[str, Verdict]
     underlay: Mapping[str, Verdict] = field(default_factory=dict)
-    wanted: tuple[str, ...] = CHECKS
+    wanted: tuple[str, ...] = OVERLAY_CHECKS
 
     @property
     def green(self) -> bool:
@@ -79,27 +83,31 @@ class Pair:
 
     @property
     def failed(self) -> tuple[str, ...]:
+        """The names of the chosen overlay checks that failed or have no verdict."""
         return tuple(c for c in self.wanted if c not in self.checks or not self.checks[c].ok)
 
     @property
-    def silent(self) -> bool:
+    def is_unmeasured(self) -> bool:
         """Whether nothing was measured. ``vxlan`` does not count, since its entry is only read."""
         measuring = set(self.wanted) - {"vxlan"}
         return not (measuring & self.checks.keys() if measuring else self.checks)
 
     @property
     def underlay_failed(self) -> tuple[str, ...]:
-        return tuple(c for c in UNDERLAY if c in self.underlay and not self.underlay[c].ok)
+        """The names of the underlay checks that failed."""
+        return tuple(c for c in UNDERLAY_CHECKS if c in self.underlay and not self.underlay[c].ok)
 
     @property
     def milliseconds(self) -> float | None:
+        """The round-trip time of pings on the overlay, if it was measured."""
         icmp = self.checks.get("icmp")
         return icmp.milliseconds if icmp else None
 
 
 @frozen
-class Evidence:
-    """What the vxlan device of a host did while the checks ran. ``vtep`` is the host's own address."""
+class VxlanEvidence:
+    """The packets that a host's VXLAN device sent and received while the checks ran. ``vtep`` is the host's
+    own address."""
 
     vni: int
     vtep: str
@@ -109,9 +117,12 @@ class Evidence:
 
 @frozen
 class Cause:
-    """Why pairs are red. ``rule`` is the name of one of the `rules`; ``where`` is a host, a pair or a group;
-    ``issues`` are public reports of the same fault. ``check`` names the finding of a lower layer that
-    explains the pairs, "" for none. ``host`` then has that fault, and ``effects`` are what the pairs show."""
+    """A diagnosed reason why pairs fail, with its fix.
+
+    ``rule`` is the name of one of the `rules`; ``where`` is a host, a pair or a group; ``issues`` are public
+    reports of the same fault. ``check`` names the finding of a lower layer that explains the pairs, if there
+    is one. ``host`` then has that fault, and ``effects`` are the symptoms that the pairs show.
+    """
 
     rule: str
     where: str
@@ -125,17 +136,17 @@ class Cause:
 
     @property
     def place(self) -> str:
-        """Where the remedy applies."""
+        """The host, pair or group to which the fix applies."""
         return self.host or self.where
 
     @property
     def summary(self) -> str:
-        known = f" ({', '.join(self.issues)})" if self.issues else ""
-        return f"{self.place}: {self.seen}{known}: {self.fix}"
+        issue_list = f" ({', '.join(self.issues)})" if self.issues else ""
+        return f"{self.place}: {self.seen}{issue_list}: {self.fix}"
 
 
 @frozen
-class Isolation:
+class IsolationResult:
     """An attempt to reach what must be out of reach: ``target`` is a container of another network, or a host
     outside an internal network. ``reached`` is what answered, "" for nothing."""
 
@@ -145,7 +156,7 @@ class Isolation:
 
 
 @frozen
-class Outside:
+class OutsideReachResult:
     """An attempt to reach something outside a macvlan or ipvlan network, such as a host's own address.
     ``wanted``: it must be reached; otherwise the result is only reported."""
 
@@ -156,7 +167,7 @@ class Outside:
 
 
 @frozen
-class Egress:
+class EgressResult:
     """Whether the anchor on the host ``source`` reaches a ``target`` outside the overlay. ``state`` is one of
     `EGRESS_STATES`, and ``detail`` says why it has not passed."""
 
@@ -171,10 +182,13 @@ class Egress:
 
 
 @frozen
-class Traffic:
-    """What a host sent to the others while an encrypted overlay was tested. Others on the path can read its
-    ``clear`` packets; ``seen`` describes the first ones. ``problem`` says why the counts prove nothing, "" if
-    they do."""
+class EncryptionTraffic:
+    """The counts of unencrypted and encrypted packets that a host sent to the others while an encrypted
+    overlay was tested.
+
+    Others on the path can read the ``clear`` packets; ``seen`` describes the first ones. ``problem`` says why
+    the counts prove nothing, and is empty if they do.
+    """
 
     clear: int = 0
     encrypted: int = 0
@@ -183,16 +197,20 @@ class Traffic:
 
     @property
     def wrong(self) -> str:
-        """ "" if everything was encrypted. Without a packet, nothing is proven."""
+        """The reason why encryption is not proven; empty if everything was encrypted. Without a packet,
+        nothing is proven."""
         if self.clear:
             example = f", such as {self.seen[0]}" if self.seen else ""
-            return f"{self.clear} packet{'s' * (self.clear != 1)} in clear{example}"
+            return f"{self.clear} packet{'s' if self.clear != 1 else ''} in clear{example}"
         return self.problem or ("" if self.encrypted else "no encrypted packet left it: nothing is proven")
 
 
 @frozen
 class Matrix:
-    """``between`` describes the containers of the pairs. ``left_out`` counts, for each check, the pairs that
+    """The result of a proof of one network: the verdicts of all directed pairs of hosts, and the causes of
+    failures.
+
+    ``between`` describes the containers of the pairs. ``left_out`` counts, for each check, the pairs that
     a large fleet skips on purpose. ``without_perl`` are the hosts without Python: busybox checked their
     pairs, and lacks some checks. ``outside`` are attempts to reach something beyond the network.
 
@@ -200,24 +218,25 @@ class Matrix:
     encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile.
 
     ``closed`` are drained and paused nodes, with their availability. They are not among the ``hosts``.
-    Only a deployment measures ``egress``. ``vxlan_port`` is the UDP port at which the underlay was tried."""
+    Only a deployment measures ``egress``. ``vxlan_port`` is the UDP port at which the underlay was tried.
+    """
 
     network: str
     hosts: tuple[str, ...]
-    pairs: tuple[Pair, ...]
-    evidence: Mapping[str, Evidence]
+    pairs: tuple[PairResult, ...]
+    evidence: Mapping[str, VxlanEvidence]
     seconds: float = 0.0
     causes: tuple[Cause, ...] = ()
-    checks: tuple[str, ...] = CHECKS
+    checks: tuple[str, ...] = OVERLAY_CHECKS
     between: str = ""
     left_out: Mapping[str, int] = field(default_factory=dict)
-    isolation: tuple[Isolation, ...] = ()
+    isolation: tuple[IsolationResult, ...] = ()
     without_perl: tuple[str, ...] = ()
-    outside: tuple[Outside, ...] = ()
+    outside: tuple[OutsideReachResult, ...] = ()
     encryption: str = ""
-    traffic: Mapping[str, Traffic] = field(default_factory=dict)
+    traffic: Mapping[str, EncryptionTraffic] = field(default_factory=dict)
     closed: Mapping[str, str] = field(default_factory=dict)
-    egress: tuple[Egress, ...] = ()
+    egress: tuple[EgressResult, ...] = ()
     vxlan_port: int | None = None
 
     def check_title(self, check: str) -> str:
@@ -226,8 +245,11 @@ class Matrix:
 
     @property
     def green(self) -> bool:
-        """Every directed pair passed every chosen check, nothing was reached that must not be, and everything
-        that must be. A proof without pairs is not green."""
+        """Whether every directed pair passed every chosen check, no forbidden target was reached, and every
+        required one was.
+
+        A proof without pairs is not green.
+        """
         return any(pair.wanted for pair in self.pairs) and not self.failed
 
     @property
@@ -235,38 +257,41 @@ class Matrix:
         """Whether something is wrong or was not measured. A single host has nothing to measure: its proof is
         neither `green` nor failed."""
         wanted = {(a, b) for a in self.hosts for b in self.hosts if a != b}
-        whole = wanted == {(p.source, p.target) for p in self.pairs if not p.failed}
+        all_pairs_pass = wanted == {(p.source, p.target) for p in self.pairs if not p.failed}
         missed = any(outside.wanted and not outside.reached for outside in self.outside)
-        missed |= any(one.failed for one in self.egress)
+        missed |= any(result.failed for result in self.egress)
         leaks = any(sent.wrong for sent in self.traffic.values())
-        return not whole or missed or leaks or any(isolation.reached for isolation in self.isolation)
+        return not all_pairs_pass or missed or leaks or any(isolation.reached for isolation in self.isolation)
 
     @property
     def summary(self) -> str:
+        """A short phrase that says whether the network is proven."""
         if self.green:
             return f"proven, {self.without}" if self.closed else "proven"
         return "NOT proven" if self.failed else f"nothing was proven between hosts: {self.alone}"
 
     @property
     def endpoints(self) -> str:
-        """`between` as it is printed."""
-        return "the anchor containers" if self.between == ANCHORS else self.between
+        """The description, for people, of the containers between which the checks ran."""
+        return "the anchor containers" if self.between == BETWEEN_ANCHORS else self.between
 
     @property
     def without(self) -> str:
-        """Which hosts have no part in the proof, and why; "" for none."""
+        """A phrase that names the drained and paused hosts that had no part in the proof; empty if there are
+        none."""
         nodes = ", ".join(f"{host} ({availability})" for host, availability in self.closed.items())
-        return f"without {one_line(nodes, 200)}, where no container can start" if nodes else ""
+        return f"without {to_safe_line(nodes, 200)}, where no container can start" if nodes else ""
 
     @property
     def alone(self) -> str:
-        """Why there is no pair of hosts to prove, "" if there is one."""
+        """The reason why there is no pair of hosts to prove; empty if there is a pair."""
         if len(self.hosts) > 1:
             return ""
-        return f"{one_line(self.hosts[0], 100)} is the only one here" if self.hosts else "there is none"
+        return f"{to_safe_line(self.hosts[0], 100)} is the only one here" if self.hosts else "there is none"
 
     @property
-    def red(self) -> tuple[Pair, ...]:
+    def red(self) -> tuple[PairResult, ...]:
+        """The pairs that failed at least one check."""
         return tuple(pair for pair in self.pairs if pair.failed)
 
     @property
@@ -275,8 +300,8 @@ class Matrix:
         if not self.without_perl:
             return ()
         possible = {c for pair in self.pairs if pair.source in self.without_perl for c in pair.wanted}
-        of_all = ("isolation", *(["clear"] if self.encryption else []))
-        return (*(check for check in self.checks if check not in possible), *of_all)
+        python_only_checks = ("isolation", *(["clear"] if self.encryption else []))
+        return (*(check for check in self.checks if check not in possible), *python_only_checks)
 
     @property
     def clear(self) -> int:
@@ -288,35 +313,37 @@ class Matrix:
         """How many encrypted packets the hosts sent to each other."""
         return sum(sent.encrypted for sent in self.traffic.values())
 
-    def pair(self, source: str, target: str) -> Pair | None:
-        return self._by_ends.get((source, target))
+    def pair(self, source: str, target: str) -> PairResult | None:
+        """Return the results from ``source`` to ``target``, or None if the proof has no such pair."""
+        return self._pairs_by_hosts.get((source, target))
 
     @cached_property
-    def _by_ends(self) -> Mapping[tuple[str, str], Pair]:
+    def _pairs_by_hosts(self) -> Mapping[tuple[str, str], PairResult]:
         return {(p.source, p.target): p for p in self.pairs}
 
     @cached_property
     def median(self) -> float | None:
-        """Of all round trips on the overlay, in milliseconds."""
+        """The median round-trip time on the overlay, in milliseconds."""
         trips = sorted(p.milliseconds for p in self.pairs if p.milliseconds is not None)
         return trips[len(trips) // 2] if trips else None
 
-    def cell(self, source: str, target: str) -> Cell:
+    def cell(self, source: str, target: str) -> PairState:
+        """Classify a directed pair as ok, slow, unmeasured, or by how it fails."""
         pair = self.pair(source, target)
-        if pair is None or pair.silent:
-            return Cell.UNMEASURED
+        if pair is None or pair.is_unmeasured:
+            return PairState.UNMEASURED
         if pair.green:
-            return Cell.SLOW if self._slow(pair) else Cell.OK
-        back = self.pair(target, source)
-        udp, other = pair.checks.get("udp"), back.checks.get("udp") if back else None
-        if udp and other and udp.ok != other.ok:
-            return Cell.ONE_WAY
+            return PairState.SLOW if self._is_slow_or_lossy(pair) else PairState.OK
+        reverse = self.pair(target, source)
+        udp, reverse_udp = pair.checks.get("udp"), reverse.checks.get("udp") if reverse else None
+        if udp and reverse_udp and udp.ok != reverse_udp.ok:
+            return PairState.ONE_WAY
         if not pair.underlay:
-            return Cell.FAILS
-        both = (*pair.underlay_failed, *(back.underlay_failed if back else ()))
-        return Cell.UNDERLAY if both else Cell.OVERLAY
+            return PairState.FAILS
+        underlay_failures = (*pair.underlay_failed, *(reverse.underlay_failed if reverse else ()))
+        return PairState.UNDERLAY if underlay_failures else PairState.OVERLAY
 
-    def _slow(self, pair: Pair) -> bool:
+    def _is_slow_or_lossy(self, pair: PairResult) -> bool:
         icmp, median = pair.checks.get("icmp"), self.median
         if icmp is None:
             return False
@@ -326,14 +353,14 @@ class Matrix:
         return icmp.milliseconds is not None and icmp.milliseconds > limit
 
 
-def neighbours(hosts: tuple[str, ...], source: str) -> tuple[str, ...]:
-    """The hosts with which a host makes the `HEAVY` checks: all others, or its next `RING` hosts in a large
-    fleet."""
-    at = hosts.index(source)
-    others = hosts[at + 1 :] + hosts[:at]
-    return others if len(hosts) <= RING_ABOVE else others[:RING]
+def list_heavy_check_peers(hosts: tuple[str, ...], source: str) -> tuple[str, ...]:
+    """List the hosts against which a host runs the `HEAVY_CHECKS` checks: all others, or the next
+    `RING_PEER_COUNT` hosts in a large fleet."""
+    index = hosts.index(source)
+    others = hosts[index + 1 :] + hosts[:index]
+    return others if len(hosts) <= MAX_FULL_MESH_HOSTS else others[:RING_PEER_COUNT]
 
 
-def shown_detail(verdict: Verdict | None) -> str:
-    """A verdict's detail, safe to show."""
-    return one_line(verdict.detail, 100) if verdict else "not measured"
+def format_verdict_detail(verdict: Verdict | None) -> str:
+    """Return a verdict's detail as one line that is safe to print."""
+    return to_safe_line(verdict.detail, 100) if verdict else "not measured"

@@ -10,65 +10,74 @@ from secrets import token_hex
 from typing import Any
 
 from overweave.core.errors import EngineError, OverweaveError
-from overweave.core.model import OWN_LOG, PROBE_LABEL
-from overweave.core.names import container_name
-from overweave.core.parallel import Cancel, each
+from overweave.core.model import OWN_LOG_CONFIG, PROBE_LABEL
+from overweave.core.names import make_container_name
+from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import EngineReader, Writer
-from overweave.remote.facts.parsing import ip, text, whole
+from overweave.remote.facts.base.parsing import normalize_ip, require_text, require_uint
 
 from .agents import ProbeEndpoint
-from .busybox import server
+from .busybox import build_echo_server_command
 
-NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
-LIFETIME = 600
+CONTAINER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+PROBE_LIFETIME_SECONDS = 600
 """Seconds after which a probe ends by itself, should nobody remove it."""
 
 
-def command(programs: Sequence[str]) -> list[str]:
-    """What a probe runs. Only ``programs`` need a shell, which a host's own image lacks."""
+def build_probe_command(programs: Sequence[str]) -> list[str]:
+    """Build a probe container's command: start ``programs`` in the background, and sleep.
+
+    Only ``programs`` need a shell, which a host's own image lacks.
+    """
     if not programs:
-        return ["sleep", str(LIFETIME)]
-    return ["sh", "-c", " & ".join((*programs, f"exec sleep {LIFETIME}"))]
+        return ["sleep", str(PROBE_LIFETIME_SECONDS)]
+    return ["sh", "-c", " & ".join((*programs, f"exec sleep {PROBE_LIFETIME_SECONDS}"))]
 
 
-def probe_spec(image: str, mode: str, run: str, port: int) -> dict[str, Any]:
-    """The body of ``POST /containers/create``: on the network ``mode``, or in the namespace of the container
-    that ``container:NAME`` names. With a ``port``, it runs busybox's `server` there. The probe removes itself
-    when it ends."""
-    program, *arguments = command([server(port)] if port else [])
+def build_probe_spec(image: str, network_mode: str, run_id: str, port: int) -> dict[str, Any]:
+    """Build the body of ``POST /containers/create`` for a probe container, which removes itself when it ends.
+
+    ``network_mode`` is a network, or ``container:NAME`` for the namespace of that container. With a ``port``,
+    the probe runs busybox's echo server on it.
+    """
+    program, *arguments = build_probe_command([build_echo_server_command(port)] if port else [])
     return {
         "Image": image,
         "Entrypoint": [program],
         "Cmd": arguments,
-        "Labels": {PROBE_LABEL: run},
+        "Labels": {PROBE_LABEL: run_id},
         "HostConfig": {
-            "NetworkMode": mode,
+            "NetworkMode": network_mode,
             "AutoRemove": True,
             "CapAdd": ["NET_RAW"],
-            "LogConfig": OWN_LOG,
+            "LogConfig": OWN_LOG_CONFIG,
         },
     }
 
 
 @contextlib.contextmanager
-def running_probes(
+def run_probe_containers(
     writers: Mapping[str, Writer],
-    modes: Mapping[str, str],
+    network_modes: Mapping[str, str],
     *,
     images: Mapping[str, str],
     port: int = 0,
-    cancel: Cancel,
+    cancel: CancelFlag,
 ) -> Iterator[dict[str, str]]:
-    """The name of a probe on every host, for the length of a block. ``modes``: see `probe_spec`. Raises if
-    one can't be started."""
-    # Unique per run: an endpoint of a failed start would keep the name in the store (measured).
-    run = token_hex(4)
-    names = {host: container_name(f"overweave-probe-{run}", host) for host in writers}
+    """Run a probe container on every host for the duration of the block, and yield their names by host.
 
-    def start(host: str) -> None:
+    For ``network_modes``, see `build_probe_spec`. Raises if a container can't be started.
+    """
+    # Unique per run: an endpoint of a failed start would keep the name in the store (measured).
+    run_id = token_hex(4)
+    names = {host: make_container_name(f"overweave-probe-{run_id}", host) for host in writers}
+
+    def start_probe(host: str) -> None:
         engine = writers[host].engine
         try:
-            engine.create_container(names[host], probe_spec(images[host], modes[host], run, port))
+            engine.create_container(
+                names[host], build_probe_spec(images[host], network_modes[host], run_id, port)
+            )
         except EngineError as e:
             if "No such image" in e.message:
                 e.hint = "`fab deploy-overlay` brings the image"
@@ -76,24 +85,25 @@ def running_probes(
         engine.start_container(names[host])
 
     try:
-        each(writers, start, cancel=cancel).all()
+        run_parallel(writers, start_probe, cancel=cancel).all()
         yield names
     finally:
         # Also after Ctrl-C. The next run removes the probes of a host that can't be reached, by their label.
         with cancel.lifted():
-            each(writers, lambda host: writers[host].engine.end_container(names[host]), cancel=cancel)
+            run_parallel(writers, lambda host: writers[host].engine.end_container(names[host]), cancel=cancel)
 
 
 def find_endpoint(engine: EngineReader, host: str, name: str, network: str) -> ProbeEndpoint:
-    """A running container to prove from. Raises `OverweaveError` if it is not on the network."""
+    """Inspect a running container, and return it as a probe endpoint. Raises `OverweaveError` if it is not on
+    the network."""
     # Other hosts get the name and the address, so both must be valid.
-    if not NAME.fullmatch(name):
+    if not CONTAINER_NAME_PATTERN.fullmatch(name):
         raise OverweaveError(f"{name!r} is not a container's name", host=host, hint="see `docker ps` there")
     container = engine.container(name)
     try:
         endpoint = ((container.get("NetworkSettings") or {}).get("Networks") or {}).get(network) or {}
-        address = str(IPv4Address(text(endpoint.get("IPAddress"))))
-        pid = whole((container.get("State") or {}).get("Pid"))
+        address = str(IPv4Address(require_text(endpoint.get("IPAddress"))))
+        pid = require_uint((container.get("State") or {}).get("Pid"))
     except (ValueError, AttributeError):
         address, pid = "", 0
     if not pid:
@@ -103,4 +113,4 @@ def find_endpoint(engine: EngineReader, host: str, name: str, network: str) -> P
             hint="see `docker ps -a` there, then prove again",
         )
     mac, address6 = (str(endpoint.get(key) or "") for key in ("MacAddress", "GlobalIPv6Address"))
-    return ProbeEndpoint(host, name, address, pid, mac, ip(address6))
+    return ProbeEndpoint(host, name, address, pid, mac, normalize_ip(address6))

@@ -6,19 +6,19 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from .matrix import Isolation, Matrix, Outside, Traffic, Verdict
+from .matrix import EncryptionTraffic, IsolationResult, Matrix, OutsideReachResult, Verdict
 
-T = TypeVar("T", Isolation, Outside)
+T = TypeVar("T", IsolationResult, OutsideReachResult)
 
 
-def merged(matrices: Sequence[Matrix]) -> Matrix:
-    """One matrix of all runs, which have the same hosts and checks. It has no causes yet."""
+def merge_matrices(matrices: Sequence[Matrix]) -> Matrix:
+    """Merge the results of runs with the same hosts and checks into one matrix, which has no causes yet."""
     first, *others = matrices
     if not others:
         return first
     pairs = []
     for pair in first.pairs:
-        runs = [run for m in matrices if (run := m.pair(pair.source, pair.target))]
+        runs = [run for matrix in matrices if (run := matrix.pair(pair.source, pair.target))]
         pairs.append(
             replace(
                 pair,
@@ -29,34 +29,38 @@ def merged(matrices: Sequence[Matrix]) -> Matrix:
     return replace(
         first,
         pairs=tuple(pairs),
-        seconds=sum(m.seconds for m in matrices),
+        seconds=sum(matrix.seconds for matrix in matrices),
         evidence={
             name: replace(
                 e,
-                sent=sum(m.evidence[name].sent for m in matrices),
-                received=sum(m.evidence[name].received for m in matrices),
+                sent=sum(matrix.evidence[name].sent for matrix in matrices),
+                received=sum(matrix.evidence[name].received for matrix in matrices),
             )
             for name, e in first.evidence.items()
         },
-        isolation=_worst(
-            [tried for m in matrices for tried in m.isolation], lambda tried: bool(tried.reached)
+        isolation=_keep_worst_attempts(
+            [attempt for matrix in matrices for attempt in matrix.isolation],
+            lambda attempt: bool(attempt.reached),
         ),
-        outside=_worst([tried for m in matrices for tried in m.outside], lambda tried: not tried.reached),
+        outside=_keep_worst_attempts(
+            [attempt for matrix in matrices for attempt in matrix.outside],
+            lambda attempt: not attempt.reached,
+        ),
         traffic={
-            name: _merge_traffic([m.traffic[name] for m in matrices if name in m.traffic])
+            name: _merge_traffic([matrix.traffic[name] for matrix in matrices if name in matrix.traffic])
             for name in first.traffic
         },
         causes=(),
     )
 
 
-def _merge_traffic(runs: Sequence[Traffic]) -> Traffic:
-    """All packets of all runs. In each of them some must have been encrypted."""
-    silent = sum(not sent.encrypted for sent in runs)
+def _merge_traffic(runs: Sequence[EncryptionTraffic]) -> EncryptionTraffic:
+    """Add up a host's packet counts over all runs. It is a problem if any run saw no encrypted packet."""
+    runs_without_encrypted = sum(not sent.encrypted for sent in runs)
     problem = next((sent.problem for sent in runs if sent.problem), "")
-    if silent and not problem and any(sent.encrypted for sent in runs):
-        problem = f"no encrypted packet left it in {silent} of {len(runs)} runs"
-    return Traffic(
+    if runs_without_encrypted and not problem and any(sent.encrypted for sent in runs):
+        problem = f"no encrypted packet left it in {runs_without_encrypted} of {len(runs)} runs"
+    return EncryptionTraffic(
         sum(sent.clear for sent in runs),
         sum(sent.encrypted for sent in runs),
         tuple(dict.fromkeys(packet for sent in runs for packet in sent.seen)),
@@ -64,8 +68,8 @@ def _merge_traffic(runs: Sequence[Traffic]) -> Traffic:
     )
 
 
-def _worst(attempts: Sequence[T], is_worse: Callable[[T], bool]) -> tuple[T, ...]:
-    """One attempt for each source and target. A host may have missed a run."""
+def _keep_worst_attempts(attempts: Sequence[T], is_worse: Callable[[T], bool]) -> tuple[T, ...]:
+    """Keep the worst attempt for each source and target. A host may have missed a run."""
     by_ends: dict[tuple[str, str], T] = {}
     for attempt in attempts:
         if is_worse(attempt) or (attempt.source, attempt.target) not in by_ends:
@@ -75,11 +79,14 @@ def _worst(attempts: Sequence[T], is_worse: Callable[[T], bool]) -> tuple[T, ...
 
 def _merge_verdicts(runs: Sequence[Mapping[str, Verdict]], checks: Sequence[str]) -> dict[str, Verdict]:
     return {
-        check: _verdict([run.get(check) for run in runs]) for check in checks if any(check in r for r in runs)
+        check: _merge_check_runs([run.get(check) for run in runs])
+        for check in checks
+        if any(check in r for r in runs)
     }
 
 
-def _verdict(verdicts: Sequence[Verdict | None]) -> Verdict:
+def _merge_check_runs(verdicts: Sequence[Verdict | None]) -> Verdict:
+    """Merge one check's verdicts from all runs. It passes only if every run measured it and passed."""
     measured = [v for v in verdicts if v is not None]
     failed = [v for v in measured if not v.ok]
     trips = sorted(v.milliseconds for v in measured if v.milliseconds is not None)

@@ -18,10 +18,12 @@ from .matrix import ESP, WIREGUARD
 
 @frozen
 class Rule:
-    """``seen`` and ``fix`` may hold ``{a}``, ``{b}`` (hosts, or the host and "the others"), ``{at_a}``,
-    ``{at_b}`` (their underlay addresses), ``{vxlan}``, ``{tunnel}`` (ports), ``{why}`` and ``{largest}``.
+    """A rule of diagnosis: it gives a cause and a fix for the pairs that show all ``signs`` and none of
+    ``but``.
 
-    ``warns``: the rule is for green pairs.
+    ``seen`` and ``fix`` may hold ``{a}``, ``{b}`` (hosts, or the host and "the others"), ``{at_a}``,
+    ``{at_b}`` (their underlay addresses), ``{vxlan}``, ``{tunnel}`` (ports), ``{why}`` and ``{largest}``. If
+    ``warns`` is set, the rule applies to pairs that passed.
     """
 
     name: str
@@ -35,14 +37,14 @@ class Rule:
 
 rule = Rule
 """The name that runbooks of earlier versions import."""
-UNEXPLAINED = Rule(
+UNEXPLAINED_RULE = Rule(
     "unexplained",
     set(),
     seen="red, and no rule explains it",
     fix="`fab doctor` and `fab trace` show more",
 )
 
-IN_CLEAR = {
+CLEARTEXT_RULES = {
     ESP: Rule(
         "clear",
         set(),
@@ -58,8 +60,8 @@ IN_CLEAR = {
         fix="`fab deploy-overlay` moves the overlay into the tunnel",
     ),
 }
-"""For hosts that send packets in clear, by what should encrypt them."""
-FOLLOWS = {
+"""The rules for hosts that send unencrypted packets, keyed by what should encrypt them."""
+OUTAGE_BY_RULE = {
     **dict.fromkeys(
         ("tunnel-path", "underlay-dead", "vxlan-port", "vxlan-swallowed", "vxlan-lost", "unexplained"),
         Outage.DATA,
@@ -68,14 +70,14 @@ FOLLOWS = {
     "mtu": Outage.SIZE,
 }
 """The outage of a lower layer that shows the same signs as a rule."""
-GOSSIP_PORT = Rule(
+GOSSIP_PORT_RULE = Rule(
     "gossip-port",
     {signs.UNSEEN, "-udp", "-u:tcp-7946"},
     seen="their engines don't see each other: the gossip's port is closed",
     fix="open TCP and UDP 7946 between {at_a} and {at_b}, then `fab repair`",
     issues=("moby#25836", "moby#35807"),
 )
-ICMP_FILTERED = Rule(
+ICMP_FILTERED_RULE = Rule(
     "icmp-filtered",
     {"-icmp", "+tcp"},
     seen="everything passes but ping",
@@ -108,8 +110,8 @@ RULES = (
         fix="open UDP {vxlan} from {at_a} to {at_b}; if `fab preflight` names no rule, the cause is unknown",
         issues=("moby#29979", "moby#33416"),
     ),
-    GOSSIP_PORT,
-    replace(GOSSIP_PORT, signs={signs.UNSEEN, "-udp", "-u:udp-7946"}),
+    GOSSIP_PORT_RULE,
+    replace(GOSSIP_PORT_RULE, signs={signs.UNSEEN, "-udp", "-u:udp-7946"}),
     Rule(
         "gossip-split",
         {signs.UNSEEN, "-udp"},
@@ -169,8 +171,8 @@ RULES = (
         fix="open UDP {vxlan} from {at_a} to {at_b}; if `fab preflight` names no rule, the cause is unknown",
         issues=("moby#29979", "moby#33416"),
     ),
-    replace(ICMP_FILTERED, signs={"-icmp", "+udp", "+connect"}, but={"-back udp"}),
-    ICMP_FILTERED,
+    replace(ICMP_FILTERED_RULE, signs={"-icmp", "+udp", "+connect"}, but={"-back udp"}),
+    ICMP_FILTERED_RULE,
     Rule(
         "mtu",
         {"+icmp", "-mtu"},
@@ -214,8 +216,8 @@ RULES = (
         fix="`fab status` shows whether the store is reachable from {a}; `fab doctor` checks the endpoints",
         issues=("moby#19376",),
     ),
-    replace(UNEXPLAINED, signs={"-udp"}, but={signs.BACK_FDB_WRONG, "-back u:udp-4789"}),
+    replace(UNEXPLAINED_RULE, signs={"-udp"}, but={signs.BACK_FDB_WRONG, "-back u:udp-4789"}),
     # Where only the other direction loses packets, this one lacks only answers, and the other has the cause.
-    replace(UNEXPLAINED, but={"-back udp", "-back u:udp-4789", signs.BACK_FDB_WRONG}),
+    replace(UNEXPLAINED_RULE, but={"-back udp", "-back u:udp-4789", signs.BACK_FDB_WRONG}),
     Rule("loss", {signs.LOSSY}, seen="packets get lost", fix=LOSS_FIX, warns=True),
 )

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from overweave.overlay.addresses import vxlan_port
-from overweave.overlay.doctor.lower_layers import outages
+from overweave.overlay.doctor.lower_layers import find_lower_layer_outages
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import measure_paths
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.connections import relays_of
-from overweave.overlay.tunnel.move import unrouted
+from overweave.overlay.tunnel.connections import get_configured_relays
+from overweave.overlay.tunnel.move import list_unrouted_hosts
+from overweave.overlay.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.gossip.islands import unseen
+from overweave.remote.gossip.islands import find_unseen_peers
 
 from . import pairs, underlay
-from .agents import Directed
+from .agents import DirectedPair
 from .choice import OVERLAY_ONLY, Choice
-from .diagnose import causes, with_lower_layers
-from .matrix import UNDERLAY, Matrix
-from .place import Place, find_place
-from .proof_record import record
-from .repeated import merged
+from .diagnose import attribute_to_lower_layers, diagnose_causes
+from .matrix import UNDERLAY_CHECKS, Matrix
+from .proof_record import record_proof_result
+from .proof_target import ProofTarget, find_proof_target
+from .repeated import merge_matrices
 
 
 def prove(
@@ -33,33 +33,45 @@ def prove(
     The underlay is measured, too, if the ``choice`` asks for it, or if something is red. Raises `Refused` if
     there is no network.
     """
-    place = find_place(session, facts, choice)
-    proven = _prove_overlay(session, place, choice)
-    matrix, red = replace(proven.matrix, closed=place.closed), proven.matrix.failed
-    matrix, largest = _with_underlay(session, facts, place, matrix, UNDERLAY if red else choice.underlay)
-    # The gossip may have healed or split since the facts were gathered.
-    now = gather_facts(session) if red else facts
-    context = replace(
-        proven.context,
-        unseen=unseen(now.views),
-        largest=largest,
-        vxlan=vxlan_port(facts),
-        shared_signs=place.transport.signs,
-        foreign=place.foreign,
-        tunnel=now.fleet.tunnel.port if red and now.fleet.tunnel and not unrouted(now) else 0,
+    place = find_proof_target(session, facts, choice)
+    observed = _prove_overlay(session, place, choice)
+    matrix, has_failed = replace(observed.matrix, closed=place.closed), observed.matrix.failed
+    matrix, largest = _add_underlay_verdicts(
+        session, facts, place, matrix, UNDERLAY_CHECKS if has_failed else choice.underlay
     )
-    matrix = replace(matrix, causes=causes(matrix, context))
+    # The gossip may have healed or split since the facts were gathered.
+    current_facts = gather_facts(session) if has_failed else facts
+    context = replace(
+        observed.context,
+        unseen=find_unseen_peers(current_facts.views),
+        largest=largest,
+        vxlan=get_vxlan_port(facts),
+        shared_signs=place.transport.signs,
+        foreign=place.is_foreign,
+        tunnel=current_facts.fleet.tunnel.port
+        if has_failed and current_facts.fleet.tunnel and not list_unrouted_hosts(current_facts)
+        else 0,
+    )
+    matrix = replace(matrix, causes=diagnose_causes(matrix, context))
     if matrix.red:
-        below = outages(session, now, [(pair.source, pair.target) for pair in matrix.red])
-        matrix = replace(matrix, causes=with_lower_layers(matrix.causes, below, relays_of(now)))
+        lower_outages = find_lower_layer_outages(
+            session, current_facts, [(pair.source, pair.target) for pair in matrix.red]
+        )
+        matrix = replace(
+            matrix,
+            causes=attribute_to_lower_layers(
+                matrix.causes, lower_outages, get_configured_relays(current_facts)
+            ),
+        )
     # Nobody would ever remove the record of a network that Overweave has not deployed.
-    if recording and not place.foreign:
-        record(session, facts, matrix, whole=choice.whole)
+    if recording and not place.is_foreign:
+        record_proof_result(session, facts, matrix, is_complete=choice.whole)
     return matrix
 
 
-def _prove_overlay(session: Session, place: Place, choice: Choice) -> pairs.Observed:
-    """As often as the choice has it: what failed once has failed."""
+def _prove_overlay(session: Session, place: ProofTarget, choice: Choice) -> pairs.ProofObservations:
+    """Run the overlay's checks as often as ``choice`` asks, and merge the runs: a check that failed once has
+    failed."""
     runs = []
     for number in range(1, choice.repeat + 1):
         if choice.repeat > 1:
@@ -77,21 +89,23 @@ def _prove_overlay(session: Session, place: Place, choice: Choice) -> pairs.Obse
     # A red run is explained by what was seen in it.
     context = next((run for run in runs if run.matrix.failed), runs[-1]).context
     lost = {host: why for run in runs for host, why in run.context.lost.items()}
-    return pairs.Observed(merged([run.matrix for run in runs]), replace(context, lost=lost))
+    return pairs.ProofObservations(merge_matrices([run.matrix for run in runs]), replace(context, lost=lost))
 
 
-def _with_underlay(
-    session: Session, facts: FleetFacts, place: Place, matrix: Matrix, checks: tuple[str, ...]
-) -> tuple[Matrix, Mapping[Directed, int]]:
+def _add_underlay_verdicts(
+    session: Session, facts: FleetFacts, place: ProofTarget, matrix: Matrix, checks: tuple[str, ...]
+) -> tuple[Matrix, Mapping[DirectedPair, int]]:
+    """Measure the underlay, and return the matrix with its verdicts, and the MTU of each path that is too
+    narrow."""
     if not checks:
         return matrix, {}
     session.progress("", "testing the underlay between the hosts")
     started = session.clock.monotonic()
     measured = measure_paths(session, facts, mtu=place.underlay_mtu)
-    verdicts = underlay.verdicts(measured, checks)
-    both = tuple(
+    verdicts = underlay.judge_underlay(measured, checks)
+    updated_pairs = tuple(
         replace(pair, underlay=verdicts.get((pair.source, pair.target), {})) for pair in matrix.pairs
     )
     seconds = matrix.seconds + session.clock.monotonic() - started
-    matrix = replace(matrix, pairs=both, seconds=seconds, vxlan_port=measured.vxlan)
-    return matrix, underlay.largest(measured)
+    matrix = replace(matrix, pairs=updated_pairs, seconds=seconds, vxlan_port=measured.vxlan)
+    return matrix, underlay.find_narrow_path_mtus(measured)

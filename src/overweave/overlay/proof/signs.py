@@ -8,7 +8,7 @@ from dataclasses import field
 from overweave.core.frozen import frozen
 from overweave.core.model import VXLAN_PORT
 
-from .matrix import CHECKS, SLOW_LOSS, Matrix, Pair
+from .matrix import OVERLAY_CHECKS, SLOW_LOSS, Matrix, PairResult
 
 SILENT = "silent"
 """Nothing was measured in either direction: one of the two hosts took no part."""
@@ -33,16 +33,17 @@ IN_TUNNEL = "in tunnel"
 
 
 @frozen
-class Context:
-    """What is known besides the verdicts.
+class DiagnosisContext:
+    """The observations, other than verdicts, that the diagnosis of failed pairs uses.
 
     ``vteps``: the hosts' underlay addresses. ``fdb``: the VTEP to which a host sends packets for another
-    one's container, "" for none, missing if unknown. ``unknown``: pairs whose source had no neighbour entry
-    for the target's container after the checks. ``unseen``: the hosts that a host's engine does not see
-    in the gossip. ``lost``: why a host took no part. ``down``: hosts whose vxlan device is down. ``largest``:
+    one's container; empty for none, missing if unknown. ``unknown``: pairs whose source had no neighbour
+    entry for the target's container after the checks. ``unseen``: the hosts that a host's engine does not see
+    in the gossip. ``lost``: why a host took no part. ``down``: hosts whose VXLAN device is down. ``largest``:
     bytes of the largest packet that passes the underlay, if that is not enough. ``vxlan``: the UDP port of
     VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it.
-    ``tunnel``: the UDP port of the tunnel that all pairs use, 0 for none."""
+    ``tunnel``: the UDP port of the tunnel that all pairs use, 0 for none.
+    """
 
     vteps: Mapping[str, str]
     fdb: Mapping[tuple[str, str], str] = field(default_factory=dict)
@@ -58,25 +59,28 @@ class Context:
     """The signs that the data path gives to every pair."""
 
 
-def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
-    """``+check`` and ``-check`` are of the overlay, ``+u:check`` and ``-u:check`` of the underlay. ``-back
+def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisContext) -> frozenset[str]:
+    """Return the signs (symptoms) of a directed pair, against which the rules of diagnosis are matched.
+
+    ``+check`` and ``-check`` are of the overlay, ``+u:check`` and ``-u:check`` of the underlay. ``-back
     check`` and ``-back u:check`` failed in the other direction. The constants above are the other signs.
 
-    ``udp`` says whether packets arrive. Where that check was not chosen, it follows from the others."""
-    a, b = pair.source, pair.target
-    signs = _signs_of_checks(pair)
-    if {a, b} & context.lost.keys() or pair.silent:
+    ``udp`` says whether packets arrive. Where that check was not chosen, it follows from the others.
+    """
+    source, target = pair.source, pair.target
+    signs = _collect_check_signs(pair)
+    if {source, target} & context.lost.keys() or pair.is_unmeasured:
         signs.add(SILENT)
     icmp = pair.checks.get("icmp")
     if icmp is not None and icmp.ok and (icmp.loss or 0) >= SLOW_LOSS:
         signs.add(LOSSY)
-    if b in context.unseen.get(a, ()) or a in context.unseen.get(b, ()):
+    if target in context.unseen.get(source, ()) or source in context.unseen.get(target, ()):
         signs.add(UNSEEN)
-    if (a, b) in context.fdb:
-        signs.add(_sign_of_fdb((a, b), context))
-    if (a, b) in context.unknown:
+    if (source, target) in context.fdb:
+        signs.add(_classify_fdb_entry((source, target), context))
+    if (source, target) in context.unknown:
         signs.add(NO_NEIGHBOUR)
-    if {a, b} & context.down:
+    if {source, target} & context.down:
         signs.add(DEVICE_DOWN)
     signs |= context.shared_signs
     if context.tunnel:
@@ -85,22 +89,28 @@ def of_pair(pair: Pair, matrix: Matrix, context: Context) -> frozenset[str]:
         signs.add(f"+u:{check}" if verdict.ok else f"-u:{check}")
     if pair.underlay and not any(verdict.ok for verdict in pair.underlay.values()):
         signs.add(UNDERLAY_DEAD)
-    back = matrix.pair(b, a)
-    if back is not None and back.failed:
-        if "vxlan" in back.failed and (b, a) in context.fdb and _sign_of_fdb((b, a), context) == FDB_WRONG:
+    reverse = matrix.pair(target, source)
+    if reverse is not None and reverse.failed:
+        if (
+            "vxlan" in reverse.failed
+            and (target, source) in context.fdb
+            and _classify_fdb_entry((target, source), context) == FDB_WRONG
+        ):
             signs.add(BACK_FDB_WRONG)
-        signs |= {f"-back u:{check}" for check in back.underlay_failed}
-        signs |= {f"-back {sign[1:]}" for sign in _signs_of_checks(back) if sign[0] == "-"}
+        signs |= {f"-back u:{check}" for check in reverse.underlay_failed}
+        signs |= {f"-back {sign[1:]}" for sign in _collect_check_signs(reverse) if sign[0] == "-"}
     return frozenset(signs)
 
 
-def _sign_of_fdb(pair: tuple[str, str], context: Context) -> str:
+def _classify_fdb_entry(pair: tuple[str, str], context: DiagnosisContext) -> str:
     entry = context.fdb[pair]
     return FDB_MISSING if not entry else FDB_RIGHT if entry == context.vteps.get(pair[1]) else FDB_WRONG
 
 
-def _signs_of_checks(pair: Pair) -> set[str]:
-    signs = {f"-{c}" if c in pair.failed else f"+{c}" for c in CHECKS if c in pair.wanted}
+def _collect_check_signs(pair: PairResult) -> set[str]:
+    """Return ``+check`` or ``-check`` for each chosen overlay check. The sign for UDP is inferred if that
+    check was not chosen."""
+    signs = {f"-{c}" if c in pair.failed else f"+{c}" for c in OVERLAY_CHECKS if c in pair.wanted}
     if not signs & {"+udp", "-udp"}:
         if signs & {"+icmp", "+connect", "+tcp", "+mtu"}:
             signs.add("+udp")

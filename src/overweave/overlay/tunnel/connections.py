@@ -10,35 +10,37 @@ from itertools import combinations
 
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
-from overweave.core.printable import one_line
-from overweave.overlay.addresses import addresses as advertise_addresses
-from overweave.overlay.addresses import underlay_addresses
+from overweave.core.printable import to_safe_line
 from overweave.overlay.layers import Relays
-from overweave.remote.facts.fleet import FleetFacts, Survey
+from overweave.overlay.underlay.addresses import choose_advertise_addresses, choose_underlay_addresses
+from overweave.remote.facts.base.parsing import normalize_ipv4
+from overweave.remote.facts.fleet import FleetFacts, TunnelSurvey
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import ipv4
-from overweave.remote.facts.tunnel_files import Entry
-from overweave.remote.steps import some
+from overweave.remote.facts.installed.tunnel_files import PeerEntry
+from overweave.remote.steps import abbreviate_names
 
-from .interface import inner_addresses, is_up, tunnels_of
+from .interface import get_tunnel_ips, get_tunnels_by_host, is_tunnel_up
 
 Pair = tuple[str, str]
 
 
 @frozen
-class Connections:
-    """``entries``: the others that each host is to know. ``relayed`` has the host that relays between two
-    others, and ``cut_off`` the pairs for which there is none."""
+class TunnelTopology:
+    """The peers and relays of all hosts in the tunnel.
 
-    entries: Mapping[str, tuple[Entry, ...]]
+    ``entries`` has the WireGuard peers that each host is to have. ``relayed`` has the host that relays
+    between two others, and ``cut_off`` the pairs that have neither a direct path nor a relay.
+    """
+
+    entries: Mapping[str, tuple[PeerEntry, ...]]
     relayed: Mapping[Pair, str] = field(default_factory=dict)
     cut_off: tuple[Pair, ...] = ()
 
     @property
-    def detours(self) -> tuple[str, ...]:
-        """``relayed`` in words."""
+    def relay_descriptions(self) -> tuple[str, ...]:
+        """A sentence for each relayed pair, which names its relay."""
         return tuple(f"{a} and {b} go through {relay}" for (a, b), relay in self.relayed.items())
 
     @cached_property
@@ -47,178 +49,224 @@ class Connections:
         return frozenset(e.host for entries in self.entries.values() for e in entries if len(e.allowed) > 1)
 
 
-def connections(facts: FleetFacts) -> Connections:
-    """As they are, if every host reaches every other one; else as the survey has it. Without one, hosts keep
-    the endpoints that they have, and reach new hosts at their own addresses."""
-    if not facts.survey and (entries := connected(facts)):
-        return Connections(entries)
-    names = facts.fleet.names
-    reached = facts.survey.reached if facts.survey else keeping_known(facts, _own_endpoints(facts), names)
-    apart = [pair for pair in combinations(names, 2) if pair not in reached and pair[::-1] not in reached]
-    relayed = _choose_relays(names, apart)
-    addresses = inner_addresses(facts)
-    advertised = addresses | _advertised(facts)
-    through = grouped(((a, relay), b) for pair, relay in relayed.items() for a, b in (pair, pair[::-1]))
-    place = {name: at for at, name in enumerate(names)}
+def plan_tunnel_topology(facts: FleetFacts) -> TunnelTopology:
+    """Decide the peers and relays of each host in the tunnel.
 
-    def entry(a: str, b: str) -> Entry:
-        served = (b, *through.get((a, b), ()))
-        allowed, kept = (tuple(known[name] for name in served) for known in (addresses, advertised))
-        return Entry(
+    They stay as they are if every host reaches every other one, and otherwise follow the survey. Without a
+    survey, hosts keep the endpoints that they have, and reach new hosts at their own addresses.
+    """
+    if not facts.survey and (entries := find_valid_peer_entries(facts)):
+        return TunnelTopology(entries)
+    names = facts.fleet.names
+    reached = (
+        facts.survey.reached
+        if facts.survey
+        else prefer_recorded_endpoints(facts, _build_direct_endpoints(facts), names)
+    )
+    unreachable_pairs = [
+        pair for pair in combinations(names, 2) if pair not in reached and pair[::-1] not in reached
+    ]
+    relayed = _choose_relays(names, unreachable_pairs)
+    addresses = get_tunnel_ips(facts)
+    advertised = addresses | _get_advertised_addresses(facts)
+    relayed_peers = group_by_key(
+        ((a, relay), b) for pair, relay in relayed.items() for a, b in (pair, pair[::-1])
+    )
+    position = {name: index for index, name in enumerate(names)}
+
+    def build_peer_entry(a: str, b: str) -> PeerEntry:
+        served = (b, *relayed_peers.get((a, b), ()))
+        allowed, kept = (
+            tuple(address_by_host[name] for name in served) for address_by_host in (addresses, advertised)
+        )
+        return PeerEntry(
             b,
             reached.get((a, b), ""),
             allowed,
-            begins=(a, b) in reached and ((b, a) not in reached or place[a] < place[b]),
+            begins=(a, b) in reached and ((b, a) not in reached or position[a] < position[b]),
             key=facts.hosts[b].tunnel.key,
             kept=kept if kept != allowed else (),
         )
 
     entries = {
         a: (
-            *(entry(a, b) for b in names if b != a and ((a, b) in reached or (b, a) in reached)),
-            *_unnamed_entries(facts, a, addresses),
+            *(build_peer_entry(a, b) for b in names if b != a and ((a, b) in reached or (b, a) in reached)),
+            *_find_unnamed_peer_entries(facts, a, addresses),
         )
         for a in names
     }
-    return Connections(entries, relayed, tuple(pair for pair in apart if pair not in relayed))
+    return TunnelTopology(entries, relayed, tuple(pair for pair in unreachable_pairs if pair not in relayed))
 
 
-def _advertised(facts: FleetFacts) -> dict[str, str]:
-    return {name: advertise.address for name, advertise in advertise_addresses(facts)[0].items()}
+def _get_advertised_addresses(facts: FleetFacts) -> dict[str, str]:
+    return {name: advertise.address for name, advertise in choose_advertise_addresses(facts)[0].items()}
 
 
-def as_reached_before(facts: FleetFacts) -> FleetFacts:
-    """The facts with a survey that repeats what the hosts have recorded of each other."""
-    return replace(facts, survey=Survey(recorded_endpoints(facts)))
+def add_recorded_survey(facts: FleetFacts) -> FleetFacts:
+    """Return the facts with a survey made of the endpoints that the hosts have recorded for each other."""
+    return replace(facts, survey=TunnelSurvey(get_recorded_endpoints(facts)))
 
 
-def recorded_endpoints(facts: FleetFacts) -> dict[Pair, str]:
-    """The HOST:PORT at which the tunnel of one host expects another."""
-    names = {address: name for name, address in inner_addresses(facts).items()}
+def get_recorded_endpoints(facts: FleetFacts) -> dict[Pair, str]:
+    """Return the HOST:PORT that each host's tunnel has recorded for each peer."""
+    names = {address: name for name, address in get_tunnel_ips(facts).items()}
     return {
         (name, names[entry.allowed[0]]): entry.endpoint
-        for name, tunnel in tunnels_of(facts).items()
+        for name, tunnel in get_tunnels_by_host(facts).items()
         for entry in tunnel.entries
         if entry.endpoint and entry.allowed[0] in names
     }
 
 
-def connected(facts: FleetFacts) -> dict[str, tuple[Entry, ...]] | None:
-    """What the hosts know of each other; None if any of them lacks a path to another, or has an old one."""
+def find_valid_peer_entries(facts: FleetFacts) -> dict[str, tuple[PeerEntry, ...]] | None:
+    """Return each host's current peer entries, or None if any host lacks a path to another, or has an
+    outdated one."""
     fleet = facts.fleet
-    names = {host.tunnel.key: name for name in fleet.names if (host := facts.hosts[name]).tunnel.key}
-    if len(names) < len(fleet.names):
+    names_by_key = {host.tunnel.key: name for name in fleet.names if (host := facts.hosts[name]).tunnel.key}
+    if len(names_by_key) < len(fleet.names):
         return None
-    addresses = inner_addresses(facts)
-    advertised = addresses | _advertised(facts)
+    addresses = get_tunnel_ips(facts)
+    advertised = addresses | _get_advertised_addresses(facts)
     entries = {}
     for name in fleet.names:
         tunnel = facts.hosts[name].tunnel
-        if not tunnel.follows_entries or not is_up(facts.hosts[name]):
+        if not tunnel.matches_peer_config or not is_tunnel_up(facts.hosts[name]):
             return None
-        paths = {both: e for e in tunnel.entries for both in zip(e.allowed, e.advertised, strict=False)}
+        paths = {
+            address_pair: e
+            for e in tunnel.entries
+            for address_pair in zip(e.allowed, e.advertised, strict=False)
+        }
         for other, address in addresses.items():
             entry = paths.get((address, advertised[other]))
-            if other != name and not (entry and _is_valid(facts, name, entry, names.get(entry.key, ""))):
+            if other != name and not (
+                entry and _is_peer_entry_valid(facts, name, entry, names_by_key.get(entry.key, ""))
+            ):
                 return None
-        entries[name] = tuple(replace(e, host=names.get(e.key, e.host)) for e in tunnel.entries)
+        entries[name] = tuple(replace(e, host=names_by_key.get(e.key, e.host)) for e in tunnel.entries)
     return entries
 
 
-def _is_valid(facts: FleetFacts, name: str, entry: Entry, peer: str) -> bool:
-    """Whether an entry of a host can lead to ``peer``, a host of the fleet, or "" for another one."""
+def _is_peer_entry_valid(facts: FleetFacts, name: str, entry: PeerEntry, peer: str) -> bool:
+    """Return whether a host's entry can still reach ``peer``. ``peer`` is empty for a host outside the
+    fleet."""
     if not peer:
         # Only a relay has more than its own address. What had this address before has another key.
         return len(entry.allowed) > 1
-    if _is_outdated(facts, entry, peer):
+    if _is_endpoint_outdated(facts, entry, peer):
         return False
-    other, tunnel = facts.hosts[peer], facts.hosts[name].tunnel
-    at = entry.endpoint.rpartition(":")[0]
-    if entry.endpoint == facts.fleet.host(peer).endpoint or other.interfaces.holding(at):
+    peer_facts, tunnel = facts.hosts[peer], facts.hosts[name].tunnel
+    endpoint_host = entry.endpoint.rpartition(":")[0]
+    if entry.endpoint == facts.fleet.host(peer).endpoint or peer_facts.interfaces.find_by_address(
+        endpoint_host
+    ):
         return True
     # The address may belong to a router in front of the peer.
-    at_router = at == other.reached_at or (ipv4(at) and IPv4Address(at).is_global)
-    if at_router and entry.endpoint == endpoint(facts.fleet, peer, at):
+    at_router = endpoint_host == peer_facts.reached_at or (
+        normalize_ipv4(endpoint_host) and IPv4Address(endpoint_host).is_global
+    )
+    if at_router and entry.endpoint == choose_tunnel_endpoint(facts.fleet, peer, endpoint_host):
         return True
-    running = tunnel.peer_for(entry.allowed[0])
+    running = tunnel.find_peer_for(entry.allowed[0])
     return bool(
-        running and tunnel.answers(running) and not has_moved(other, entry.endpoint, running.endpoint)
+        running
+        and tunnel.has_session(running)
+        and not has_endpoint_moved(peer_facts, entry.endpoint, running.endpoint)
     )
 
 
-def _is_outdated(facts: FleetFacts, entry: Entry, peer: str) -> bool:
+def _is_endpoint_outdated(facts: FleetFacts, entry: PeerEntry, peer: str) -> bool:
     """Whether the inventory or the peer itself shows that an entry has the wrong endpoint."""
-    other, given = facts.hosts[peer], facts.fleet.host(peer).endpoint
-    if entry.endpoint == given:
+    peer_facts, configured = facts.hosts[peer], facts.fleet.host(peer).endpoint
+    if entry.endpoint == configured:
         return False
-    at, _, port = entry.endpoint.rpartition(":")
-    wanted = facts.fleet.tunnel.port if facts.fleet.tunnel else 0
-    if other.interfaces.holding(at):
-        return port != str(wanted)
-    settings = other.tunnel.settings
-    return bool(given) or settings is None or settings.port != wanted or other.interfaces.is_on_link(at)
+    endpoint_host, _, port = entry.endpoint.rpartition(":")
+    wanted_port = facts.fleet.tunnel.port if facts.fleet.tunnel else 0
+    if peer_facts.interfaces.find_by_address(endpoint_host):
+        return port != str(wanted_port)
+    settings = peer_facts.tunnel.settings
+    return (
+        bool(configured)
+        or settings is None
+        or settings.port != wanted_port
+        or peer_facts.interfaces.is_on_link(endpoint_host)
+    )
 
 
-def keeping_known(
-    facts: FleetFacts, reached: Mapping[Pair, str], guessed: Collection[str]
+def prefer_recorded_endpoints(
+    facts: FleetFacts, reached: Mapping[Pair, str], guessed_hosts: Collection[str]
 ) -> dict[Pair, str]:
-    """``reached``, in which the endpoints to and from some hosts are only ``guessed``. What the hosts'
-    tunnels have takes the place of a guess, unless it is outdated."""
-    names = {address: name for name, address in inner_addresses(facts).items()}
-    kept = dict(reached)
+    """Return ``reached`` with guessed endpoints replaced by those that the tunnels have recorded, unless
+    these are outdated.
+
+    ``guessed_hosts`` names the hosts to and from which the endpoints are only guesses.
+    """
+    names = {address: name for name, address in get_tunnel_ips(facts).items()}
+    endpoints = dict(reached)
     for name in facts.fleet.names:
         for entry in facts.hosts[name].tunnel.entries:
             peer, *relayed = (names.get(address, "") for address in entry.allowed)
             if not peer:
                 continue
-            known = dict.fromkeys(filter(None, relayed), "")
-            if not _is_outdated(facts, entry, peer):
-                known[peer] = entry.endpoint
-            for other, at in known.items():
-                if (name in guessed or other in guessed) and facts.hosts[other].tunnel.settings:
-                    kept[name, other] = at
-    return {pair: at for pair, at in kept.items() if at}
+            recorded = dict.fromkeys(filter(None, relayed), "")
+            if not _is_endpoint_outdated(facts, entry, peer):
+                recorded[peer] = entry.endpoint
+            for other, peer_endpoint in recorded.items():
+                if (name in guessed_hosts or other in guessed_hosts) and facts.hosts[other].tunnel.settings:
+                    endpoints[name, other] = peer_endpoint
+    return {pair: peer_endpoint for pair, peer_endpoint in endpoints.items() if peer_endpoint}
 
 
-def lost_address(facts: FleetFacts, names: Collection[str]) -> str:
-    """The address in the overlay of a host that does not answer, as the others know it by one of these
-    names or addresses; "" if none does."""
-    alive = {host.tunnel.key for host in facts.hosts.values()}
-    lost = (e for host in facts.hosts.values() for e in host.tunnel.entries if e.key not in alive)
-    known = ((e.advertised[0], e.allowed[0], e.host, e.endpoint.rpartition(":")[0]) for e in lost)
-    return next((address for address, *more in known if {address, *more} & set(names)), "")
+def find_lost_host_address(facts: FleetFacts, names: Collection[str]) -> str:
+    """Return the advertised address of an unreachable host, which its peers know by one of these names or
+    addresses; empty if none does."""
+    live_keys = {host.tunnel.key for host in facts.hosts.values()}
+    lost = (e for host in facts.hosts.values() for e in host.tunnel.entries if e.key not in live_keys)
+    identities = ((e.advertised[0], e.allowed[0], e.host, e.endpoint.rpartition(":")[0]) for e in lost)
+    return next((address for address, *aliases in identities if {address, *aliases} & set(names)), "")
 
 
-def _own_endpoints(facts: FleetFacts) -> dict[Pair, str]:
-    own, _ = underlay_addresses(facts)
-    return {(a, b): endpoint(facts.fleet, b, own[b].address) for a in own for b in own if a != b}
+def _build_direct_endpoints(facts: FleetFacts) -> dict[Pair, str]:
+    """Return an endpoint for every pair, assuming that hosts reach each other at their underlay addresses."""
+    underlay, _ = choose_underlay_addresses(facts)
+    return {
+        (a, b): choose_tunnel_endpoint(facts.fleet, b, underlay[b].address)
+        for a in underlay
+        for b in underlay
+        if a != b
+    }
 
 
-def endpoint(fleet: Fleet, name: str, address: str) -> str:
-    """Where others reach the tunnel of a host with this address, unless the inventory says it."""
+def choose_tunnel_endpoint(fleet: Fleet, name: str, address: str) -> str:
+    """Return the HOST:PORT of a host's tunnel: the inventory's, or else ``address`` with the tunnel's
+    port."""
     return fleet.host(name).endpoint or f"{address}:{fleet.tunnel.port if fleet.tunnel else 0}"
 
 
-def _choose_relays(names: tuple[str, ...], apart: list[Pair]) -> dict[Pair, str]:
-    """A host that both ends reach, for each pair that has one. As few hosts as possible do that."""
-    closed = {*apart, *(pair[::-1] for pair in apart)}
-    left = list(apart)
+def _choose_relays(names: tuple[str, ...], unreachable_pairs: list[Pair]) -> dict[Pair, str]:
+    """Choose a relay that both ends reach for each pair that has one, using as few relays as possible."""
+    blocked = {*unreachable_pairs, *(pair[::-1] for pair in unreachable_pairs)}
+    remaining = list(unreachable_pairs)
     relayed: dict[Pair, str] = {}
-    while left:
+    while remaining:
         served = {
-            relay: [(a, b) for a, b in left if relay not in (a, b) and not {(a, relay), (b, relay)} & closed]
+            relay: [
+                (a, b) for a, b in remaining if relay not in (a, b) and not {(a, relay), (b, relay)} & blocked
+            ]
             for relay in names
         }
         best = max(names, key=lambda relay: len(served[relay]))
         if not served[best]:
             break
         relayed |= dict.fromkeys(served[best], best)
-        left = [pair for pair in left if pair not in relayed]
+        remaining = [pair for pair in remaining if pair not in relayed]
     return relayed
 
 
-def _unnamed_entries(facts: FleetFacts, name: str, addresses: Mapping[str, str]) -> Iterator[Entry]:
-    """The entries of hosts that this run was not asked about."""
+def _find_unnamed_peer_entries(
+    facts: FleetFacts, name: str, addresses: Mapping[str, str]
+) -> Iterator[PeerEntry]:
+    """Yield a host's peer entries for hosts that were not named in this run."""
     keys = {host.tunnel.key for host in facts.hosts.values()}
     named = set(addresses.values())
     for entry in facts.hosts[name].tunnel.entries:
@@ -226,47 +274,60 @@ def _unnamed_entries(facts: FleetFacts, name: str, addresses: Mapping[str, str])
             yield entry
 
 
-def unnamed_peers(facts: FleetFacts) -> set[str]:
-    """Hosts of the tunnel that were not named."""
-    addresses = inner_addresses(facts)
+def list_unnamed_peers(facts: FleetFacts) -> set[str]:
+    """Return the tunnel's hosts that were not named in this run."""
+    addresses = get_tunnel_ips(facts)
     return {
-        one_line(e.host, 60) for name in facts.fleet.names for e in _unnamed_entries(facts, name, addresses)
+        to_safe_line(e.host, 60)
+        for name in facts.fleet.names
+        for e in _find_unnamed_peer_entries(facts, name, addresses)
     }
 
 
-def refuse_part(facts: FleetFacts) -> None:
-    """Raises `Refused` if there are `unnamed_peers`."""
-    if others := unnamed_peers(facts):
+def require_all_peers_named(facts: FleetFacts) -> None:
+    """Raise `Refused` if the tunnel has hosts that were not named in this run."""
+    if others := list_unnamed_peers(facts):
         raise Refused(
-            f"the tunnel has more hosts than were named, which would be cut off: {some(sorted(others))}",
+            "the tunnel has more hosts than were named, which would be cut off: "
+            f"{abbreviate_names(sorted(others))}",
             hint="name all of them; `fab remove-host NAME --dead` removes one that is gone",
         )
 
 
-def has_moved(host: HostFacts, recorded: str, seen: str) -> bool:
-    """A host may answer from another one of its addresses, and a name is looked up again."""
-    old = ipv4(recorded.rpartition(":")[0])
+def has_endpoint_moved(host: HostFacts, recorded: str, seen: str) -> bool:
+    """Return whether a host is no longer at its ``recorded`` endpoint, given the one at which it is ``seen``.
+
+    An answer from another of its addresses is no move, and neither is a change behind a DNS name, which is
+    looked up again.
+    """
+    old = normalize_ipv4(recorded.rpartition(":")[0])
     # A router may forward one of its addresses, and send from another.
     forwarded = old == host.reached_at and not host.interfaces.is_on_link(old)
-    return bool(old) and old != seen.rpartition(":")[0] and not (forwarded or host.interfaces.holding(old))
+    return (
+        bool(old)
+        and old != seen.rpartition(":")[0]
+        and not (forwarded or host.interfaces.find_by_address(old))
+    )
 
 
-def is_stale(facts: FleetFacts) -> bool:
-    """Whether a host of the fleet is silent for another one, or no longer where that has recorded it."""
+def has_stale_peers(facts: FleetFacts) -> bool:
+    """Return whether any host has a peer in the fleet that is silent, or that has left its recorded
+    endpoint."""
     hosts = {host.tunnel.key: host for name in facts.fleet.names if (host := facts.hosts[name]).tunnel.key}
     for host in hosts.values():
         recorded = {entry.key: entry.endpoint for entry in host.tunnel.entries}
         for peer in host.tunnel.running.peers if host.tunnel.running else ():
             if peer.key in hosts and (
-                not host.tunnel.answers(peer)
-                or has_moved(hosts[peer.key], recorded.get(peer.key, ""), peer.endpoint)
+                not host.tunnel.has_session(peer)
+                or has_endpoint_moved(hosts[peer.key], recorded.get(peer.key, ""), peer.endpoint)
             ):
                 return True
     return False
 
 
-def relays_of(facts: FleetFacts) -> Relays:
-    """Which host forwards the tunnel's packets between two others, as their peers.conf say."""
+def get_configured_relays(facts: FleetFacts) -> Relays:
+    """Return the host that relays the tunnel's packets for each relayed pair, according to the hosts'
+    peers.conf."""
     tunnels = {name: host.tunnel for name, host in facts.hosts.items()}
     names = {str(tunnel.settings.address.ip): name for name, tunnel in tunnels.items() if tunnel.settings}
     return {

@@ -9,70 +9,88 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.overlay.addresses import addresses
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import ClosePorts, Plan, ProvePairs, RouteOverlay, Stage, make_plan
 
-from .connections import connections
-from .interface import tunnels_of
-from .phases import close_ports, overlay_ports
+from .connections import plan_tunnel_topology
+from .interface import get_tunnels_by_host
+from .phases import list_overlay_ports, plan_closing_outer_ports
 
-INTO, OUT_OF = "it is to be encrypted", "the fleet leaves the tunnel"
+MOVE_IN_REASON, MOVE_OUT_REASON = "it is to be encrypted", "the fleet leaves the tunnel"
 
 
-def unrouted(facts: FleetFacts) -> list[str]:
-    """Hosts that need routes into the tunnel, and lack some."""
+def list_unrouted_hosts(facts: FleetFacts) -> list[str]:
+    """List the hosts that need routes into the tunnel, and lack some."""
     if not facts.fleet.tunnel or not facts.fleet.tunnel.keeping:
         return []
-    return [name for name, t in tunnels_of(facts).items() if not (t.routes.whole and t.routed)]
+    return [
+        name for name, t in get_tunnels_by_host(facts).items() if not (t.routes.covers_all_hosts and t.routed)
+    ]
 
 
-def is_outside(facts: FleetFacts) -> bool:
+def is_overlay_outside_tunnel(facts: FleetFacts) -> bool:
     """Whether an overlay runs that is still to move into the tunnel."""
-    tunnels = tunnels_of(facts).values()
-    return bool(unrouted(facts)) and not any(tunnel.closed or tunnel.routes.whole for tunnel in tunnels)
+    tunnels = get_tunnels_by_host(facts).values()
+    return bool(list_unrouted_hosts(facts)) and not any(
+        tunnel.closed or tunnel.routes.covers_all_hosts for tunnel in tunnels
+    )
 
 
-def update_routes(facts: FleetFacts) -> Plan:
-    """The plan for an overlay that has moved already: routes for hosts that are new, or have lost theirs."""
+def plan_tunnel_route_update(facts: FleetFacts) -> Plan:
+    """Plan routes into the tunnel for hosts that are new or have lost theirs, once the overlay has moved into
+    it."""
     if not facts.fleet.tunnel or not facts.fleet.tunnel.keeping:
         return Plan()
-    ports, lacking, advertise = overlay_ports(facts), set(unrouted(facts)), addresses(facts)[0]
-    previous = {n: t.routes for n, t in tunnels_of(facts).items() if n in lacking or t.routes.ports != ports}
+    ports, lacking, advertise = (
+        list_overlay_ports(facts),
+        set(list_unrouted_hosts(facts)),
+        choose_advertise_addresses(facts)[0],
+    )
+    previous = {
+        n: t.routes for n, t in get_tunnels_by_host(facts).items() if n in lacking or t.routes.ports != ports
+    }
     inside = {name: advertise[name].address for name in previous}
-    step = RouteOverlay("", INTO, tuple(previous), ports, inside, previous)
+    step = RouteOverlay("", MOVE_IN_REASON, tuple(previous), ports, inside, previous)
     return make_plan(Stage("routes", (step,) if previous else ()))
 
 
-def move_in(facts: FleetFacts, batch: Batch) -> Plan:
-    """The plan that sends the overlay through a tunnel that is connected, and closes its ports."""
-    relays = connections(facts).relays
+def plan_move_into_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
+    """Plan to route the overlay through a tunnel that is already connected, and to close its ports
+    outside."""
+    relays = plan_tunnel_topology(facts).relays
     # The others need them from their first packet on.
     order = sorted(facts.fleet.names, key=lambda name: name not in relays)
-    *turns, _ = _turns(facts, order, batch, into=True)
-    everything = ProvePairs("", "nothing may be in clear now", facts.fleet.names)
-    return make_plan(*turns, *close_ports(facts).stages, Stage("proof", (everything,)))
+    *batch_stages, _ = _plan_move_batches(facts, order, batch, into=True)
+    final_proof = ProvePairs("", "nothing may be in clear now", facts.fleet.names)
+    return make_plan(*batch_stages, *plan_closing_outer_ports(facts).stages, Stage("proof", (final_proof,)))
 
 
-def move_out(facts: FleetFacts, batch: Batch) -> Plan:
-    """The plan that opens the overlay's ports, and sends it past the tunnel. The tunnel itself stays."""
-    tunnels = tunnels_of(facts)
-    opened = tuple(ClosePorts(name, OUT_OF, (), t.closed) for name, t in tunnels.items() if t.closed)
-    if at_once := backend_of(facts.fleet).removal.plan_readdress_all(facts):
-        return make_plan(Stage("ports", opened, guarded=True), *at_once.stages)
+def plan_move_out_of_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
+    """Plan to open the overlay's ports, and to route it outside the tunnel. The tunnel itself stays."""
+    tunnels = get_tunnels_by_host(facts)
+    open_steps = tuple(
+        ClosePorts(name, MOVE_OUT_REASON, (), t.closed) for name, t in tunnels.items() if t.closed
+    )
+    if readdress_plan := backend_of(facts.fleet).removal.plan_readdress_all(facts):
+        return make_plan(Stage("ports", open_steps, guarded=True), *readdress_plan.stages)
     # A host without routes or an address of its own is still to get both.
     inside = [n for n, t in tunnels.items() if t.routes.ports or (t.settings and not t.settings.keeps)]
     order = sorted(inside, key=lambda name: bool((s := tunnels[name].settings) and s.relays))
-    return make_plan(Stage("ports", opened, guarded=True), *_turns(facts, order, batch, into=False))
+    return make_plan(
+        Stage("ports", open_steps, guarded=True), *_plan_move_batches(facts, order, batch, into=False)
+    )
 
 
-def _turns(facts: FleetFacts, order: Sequence[str], batch: Batch, *, into: bool) -> Iterator[Stage]:
-    """For each batch of hosts, their routes and then the proof of their pairs."""
-    ports, advertise = overlay_ports(facts), addresses(facts)[0]
+def _plan_move_batches(
+    facts: FleetFacts, order: Sequence[str], batch: Batch, *, into: bool
+) -> Iterator[Stage]:
+    """Yield two stages for each batch of hosts: change their routes, then prove their pairs."""
+    ports, advertise = list_overlay_ports(facts), choose_advertise_addresses(facts)[0]
     previous = {name: facts.hosts[name].tunnel.routes for name in order}
     size = 1 if batch == ALL_AT_ONCE else batch.size(len(facts.fleet.hosts))
-    why = INTO if into else OUT_OF
+    why = MOVE_IN_REASON if into else MOVE_OUT_REASON
     for start in range(0, len(order), size):
         end = start + size
         moving = tuple(order[start:end])

@@ -8,166 +8,208 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 
 from overweave.core.command import query_script
-from overweave.core.parallel import each, meanwhile
-from overweave.overlay.addresses import underlay_addresses, vxlan_port
-from overweave.overlay.preflight.needed_ports import listens
+from overweave.core.parallel import run_parallel, start_in_background
+from overweave.overlay.preflight.needed_ports import plan_port_listeners
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import choose_underlay_addresses, get_vxlan_port
+from overweave.remote.facts.base.parsing import normalize_ipv4, parse_uint
 from overweave.remote.facts.between import measure
-from overweave.remote.facts.between.paths import Listen, PairFacts
+from overweave.remote.facts.between.paths import PairFacts, PortListener
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.fleet import FleetFacts, Survey
-from overweave.remote.facts.parsing import ipv4, number
-from overweave.remote.packages import Packages
+from overweave.remote.facts.fleet import FleetFacts, TunnelSurvey
+from overweave.remote.packages import PackageManager
 
-from .connections import Pair, endpoint, keeping_known, recorded_endpoints
-from .mtu import with_bottleneck
-from .phases import missing_packages
+from .connections import Pair, choose_tunnel_endpoint, get_recorded_endpoints, prefer_recorded_endpoints
+from .mtu import measure_tunnel_bottleneck
+from .phases import list_missing_tunnel_packages
 
-FIND = 'for name; do echo "$name $(getent ahostsv4 "$name" | sed -n "1s/ .*//p")"; done'
+RESOLVE_NAMES_SCRIPT = 'for name; do echo "$name $(getent ahostsv4 "$name" | sed -n "1s/ .*//p")"; done'
 
 
-def gather_before_tunnel(session: Session, facts: FleetFacts) -> FleetFacts:
-    """The facts with a `Survey`, and with the ports that other programs have."""
-    candidates = _outer_endpoints(facts)
-    packages = meanwhile(lambda: _try_packages(session, facts))
-    lookups = meanwhile(lambda: _look_up_endpoints(session, candidates[0]))
-    own, found = _measure(session, facts), lookups()
-    reached = _reached(
-        facts, own, {name: f"{end.address}:{_port(facts).number}" for name, end in own.ends.items()}
+def survey_tunnel_paths(session: Session, facts: FleetFacts) -> FleetFacts:
+    """Measure how the hosts reach each other, and return the facts with a `TunnelSurvey` and with the ports
+    that other programs hold."""
+    candidates = _list_nat_endpoint_candidates(facts)
+    packages = start_in_background(lambda: _find_package_problems(session, facts))
+    lookups = start_in_background(lambda: _look_up_endpoints(session, candidates[0]))
+    direct, resolved = _measure_tunnel_port(session, facts), lookups()
+    reached = _find_reached_endpoints(
+        facts,
+        direct,
+        {name: f"{end.address}:{_get_tunnel_port(facts).number}" for name, end in direct.ends.items()},
     )
-    addresses = {name: address for by_name in found.values() for name, address in by_name.items() if address}
+    addresses = {
+        name: address for by_name in resolved.values() for name, address in by_name.items() if address
+    }
     for endpoints in candidates:
-        routers = _routers(endpoints, addresses)
-        if any((a, b) not in reached for b in routers for a in own.ends if a != b):
+        routers = _resolve_router_endpoints(endpoints, addresses)
+        if any((a, b) not in reached for b in routers for a in direct.ends if a != b):
             session.progress("", "detecting hosts behind NAT routers")
-            behind = _measure(session, facts, routers=routers)
-            reached = _reached(facts, behind, {name: endpoints[name] for name in routers}) | reached
-    unmeasured = {name: end.lost for name, end in own.ends.items() if end.lost}
-    reached |= guesses(facts, reached, unmeasured)
-    given = {host.endpoint.rpartition(":")[0] for host in facts.fleet.hosts}
-    survey = Survey(
-        keeping_known(facts, reached, unmeasured),
+            via_routers = _measure_tunnel_port(session, facts, routers=routers)
+            reached = (
+                _find_reached_endpoints(facts, via_routers, {name: endpoints[name] for name in routers})
+                | reached
+            )
+    unmeasured = {name: end.lost for name, end in direct.ends.items() if end.lost}
+    reached |= guess_unmeasured_endpoints(facts, reached, unmeasured)
+    configured_names = {host.endpoint.rpartition(":")[0] for host in facts.fleet.hosts}
+    survey = TunnelSurvey(
+        prefer_recorded_endpoints(facts, reached, unmeasured),
         unmeasured=unmeasured,
         uninstallable=packages(),
         unresolved={
             host: names
-            for host, by_name in found.items()
-            if (names := tuple(name for name, address in by_name.items() if not address and name in given))
+            for host, by_name in resolved.items()
+            if (
+                names := tuple(
+                    name for name, address in by_name.items() if not address and name in configured_names
+                )
+            )
         },
     )
-    return with_bottleneck(session, replace(facts, survey=survey, pairs=replace(own, paths={})))
+    return measure_tunnel_bottleneck(session, replace(facts, survey=survey, pairs=replace(direct, paths={})))
 
 
-def guesses(facts: FleetFacts, reached: Mapping[Pair, str], unmeasured: Collection[str]) -> dict[Pair, str]:
-    """Endpoints for the pairs with a host that was not measured. "": the other host has to call."""
-    own = {name: advertise.address for name, advertise in underlay_addresses(facts)[0].items()}
-    measured = {b: at for (a, b), at in reached.items() if a not in unmeasured and b not in unmeasured}
+def guess_unmeasured_endpoints(
+    facts: FleetFacts, reached: Mapping[Pair, str], unmeasured: Collection[str]
+) -> dict[Pair, str]:
+    """Guess endpoints for the pairs with a host that was not measured. An empty one means that the other host
+    has to initiate."""
+    underlay = {name: advertise.address for name, advertise in choose_underlay_addresses(facts)[0].items()}
+    measured = {
+        b: address for (a, b), address in reached.items() if a not in unmeasured and b not in unmeasured
+    }
 
-    def is_hidden(name: str) -> bool:
-        at = ipv4(facts.hosts[name].reached_at)
-        return facts.hosts[name].is_behind(at) and not facts.fleet.host(name).endpoint
+    def is_behind_nat(name: str) -> bool:
+        address = normalize_ipv4(facts.hosts[name].reached_at)
+        return facts.hosts[name].is_behind(address) and not facts.fleet.host(name).endpoint
 
-    def guess(a: str, b: str) -> str:
+    def guess_endpoint(a: str, b: str) -> str:
         interfaces = facts.hosts[a].interfaces
-        if not is_hidden(b) or (interfaces.is_on_link(own[b]) and not interfaces.holding(own[b])):
-            return endpoint(facts.fleet, b, own[b])
+        if not is_behind_nat(b) or (
+            interfaces.is_on_link(underlay[b]) and not interfaces.find_by_address(underlay[b])
+        ):
+            return choose_tunnel_endpoint(facts.fleet, b, underlay[b])
         # Its router may forward nothing, but lets its own calls out.
-        if not is_hidden(a):
+        if not is_behind_nat(a):
             return ""
-        return measured.get(b) or endpoint(facts.fleet, b, facts.hosts[b].reached_at)
+        return measured.get(b) or choose_tunnel_endpoint(facts.fleet, b, facts.hosts[b].reached_at)
 
-    return {(a, b): guess(a, b) for a in own for b in own if a != b and (a in unmeasured or b in unmeasured)}
+    return {
+        (a, b): guess_endpoint(a, b)
+        for a in underlay
+        for b in underlay
+        if a != b and (a in unmeasured or b in unmeasured)
+    }
 
 
-def _measure(
+def _measure_tunnel_port(
     session: Session, facts: FleetFacts, *, routers: Mapping[str, tuple[str, int]] | None = None
 ) -> PairFacts:
-    """Measure at the port of the tunnel. Of the ports that the overlay needs inside, it is only seen whether
-    they are free."""
-    own, _ = underlay_addresses(facts)
-    inside = listens(facts) if routers is None else {}
-    port = Listen(_port(facts), heard=True)
-    return measure.measure(
+    """Measure which hosts reach each other at the tunnel's port. The ports that the overlay needs inside are
+    only checked to be free."""
+    underlay, _ = choose_underlay_addresses(facts)
+    inner_listeners = plan_port_listeners(facts) if routers is None else {}
+    port = PortListener(_get_tunnel_port(facts), heard=True)
+    return measure.measure_host_pairs(
         session.hosts,
-        {name: advertise.address for name, advertise in own.items()},
-        {name: (port, *(replace(one, reached=False) for one in inside.get(name, ()))) for name in own},
-        mtu=min(advertise.mtu for advertise in own.values()),
-        vxlan=vxlan_port(facts),
+        {name: advertise.address for name, advertise in underlay.items()},
+        {
+            name: (port, *(replace(listener, reached=False) for listener in inner_listeners.get(name, ())))
+            for name in underlay
+        },
+        mtu=min(advertise.mtu for advertise in underlay.values()),
+        vxlan=get_vxlan_port(facts),
         clock=session.clock,
         cancel=session.cancel,
         routers=routers or {},
     )
 
 
-def _port(facts: FleetFacts) -> Port:
+def _get_tunnel_port(facts: FleetFacts) -> Port:
     assert facts.fleet.tunnel is not None
     return Port("udp", facts.fleet.tunnel.port)
 
 
-def _reached(facts: FleetFacts, measured: PairFacts, at: Mapping[str, str]) -> dict[Pair, str]:
-    """The endpoint at which one host reached another. Pairs with a host that did not take part count as
-    reached: see `guesses`."""
+def _find_reached_endpoints(
+    facts: FleetFacts, measured: PairFacts, endpoints: Mapping[str, str]
+) -> dict[Pair, str]:
+    """Return the endpoint at which each host reached each other one.
+
+    Pairs with a host that did not take part count as reached: see `guess_unmeasured_endpoints`.
+    """
     lost = {name for name, end in measured.ends.items() if end.lost}
-    pairs = ((a, b) for a in measured.ends for b in at if a != b)
-    port = _port(facts)
+    pairs = ((a, b) for a in measured.ends for b in endpoints if a != b)
+    port = _get_tunnel_port(facts)
     return {
-        (a, b): at[b]
+        (a, b): endpoints[b]
         for a, b in pairs
         if {a, b} & lost or ((path := measured.paths.get((a, b))) and path.ports.get(port) == "ok")
     }
 
 
-def _outer_endpoints(facts: FleetFacts) -> tuple[dict[str, str], dict[str, str]]:
-    """Where to probe for hosts that may be behind a router, first and then: at the inventory's endpoint; else
-    where the tunnel has them already, and where ssh reaches them."""
-    known: dict[str, str] = {}
-    for (_, name), at in recorded_endpoints(facts).items():
-        if not facts.hosts[name].interfaces.holding(at.rpartition(":")[0]):
-            known.setdefault(name, at)
+def _list_nat_endpoint_candidates(facts: FleetFacts) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the preferred and the fallback endpoints at which to probe hosts that may be behind NAT.
+
+    The inventory's endpoint is used if there is one; else the one that the tunnel has recorded, and then the
+    address at which ssh reaches the host.
+    """
+    recorded: dict[str, str] = {}
+    for (_, name), candidate in get_recorded_endpoints(facts).items():
+        if not facts.hosts[name].interfaces.find_by_address(candidate.rpartition(":")[0]):
+            recorded.setdefault(name, candidate)
     outer = {}
     for host in facts.fleet.hosts:
-        its = facts.hosts[host.name]
-        if host.endpoint or not its.interfaces.holding(its.reached_at):
-            outer[host.name] = endpoint(facts.fleet, host.name, its.reached_at)
-    first = outer | {name: at for name, at in known.items() if not facts.fleet.host(name).endpoint}
-    return first, {name: at for name, at in outer.items() if at != first[name]}
+        host_facts = facts.hosts[host.name]
+        if host.endpoint or not host_facts.interfaces.find_by_address(host_facts.reached_at):
+            outer[host.name] = choose_tunnel_endpoint(facts.fleet, host.name, host_facts.reached_at)
+    preferred = outer | {
+        name: candidate for name, candidate in recorded.items() if not facts.fleet.host(name).endpoint
+    }
+    return preferred, {name: candidate for name, candidate in outer.items() if candidate != preferred[name]}
 
 
-def _routers(endpoints: Mapping[str, str], found: Mapping[str, str]) -> dict[str, tuple[str, int]]:
-    """The endpoints that can be probed, as IPv4 address and port. ``found`` has the addresses of names."""
+def _resolve_router_endpoints(
+    endpoints: Mapping[str, str], resolved: Mapping[str, str]
+) -> dict[str, tuple[str, int]]:
+    """Return the endpoints that can be probed, as IPv4 address and port. ``resolved`` has the addresses of
+    DNS names."""
     routers = {}
     for name, outer in endpoints.items():
-        at, _, port = outer.rpartition(":")
-        address = ipv4(found.get(at, at))
-        if address and not IPv4Address(address).is_loopback and (at_port := number(port)):
-            routers[name] = (address, at_port)
+        endpoint_host, _, port = outer.rpartition(":")
+        address = normalize_ipv4(resolved.get(endpoint_host, endpoint_host))
+        if address and not IPv4Address(address).is_loopback and (port_number := parse_uint(port)):
+            routers[name] = (address, port_number)
     return routers
 
 
-def _try_packages(session: Session, facts: FleetFacts) -> dict[str, str]:
-    """Why package managers don't get what the tunnel needs, by host."""
+def _find_package_problems(session: Session, facts: FleetFacts) -> dict[str, str]:
+    """Return the reason for each host whose package manager can't install what the tunnel needs."""
     hosts = (facts.hosts[name] for name in facts.fleet.names if facts.hosts[name].package_manager)
-    wanted = {host.name: packages for host in hosts if (packages := missing_packages(host.tunnel.tools))}
+    wanted = {
+        host.name: packages for host in hosts if (packages := list_missing_tunnel_packages(host.tunnel.tools))
+    }
 
-    def try_on(name: str) -> str:
-        packages = Packages(facts.hosts[name].package_manager, session.clock, session.progress)
-        return packages.why_uninstallable(session.hosts[name], wanted[name])
+    def check_host_packages(name: str) -> str:
+        packages = PackageManager(facts.hosts[name].package_manager, session.clock, session.progress)
+        return packages.find_install_problem(session.hosts[name], wanted[name])
 
-    reasons = each(wanted, try_on, cancel=session.cancel).all()
+    reasons = run_parallel(wanted, check_host_packages, cancel=session.cancel).all()
     return {name: why for name, why in reasons.items() if why}
 
 
 def _look_up_endpoints(session: Session, endpoints: Mapping[str, str]) -> dict[str, dict[str, str]]:
-    """The addresses of the hosts' endpoints that are names, as each host finds them; "" for none."""
-    at = {name: outer.rpartition(":")[0] for name, outer in endpoints.items()}
-    names = {name: address for name, address in at.items() if re.search("[A-Za-z]", address)}
+    """Resolve the DNS names in the endpoints on every host, and return each host's answers. An unresolved
+    name has an empty address."""
+    endpoint_hosts = {name: outer.rpartition(":")[0] for name, outer in endpoints.items()}
+    names = {name: address for name, address in endpoint_hosts.items() if re.search("[A-Za-z]", address)}
     if not names:
         return {}
 
-    def find(host: str) -> dict[str, str]:
+    def resolve_on_host(host: str) -> dict[str, str]:
         wanted = dict.fromkeys(name for peer, name in names.items() if peer != host)
-        (result,) = session.hosts[host].ask(query_script(FIND, *wanted))
+        (result,) = session.hosts[host].ask(query_script(RESOLVE_NAMES_SCRIPT, *wanted))
         answers = dict(line.partition(" ")[::2] for line in result.stdout.splitlines())
         return {name: answers.get(name, "") for name in wanted}
 
-    return each(session.fleet.names, find, cancel=session.cancel).all()
+    return run_parallel(session.fleet.names, resolve_on_host, cancel=session.cancel).all()

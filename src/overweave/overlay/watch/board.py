@@ -7,31 +7,34 @@ from dataclasses import replace
 from enum import StrEnum
 from functools import cached_property
 
-from overweave.agent.monitor_state import STALE_SECONDS, STARTING, State, changes
-from overweave.agent.records import ACCEPTED, FAILED, KINDS, PASSED
+from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED
+from overweave.agent.monitor.state import STALE_SECONDS, STARTING, MonitorState, format_state_changes
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
-from overweave.core.wording import counted, listed_first
+from overweave.core.printable import to_safe_line
+from overweave.core.wording import format_count, join_first_items
 
-MOST_EVENTS = 10_000
-FIRST_SECONDS = 60
-"""A host has so long for its first result: facts are gathered, and young containers get their time."""
+MAX_EVENTS = 10_000
+FIRST_RESULT_SECONDS = 60
+"""The time that a host has for its first result: facts are gathered, and new containers get their grace
+period."""
 HEALTHY, NOT_HEALTHY = "healthy", "NOT healthy"
-MOST_NAMED = 3
+MAX_NAMED_HOSTS = 3
 
 
-class Level(StrEnum):
+class EventLevel(StrEnum):
     ERROR = "error"
     WARNING = "warning"
     NOTICE = "notice"
 
     @classmethod
-    def of(cls, priority: int) -> Level:
-        """By syslog's numbers."""
+    def from_syslog_priority(cls, priority: int) -> EventLevel:
+        """Return the level for a syslog priority number."""
         return cls.ERROR if priority <= 3 else cls.WARNING if priority == 4 else cls.NOTICE
 
 
-class Source(StrEnum):
+class SampleSource(StrEnum):
+    """The origin of a host's results: its installed monitor, or probes that `fab watch` runs."""
+
     MONITOR = "monitor"
     WATCH = "watch"
 
@@ -42,134 +45,158 @@ class Event:
 
     time: float
     host: str
-    level: Level
+    level: EventLevel
     text: str
 
 
 @frozen
 class Sample:
-    """A host's ``state``, or the ``problem`` that it has none; with neither, its first one is yet to come.
-    ``history`` is what happened while nobody watched."""
+    """One update from a watched host.
+
+    A host's ``state``, or the ``problem`` that it has none; with neither, its first one is yet to come.
+    ``history`` is what happened while nobody watched.
+    """
 
     host: str
     time: float
-    source: Source | None = None
-    state: State | None = None
+    source: SampleSource | None = None
+    state: MonitorState | None = None
     problem: str = ""
     history: tuple[Event, ...] = ()
 
 
 @frozen
-class Row:
-    """A host. It has a current ``state``, or a ``problem``, or neither before its first result."""
+class WatchedHost:
+    """One host on the board. It has a current ``state``, or a ``problem``, or neither before its first
+    result."""
 
     name: str
-    source: Source | None = None
-    state: State | None = None
+    source: SampleSource | None = None
+    state: MonitorState | None = None
     problem: str = ""
 
     @property
     def why(self) -> str:
-        """Why it is not healthy."""
+        """The reason why the host is not healthy; empty if none is known."""
         return self.state.why if self.state else self.problem
 
 
 @frozen
-class View:
-    """The fleet at a ``time``. ``events`` are in the order of their times."""
+class FleetView:
+    """A snapshot of the watched fleet at one ``time``. ``events`` are in chronological order."""
 
     time: float
-    rows: tuple[Row, ...]
+    rows: tuple[WatchedHost, ...]
     events: Sequence[Event] = ()
 
     @cached_property
-    def states(self) -> list[State]:
+    def states(self) -> list[MonitorState]:
+        """The current states of the hosts that have one."""
         return [row.state for row in self.rows if row.state]
 
     @property
     def waiting(self) -> int:
+        """The number of hosts whose first result is still awaited."""
         return sum(not (row.state or row.problem) for row in self.rows)
 
     @cached_property
     def healthy(self) -> bool | None:
-        """None while that depends on hosts without a first result."""
+        """Whether the fleet is healthy; None while that depends on hosts without a first result."""
         if any(row.why for row in self.rows):
             return False
         return None if self.waiting else any(state.containers for state in self.states)
 
     def count(self, result: str) -> int:
-        return sum(count for state in self.states for _, its, count in state.counts if its == result)
+        """Count the probes with this result on all hosts."""
+        return sum(count for state in self.states for _, outcome, count in state.counts if outcome == result)
 
     @property
     def summary(self) -> str:
-        hosts = counted(len(self.rows), "host")
+        """One line with the fleet's verdict and its counts of probes."""
+        hosts = format_count(len(self.rows), "host")
         if self.healthy is None:
             return f"waiting for the first result of {self.waiting} of {hosts}"
         if self.healthy:
-            containers = counted(sum(state.containers for state in self.states), "container")
+            containers = format_count(sum(state.containers for state in self.states), "container")
             accepted = f", {count} accepted" if (count := self.count(ACCEPTED)) else ""
-            passed = counted(self.count(PASSED), "probe")
+            passed = format_count(self.count(PASSED), "probe")
             return f"{HEALTHY}: {passed} of {containers} on {hosts} passed{accepted}"
         # A state counts all probes of containers, and lists those of its monitor.
-        own = sum(result.kind not in KINDS for state in self.states for result in state.failed)
-        failed, failing = self.count(FAILED) + own, sum(bool(state.why) for state in self.states)
-        probes = counted(failed, "probe") if failed else "probes"
+        monitor_failures = sum(result.kind not in KINDS for state in self.states for result in state.failed)
+        failed, failing = self.count(FAILED) + monitor_failures, sum(bool(state.why) for state in self.states)
+        probes = format_count(failed, "probe") if failed else "probes"
         lost = [row.name for row in self.rows if row.problem]
         parts = (
             f"{probes} failed on {failing} of {hosts}" if failing else "",
-            f"no result from {listed_first(lost, MOST_NAMED)}" if lost else "",
+            f"no result from {join_first_items(lost, MAX_NAMED_HOSTS)}" if lost else "",
         )
         return f"{NOT_HEALTHY}: {'; '.join(filter(None, parts)) or 'no container runs on an overlay'}"
 
 
 class Board:
+    """Tracks the state of each watched host from its samples, and turns changes into events."""
+
     def __init__(self, hosts: Iterable[str], now: float) -> None:
-        self._rows = {name: Row(name) for name in hosts}
+        self._rows = {name: WatchedHost(name) for name in hosts}
         self._started = now
-        self._last: dict[str, State] = {}
+        self._last: dict[str, MonitorState] = {}
         self._verdict: bool | None = None
-        self.view = View(now, tuple(self._rows.values()))
+        self.view = FleetView(now, tuple(self._rows.values()))
 
     def advance(self, samples: Iterable[Sample], now: float) -> list[Event]:
-        """Bring `view` up to date. Returns the new events."""
-        new = [event for sample in samples for event in self._take(sample)]
+        """Apply new samples and timeouts to `view`, and return the resulting events."""
+        new_events = [event for sample in samples for event in self._apply_sample(sample)]
         for row in list(self._rows.values()):
             # Also if this machine has slept, or its clock was set back.
             if row.state and not abs(now - row.state.time) <= STALE_SECONDS:
-                new += self._lose(row, f"its last result is older than {STALE_SECONDS} s", now)
-            elif not (row.state or row.problem) and abs(now - self._started) > FIRST_SECONDS:
-                new += self._lose(row, f"it has given no result within {FIRST_SECONDS} s", now)
-        view = View(now, tuple(self._rows.values()), self.view.events)
+                new_events += self._mark_host_lost(
+                    row, f"its last result is older than {STALE_SECONDS} s", now
+                )
+            elif not (row.state or row.problem) and abs(now - self._started) > FIRST_RESULT_SECONDS:
+                new_events += self._mark_host_lost(
+                    row, f"it has given no result within {FIRST_RESULT_SECONDS} s", now
+                )
+        view = FleetView(now, tuple(self._rows.values()), self.view.events)
         if not view.waiting and view.healthy != self._verdict:
             self._verdict = view.healthy
-            new.append(Event(now, "", Level.NOTICE if view.healthy else Level.ERROR, view.summary))
-        if new:
-            new.sort(key=lambda event: event.time)
-            view = replace(view, events=sorted((*view.events, *new), key=lambda e: e.time)[-MOST_EVENTS:])
+            new_events.append(
+                Event(now, "", EventLevel.NOTICE if view.healthy else EventLevel.ERROR, view.summary)
+            )
+        if new_events:
+            new_events.sort(key=lambda event: event.time)
+            view = replace(
+                view, events=sorted((*view.events, *new_events), key=lambda e: e.time)[-MAX_EVENTS:]
+            )
         self.view = view
-        return new
+        return new_events
 
-    def _take(self, sample: Sample) -> Iterator[Event]:
+    def _apply_sample(self, sample: Sample) -> Iterator[Event]:
         host, state = sample.host, sample.state
         self._rows[host] = row = replace(self._rows[host], source=sample.source or self._rows[host].source)
         yield from sample.history
         if state is None:
-            yield from self._lose(row, sample.problem, sample.time) if sample.problem else ()
+            yield from self._mark_host_lost(row, sample.problem, sample.time) if sample.problem else ()
             return
         # After a gap, the verdict is news even if it is the same as before.
-        before = row.state or self._last.get(host, State(host))._replace(why=STARTING)
-        known = {_subject(event.text) for event in sample.history} | (set() if row.why else {HEALTHY})
-        for line in changes(before, state):
-            if _subject(text := one_line(line[3:])) not in known:
-                yield Event(sample.time, host, Level.of(int(line[1])), text)
+        before = row.state or self._last.get(host, MonitorState(host))._replace(why=STARTING)
+        already_reported = {_get_deduplication_key(event.text) for event in sample.history} | (
+            set() if row.why else {HEALTHY}
+        )
+        for line in format_state_changes(before, state):
+            if _get_deduplication_key(text := to_safe_line(line[3:])) not in already_reported:
+                yield Event(sample.time, host, EventLevel.from_syslog_priority(int(line[1])), text)
         self._rows[host], self._last[host] = replace(row, state=state, problem=""), state
 
-    def _lose(self, row: Row, problem: str, now: float) -> list[Event]:
-        """One event, however the reason changes while a host boots."""
+    def _mark_host_lost(self, row: WatchedHost, problem: str, now: float) -> list[Event]:
+        """Replace a host's state with a problem. Only the first problem gives an event, since the reason
+        keeps changing while a host boots."""
         self._rows[row.name] = replace(row, state=None, problem=problem)
-        return [] if row.problem else [Event(now, row.name, Level.ERROR, f"{NOT_HEALTHY}: {problem}")]
+        return [] if row.problem else [Event(now, row.name, EventLevel.ERROR, f"{NOT_HEALTHY}: {problem}")]
 
 
-def _subject(text: str) -> str:
-    """The journal has a verdict with the numbers of the moment when it began."""
+def _get_deduplication_key(text: str) -> str:
+    """Return the part of an event's text by which duplicates are recognized.
+
+    A verdict's numbers are dropped, because the journal has those of the moment when it began.
+    """
     return NOT_HEALTHY if text.startswith(NOT_HEALTHY) else text

@@ -5,52 +5,60 @@ from __future__ import annotations
 import threading
 import time
 
-from overweave.agent.records import Settings
+from overweave.agent.model.records import ProbeSettings
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
-from overweave.overlay.check.settings import settings_of
+from overweave.overlay.check.settings import build_agent_settings
 from overweave.overlay.interface.lookup import with_backend
 from overweave.overlay.tunnel.interface import resolve_tunnel
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
-WAIT_SECONDS = 30
+FACTS_WAIT_SECONDS = 30
 """How long the first rounds wait for the facts of a slow host."""
 
 
-class Directory:
-    """Any thread may use it. It is ``needed`` once a host has no monitor; until then nobody gathers facts."""
+class ProbeSettingsRegistry:
+    """Collects the hosts' facts as they arrive, and derives each host's probe settings. Thread-safe.
+
+    It is ``needed`` once a host has no monitor; until then nobody gathers facts.
+    """
 
     def __init__(self, fleet: Fleet) -> None:
         self.needed = False
         self._fleet, self._lock = fleet, threading.Lock()
         self._awaited, self._deadline = set(fleet.names), 0.0
         self._hosts: dict[str, HostFacts] = {}
-        self._settings: dict[str, Settings] | None = None
+        self._settings: dict[str, ProbeSettings] | None = None
 
-    def need(self) -> None:
+    def request_facts(self) -> None:
+        """Mark the facts of all hosts as needed, and start the time limit for them."""
         if not self.needed:
-            self._deadline, self.needed = time.monotonic() + WAIT_SECONDS, True
+            self._deadline, self.needed = time.monotonic() + FACTS_WAIT_SECONDS, True
 
-    def enter(self, host: HostFacts) -> None:
+    def add_host_facts(self, host: HostFacts) -> None:
+        """Store a host's facts, so that the settings are derived again."""
         with self._lock:
             self._hosts[host.name], self._settings = host, None
             self._awaited.discard(host.name)
 
     def leave(self, name: str) -> None:
-        """Don't wait for a host's facts. Those that it has given stay."""
+        """Stop waiting for a host's facts. Those that it has already given stay."""
         with self._lock:
             self._awaited.discard(name)
 
-    def settings(self, name: str) -> Settings | str | None:
-        """A host's settings, or why it has none; None while the facts of others are awaited."""
+    def get_settings(self, name: str) -> ProbeSettings | str | None:
+        """Return a host's probe settings, or the reason why it has none; None while the facts of others are
+        awaited."""
         with self._lock:
             if self._awaited and time.monotonic() < self._deadline:
                 return None
             if self._settings is None:
                 try:
                     fleet = with_backend(self._fleet.only(self._hosts), self._hosts)
-                    self._settings = settings_of(FleetFacts(resolve_tunnel(fleet, self._hosts), self._hosts))
+                    self._settings = build_agent_settings(
+                        FleetFacts(resolve_tunnel(fleet, self._hosts), self._hosts)
+                    )
                 except OverweaveError as e:
                     return e.message
             return self._settings.get(name, "it has no address to advertise: `fab preflight` says why")

@@ -7,21 +7,24 @@ from collections.abc import Collection, Iterable, Iterator
 
 from overweave.core.command import change_script
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError, OverweaveError
-from overweave.core.protocols import Json, Progress, Writer, unless_gone
-from overweave.remote.facts.engine import MANAGED_LABELS
-from overweave.remote.steps.containers import NAME_TAKEN
+from overweave.core.protocols import Json, Progress, Writer, call_ignoring_404
+from overweave.remote.facts.docker.engine import MANAGED_LABELS
+from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR
 
 from .fleet_context import RunningContainer, StepContext
 
-SECONDS = 20.0
+RESTART_WAIT_SECONDS = 20.0
 """How long a container may wait for another one that it needs, such as a log service."""
-_PAUSE = 'docker -H unix:///var/run/docker.sock pause "$1" > /dev/null'
+_PAUSE_SCRIPT = 'docker -H unix:///var/run/docker.sock pause "$1" > /dev/null'
 
 
-def running(writer: Writer, known: Collection[str]) -> tuple[RunningContainer, ...]:
-    """The users' containers that run now, in the order in which they were started: later ones may need
-    earlier ones. ``known`` are those that ran when the plan was made; they are returned if the engine does
-    not answer."""
+def list_running_containers(writer: Writer, planned_names: Collection[str]) -> tuple[RunningContainer, ...]:
+    """List the users' running containers in the order in which they were started: later ones may need earlier
+    ones.
+
+    ``planned_names`` are those that ran when the plan was made; they are returned if the engine does not
+    answer.
+    """
     engine = writer.engine
     found = []
     try:
@@ -31,67 +34,74 @@ def running(writer: Writer, known: Collection[str]) -> tuple[RunningContainer, .
             if MANAGED_LABELS & (listed.get("Labels") or {}).keys():
                 continue
             name = str((listed.get("Names") or ["/"])[0]).lstrip("/")
-            state = (unless_gone(engine.container, name) or {}).get("State") or {}
+            state = (call_ignoring_404(engine.container, name) or {}).get("State") or {}
             started = str(state.get("StartedAt") or "")
             found.append(RunningContainer(name, started, paused=listed["State"] == "paused"))
     except EngineError:
-        return tuple(map(RunningContainer, known))
-    return tuple(sorted(found, key=lambda ran: ran.started))
+        return tuple(map(RunningContainer, planned_names))
+    return tuple(sorted(found, key=lambda container: container.started))
 
 
-def start_again(host: str, ran: Iterable[RunningContainer], context: StepContext) -> dict[str, str]:
+def start_stopped_containers(
+    host: str, previously_running: Iterable[RunningContainer], context: StepContext
+) -> dict[str, str]:
     """Start the containers that the engine has not started. Returns those that still don't run, with the
     engine's reasons.
 
     Failed starts are repeated: a container that uses another one's network can start only after that one.
     """
-    left = dict.fromkeys(ran, "")
+    pending = dict.fromkeys(previously_running, "")
 
-    def all_run() -> bool:
-        for container, why in tuple(left.items()):
+    def try_starting_all() -> bool:
+        for container, why in tuple(pending.items()):
             try:
-                _start(container, host, context, again=bool(why))
-                del left[container]
+                _restore_container_state(container, host, context, is_retry=bool(why))
+                del pending[container]
             except EngineError as e:
-                left[container] = e.message.removeprefix(f"starting container {container.name}: ")
-        return not left
+                pending[container] = e.message.removeprefix(f"starting container {container.name}: ")
+        return not pending
 
     with contextlib.suppress(DeadlineExceeded):
-        context.wait(all_run, SECONDS, interval=0.2)
-    return {container.name: why for container, why in left.items()}
+        context.wait(try_starting_all, RESTART_WAIT_SECONDS, interval=0.2)
+    return {container.name: why for container, why in pending.items()}
 
 
-def _start(ran: RunningContainer, host: str, context: StepContext, *, again: bool) -> None:
+def _restore_container_state(
+    previous: RunningContainer, host: str, context: StepContext, *, is_retry: bool
+) -> None:
+    """Start a container that ran before the engine restarted, and pause it again if it was paused."""
     writer = context.writers[host]
-    container = unless_gone(writer.engine.container, ran.name)
+    container = call_ignoring_404(writer.engine.container, previous.name)
     if container is None:  # it removed itself when it stopped
         return
     state: Json = container.get("State") or {}
     if not state.get("Running"):
-        if ran.started and state.get("StartedAt") != ran.started:  # it has run since, and ended by itself
+        if (
+            previous.started and state.get("StartedAt") != previous.started
+        ):  # it has run since, and ended by itself
             return
-        if not again:
-            context.progress(host, f"start container {ran.name}, which ran before")
-        writer.engine.start_container(ran.name)
-    if ran.paused and not state.get("Paused"):
-        writer.do(change_script(_PAUSE, ran.name))
+        if not is_retry:
+            context.progress(host, f"start container {previous.name}, which ran before")
+        writer.engine.start_container(previous.name)
+    if previous.paused and not state.get("Paused"):
+        writer.do(change_script(_PAUSE_SCRIPT, previous.name))
 
 
-def not_started(host: str, reasons: dict[str, str]) -> OverweaveError:
-    """The error for containers that don't run, with the reason for each."""
+def make_not_started_error(host: str, reasons: dict[str, str]) -> OverweaveError:
+    """Build the error for containers that did not start again, with the reason for each."""
     lines = "".join(f"\n    {name}: {why}" for name, why in reasons.items())
-    stale = any(NAME_TAKEN in why for why in reasons.values())
-    first = "remove the stale endpoint with `fab repair`" if stale else "fix what the engine reports"
+    stale = any(ENDPOINT_EXISTS_ERROR in why for why in reasons.values())
+    first_action = "remove the stale endpoint with `fab repair`" if stale else "fix what the engine reports"
     return DeadlineExceeded(
         f"these containers ran before the engine restarted, and don't run now:{lines}",
         host=host,
-        hint=f"{first}, then run `docker start {' '.join(reasons)}` on the host",
+        hint=f"{first_action}, then run `docker start {' '.join(reasons)}` on the host",
     )
 
 
 @contextlib.contextmanager
-def named_at_the_end(unstarted: list[OverweaveError], progress: Progress) -> Iterator[None]:
-    """However a task ends, its last words name the containers that did not start again."""
+def report_unstarted_on_exit(unstarted: list[OverweaveError], progress: Progress) -> Iterator[None]:
+    """Report the containers that did not start again when the block ends, whether it succeeds or fails."""
     try:
         yield
     except OverweaveError as e:

@@ -1,4 +1,4 @@
-"""What apply works with, and what it has done."""
+"""The context in which a plan is applied, and the record of its progress."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ __all__ = ["Done", "RunningContainer", "StepContext"]
 
 @frozen
 class RunningContainer:
-    """A container that ran. ``started`` is its start time, as the engine writes it."""
+    """A container that was running before its engine restarted. ``started`` is its start time, as the engine
+    writes it."""
 
     name: str
     started: str = ""
@@ -22,11 +23,11 @@ class RunningContainer:
 
 @dataclass
 class Done:
-    """What apply has done.
+    """The progress of applying a plan: the completed steps, and what is still to be committed or restarted.
 
-    - ``islands``: the groups into which the gossip was split, if it was. They have been merged.
-    - ``ran``: by host and name, the containers that ran when its engine restarted, until they run again.
-    - ``uncommitted``: hosts whose changes can still be rolled back.
+    ``islands`` are the groups into which the gossip was split, if it was; they have been merged. ``ran`` has,
+    by host and name, the containers that ran when the engine restarted, until they run again. ``uncommitted``
+    are the hosts whose changes can still be rolled back.
     """
 
     steps: list[Step] = field(default_factory=list)

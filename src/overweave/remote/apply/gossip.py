@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from functools import partial
 
 from overweave.core.errors import DeadlineExceeded
-from overweave.core.parallel import each
-from overweave.remote.gossip.exchange import PORT, exchange, view
-from overweave.remote.gossip.islands import islands, remedies, unseen
+from overweave.core.parallel import run_parallel
+from overweave.remote.gossip.exchange import PORT, exchange_members, fetch_gossip_view
+from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers, plan_member_pushes
 from overweave.remote.steps.gossip import GOSSIP_SECONDS
 
 from .fleet_context import StepContext
@@ -26,40 +26,52 @@ def join_gossip(addresses: Mapping[str, str], context: StepContext) -> list[tupl
 
     Raises `DeadlineExceeded`, which says who does not see whom.
     """
-    found: list[tuple[str, ...]] = []
-    late = f"not all engines see each other by gossip after {GOSSIP_SECONDS:g} s"
+    worst_split: list[tuple[str, ...]] = []
+    timeout_text = f"not all engines see each other by gossip after {GOSSIP_SECONDS:g} s"
 
     def check_and_merge() -> str:
-        nonlocal found
-        seen = context.each(addresses, lambda name: view(context.writers[name], addresses[name]))
+        """Push the missing members to each engine, and return what is still wrong; empty if all see each
+        other."""
+        nonlocal worst_split
+        seen = context.each(addresses, lambda name: fetch_gossip_view(context.writers[name], addresses[name]))
         views = {name: gossip_view for name, gossip_view in seen.items() if gossip_view is not None}
         if silent := {name: address for name, address in addresses.items() if name not in views}:
             _await_first_answers(silent, context)
-            return f"{late}: no gossip from {', '.join(silent)}"
-        if not (missing := unseen(views)):
+            return f"{timeout_text}: no gossip from {', '.join(silent)}"
+        if not (missing := find_unseen_peers(views)):
             return ""
-        parts = islands(views)
-        if len(parts) > max(1, len(found)):
-            found = parts
-            context.progress("", "gossip is split: " + " | ".join(", ".join(part) for part in parts))
-        to_push = remedies(views)
+        current_islands = find_gossip_partitions(views)
+        if len(current_islands) > max(1, len(worst_split)):
+            worst_split = current_islands
+            context.progress(
+                "", "gossip is split: " + " | ".join(", ".join(part) for part in current_islands)
+            )
+        to_push = plan_member_pushes(views)
 
-        def push(name: str) -> None:
-            exchange(context.writers[name].stream(addresses[name], PORT), to_push[name])
+        def push_missing_members(name: str) -> None:
+            exchange_members(context.writers[name].stream(addresses[name], PORT), to_push[name])
 
-        each(to_push, push, cancel=context.cancel)
-        return f"{late}: " + "; ".join(f"{name} does not see {', '.join(missing[name])}" for name in missing)
+        run_parallel(to_push, push_missing_members, cancel=context.cancel)
+        return f"{timeout_text}: " + "; ".join(
+            f"{name} does not see {', '.join(missing[name])}" for name in missing
+        )
 
     context.wait_out(
         check_and_merge, GOSSIP_SECONDS, "open TCP and UDP 7946 between all hosts, in both directions"
     )
-    return found
+    return worst_split
 
 
 def _await_first_answers(addresses: Mapping[str, str], context: StepContext) -> None:
-    """Give silent engines a heartbeat's time. One closed port is cheap to ask often; all views are not."""
-    end = context.clock.monotonic() + HEARTBEAT_SECONDS
+    """Wait up to one heartbeat for silent engines to answer on their gossip port.
+
+    Polling one closed port is cheap; fetching all views is not.
+    """
+    deadline = context.clock.monotonic() + HEARTBEAT_SECONDS
     with contextlib.suppress(DeadlineExceeded):
         for name, address in addresses.items():
-            ask, left = partial(view, context.writers[name], address), end - context.clock.monotonic()
-            context.wait(ask, left, longest=0.1)
+            fetch_view, seconds_left = (
+                partial(fetch_gossip_view, context.writers[name], address),
+                deadline - context.clock.monotonic(),
+            )
+            context.wait(fetch_view, seconds_left, longest=0.1)

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 
 from overweave.core.command import query
 from overweave.core.errors import DeadlineExceeded, EngineError
-from overweave.remote.facts.docker_unit import UNIT
-from overweave.remote.facts.parsing import properties
+from overweave.remote.facts.base.parsing import parse_properties
+from overweave.remote.facts.docker.docker_unit import UNIT
 from overweave.remote.steps import PassGate
 from overweave.remote.steps.store_restore import await_registered
 from overweave.remote.stores.consul import NODES
 
-from .containers import not_started, start_again
+from .containers import make_not_started_error, start_stopped_containers
 from .fleet_context import RunningContainer, StepContext
 from .gossip import join_gossip
 
@@ -21,45 +21,46 @@ STEADY_SECONDS = 5.0
 """How long an engine must run after systemd has restarted it: one that keeps dying answers for a moment each
 time. Its unit waits 2 s between starts, and gives up after the third in 60 s."""
 UP_SECONDS = 30.0
-JOURNAL = "see `journalctl -u docker` on the host"
-_SHOW = query("systemctl", "show", "-p", "ActiveState,NRestarts,MainPID", UNIT)
+JOURNAL_HINT = "see `journalctl -u docker` on the host"
+_UNIT_STATE_QUERY = query("systemctl", "show", "-p", "ActiveState,NRestarts,MainPID", UNIT)
 
 
 def pass_gate(
-    step: PassGate, context: StepContext, ran: Mapping[str, Iterable[RunningContainer]]
+    step: PassGate, context: StepContext, previously_running: Mapping[str, Iterable[RunningContainer]]
 ) -> list[tuple[str, ...]]:
-    """Wait until all hosts of a gate work. Returns the groups into which the gossip was split. ``ran`` has
-    the containers that ran on each host when its engine restarted: they are started again.
+    """Wait until all hosts of a gate work. Returns the groups into which the gossip was split.
+    ``previously_running`` has the containers that ran on each host when its engine restarted: they are
+    started again.
 
     Raises an `OverweaveError`, such as `DeadlineExceeded`, that names the hosts that don't work.
     """
 
     def start_containers(host: str) -> None:
-        if left := start_again(host, ran.get(host, ()), context):
+        if failures := start_stopped_containers(host, previously_running.get(host, ()), context):
             if not step.started:
-                raise not_started(host, left)
-            context.unstarted.append(not_started(host, left))
+                raise make_not_started_error(host, failures)
+            context.unstarted.append(make_not_started_error(host, failures))
 
-    context.each(step.hosts, lambda host: _engine_answers(host, context))
+    context.each(step.hosts, lambda host: _wait_for_engine_api(host, context))
     if step.nodes:
         missing = await_registered(step.nodes, lambda: context.store.keys(NODES), context, REGISTERED_SECONDS)
-        if who := ", ".join(missing):
+        if unregistered := ", ".join(missing):
             raise DeadlineExceeded(
-                f"{who}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
-                hint=f"is the store's port open from {who}? `fab preflight` tests it",
+                f"{unregistered}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",
+                hint=f"is the store's port open from {unregistered}? `fab preflight` tests it",
             )
     islands = join_gossip(step.gossip, context) if step.gossip else []
     context.each(step.hosts, start_containers)
     if step.prove:
         context.prove(step.hosts)
-    context.each(step.hosts, lambda host: _stays_up(host, context))
+    context.each(step.hosts, lambda host: _wait_for_stable_engine(host, context))
     return islands
 
 
-def _engine_answers(host: str, context: StepContext) -> None:
+def _wait_for_engine_api(host: str, context: StepContext) -> None:
     engine = context.writers[host].engine
 
-    def answers() -> bool:
+    def is_answering() -> bool:
         try:
             engine.version()
         except EngineError:
@@ -67,21 +68,22 @@ def _engine_answers(host: str, context: StepContext) -> None:
             return False
         return True
 
-    context.wait(answers, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL)
+    context.wait(is_answering, REGISTERED_SECONDS, "the engine does not answer", hint=JOURNAL_HINT)
 
 
-def _stays_up(host: str, context: StepContext) -> None:
-    runs = ""
+def _wait_for_stable_engine(host: str, context: StepContext) -> None:
+    """Wait until the engine is active and, if systemd has had to restart it, has kept running for a while."""
+    last_pid = ""
     since = context.clock.monotonic()
 
-    def problem() -> str:
-        nonlocal runs, since
-        (shown,) = context.writers[host].ask(_SHOW)
-        state = properties(shown.stdout)
+    def describe_instability() -> str:
+        nonlocal last_pid, since
+        (result,) = context.writers[host].ask(_UNIT_STATE_QUERY)
+        state = parse_properties(result.stdout)
         restarts, active = state.get("NRestarts", "0"), state.get("ActiveState") == "active"
-        if (pid := state.get("MainPID", "") if active else "") != runs:
-            runs, since = pid, context.clock.monotonic()
+        if (pid := state.get("MainPID", "") if active else "") != last_pid:
+            last_pid, since = pid, context.clock.monotonic()
         steady = active and (restarts in ("", "0") or context.clock.monotonic() - since >= STEADY_SECONDS)
         return "" if steady else f"the engine does not stay up; systemd has restarted it {restarts} times"
 
-    context.wait_out(problem, UP_SECONDS, JOURNAL)
+    context.wait_out(describe_instability, UP_SECONDS, JOURNAL_HINT)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 
 from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError
-from overweave.core.parallel import each
+from overweave.core.parallel import run_parallel
 from overweave.remote.audit import FAILED, OK
 from overweave.remote.steps import Plan, RemoveFile
 
-from .containers import not_started, start_again
+from .containers import make_not_started_error, start_stopped_containers
 from .fleet_context import Done, StepContext
 from .rollback import commit, roll_back
 from .stage import run_stage
@@ -35,10 +35,10 @@ def apply(
     failed: list[OverweaveError] = []
     hosts = list(dict.fromkeys(step.host for step in plan.steps if step.host)) or list(context.writers)
 
-    def begin(host: str) -> None:
+    def write_audit_begin(host: str) -> None:
         context.audit.begin(host, plan.digest, [str(step) for step in plan.steps if step.host in (host, "")])
 
-    context.each(hosts, begin)
+    context.each(hosts, write_audit_begin)
     outcome = FAILED
     try:
         for stage in plan.stages:
@@ -60,33 +60,37 @@ def apply(
         # A host that lets others into its swarm has undo records, but may have no step.
         changed = dict.fromkeys([*(hosts if commits_all else []), *done.uncommitted])
         commit([host for host in changed if host not in later], context, done)
-        _start_remaining(context, done)
+        _start_remaining_containers(context, done)
         outcome = OK
     except OverweaveError as e:
         roll_back(e, context, done)
-        _start_remaining(context, done)
+        _start_remaining_containers(context, done)
         raise
     except KeyboardInterrupt:
         error = Interrupted("interrupted")
         context.cancel.set()
         roll_back(error, context, done)
-        _start_remaining(context, done)
+        _start_remaining_containers(context, done)
         raise error from None
     finally:
         with context.cancel.lifted():
-            each(hosts, lambda host: context.audit.end(host, outcome), cancel=context.cancel)
+            run_parallel(hosts, lambda host: context.audit.end(host, outcome), cancel=context.cancel)
     return done
 
 
-def _start_remaining(context: StepContext, done: Done) -> None:
+def _start_remaining_containers(context: StepContext, done: Done) -> None:
     """Start the containers that ran before an engine restarted without a gate after it."""
 
-    def one(host: str) -> None:
-        if left := start_again(host, done.ran[host].values(), context):
-            context.unstarted.append(not_started(host, left))
+    def start_on_host(host: str) -> None:
+        if failures := start_stopped_containers(host, done.ran[host].values(), context):
+            context.unstarted.append(make_not_started_error(host, failures))
 
     with context.cancel.lifted():
-        outcome = each([host for host, ran in done.ran.items() if ran], one, cancel=context.cancel)
+        outcome = run_parallel(
+            [host for host, containers in done.ran.items() if containers],
+            start_on_host,
+            cancel=context.cancel,
+        )
     # The run's own error already names hosts that are out of reach.
     context.unstarted.extend(e for e in outcome.errors.values() if not isinstance(e, ConnectionProblem))
     done.ran.clear()

@@ -12,21 +12,23 @@ from contextlib import contextmanager
 
 from overweave.core.protocols import Clock
 
-AT_FIRST, FEWEST = 3, 2
+INITIAL_WIDTH, MIN_WIDTH = 3, 2
 QUICK_SECONDS, SLOW_SECONDS = 2.5, 5.0
 
 
-class Window:
-    """One more may work at once after each that was quick, and one fewer after each that was slow."""
+class ConcurrencyWindow:
+    """An adaptive limit on how many hosts work at once. It grows by one after each quick host, and shrinks by
+    one after each slow one."""
 
-    def __init__(self, clock: Clock, most: int) -> None:
-        self.width = AT_FIRST
-        self._clock, self._most = clock, most
+    def __init__(self, clock: Clock, max_width: int) -> None:
+        self.width = INITIAL_WIDTH
+        self._clock, self._most = clock, max_width
         self._working = 0
         self._changed = threading.Condition()
 
     @contextmanager
-    def turn(self) -> Iterator[None]:
+    def acquire_slot(self) -> Iterator[None]:
+        """Wait for a free slot, run the block, and adapt the limit to how long it took."""
         with self._changed:
             self._changed.wait_for(lambda: self._working < self.width)
             self._working += 1
@@ -40,5 +42,5 @@ class Window:
         finally:
             with self._changed:
                 self._working -= 1
-                self.width = max(FEWEST, min(self.width + change, self._most))
+                self.width = max(MIN_WIDTH, min(self.width + change, self._most))
                 self._changed.notify_all()

@@ -7,14 +7,14 @@ import time
 from collections.abc import Callable, Iterator
 
 from overweave.core.errors import ConnectionProblem, EngineError, NoWayToPorts, StoreError
-from overweave.core.protocols import Record, Recorder, Stream
-from overweave.remote.facts.parsing import NONSENSE, reason_of
+from overweave.core.protocols import CallRecord, Recorder, Stream
+from overweave.remote.facts.base.parsing import PARSE_ERRORS, describe_parse_error
 
 OpenStream = Callable[[], Stream]
 
 
 @contextlib.contextmanager
-def recorded(record: Recorder, host: str, what: str) -> Iterator[None]:
+def record_api_call(record: Recorder, host: str, description: str) -> Iterator[None]:
     """Record how long an API call took, and how it ended."""
     started, outcome = time.monotonic(), "broke off"
     try:
@@ -25,10 +25,10 @@ def recorded(record: Recorder, host: str, what: str) -> Iterator[None]:
         outcome = f"status {status}: {e.message}" if status else e.message
         raise
     finally:
-        record(Record(host, what, time.monotonic() - started, outcome))
+        record(CallRecord(host, description, time.monotonic() - started, outcome))
 
 
-class ErrorAnswer(Exception):
+class StoreErrorResponse(Exception):
     """A store answered with an error. ``code`` is Consul's HTTP status or etcd's own code, and ``index`` is
     etcd's; each 0 if unknown."""
 
@@ -38,18 +38,18 @@ class ErrorAnswer(Exception):
 
 
 @contextlib.contextmanager
-def store_call(record: Recorder, what: str, logs: str) -> Iterator[None]:
-    """Record a block as one call, and raise its errors as `StoreError`. ``logs`` is the command that shows
-    the store's log."""
-    with recorded(record, "", what):
+def wrap_store_call(record: Recorder, description: str, logs_command: str) -> Iterator[None]:
+    """Record a block as one call, and raise its errors as `StoreError`. ``logs_command`` is the command that
+    shows the store's log."""
+    with record_api_call(record, "", description):
         try:
             yield
-        except ErrorAnswer as e:
-            raise StoreError(f"{what}: {e}") from e
-        except (*NONSENSE, StopIteration) as e:
+        except StoreErrorResponse as e:
+            raise StoreError(f"{description}: {e}") from e
+        except (*PARSE_ERRORS, StopIteration) as e:
             # Before OSError: the error of requests for an answer without JSON is both.
-            raise StoreError(f"{what}: the answer can't be read: {reason_of(e)}") from e
+            raise StoreError(f"{description}: the answer can't be read: {describe_parse_error(e)}") from e
         except NoWayToPorts:
             raise
         except (ConnectionProblem, OSError, EOFError) as e:
-            raise StoreError(f"{what}: no answer", hint=f"see `{logs}` on its host") from e
+            raise StoreError(f"{description}: no answer", hint=f"see `{logs_command}` on its host") from e

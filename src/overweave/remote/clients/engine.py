@@ -10,165 +10,178 @@ from typing import TYPE_CHECKING
 
 from overweave.core.command import Secret
 from overweave.core.errors import EngineError, EngineSilent
-from overweave.core.image_names import listed_name, parse_image_name
-from overweave.core.model import MANAGER_PORT, Archive, Host
-from overweave.core.printable import one_line
-from overweave.core.protocols import Json, Recorder, unrecorded
-from overweave.remote.facts.engine import parse_images
-from overweave.remote.facts.parsing import nested, objects, text_at
+from overweave.core.image_names import normalise_image_name, parse_image_name
+from overweave.core.model import MANAGER_PORT, Host, ImageArchive
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Json, Recorder, discard_record
+from overweave.remote.facts.base.parsing import get_nested, get_text_at, require_list
+from overweave.remote.facts.docker.engine import parse_images
 
 from . import image_archive
-from .calls import OpenStream, recorded
-from .image_archive import Form
+from .calls import OpenStream, record_api_call
+from .image_archive import ArchiveFormat
 
 if TYPE_CHECKING:
-    from .engine_sdk import Client
+    from .engine_sdk import DockerStreamClient
 
 FIRST_TO_WAIT_FOR_REMOVAL = FIRST_TO_ASK_REGISTRIES = "1.30"
 """The version of the API in 17.06."""
 
 
 class EngineApi:
-    """`Engine` over a stream. The first call connects, and negotiates the API version."""
+    """A client of the Docker Engine API over a stream. The first call connects, and negotiates the API
+    version."""
 
-    def __init__(self, open_stream: OpenStream, host: Host, record: Recorder = unrecorded) -> None:
+    def __init__(self, open_stream: OpenStream, host: Host, record: Recorder = discard_record) -> None:
         self._open_stream = open_stream
         self._host = host
         self._record = record
-        self._client: Client | None = None
+        self._client: DockerStreamClient | None = None
         self._lock = threading.Lock()
 
     @contextlib.contextmanager
-    def _call(self, doing: str, *, fine: tuple[int, ...] = ()) -> Iterator[Client]:
-        """``fine``: statuses by which the engine says that there is nothing to do."""
+    def _api_call(self, doing: str, *, fine: tuple[int, ...] = ()) -> Iterator[DockerStreamClient]:
+        """Yield the SDK's client, record the block as one call, and translate its errors into ours.
+
+        ``fine`` are the statuses by which the engine says that there is nothing to do.
+        """
         # Here, and not above: the SDK takes 0.1 s to load, in which the hosts can answer other questions.
-        from .engine_sdk import Client, our_errors
+        from .engine_sdk import DockerStreamClient, translate_sdk_errors
 
         host = self._host.name
         try:
-            with recorded(self._record, host, f"engine: {doing}"), our_errors(doing, host):
+            with record_api_call(self._record, host, f"engine: {doing}"), translate_sdk_errors(doing, host):
                 with self._lock:
-                    self._client = self._client or Client(self._open_stream)
+                    self._client = self._client or DockerStreamClient(self._open_stream)
                 yield self._client
         except EngineError as e:
             if e.status not in fine:
                 raise
 
     def version(self) -> Json:
-        with self._call("reading the engine's version") as client:
+        with self._api_call("reading the engine's version") as client:
             return client.version()
 
     def info(self) -> Json:
-        with self._call("reading the engine's state") as client:
+        with self._api_call("reading the engine's state") as client:
             return client.info()
 
     def networks(self) -> list[Json]:
-        with self._call("listing networks") as client:
+        with self._api_call("listing networks") as client:
             return list(client.networks())
 
     def network(self, name: str, *, verbose: bool = False) -> Json:
-        with self._call(f"inspecting network {name}") as client:
+        with self._api_call(f"inspecting network {name}") as client:
             return client.inspect_network(name, verbose=verbose or None)
 
     def containers(self) -> list[Json]:
-        with self._call("listing containers") as client:
+        with self._api_call("listing containers") as client:
             return list(client.containers(all=True))
 
     def container(self, name: str) -> Json:
-        with self._call(f"inspecting container {name}") as client:
+        with self._api_call(f"inspecting container {name}") as client:
             return client.inspect_container(name)
 
     def images(self) -> list[Json]:
-        with self._call("listing images") as client:
+        with self._api_call("listing images") as client:
             return list(client.images())
 
     def find_in_registry(self, image: str) -> frozenset[str]:
-        doing = f"pulling image {image}"
+        """Return the architectures for which the image's registry has it; none if that is unknown."""
+        action = f"pulling image {image}"
         try:
-            with self._call(doing) as client:
-                if not client.has_version(FIRST_TO_ASK_REGISTRIES):
+            with self._api_call(action) as client:
+                if not client.supports_api_version(FIRST_TO_ASK_REGISTRIES):
                     return frozenset()
-                platforms = objects(nested(client.find_in_registry(listed_name(image)), "Platforms"))
+                platforms = require_list(
+                    get_nested(client.find_in_registry(normalise_image_name(image)), "Platforms")
+                )
                 # buildx notes under "unknown" how it built the image.
-                return frozenset(one_line(text_at(p, "architecture"), 20) for p in platforms) - {
+                return frozenset(to_safe_line(get_text_at(p, "architecture"), 20) for p in platforms) - {
                     "",
                     "unknown",
                 }
         except EngineSilent as e:
-            raise EngineError(f"{doing}: its registry does not answer", host=self._host.name) from e
+            raise EngineError(f"{action}: its registry does not answer", host=self._host.name) from e
 
     def volumes(self) -> list[Json]:
-        with self._call("listing volumes") as client:
+        with self._api_call("listing volumes") as client:
             return list(client.volumes()["Volumes"] or [])
 
     def hang_up(self) -> None:
+        """Close all connections to the engine. The next call opens a new one."""
         if self._client:
             self._client.hang_up()
 
-    def load_image(self, image: str, archive: Archive, sent: Callable[[int, int], None]) -> None:
-        form = image_archive.verify(image, archive)
-        doing = f"loading image {image}"
-        with self._call(doing) as client:
-            architecture = client.version()["Arch"] if form is Form.LAYOUT else ""
-            data = image_archive.chunks(image, archive, form, architecture, sent)
-            if form is Form.TREE:
+    def load_image(self, image: str, archive: ImageArchive, sent: Callable[[int, int], None]) -> None:
+        form = image_archive.verify_archive(image, archive)
+        action = f"loading image {image}"
+        with self._api_call(action) as client:
+            architecture = client.version()["Arch"] if form is ArchiveFormat.LAYOUT else ""
+            data = image_archive.stream_archive(image, archive, form, architecture, sent)
+            if form is ArchiveFormat.TREE:
                 name = parse_image_name(image)
-                metadata = image_archive.metadata(archive)
+                metadata = image_archive.format_import_instructions(archive)
                 answer = client.import_image_from_data(data, name.repository, name.version, metadata)
-                self._check(doing, map(json.loads, answer.splitlines()))
+                self._raise_on_stream_error(action, map(json.loads, answer.splitlines()))
             else:
-                self._check(doing, client.load_image(data, quiet=True))
-        if not self._has(image):
-            raise image_archive.holds_another(image, archive)
+                self._raise_on_stream_error(action, client.load_image(data, quiet=True))
+        if not self._has_image(image):
+            raise image_archive.make_missing_image_error(image, archive)
 
     def pull_image(self, image: str) -> None:
         name = parse_image_name(image)
-        doing = f"pulling image {image}"
-        with self._call(doing) as client:
-            self._check(doing, client.pull(name.repository, name.version, stream=True, decode=True))
-        if not self._has(image):
+        action = f"pulling image {image}"
+        with self._api_call(action) as client:
+            self._raise_on_stream_error(
+                action, client.pull(name.repository, name.version, stream=True, decode=True)
+            )
+        if not self._has_image(image):
             raise EngineError(
-                f"{doing}: it ended without an error, but the engine does not list the image",
+                f"{action}: it ended without an error, but the engine does not list the image",
                 host=self._host.name,
             )
 
-    def _check(self, doing: str, answers: Iterable[Json]) -> None:
-        """Read what an engine reports while it works. Its status is 200 by then, so an error comes as one of
-        these reports."""
-        for answer in answers:
-            # API 1.48 has deprecated "error".
-            if "errorDetail" in answer or "error" in answer:
-                reason = nested(answer, "errorDetail", "message") or answer.get("error") or "it failed"
-                raise EngineError(f"{doing}: {one_line(reason)}", host=self._host.name)
+    def _raise_on_stream_error(self, action: str, messages: Iterable[Json]) -> None:
+        """Read an engine's stream of progress messages, and raise `EngineError` if one is an error.
 
-    def _has(self, image: str) -> bool:
-        return listed_name(image) in parse_images(self.images())
+        The HTTP status is already 200 by then, so errors can only come this way.
+        """
+        for message in messages:
+            # API 1.48 has deprecated "error".
+            if "errorDetail" in message or "error" in message:
+                reason = get_nested(message, "errorDetail", "message") or message.get("error") or "it failed"
+                raise EngineError(f"{action}: {to_safe_line(reason)}", host=self._host.name)
+
+    def _has_image(self, image: str) -> bool:
+        return normalise_image_name(image) in parse_images(self.images())
 
     def remove_image(self, image: str) -> None:
-        with self._call(f"removing image {image}") as client:
+        with self._api_call(f"removing image {image}") as client:
             client.remove_image(image)
 
     def create_container(self, name: str, spec: Mapping[str, Json]) -> str:
-        with self._call(f"creating container {name}") as client:
+        with self._api_call(f"creating container {name}") as client:
             return str(client.send_json("/containers/create", spec, name=name)["Id"])
 
     def start_container(self, name: str) -> None:
-        with self._call(f"starting container {name}") as client:
+        with self._api_call(f"starting container {name}") as client:
             client.start(name)
 
     def stop_container(self, name: str) -> None:
-        with self._call(f"stopping container {name}") as client:
+        with self._api_call(f"stopping container {name}") as client:
             client.stop(name)
 
     def remove_container(self, name: str) -> None:
         # 409: "removal of container … is already in progress", which ends the same way.
-        with self._call(f"removing container {name}", fine=(404, 409)) as client:
+        with self._api_call(f"removing container {name}", fine=(404, 409)) as client:
             client.remove_container(name, force=True, v=True)
 
     def end_container(self, name: str) -> None:
+        """Kill a container that removes itself, and wait until it is gone."""
         try:
-            with self._call(f"ending container {name}", fine=(404,)) as client:
-                if client.has_version(FIRST_TO_WAIT_FOR_REMOVAL):
+            with self._api_call(f"ending container {name}", fine=(404,)) as client:
+                if client.supports_api_version(FIRST_TO_WAIT_FOR_REMOVAL):
                     client.kill(name)
                     client.wait(name, condition="removed")
                     return
@@ -178,60 +191,65 @@ class EngineApi:
         self.remove_container(name)
 
     def create_network(self, spec: Mapping[str, Json]) -> str:
-        with self._call(f"creating network {spec['Name']}") as client:
+        with self._api_call(f"creating network {spec['Name']}") as client:
             return str(client.send_json("/networks/create", spec)["Id"])
 
     def remove_network(self, name: str) -> None:
-        with self._call(f"removing network {name}") as client:
+        with self._api_call(f"removing network {name}") as client:
             client.remove_network(name)
 
     def disconnect(self, network: str, endpoint: str) -> None:
-        with self._call(f"disconnecting {endpoint} from network {network}") as client:
+        with self._api_call(f"disconnecting {endpoint} from network {network}") as client:
             client.disconnect_container_from_network(endpoint, network, force=True)
 
     def connect(self, network: str, container: str, settings: Mapping[str, Json]) -> None:
-        with self._call(f"connecting {container} to network {network}") as client:
+        with self._api_call(f"connecting {container} to network {network}") as client:
             body = {"Container": container, "EndpointConfig": dict(settings)}
             client.send_json(f"/networks/{network}/connect", body)
 
     def remove_volume(self, name: str) -> None:
-        with self._call(f"removing volume {name}") as client:
+        with self._api_call(f"removing volume {name}") as client:
             client.remove_volume(name)
 
     def nodes(self) -> list[Json]:
-        with self._call("listing the swarm's nodes") as client:
+        with self._api_call("listing the swarm's nodes") as client:
             return list(client.nodes())
 
     def cluster(self) -> Json:
-        with self._call("inspecting the swarm") as client:
+        """Inspect the swarm, and return the result without the join tokens."""
+        with self._api_call("inspecting the swarm") as client:
             return {key: value for key, value in client.inspect_swarm().items() if key != "JoinTokens"}
 
     def services(self) -> list[Json]:
-        with self._call("listing services") as client:
+        with self._api_call("listing services") as client:
             return list(client.services())
 
     def service(self, id_: str) -> Json:
-        with self._call(f"inspecting service {id_}") as client:
+        with self._api_call(f"inspecting service {id_}") as client:
             return client.inspect_service(id_)
 
     def tasks(self, service: str = "") -> list[Json]:
-        with self._call(f"listing the tasks of service {service}" if service else "listing tasks") as client:
-            of = {"service": service} if service else {}
-            return list(client.tasks(filters={**of, "desired-state": "running"}))
+        """List the swarm's tasks that should be running, of one service or of all."""
+        with self._api_call(
+            f"listing the tasks of service {service}" if service else "listing tasks"
+        ) as client:
+            service_filter = {"service": service} if service else {}
+            return list(client.tasks(filters={**service_filter, "desired-state": "running"}))
 
     def secrets(self) -> list[Json]:
-        with self._call("listing secrets") as client:
+        with self._api_call("listing secrets") as client:
             return list(client.get_json("/secrets"))
 
     def configs(self) -> list[Json]:
         # 404: engines before 17.06 have none.
-        with self._call("listing configs", fine=(404,)) as client:
+        with self._api_call("listing configs", fine=(404,)) as client:
             return list(client.get_json("/configs"))
         return []
 
     def joined(self) -> list[Json]:
+        """List the swarm's attachment tasks, which stand for plain containers on its networks."""
         try:
-            with self._call("listing containers on the swarm's networks") as client:
+            with self._api_call("listing containers on the swarm's networks") as client:
                 return list(client.tasks(filters={"runtime": "attachment", "desired-state": "running"}))
         except EngineError as e:
             # Engines before 17.06 don't know this filter.
@@ -240,21 +258,22 @@ class EngineApi:
             return []
 
     def init_swarm(self, address: str, *, port: int, pool: str = "") -> None:
-        body = _node_at(address)
+        body = _build_node_address_fields(address)
         # Engines before 19.03 ignore the port, and those before 18.09 the pool. Preflight refuses them.
         body["DataPathPort"] = port
         if pool:
             body |= {"DefaultAddrPool": [pool], "SubnetSize": 24}
-        with self._call("creating a swarm") as client:
+        with self._api_call("creating a swarm") as client:
             client.send_json("/swarm/init", body)
 
     def take_over_swarm(self, address: str, *, port: int = MANAGER_PORT, data_path: str = "") -> None:
-        body = _node_at(address, port, data_path)
-        with self._call("taking over the swarm") as client:
+        """Make this manager the only one of its swarm, as `docker swarm init --force-new-cluster` does."""
+        body = _build_node_address_fields(address, port, data_path)
+        with self._api_call("taking over the swarm") as client:
             client.send_json("/swarm/init", body | {"ForceNewCluster": True})
 
     def join_token(self, *, manager: bool) -> Secret:
-        with self._call("reading the join token") as client:
+        with self._api_call("reading the join token") as client:
             return Secret(client.inspect_swarm()["JoinTokens"]["Manager" if manager else "Worker"])
 
     def join_swarm(
@@ -268,55 +287,60 @@ class EngineApi:
         availability: str = "",
     ) -> None:
         body = {
-            **_node_at(address, port, data_path),
+            **_build_node_address_fields(address, port, data_path),
             "Availability": availability,
             "RemoteAddrs": list(remotes),
             "JoinToken": token.reveal(),
         }
-        with self._call("joining the swarm") as client:
+        with self._api_call("joining the swarm") as client:
             client.send_json("/swarm/join", body)
 
     def leave_swarm(self) -> None:
         # 503: "This node is not part of a swarm".
-        with self._call("leaving the swarm", fine=(503,)) as client:
+        with self._api_call("leaving the swarm", fine=(503,)) as client:
             client.leave_swarm(force=True)
 
     def change_node(self, node: str, version: int, spec: Mapping[str, Json]) -> None:
-        with self._call(f"changing the node {node}") as client:
+        with self._api_call(f"changing the node {node}") as client:
             client.send_json(f"/nodes/{node}/update", spec, version=version)
 
     def remove_node(self, node: str) -> None:
-        with self._call(f"removing the node {node}", fine=(404,)) as client:
+        with self._api_call(f"removing the node {node}", fine=(404,)) as client:
             client.remove_node(node, force=True)
 
     def change_cluster(
         self, version: int, spec: Mapping[str, Json], *, join_tokens: bool = False, unlock_key: bool = False
     ) -> None:
+        """Update the swarm's specification, and rotate its join tokens or its unlock key if asked to."""
         wanted = {
             "rotateWorkerToken": join_tokens,
             "rotateManagerToken": join_tokens,
             "rotateManagerUnlockKey": unlock_key,
         }
         rotated = {name: "true" for name, on in wanted.items() if on}
-        with self._call("changing the swarm") as client:
+        with self._api_call("changing the swarm") as client:
             client.send_json("/swarm/update", spec, version=version, **rotated)
 
     def unlock_key(self) -> Secret:
-        with self._call("reading the unlock key") as client:
+        """Return the key that unlocks the swarm's managers."""
+        with self._api_call("reading the unlock key") as client:
             return Secret(client.get_unlock_key()["UnlockKey"])
 
     def unlock_swarm(self, key: Secret) -> None:
-        with self._call("unlocking the swarm") as client:
+        with self._api_call("unlocking the swarm") as client:
             client.send_json("/swarm/unlock", {"UnlockKey": key.reveal()})
 
     def create_service(self, spec: Mapping[str, Json]) -> str:
-        with self._call(f"creating service {spec['Name']}") as client:
+        with self._api_call(f"creating service {spec['Name']}") as client:
             return str(client.send_json("/services/create", spec)["ID"])
 
     def remove_service(self, id_: str) -> None:
-        with self._call(f"removing service {id_}", fine=(404,)) as client:
+        with self._api_call(f"removing service {id_}", fine=(404,)) as client:
             client.remove_service(id_)
 
 
-def _node_at(address: str, port: int = MANAGER_PORT, data_path: str = "") -> dict[str, Json]:
+def _build_node_address_fields(
+    address: str, port: int = MANAGER_PORT, data_path: str = ""
+) -> dict[str, Json]:
+    """Return the address fields of a request that creates or joins a swarm."""
     return {"ListenAddr": f"0.0.0.0:{port}", "AdvertiseAddr": address, "DataPathAddr": data_path or address}

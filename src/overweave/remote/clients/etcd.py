@@ -9,20 +9,22 @@ from urllib.parse import quote, urlsplit
 import requests
 
 from overweave.core.errors import StoreError
-from overweave.core.printable import one_line
-from overweave.core.protocols import Json, Recorder, unrecorded
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Json, Recorder, discard_record
 
-from .calls import ErrorAnswer, OpenStream, store_call
-from .http import NOWHERE, StreamAdapter, StreamSession
+from .calls import OpenStream, StoreErrorResponse, wrap_store_call
+from .http import PLACEHOLDER_HOST, StreamAdapter, StreamSession
 
-SECONDS = 10
-NOT_THERE, DIFFERS, EXISTS = 100, 101, 105
+TIMEOUT_SECONDS = 10
+KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS = 100, 101, 105
 """Error codes of the v2 API."""
 Fields = Mapping[str, str] | None
 
 
 class EtcdHttp:
-    """``where`` names the store in errors, as in ``etcd on host1``. ``logs`` is the command that shows its
+    """A client of etcd's v2 HTTP API over a stream.
+
+    ``where`` names the store in errors, as in ``etcd on host1``. ``logs`` is the command that shows its
     log.
 
     All reads need a quorum. Keys have no slash at either end, even if the request had one.
@@ -32,20 +34,21 @@ class EtcdHttp:
         self,
         open_stream: OpenStream,
         where: str,
-        record: Recorder = unrecorded,
+        record: Recorder = discard_record,
         logs: str = "docker logs etcd",
     ) -> None:
-        self._session = StreamSession(StreamAdapter(open_stream, timeout=SECONDS))
+        self._session = StreamSession(StreamAdapter(open_stream, timeout=TIMEOUT_SECONDS))
         self._where, self._record, self._logs = where, record, logs
 
     def leader(self) -> str:
+        """Return the leader's peer address; empty if etcd is unhealthy or does not answer."""
         try:
-            with self._call("reading the leader"):
+            with self._api_call("reading the leader"):
                 # A server may name a leader that is gone, but only a quorum with a leader is healthy.
-                if self._ask("get", "/health").get("health") not in ("true", True):
+                if self._request_json("get", "/health").get("health") not in ("true", True):
                     return ""
-                leader = self._ask("get", "/v2/stats/self")["leaderInfo"]["leader"]
-                members = self._ask("get", "/v2/members")["members"]
+                leader = self._request_json("get", "/v2/stats/self")["leaderInfo"]["leader"]
+                members = self._request_json("get", "/v2/members")["members"]
                 urls = next(member["peerURLs"] for member in members if member["id"] == leader)
                 return urlsplit(str(urls[0])).netloc
         except StoreError:
@@ -55,120 +58,133 @@ class EtcdHttp:
         return list(self.tree(prefix))
 
     def tree(self, prefix: str) -> dict[str, bytes]:
-        with self._call(f"reading all of {prefix}"):
-            return dict(_leaves(self._node(prefix, recursive="true")))
+        """Return the values of all keys under a prefix."""
+        with self._api_call(f"reading all of {prefix}"):
+            return dict(_walk_key_values(self._read_node(prefix, recursive="true")))
 
     def dump(self, prefix: str) -> Json:
-        with self._call(f"reading all of {prefix} with its indices"):
+        """Return etcd's raw tree of nodes under a prefix, with the store's current index."""
+        with self._api_call(f"reading all of {prefix} with its indices"):
             try:
-                answer = self._answer("get", _path(prefix), {"recursive": "true", "quorum": "true"})
-            except ErrorAnswer as e:
-                if e.code == NOT_THERE:
+                answer = self._send_request(
+                    "get", _build_key_path(prefix), {"recursive": "true", "quorum": "true"}
+                )
+            except StoreErrorResponse as e:
+                if e.code == KEY_NOT_FOUND:
                     return {"index": e.index, "node": None}
                 raise
             return {"index": int(answer.headers["X-Etcd-Index"]), "node": answer.json()["node"]}
 
     def members(self) -> list[Json]:
-        with self._call("listing the servers"):
-            return list(self._ask("get", "/v2/members")["members"])
+        with self._api_call("listing the servers"):
+            return list(self._request_json("get", "/v2/members")["members"])
 
     def add_member(self, url: str) -> None:
-        with self._call(f"adding the server at {url}"):
-            self._answer("post", "/v2/members", sent={"peerURLs": [url]})
+        with self._api_call(f"adding the server at {url}"):
+            self._send_request("post", "/v2/members", sent={"peerURLs": [url]})
 
     def move_member(self, id_: str, url: str) -> None:
-        with self._call(f"moving server {id_} to {url}"):
-            self._answer("put", f"/v2/members/{quote(id_, safe='')}", sent={"peerURLs": [url]})
+        """Change a member's peer URL."""
+        with self._api_call(f"moving server {id_} to {url}"):
+            self._send_request("put", f"/v2/members/{quote(id_, safe='')}", sent={"peerURLs": [url]})
 
     def remove_member(self, id_: str) -> None:
-        with self._call(f"removing server {id_}"):
-            self._answer("delete", f"/v2/members/{quote(id_, safe='')}")
+        with self._api_call(f"removing server {id_}"):
+            self._send_request("delete", f"/v2/members/{quote(id_, safe='')}")
 
     def server(self) -> Json:
-        with self._call("reading the server's state"):
-            stats = dict(self._ask("get", "/v2/stats/self"))
+        """Return this server's statistics, health, version, and Raft term and index."""
+        with self._api_call("reading the server's state"):
+            stats = dict(self._request_json("get", "/v2/stats/self"))
             try:
-                health = self._ask("get", "/health").get("health")
-            except ErrorAnswer:
+                health = self._request_json("get", "/health").get("health")
+            except StoreErrorResponse:
                 # An unhealthy server answers 503.
                 health = "false"
             # The headers of any answer about keys have raft's progress, and the root always exists.
-            raft = self._answer("get", "/v2/keys/").headers
+            raft = self._send_request("get", "/v2/keys/").headers
             return stats | {
                 "health": health,
-                "version": self._ask("get", "/version")["etcdserver"],
+                "version": self._request_json("get", "/version")["etcdserver"],
                 "term": int(raft["X-Raft-Term"]),
                 "index": int(raft["X-Raft-Index"]),
             }
 
     def get(self, key: str) -> bytes | None:
-        with self._call(f"reading {key}"):
-            found = self._node(key)
+        with self._api_call(f"reading {key}"):
+            found = self._read_node(key)
             return None if found.get("dir") else str(found.get("value") or "").encode()
 
     def put(self, key: str, value: bytes) -> None:
-        with self._call(f"writing {key}"):
-            self._ask("put", _path(key), data={"value": value.decode()})
+        with self._api_call(f"writing {key}"):
+            self._request_json("put", _build_key_path(key), data={"value": value.decode()})
 
     def swap(self, key: str, old: bytes | None, new: bytes | None) -> bool:
+        """Compare and swap a key's value, and return whether it succeeded. None stands for a missing key."""
         if old is None and new is None:
             return self.get(key) is None
-        with self._call(f"changing {key}"):
+        with self._api_call(f"changing {key}"):
             try:
                 condition = {"prevExist": "false"} if old is None else {"prevValue": old.decode()}
                 if old == b"":
                     # etcd compares with no empty value (error 201).
-                    found = self._node(key)
+                    found = self._read_node(key)
                     if found.get("dir") or found.get("value"):
                         return False
                     condition = {"prevIndex": str(found["modifiedIndex"])}
                 if new is None:
-                    self._ask("delete", _path(key), condition)
+                    self._request_json("delete", _build_key_path(key), condition)
                 else:
-                    self._ask("put", _path(key), condition, data={"value": new.decode()})
-            except ErrorAnswer as e:
-                if e.code in (NOT_THERE, DIFFERS, EXISTS):
+                    self._request_json("put", _build_key_path(key), condition, data={"value": new.decode()})
+            except StoreErrorResponse as e:
+                if e.code in (KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS):
                     return False
                 raise
             return True
 
-    def _call(self, doing: str) -> AbstractContextManager[None]:
-        return store_call(self._record, f"{self._where}: {doing}", self._logs)
+    def _api_call(self, doing: str) -> AbstractContextManager[None]:
+        """Return a context that records its block as one call, and raises its errors as `StoreError`."""
+        return wrap_store_call(self._record, f"{self._where}: {doing}", self._logs)
 
-    def _node(self, key: str, **parameters: str) -> Json:
-        """A missing key reads as an empty directory."""
+    def _read_node(self, key: str, **parameters: str) -> Json:
+        """Read a key's node with a quorum. A missing key reads as an empty directory."""
         try:
-            return self._ask("get", _path(key), parameters | {"quorum": "true"})["node"]
-        except ErrorAnswer as e:
-            if e.code == NOT_THERE:
+            return self._request_json("get", _build_key_path(key), parameters | {"quorum": "true"})["node"]
+        except StoreErrorResponse as e:
+            if e.code == KEY_NOT_FOUND:
                 return {"dir": True}
             raise
 
-    def _ask(self, method: str, path: str, parameters: Fields = None, data: Fields = None) -> Json:
-        return self._answer(method, path, parameters, data).json()
+    def _request_json(self, method: str, path: str, parameters: Fields = None, data: Fields = None) -> Json:
+        return self._send_request(method, path, parameters, data).json()
 
-    def _answer(
+    def _send_request(
         self, method: str, path: str, parameters: Fields = None, data: Fields = None, sent: Json = None
     ) -> requests.Response:
-        answer = self._session.request(
-            method, f"http://{NOWHERE}{path}", params=parameters, data=data, json=sent, timeout=SECONDS
+        response = self._session.request(
+            method,
+            f"http://{PLACEHOLDER_HOST}{path}",
+            params=parameters,
+            data=data,
+            json=sent,
+            timeout=TIMEOUT_SECONDS,
         )
-        if answer.ok:
-            return answer
+        if response.ok:
+            return response
         try:
-            error = answer.json()
+            error = response.json()
             code, text, index = int(error["errorCode"]), error.get("message"), int(error.get("index", 0))
         except (ValueError, TypeError, LookupError, AttributeError):
-            code, text, index = 0, answer.content.decode(errors="replace").strip(), 0
-        raise ErrorAnswer(f"status {answer.status_code}: {one_line(text, 200)}", code, index)
+            code, text, index = 0, response.content.decode(errors="replace").strip(), 0
+        raise StoreErrorResponse(f"status {response.status_code}: {to_safe_line(text, 200)}", code, index)
 
 
-def _path(key: str) -> str:
+def _build_key_path(key: str) -> str:
     return f"/v2/keys/{quote(key.strip('/'))}"
 
 
-def _leaves(node: Json) -> Iterator[tuple[str, bytes]]:
+def _walk_key_values(node: Json) -> Iterator[tuple[str, bytes]]:
     if not node.get("dir"):
         yield str(node["key"]).strip("/"), str(node.get("value") or "").encode()
     for child in node.get("nodes") or ():
-        yield from _leaves(child)
+        yield from _walk_key_values(child)

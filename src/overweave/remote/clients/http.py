@@ -1,8 +1,8 @@
 """HTTP over any `Stream`: it forwards the engine's and the store's API inside ssh.
 
-No request can take another path. Every version of requests asks `_OneWay` for its connections, which has only
-these streams. This machine's environment (proxies, .netrc, certificates) is not read. And the host name in
-the URLs can't exist, so a request on any other path would fail.
+No request can take another path. Every version of requests asks `_SinglePoolManager` for its connections,
+which has only these streams. This machine's environment (proxies, .netrc, certificates) is not read. And the
+host name in the URLs can't exist, so a request on any other path would fail.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from overweave.core.protocols import Stream
 
 from .calls import OpenStream
 
-NOWHERE = "inside-ssh.invalid"
+PLACEHOLDER_HOST = "inside-ssh.invalid"
 """The host of all URLs. RFC 6761 keeps names under it from ever being resolved."""
-ANSWER_LIMIT = 32 << 20
+MAX_RESPONSE_BYTES = 32 << 20
 """Bytes of one answer. A list of a thousand images has 1 MiB."""
 
 
@@ -30,15 +30,18 @@ class EndlessAnswer(OSError):
     """The answer is longer than any real one."""
 
 
-class _File(paramiko.ChannelFile):
-    """If an answer never came, Python may collect the buffer of this file before the file."""
+class _QuietChannelFile(paramiko.ChannelFile):
+    """A file over a stream that ignores errors when it is garbage-collected.
+
+    If an answer never came, Python may collect the buffer of this file before the file.
+    """
 
     def __del__(self) -> None:
         with contextlib.suppress(ValueError, EOFError, OSError):
             self.close()
 
 
-class Bounded:
+class SizeLimitedStream:
     """A stream for http.client that raises `EndlessAnswer` before an answer fills the memory."""
 
     def __init__(self, stream: Stream) -> None:
@@ -48,25 +51,30 @@ class Bounded:
     def recv(self, size: int, /) -> bytes:
         data = self._stream.recv(size)
         self.received += len(data)
-        if self.received > ANSWER_LIMIT:
-            raise EndlessAnswer(f"an answer of more than {ANSWER_LIMIT} bytes")
+        if self.received > MAX_RESPONSE_BYTES:
+            raise EndlessAnswer(f"an answer of more than {MAX_RESPONSE_BYTES} bytes")
         return data
 
     def close(self) -> None:
-        """The ssh connection may be closed already: Python closes a pool's connections when it collects the
-        pool."""
+        """Close the stream, and ignore errors.
+
+        The ssh connection may be closed already: Python closes a pool's connections when it collects the
+        pool.
+        """
         with contextlib.suppress(EOFError, OSError):
             self._stream.close()
 
     def makefile(self, *arguments: Any) -> paramiko.ChannelFile:
         # ChannelFile only needs an object that can receive and send.
-        return _File(self, *arguments)  # type: ignore[arg-type]
+        return _QuietChannelFile(self, *arguments)  # type: ignore[arg-type]
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)
 
 
-class _Connection(urllib3.connection.HTTPConnection):
+class _StreamConnection(urllib3.connection.HTTPConnection):
+    """An HTTP connection that uses a stream in place of a socket."""
+
     def __init__(self, open_stream: OpenStream, timeout: float) -> None:
         super().__init__("localhost", timeout=timeout)
         self._open_stream = open_stream
@@ -75,10 +83,10 @@ class _Connection(urllib3.connection.HTTPConnection):
     def connect(self) -> None:
         stream = self._open_stream()
         stream.settimeout(self._seconds)
-        self.sock = Bounded(stream)
+        self.sock = SizeLimitedStream(stream)
 
     def putrequest(self, *arguments: Any, **more: Any) -> None:
-        if isinstance(self.sock, Bounded):
+        if isinstance(self.sock, SizeLimitedStream):
             self.sock.received = 0
         super().putrequest(*arguments, **more)
 
@@ -90,17 +98,18 @@ class _Connection(urllib3.connection.HTTPConnection):
         )
 
 
-class _Pool(urllib3.HTTPConnectionPool):
+class _StreamConnectionPool(urllib3.HTTPConnectionPool):
     def __init__(self, open_stream: OpenStream, timeout: float) -> None:
         super().__init__("localhost", maxsize=4)
         self._open_stream = open_stream
         self._seconds = timeout
 
-    def fresh(self) -> _Pool:
-        return _Pool(self._open_stream, self._seconds)
+    def clone_empty(self) -> _StreamConnectionPool:
+        """Return a new, empty pool with the same settings."""
+        return _StreamConnectionPool(self._open_stream, self._seconds)
 
     def _new_conn(self) -> Any:
-        return _Connection(self._open_stream, self._seconds)
+        return _StreamConnection(self._open_stream, self._seconds)
 
     def _get_conn(self, timeout: float | None = None) -> Any:
         """The parent's method needs a file descriptor to see whether a connection was dropped."""
@@ -113,13 +122,16 @@ class _Pool(urllib3.HTTPConnectionPool):
         return connection or self._new_conn()
 
 
-class _OneWay:
-    """Replaces urllib3's PoolManager. A call to a method that it lacks fails, and so can't go elsewhere."""
+class _SinglePoolManager:
+    """A replacement for urllib3's PoolManager that gives every request the adapter's pool.
+
+    A call to a method that it lacks fails, and so can't go elsewhere.
+    """
 
     def __init__(self, adapter: StreamAdapter) -> None:
         self._adapter = adapter
 
-    def connection_from_host(self, *args: Any, **kwargs: Any) -> _Pool:
+    def connection_from_host(self, *args: Any, **kwargs: Any) -> _StreamConnectionPool:
         return self._adapter.pool
 
     connection_from_url = connection_from_context = connection_from_host
@@ -132,11 +144,11 @@ class StreamAdapter(requests.adapters.HTTPAdapter):
     """Sends every request of a session over streams that ``open_stream`` makes, kept open between calls."""
 
     def __init__(self, open_stream: OpenStream, *, timeout: float) -> None:
-        self.pool = _Pool(open_stream, timeout)
+        self.pool = _StreamConnectionPool(open_stream, timeout)
         super().__init__()
 
     def init_poolmanager(self, *args: Any, **kwargs: Any) -> None:
-        self.poolmanager = _OneWay(self)
+        self.poolmanager = _SinglePoolManager(self)
 
     def proxy_manager_for(self, *args: Any, **kwargs: Any) -> Any:
         return self.poolmanager
@@ -146,7 +158,7 @@ class StreamAdapter(requests.adapters.HTTPAdapter):
 
     def hang_up(self) -> None:
         """Close all open connections. The next request opens a new one."""
-        old, self.pool = self.pool, self.pool.fresh()
+        old, self.pool = self.pool, self.pool.clone_empty()
         old.close()
 
 

@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core.frozen import frozen
-from overweave.core.image_names import listed_name, parse_image_name
+from overweave.core.image_names import normalise_image_name, parse_image_name
 
-MARK = "oci-layout"
+MARKER_FILE = "oci-layout"
 """The file by which a layout is recognised."""
-NAME, REF = "io.containerd.image.name", "org.opencontainers.image.ref.name"
+NAME_ANNOTATION, REF_ANNOTATION = "io.containerd.image.name", "org.opencontainers.image.ref.name"
 """Annotations with an image's name. The second may have only its tag."""
-CHUNK = 1 << 18
-BLOCK = tarfile.BLOCKSIZE
-END = bytes(2 * BLOCK)
+CHUNK_BYTES = 1 << 18
+TAR_BLOCK_BYTES = tarfile.BLOCKSIZE
+TAR_END_MARKER = bytes(2 * TAR_BLOCK_BYTES)
 Files = Mapping[str, tarfile.TarInfo]
 
 
@@ -31,8 +31,8 @@ class Manifest:
     layers: tuple[str, ...]
 
 
-def files_in(tar: tarfile.TarFile) -> Files:
-    """Everything in an archive by its path."""
+def index_tar_members(tar: tarfile.TarFile) -> Files:
+    """Return all members of an archive by their normalized paths."""
     return {member.name.removeprefix("./").strip("/"): member for member in tar}
 
 
@@ -44,109 +44,116 @@ def read_json(tar: tarfile.TarFile, member: tarfile.TarInfo) -> Any:
 
 
 def find_image(tar: tarfile.TarFile, files: Files, image: str) -> list[Manifest]:
-    """The image with that name, for each architecture. An image without a name has any, if it is the only
-    one."""
-    entries = read_json(tar, _file(files, "index.json"))["manifests"]
+    """Return the named image's manifest for each architecture. An unnamed image matches any name if it is the
+    only one."""
+    entries = read_json(tar, _require_member(files, "index.json"))["manifests"]
     if len(entries) > 1:
-        entries = [entry for entry in entries if _names(entry)]
+        entries = [entry for entry in entries if _get_annotated_names(entry)]
     return [
         manifest
         for entry in entries
-        if _is_called(image, _names(entry))
-        for manifest in _manifests(tar, files, entry)
+        if _matches_image_name(image, _get_annotated_names(entry))
+        for manifest in _walk_manifests(tar, files, entry)
     ]
 
 
-def _names(entry: Mapping[str, Any]) -> list[str]:
+def _get_annotated_names(entry: Mapping[str, Any]) -> list[str]:
+    """Return a list with an index entry's preferred image name; empty if it has none."""
     annotations = entry.get("annotations") or {}
-    return [annotations[key] for key in (NAME, REF) if annotations.get(key)][:1]
+    return [annotations[key] for key in (NAME_ANNOTATION, REF_ANNOTATION) if annotations.get(key)][:1]
 
 
-def _is_called(image: str, names: list[str]) -> bool:
+def _matches_image_name(image: str, names: list[str]) -> bool:
     wanted = parse_image_name(image)
-    return not names or names[0] == wanted.version or listed_name(names[0]) == str(wanted)
+    return not names or names[0] == wanted.version or normalise_image_name(names[0]) == str(wanted)
 
 
-def _manifests(tar: tarfile.TarFile, files: Files, entry: Mapping[str, Any]) -> Iterator[Manifest]:
-    """The images of an entry, which may be a list of more entries."""
+def _walk_manifests(tar: tarfile.TarFile, files: Files, entry: Mapping[str, Any]) -> Iterator[Manifest]:
+    """Yield the Linux images of an index entry, which may itself be a list of entries."""
     platform = entry.get("platform") or {}
     if platform.get("os", "linux") != "linux":
         return  # buildx notes under "unknown" how it built the image
-    content = read_json(tar, _blob(files, entry["digest"]))
+    content = read_json(tar, _require_blob(files, entry["digest"]))
     if "manifests" in content:
         for inner in content["manifests"]:
             # An engine saves the whole list, and of its images those that it has pulled.
-            if _path(inner["digest"]) in files:
-                yield from _manifests(tar, files, inner)
+            if _build_blob_path(inner["digest"]) in files:
+                yield from _walk_manifests(tar, files, inner)
         return
     config = content["config"]["digest"]
-    architecture = platform.get("architecture") or read_json(tar, _blob(files, config)).get("architecture")
+    architecture = platform.get("architecture") or read_json(tar, _require_blob(files, config)).get(
+        "architecture"
+    )
     layers = tuple(layer["digest"] for layer in content["layers"])
     for digest in layers:
-        _blob(files, digest)
+        _require_blob(files, digest)
     yield Manifest(architecture or "", config, layers)
 
 
-def _blob(files: Files, digest: str) -> tarfile.TarInfo:
-    return _file(files, _path(digest))
+def _require_blob(files: Files, digest: str) -> tarfile.TarInfo:
+    return _require_member(files, _build_blob_path(digest))
 
 
-def _path(digest: str) -> str:
+def _build_blob_path(digest: str) -> str:
     return f"blobs/{digest.replace(':', '/')}"
 
 
-def _file(files: Files, name: str) -> tarfile.TarInfo:
+def _require_member(files: Files, name: str) -> tarfile.TarInfo:
     if name not in files:
         raise ValueError(f"it is an OCI layout, but lacks {name}")
     return files[name]
 
 
-def as_saved(path: Path, image: str, architecture: str) -> tuple[int, Iterator[bytes]]:
-    """An image of a layout as ``docker save`` would write it, and the number of its bytes. Raises
-    `ValueError` if the layout has none for that architecture."""
+def convert_to_docker_save(path: Path, image: str, architecture: str) -> tuple[int, Iterator[bytes]]:
+    """Convert an image of a layout to the form of ``docker save``, and return its size in bytes and its
+    chunks.
+
+    Raises `ValueError` if the layout has no such image for that architecture.
+    """
     with tarfile.open(path) as tar:
-        files = files_in(tar)
+        files = index_tar_members(tar)
         found = find_image(tar, files, image)
     manifest = next((m for m in found if m.architecture in (architecture, "")), None)
     if manifest is None:
         others = ", ".join(sorted({m.architecture for m in found}))
         raise ValueError(f"it has {image} for {others}, and the host needs {architecture}")
-    names = {manifest.config: f"{_hex(manifest.config)}.json"}
-    names |= {digest: f"{_hex(digest)}.tar" for digest in manifest.layers}
+    names = {manifest.config: f"{_strip_digest_algorithm(manifest.config)}.json"}
+    names |= {digest: f"{_strip_digest_algorithm(digest)}.tar" for digest in manifest.layers}
     entry = {
         "Config": names[manifest.config],
-        "RepoTags": [listed_name(image)],
+        "RepoTags": [normalise_image_name(image)],
         "Layers": [names[digest] for digest in manifest.layers],
     }
     contents = json.dumps([entry]).encode()
-    blobs = {name: _blob(files, digest) for digest, name in names.items()}
+    blobs = {name: _require_blob(files, digest) for digest, name in names.items()}
     sizes = [len(contents), *(blob.size for blob in blobs.values())]
-    total = sum(BLOCK + size + _padding(size) for size in sizes) + len(END)
-    return total, _written(path, blobs, contents)
+    total = sum(TAR_BLOCK_BYTES + size + _compute_tar_padding(size) for size in sizes) + len(TAR_END_MARKER)
+    return total, _stream_saved_tar(path, blobs, contents)
 
 
-def _written(path: Path, blobs: Files, manifest: bytes) -> Iterator[bytes]:
+def _stream_saved_tar(path: Path, blobs: Files, manifest: bytes) -> Iterator[bytes]:
+    """Yield the chunks of a tar archive with these blobs and a manifest.json."""
     with tarfile.open(path) as tar:
         for name, blob in blobs.items():
-            yield _header(name, blob.size)
+            yield _build_tar_header(name, blob.size)
             file = tar.extractfile(blob)
-            while file and (chunk := file.read(CHUNK)):
+            while file and (chunk := file.read(CHUNK_BYTES)):
                 yield chunk
-            if padding := _padding(blob.size):
+            if padding := _compute_tar_padding(blob.size):
                 yield bytes(padding)
-    yield _header("manifest.json", len(manifest))
-    yield manifest + bytes(_padding(len(manifest))) + END
+    yield _build_tar_header("manifest.json", len(manifest))
+    yield manifest + bytes(_compute_tar_padding(len(manifest))) + TAR_END_MARKER
 
 
-def _header(name: str, size: int) -> bytes:
+def _build_tar_header(name: str, size: int) -> bytes:
     member = tarfile.TarInfo(name)
     member.size = size
     return member.tobuf(tarfile.GNU_FORMAT)
 
 
-def _padding(size: int) -> int:
-    return -size % BLOCK
+def _compute_tar_padding(size: int) -> int:
+    return -size % TAR_BLOCK_BYTES
 
 
-def _hex(digest: str) -> str:
+def _strip_digest_algorithm(digest: str) -> str:
     return digest.rpartition(":")[2]

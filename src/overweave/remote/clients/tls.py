@@ -10,12 +10,14 @@ from typing import Any, TypeVar
 from overweave.core.command import Secret
 from overweave.core.protocols import Stream
 
-CHUNK = 1 << 16
+CHUNK_BYTES = 1 << 16
 T = TypeVar("T")
 
 
 class TlsStream:
-    """``identity`` has our key and certificate, and the CAs that we trust, in PEM.
+    """A TLS client connection over another stream, authenticated with a client certificate.
+
+    ``identity`` has our key and certificate, and the CAs that we trust, in PEM.
 
     The server's name is not checked: the stream was opened on its own host. Raises `ssl.SSLError`, which is
     an `OSError`, if we don't trust the server or it refuses our certificate.
@@ -35,37 +37,37 @@ class TlsStream:
         self._tls = context.wrap_bio(self._received, self._to_send)
         stream.settimeout(seconds)
         try:
-            self._turn(self._tls.do_handshake)
+            self._run_tls_operation(self._tls.do_handshake)
         except BaseException:
             stream.close()
             raise
 
     def sendall(self, data: bytes, /) -> None:
-        self._turn(lambda: self._tls.write(data))
+        self._run_tls_operation(lambda: self._tls.write(data))
 
     def recv(self, size: int, /) -> bytes:
         try:
-            return self._turn(lambda: self._tls.read(size))
+            return self._run_tls_operation(lambda: self._tls.read(size))
         except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
             return b""
 
-    def _turn(self, act: Callable[[], T]) -> T:
-        """Call ``act`` again until it needs no more data from the server, and send what it has for the
+    def _run_tls_operation(self, operation: Callable[[], T]) -> T:
+        """Call ``operation`` again until it needs no more data from the server, and send what it has for the
         server."""
         while True:
             try:
-                done = act()
+                result = operation()
             except ssl.SSLWantReadError:
-                self._send()
-                if data := self._stream.recv(CHUNK):
+                self._flush_outgoing()
+                if data := self._stream.recv(CHUNK_BYTES):
                     self._received.write(data)
                 else:
                     self._received.write_eof()
             else:
-                self._send()
-                return done
+                self._flush_outgoing()
+                return result
 
-    def _send(self) -> None:
+    def _flush_outgoing(self) -> None:
         if self._to_send.pending:
             self._stream.sendall(self._to_send.read())
 

@@ -13,25 +13,28 @@ from overweave.core.model import Fleet
 from overweave.remote.certificates import CertificateAuthority, Issuer
 from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.between.paths import PairFacts
-from overweave.remote.facts.store.external import External
-from overweave.remote.facts.store.remembered import Remembered
+from overweave.remote.facts.store.external import ExternalStoreFacts
 from overweave.remote.facts.swarm.nodes import REACHABLE, Node, SwarmFacts
-from overweave.remote.gossip.islands import View
+from overweave.remote.gossip.islands import GossipView
 from overweave.remote.packages import DockerOffer
 
-from .credentials import Credentials
-from .docker_unit import Unit
-from .engine import Engine
+from .docker.docker_unit import DockerUnit
+from .docker.engine import Engine
 from .host import HostFacts
+from .installed.credentials import Credentials
 from .machine import Machine
+from .store.local_overlays import LocalOverlayState
 
 
 @frozen
 class StoreFacts:
-    """``nodes`` are the engines registered in the store, as ``address:port``. ``networks`` and ``endpoints``
+    """The state of the cluster store.
+
+    ``nodes`` are the engines registered in the store, as ``address:port``. ``networks`` and ``endpoints``
     are the ids of those in its records, None if nobody asked for them. ``admits``: the store knows the tokens
     of agents and engines. ``refuses``: it does not accept the token of this run. ``members``, only of etcd,
-    has the address at which the others call each server, by its name."""
+    has the address at which the others call each server, by its name.
+    """
 
     leader: str
     nodes: frozenset[str]
@@ -43,7 +46,7 @@ class StoreFacts:
 
 
 @frozen
-class Survey:
+class TunnelSurvey:
     """How packets get from host to host, at the port of the tunnel that is to be.
 
     - ``reached`` has the HOST:PORT at which the first of two hosts reached the second one.
@@ -85,17 +88,17 @@ class FleetFacts:
     fleet: Fleet
     hosts: Mapping[str, HostFacts]
     store: StoreFacts | None = None
-    views: Mapping[str, View] = field(default_factory=dict)
+    views: Mapping[str, GossipView] = field(default_factory=dict)
     machines: Mapping[str, Machine] = field(default_factory=dict)
     pairs: PairFacts | None = None
-    remembered: Mapping[str, Remembered] = field(default_factory=dict)
+    remembered: Mapping[str, LocalOverlayState] = field(default_factory=dict)
     credentials: Credentials | None = None
     issuer: Issuer | None = None
     closed: Mapping[str, NoWayToPorts] = field(default_factory=dict)
-    external: Mapping[str, External] = field(default_factory=dict)
+    external: Mapping[str, ExternalStoreFacts] = field(default_factory=dict)
     programs: Mapping[str, str] = field(default_factory=dict)
     swarm: SwarmFacts | None = None
-    survey: Survey | None = None
+    survey: TunnelSurvey | None = None
     bottleneck: Bottleneck | None = None
     store_at: str = ""
     next_ca: CertificateAuthority | None = None
@@ -103,7 +106,7 @@ class FleetFacts:
     measured_by_backend: tuple[Finding, ...] = ()
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
-        """The same facts for a fleet that should be different."""
+        """Return a copy of these facts with another wanted fleet."""
         return replace(self, fleet=fleet)
 
     @cached_property
@@ -116,8 +119,10 @@ class FleetFacts:
         return {address for host in self.hosts.values() for address in host.ipv4_addresses}
 
     def host_at(self, address: str) -> str:
-        """The host that has an address, "" if none does."""
-        return next((name for name, host in self.hosts.items() if host.interfaces.holding(address)), "")
+        """Return the name of the host that has an address; empty if none does."""
+        return next(
+            (name for name, host in self.hosts.items() if host.interfaces.find_by_address(address)), ""
+        )
 
     @property
     def led_store(self) -> StoreFacts | None:
@@ -139,23 +144,26 @@ class FleetFacts:
         """Whether an engine uses the store without its token. Access control would lock it out."""
         token = self.credentials.engine if self.credentials else None
         return any(
-            isinstance(host.unit, Unit) and host.unit.uses_store and host.credentials.running != token
+            isinstance(host.unit, DockerUnit) and host.unit.uses_store and host.credentials.running != token
             for host in self.hosts.values()
         )
 
     def node_id(self, name: str) -> str:
-        """The id of a host's node, "" if it has none. If the engine is down or a locked manager, the id comes
-        from its certificate."""
+        """Return the ID of a host's swarm node; empty if it has none.
+
+        If the engine is down or a locked manager, the ID comes from its certificate.
+        """
         host = self.hosts[name]
         if host.member.node or (host.running and not host.member.there):
             return host.member.node
         return host.node_certificate.node if host.node_certificate else ""
 
     def node(self, name: str) -> Node | None:
-        """A host's node as the managers see it. None if they know none, or were not asked."""
+        """Return a host's swarm node as the managers see it; None if they know none, or were not asked."""
         return self.nodes.get(self.node_id(name))
 
     def manager(self, names: Iterable[str], *, besides: str = "") -> str:
-        """The first of these hosts whose engine is a manager that the others reach, "" if there is none."""
+        """Return the first of these hosts, except ``besides``, that is a reachable swarm manager; empty if
+        there is none."""
         nodes = ((name, self.nodes.get(self.hosts[name].member.node)) for name in names if name != besides)
         return next((name for name, node in nodes if node and node.manager == REACHABLE), "")

@@ -11,7 +11,7 @@ from typing import Any
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.parallel import meanwhile
+from overweave.core.parallel import start_in_background
 from overweave.core.protocols import Reader
 from overweave.remote.facts.store import backup_timer
 from overweave.remote.facts.store import service as store_service
@@ -23,64 +23,61 @@ from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.packages import manager_question
 from overweave.remote.stores import consul, etcd
 
-from . import (
+from . import needed_subnets
+from .base.absent import Absent
+from .base.parsing import PARSE_ERRORS, describe_parse_error, normalize_ip, normalize_ipv4
+from .base.question import Answers, Question, ask_all, make_stdout_question, make_success_question
+from .docker import docker_unit, engine, peers
+from .docker.docker_unit import DockerUnit
+from .docker.engine import Container, DaemonJson, Engine, NetworkFact
+from .docker.engine_death import await_engine
+from .docker.peers import Peers
+from .installed import (
     address_unit,
-    before,
     boot_unit,
     credentials,
     declared_networks,
-    docker_unit,
-    engine,
     flannel,
-    identity,
-    interfaces,
-    known,
     monitor,
     mtu_probing,
     openings,
-    peers,
-    python,
     routed,
-    routing,
     tunnel,
 )
-from .absent import Absent
-from .address_unit import AddressUnit
-from .before import Before
-from .boot_unit import BootUnit
-from .credentials import HostCredentials
-from .declared_networks import DeclaredState
-from .docker_unit import Unit
-from .engine import Container, DaemonJson, Engine, NetworkFact
-from .engine_death import await_engine
-from .flannel import FlannelFacts
-from .identity import Identity
-from .interfaces import Interfaces, Route
-from .known import NeededSubnet
-from .monitor import MonitorFacts
-from .openings import Openings
-from .parsing import NONSENSE, ip, ipv4, reason_of
-from .peers import Peers
-from .python import Python
-from .question import Answers, Question, ask_all, output_of, success_of
-from .routed import RoutedFacts
-from .tunnel import TunnelFacts
+from .installed.address_unit import AddressUnit
+from .installed.boot_unit import BootUnit
+from .installed.credentials import HostCredentials
+from .installed.declared_networks import DeclaredState
+from .installed.flannel import FlannelFacts
+from .installed.monitor import MonitorFacts
+from .installed.openings import Openings
+from .installed.routed import RoutedFacts
+from .installed.tunnel import TunnelFacts
+from .needed_subnets import NeededSubnet
+from .net import interfaces, routing
+from .net.interfaces import Interfaces, Route
+from .system import before, identity, python
+from .system.before import Before
+from .system.identity import Identity
+from .system.python import PythonFacts
 
-_FIRST_FILE = 'for file; do test ! -e "$file" || { head -c 65536 "$file"; break; }; done'
-_NOT_ONLY_OURS = (
+_READ_FIRST_FILE_SCRIPT = 'for file; do test ! -e "$file" || { head -c 65536 "$file"; break; }; done'
+_FOREIGN_FOLDER_SCRIPT = (
     'test -d "$1" && cd "$1" && { test ! -e "$2" -a ! -e "$3" || ls -A | grep -qvxF -e "$2" -e "$3"; }'
 )
 _DROP_INS = (basename(docker_unit.DROP_IN), basename(docker_unit.FORMER_DROP_IN))
 QUESTIONS: dict[str, Question[Any]] = {
     "identity": identity.question,
     "interfaces": interfaces.question,
-    "policy_routes": routing.policy_routes,
+    "policy_routes": routing.policy_routes_question,
     "daemon_json": engine.DAEMON_JSON,
     "before": before.question,
     "moving": before.MOVING,
     "rejoining": before.REJOINING,
-    "drop_in_folder": success_of(query_script(_NOT_ONLY_OURS, docker_unit.DROP_IN_FOLDER, *_DROP_INS)),
-    "store_config": output_of(query_script(_FIRST_FILE, consul.CONFIG, etcd.CONFIG)),
+    "drop_in_folder": make_success_question(
+        query_script(_FOREIGN_FOLDER_SCRIPT, docker_unit.DROP_IN_FOLDER, *_DROP_INS)
+    ),
+    "store_config": make_stdout_question(query_script(_READ_FIRST_FILE_SCRIPT, consul.CONFIG, etcd.CONFIG)),
     "boot": boot_unit.question,
     "address_unit": address_unit.question,
     "mtu_probing": mtu_probing.question,
@@ -99,7 +96,7 @@ QUESTIONS: dict[str, Question[Any]] = {
     "flannel": flannel.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
-ADVERTISE = "--cluster-advertise="
+ADVERTISE_FLAG = "--cluster-advertise="
 
 
 @frozen
@@ -119,7 +116,7 @@ class HostFacts:
     name: str
     reached_at: str
     identity: Identity
-    unit: Unit | Absent
+    unit: DockerUnit | Absent
     interfaces: Interfaces
     engine: Engine | Absent
     daemon_json: DaemonJson
@@ -138,7 +135,7 @@ class HostFacts:
     tunnel: TunnelFacts = field(default_factory=TunnelFacts)
     rejoining: bool = False
     policy_routes: tuple[Route, ...] = ()
-    python: Python = field(default_factory=Python)
+    python: PythonFacts = field(default_factory=PythonFacts)
     monitor: MonitorFacts = field(default_factory=MonitorFacts)
     mtu_probing: bool = False
     openings: Openings = field(default_factory=Openings)
@@ -149,11 +146,11 @@ class HostFacts:
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:
         """The subnets outside its containers that the host needs."""
-        return known.of_host(self)
+        return needed_subnets.list_needed_subnets(self)
 
     @property
     def running(self) -> bool:
-        """Whether its engine runs."""
+        """Whether the host's engine is running."""
         return isinstance(self.engine, Engine) and self.engine.running
 
     @property
@@ -165,12 +162,13 @@ class HostFacts:
         return self.engine.networks if isinstance(self.engine, Engine) else ()
 
     def network(self, name: str) -> NetworkFact | None:
+        """Return the host's Docker network with this name, or None."""
         return next((network for network in self.networks if network.name == name), None)
 
     @property
     def drop_in(self) -> str:
         """The text of Overweave's drop-in for docker.service, "" without one."""
-        return self.unit.drop_in if isinstance(self.unit, Unit) else ""
+        return self.unit.drop_in if isinstance(self.unit, DockerUnit) else ""
 
     @property
     def ipv4_addresses(self) -> set[str]:
@@ -179,11 +177,11 @@ class HostFacts:
     @property
     def uses_store(self) -> bool:
         """Whether its running engine has the flags of a cluster store."""
-        return isinstance(self.unit, Unit) and self.unit.uses_store
+        return isinstance(self.unit, DockerUnit) and self.unit.uses_store
 
     @property
     def member(self) -> SwarmMembership:
-        """Its engine's place in a swarm; an empty one without."""
+        """The engine's swarm membership; an empty one if it is in no swarm."""
         return self.engine.member if isinstance(self.engine, Engine) else SwarmMembership()
 
     @property
@@ -194,69 +192,83 @@ class HostFacts:
         is the address with which it joined."""
         if self.member.active:
             node_certificate = self.node_certificate
-            return (node_certificate.data_path if node_certificate else "") or ip(self.member.address)
+            return (node_certificate.data_path if node_certificate else "") or normalize_ip(
+                self.member.address
+            )
         if self.routed.config and not self.uses_store:
-            return self.routed.config.own.address
-        flags = self.unit.arguments if isinstance(self.unit, Unit) else ()
-        flag = next((a.partition("=")[2] for a in flags if a.startswith(ADVERTISE)), "")
+            return self.routed.config.local_member.address
+        flags = self.unit.arguments if isinstance(self.unit, DockerUnit) else ()
+        flag = next((a.partition("=")[2] for a in flags if a.startswith(ADVERTISE_FLAG)), "")
         address_or_interface = flag.rpartition(":")[0] or flag
         interface = self.interfaces.named(address_or_interface)
         if interface is not None:
             return next((str(address.ip) for address in interface.addresses), "")
-        return ipv4(address_or_interface)
+        return normalize_ipv4(address_or_interface)
 
     def is_behind(self, address: str) -> bool:
-        """Whether an address that the host lacks is its router's, as far as anybody can tell: ssh reaches the
-        host there, or it is public while the host has only private ones."""
-        if not address or self.interfaces.holding(address) or ip_address(address).is_loopback:
+        """Return whether an address that the host lacks seems to be that of its NAT router.
+
+        That is assumed if ssh reaches the host there, or if the address is public while the host has only
+        private ones.
+        """
+        if not address or self.interfaces.find_by_address(address) or ip_address(address).is_loopback:
             return False
-        own = (a.ip for interface in self.interfaces.all for a in interface.addresses)
+        host_addresses = (a.ip for interface in self.interfaces.all for a in interface.addresses)
         # Routers don't translate IPv6 as they do IPv4: a public address that the host lacks is a lost one.
         is_public = (
-            bool(ipv4(address)) and ip_address(address).is_global and not any(a.is_global for a in own)
+            bool(normalize_ipv4(address))
+            and ip_address(address).is_global
+            and not any(a.is_global for a in host_addresses)
         )
         return is_public or address == self.reached_at
 
 
-def _ask(reader: Reader) -> Answers:
+def _run_host_queries(reader: Reader) -> Answers:
     return ask_all(reader, docker_unit.question, engine.dockerd_question, *QUESTIONS.values())
 
 
-def _ask_with_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
+def _query_host_and_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
     """Ask the host and its engine at the same time. If the engine started just then, as when our call wakes
     it through docker.socket, the one that was too early is asked again."""
-    of_engine = meanwhile(lambda: engine.ask_engine(reader.engine))
-    answers = _ask(reader)
+    pending_engine = start_in_background(lambda: engine.fetch_engine_facts(reader.engine))
+    answers = _run_host_queries(reader)
     unit, dockerd = answers[docker_unit.question], answers[engine.dockerd_question]
     if isinstance(dockerd, Absent):
         return answers, dockerd
-    found = await_engine(of_engine, reader, active=not isinstance(unit, Unit) or unit.active)
-    if isinstance(unit, Unit):
-        if found.running and not unit.active:
-            answers = _ask(reader)
-        elif unit.active and not (found.running or found.hangs or found.last_words):
+    engine_facts = await_engine(
+        pending_engine, reader, active=not isinstance(unit, DockerUnit) or unit.active
+    )
+    if isinstance(unit, DockerUnit):
+        if engine_facts.running and not unit.active:
+            answers = _run_host_queries(reader)
+        elif unit.active and not (engine_facts.running or engine_facts.hangs or engine_facts.last_words):
             return answers, engine.gather_engine(reader.engine, dockerd)
-    return answers, engine.with_program(found, dockerd)
+    return answers, engine.add_dockerd_facts(engine_facts, dockerd)
 
 
 def gather_host(reader: Reader, known: Engine | None = None) -> HostFacts:
-    """Raises `ConnectionProblem` if the host can't be reached. An engine that is ``known`` is not asked."""
+    """Gather all facts of one host. If ``known`` is given, the engine is not queried again.
+
+    Raises `ConnectionProblem` if the host can't be reached.
+    """
     name = reader.host.name
     try:
-        answers, its_engine = (_ask(reader), known) if known else _ask_with_engine(reader)
+        answers, engine_facts = (
+            (_run_host_queries(reader), known) if known else _query_host_and_engine(reader)
+        )
         return HostFacts(
             name=name,
             reached_at=reader.reached_at,
             unit=docker_unit.confirm_stray_threads(answers[docker_unit.question], reader),
-            engine=engine.with_stores(its_engine, reader),
+            engine=engine.add_supported_stores(engine_facts, reader),
             **{fact: answers[question] for fact, question in QUESTIONS.items()},
         )
     except OverweaveError as e:
         e.host = e.host or name
         raise
-    except (*NONSENSE, ArithmeticError) as e:
+    except (*PARSE_ERRORS, ArithmeticError) as e:
         raise OverweaveError(
-            f"the host's answer can't be read: {reason_of(e)}",
+            f"the host's answer can't be read: {describe_parse_error(e)}",
             host=name,
             hint="please report this with the output of `ip -json address` and `docker info`",
         ) from e

@@ -10,20 +10,21 @@ from overweave.core.command import query_script
 from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.core.protocols import Reader, unless_gone
-from overweave.remote.facts.store.records import Endpoint, Network, Records
-from overweave.remote.facts.swarm.contents import Assigned
+from overweave.core.protocols import Reader, call_ignoring_404
+from overweave.remote.facts.store.records import EndpointRecord, NetworkRecord, Records
+from overweave.remote.facts.swarm.contents import AssignedAddresses
 
-from . import attachments, containers, namespaces
-from .attachments import Attachment
-from .docker_unit import UNIT
+from .base.parsing import translate_parse_errors
+from .docker import attachments, containers
+from .docker.attachments import Attachment
+from .docker.docker_unit import UNIT
 from .fleet import FleetFacts
-from .namespaces import Namespace
-from .parsing import reading_answer
+from .net import namespaces
+from .net.namespaces import Namespace
 
-NAMED = "/run/netns/*"
+NAMED_NETNS_GLOB = "/run/netns/*"
 """Namespaces that a user named, or that a killed program left."""
-_JOURNAL = """\
+_JOURNAL_SCRIPT = """\
 journal() { journalctl -o cat --no-pager "$@" 2> /dev/null; }
 if [ "$(systemctl show -p ActiveState --value "$1")" = active ]; then
   # An earlier engine may have had the same PID. systemd has had invocation IDs since version 232.
@@ -37,9 +38,9 @@ else
     END { printf "%s", said }'
 fi
 """
-JOURNAL = query_script(_JOURNAL, UNIT)
-"""The last 2000 lines of the running engine's journal since its start. Of an engine that is down, what its
-unit has logged since the engine last stopped cleanly."""
+ENGINE_JOURNAL_QUERY = query_script(_JOURNAL_SCRIPT, UNIT)
+"""Reads the last 2000 lines that the running engine has logged since its start. If the engine is down, reads
+what its unit has logged since the engine last stopped cleanly."""
 
 
 @frozen
@@ -48,7 +49,7 @@ class HostLive:
 
     - ``attachments`` is None if the engine does not answer.
     - ``host`` is the host's own namespace. ``docker`` has those in Docker's folder by name, and ``named``
-      those under `NAMED` by path.
+      those under `NAMED_NETNS_GLOB` by path.
     - ``inspected`` has the endpoints of the containers that were inspected by name.
     - ``peers``, only in a swarm, has the addresses that its engine sees in the gossip of each network, by the
       network's id.
@@ -78,7 +79,7 @@ class Live:
     hosts: Mapping[str, HostLive]
     records: Records | None
     chosen: Mapping[str, str] = field(default_factory=dict)
-    assigned: Mapping[str, Assigned] = field(default_factory=dict)
+    assigned: Mapping[str, AssignedAddresses] = field(default_factory=dict)
     aliases: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
     @property
@@ -86,15 +87,16 @@ class Live:
         return self.facts.fleet
 
     def with_fleet(self, fleet: Fleet) -> Live:
+        """Return a copy of these facts with the fleet replaced."""
         return replace(self, facts=self.facts.with_fleet(fleet))
 
     @property
-    def networks(self) -> Mapping[str, Network]:
+    def networks(self) -> Mapping[str, NetworkRecord]:
         """The recorded overlays by id."""
         return self.records.networks if self.records else {}
 
     @property
-    def endpoints(self) -> tuple[Endpoint, ...]:
+    def endpoints(self) -> tuple[EndpointRecord, ...]:
         """The recorded endpoints."""
         return self.records.endpoints if self.records else ()
 
@@ -106,7 +108,8 @@ class Live:
 
     @cached_property
     def participating(self) -> tuple[str, ...]:
-        """Hosts whose running engine has a cluster store, is in a swarm, or has a slice."""
+        """The names of the hosts whose running engine uses a cluster store or is in a swarm, or that are part
+        of a routed network."""
         hosts = self.facts.hosts.items()
         return tuple(
             name for name, host in hosts if host.member.active or host.uses_store or host.routed.there
@@ -114,37 +117,46 @@ class Live:
 
 
 def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
-    """Needs one round trip, and one call to the engine, unless that has died: the call would hang.
+    """Gather a host's container attachments, network namespaces and engine journal.
+
+    This takes one round trip and one call to the engine. With ``engine_died`` the call is skipped, because it
+    would hang.
 
     Raises `ConnectionProblem` if the host can't be reached. Raises `OverweaveError` if not even the host's
     own namespace can be read: then it is unknown which FDB entries exist.
     """
     try:
-        of_engine = None if engine_died else reader.engine.containers()
+        raw_containers = None if engine_died else reader.engine.containers()
     except EngineError:
-        of_engine = None
-    wanted = namespaces.ask("", namespaces.OVERLAYS, NAMED)
-    listing, journal = reader.ask(wanted.query, JOURNAL)
+        raw_containers = None
+    namespace_query = namespaces.build_namespace_query("", namespaces.OVERLAY_NETNS_GLOB, NAMED_NETNS_GLOB)
+    listing, journal = reader.ask(namespace_query.query, ENGINE_JOURNAL_QUERY)
     host = reader.host.name
-    with reading_answer("the engine's containers make no sense", "`docker ps -a`", OverweaveError, host=host):
-        attached = None if of_engine is None else attachments.parse_attachments(of_engine)
-    spaces = namespaces.all_of_host(listing, wanted.mark, host)
+    with translate_parse_errors(
+        "the engine's containers make no sense", "`docker ps -a`", OverweaveError, host=host
+    ):
+        attached = None if raw_containers is None else attachments.parse_attachments(raw_containers)
+    namespaces_by_name = namespaces.parse_host_namespaces(listing, namespace_query.mark, host)
     return HostLive(
         attachments=attached,
-        host=spaces.pop(namespaces.HOST, None),
-        docker={name: namespace for name, namespace in spaces.items() if not name.startswith("/")},
-        named={name: namespace for name, namespace in spaces.items() if name.startswith("/")},
+        host=namespaces_by_name.pop(namespaces.HOST_NAMESPACE, None),
+        docker={
+            name: namespace for name, namespace in namespaces_by_name.items() if not name.startswith("/")
+        },
+        named={name: namespace for name, namespace in namespaces_by_name.items() if name.startswith("/")},
         journal=journal.stdout,
     )
 
 
-def inspect(reader: Reader, names: Iterable[str]) -> frozenset[str]:
-    """The ids of the endpoints of these containers. While a container starts, the engine already knows its
-    endpoints, but does not list them yet. A container that does not exist has none. Raises `EngineError` if
-    the engine can't tell."""
+def inspect_endpoint_ids(reader: Reader, names: Iterable[str]) -> frozenset[str]:
+    """Inspect the named containers and return the ids of their endpoints.
+
+    While a container starts, the engine already knows its endpoints, but does not list them yet. A container
+    that does not exist has none. Raises `EngineError` if the engine can't tell.
+    """
     ids = set()
     for name in names:
-        container = unless_gone(containers.inspect, reader.engine, reader.host.name, name)
+        container = call_ignoring_404(containers.inspect_container, reader.engine, reader.host.name, name)
         endpoints = container.endpoints if container else ()
         ids |= {endpoint.id for endpoint in endpoints if endpoint.id}
     return frozenset(ids)

@@ -10,39 +10,47 @@ from overweave.core.command import query
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Clock, Reader
 
-from . import disks, dns, firewall, firewalld_reload, kernel, openings, systemd, vxlan_devices
-from .disks import Disk
-from .dns import Names
-from .engine import Engine
-from .firewall import Firewall
-from .firewalld_reload import Reload
+from .base.question import ask_all, make_stdout_question, make_success_question
+from .docker.engine import Engine
 from .host import HostFacts
-from .kernel import Kernel
-from .question import ask_all, output_of, success_of
-from .routing import Flow, RouteLookups, Routing
-from .systemd import Service
-from .vxlan_devices import VxlanDevice
+from .installed import openings
+from .net import firewall, firewalld_reload, vxlan_devices
+from .net.firewall import Firewall
+from .net.firewalld_reload import FirewalldReloadFacts
+from .net.routing import ExpectedRoute, RouteLookups, Routing
+from .net.vxlan_devices import VxlanDevice
+from .system import disks, dns, kernel, systemd
+from .system.disks import Disk
+from .system.dns import DnsFacts
+from .system.kernel import Kernel
+from .system.systemd import EngineUnitState
 
-DATE = output_of(query("date", "+%s.%N"))
-WIREGUARD = {"wg": "type wireguard"}
+DATE = make_stdout_question(query("date", "+%s.%N"))
+WIREGUARD_LINK_KIND = {"wg": "type wireguard"}
 
 
 @frozen
-class Reading:
-    """``ahead`` is the host's clock minus this machine's steady one, in seconds. The steady clock starts at
-    any value, so only the difference of two readings has a meaning. A reading may be wrong by ``give``
-    seconds either way."""
+class ClockReading:
+    """A measurement of a host's clock.
+
+    ``ahead`` is the host's clock minus this machine's monotonic clock, in seconds. The monotonic clock starts
+    at any value, so only the difference of two readings has a meaning. ``give`` is the uncertainty in
+    seconds, either way.
+    """
 
     ahead: float
     give: float
 
 
-def parse_clock(date: str, asked: float, answered: float) -> Reading | None:
-    """``asked`` and ``answered`` are moments of the steady clock. None if ``date`` is no time."""
+def parse_clock(date_output: str, sent_at: float, received_at: float) -> ClockReading | None:
+    """Compute a host's clock offset from the output of date(1), or return None if the output is not a time.
+
+    ``sent_at`` and ``received_at`` are times of the local monotonic clock.
+    """
     # Not every `date` knows nanoseconds.
-    if not (seconds := re.match(r"[0-9]{1,12}(\.[0-9]{1,9})?(?![0-9])", date, re.ASCII)):
+    if not (seconds := re.match(r"[0-9]{1,12}(\.[0-9]{1,9})?(?![0-9])", date_output, re.ASCII)):
         return None
-    return Reading(float(seconds[0]) - (asked + answered) / 2, (answered - asked) / 2)
+    return ClockReading(float(seconds[0]) - (sent_at + received_at) / 2, (received_at - sent_at) / 2)
 
 
 @frozen
@@ -53,19 +61,19 @@ class Machine:
     kernel: Kernel
     firewall: Firewall
     disks: tuple[Disk, ...]
-    clock: Reading | None
-    names: Names
-    services: tuple[Service, ...]
+    clock: ClockReading | None
+    names: DnsFacts
+    services: tuple[EngineUnitState, ...]
     routing: Routing = field(default_factory=Routing)
     vxlans: tuple[VxlanDevice, ...] = ()
     lacks_textfile_folder: bool = False
     lacks_rules_in: tuple[str, ...] = ()
-    reload: Reload = field(default_factory=Reload)
+    reload: FirewalldReloadFacts = field(default_factory=FirewalldReloadFacts)
     no_wireguard: str = ""
 
 
-def root_of(host: HostFacts) -> str:
-    """The folder of a host's engine."""
+def get_docker_data_root(host: HostFacts) -> str:
+    """Return the data directory of a host's engine, or Docker's default if it is unknown."""
     return (host.engine.root if isinstance(host.engine, Engine) else "") or "/var/lib/docker"
 
 
@@ -74,50 +82,59 @@ def gather_machine(
     host: HostFacts,
     *,
     clock: Clock,
-    flows: Sequence[Flow] = (),
+    flows: Sequence[ExpectedRoute] = (),
     textfile: str = "",
     tunnel: bool = False,
 ) -> Machine:
-    """Ask a host in one round trip, or two if one of its ``flows`` takes an unexpected route. Raises
-    `ConnectionProblem` if it can't be reached. ``textfile`` is the folder for a monitor's metrics.
-    ``tunnel``: the fleet wants one."""
-    addressed = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
-    of_kernel = kernel.question(addressed)
+    """Gather the facts of a host that only preflight needs.
+
+    This takes one round trip, or two if one of ``flows`` takes an unexpected route. ``textfile`` is the
+    folder for a monitor's metrics. ``tunnel`` says whether the fleet wants a WireGuard tunnel. Raises
+    `ConnectionProblem` if the host can't be reached.
+    """
+    interface_names = [i.name for i in host.interfaces.all if i.addresses and not i.is_dockers]
+    kernel_question = kernel.question(interface_names)
     in_containerd = isinstance(host.engine, Engine) and host.engine.in_containerd
-    of_disks = disks.question(root_of(host), in_containerd=in_containerd)
+    disk_question = disks.question(get_docker_data_root(host), in_containerd=in_containerd)
     lookups = RouteLookups(flows)
-    folders = [success_of(query("test", "-d", textfile))] if textfile else []
+    folders = [make_success_question(query("test", "-d", textfile))] if textfile else []
     # A module that exists may not load, as in RHEL's FIPS mode. Only a trial shows it, and that loads it.
-    untried = tunnel and host.tunnel.tools.kernel and not host.tunnel.running
-    trials = [output_of(kernel.links_query(WIREGUARD))] if untried else []
-    asked = clock.monotonic()
+    needs_wireguard_test = tunnel and host.tunnel.tools.kernel and not host.tunnel.running
+    trials = (
+        [make_stdout_question(kernel.build_link_test_query(WIREGUARD_LINK_KIND))]
+        if needs_wireguard_test
+        else []
+    )
+    sent_at = clock.monotonic()
     answers = ask_all(
         reader,
         DATE,
-        of_kernel,
+        kernel_question,
         firewall.question,
-        of_disks,
+        disk_question,
         dns.question,
         systemd.question,
         vxlan_devices.question,
         *lookups.questions,
         *folders,
-        *([openings.lacking] if host.openings else []),
+        *([openings.missing_rules_question] if host.openings else []),
         firewalld_reload.question,
         *trials,
     )
-    answered = clock.monotonic()
+    received_at = clock.monotonic()
     return Machine(
-        kernel=answers[of_kernel],
+        kernel=answers[kernel_question],
         firewall=answers[firewall.question],
-        disks=answers[of_disks],
-        clock=parse_clock(answers[DATE], asked, answered),
+        disks=answers[disk_question],
+        clock=parse_clock(answers[DATE], sent_at, received_at),
         names=answers[dns.question],
         services=answers[systemd.question],
-        routing=lookups.routing(reader, answers),
+        routing=lookups.gather_routing(reader, answers),
         vxlans=answers[vxlan_devices.question],
         lacks_textfile_folder=not all(answers[folder] for folder in folders),
-        lacks_rules_in=answers[openings.lacking] if host.openings else (),
+        lacks_rules_in=answers[openings.missing_rules_question] if host.openings else (),
         reload=answers[firewalld_reload.question],
-        no_wireguard="".join(kernel.links_made(answers[one], WIREGUARD).get("wg", "") for one in trials),
+        no_wireguard="".join(
+            kernel.parse_link_errors(answers[trial], WIREGUARD_LINK_KIND).get("wg", "") for trial in trials
+        ),
     )

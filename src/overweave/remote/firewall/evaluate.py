@@ -8,18 +8,19 @@ from itertools import accumulate
 
 from overweave.core.frozen import frozen
 
-from .rules import ADDRESSES, Address, Chain, Packet, Rule, RuleAction, Span, Table
+from .rules import ADDRESS_FIELDS, Address, Chain, Packet, Rule, RuleAction, Span, Table
 
-RULES_LIMIT = 100_000
+MAX_EVALUATED_RULES = 100_000
 """The most rules that are read for one packet and table. What later rules do is unknown."""
-DEPTH_LIMIT = 100
-"""The most chains inside each other. Kernels allow 16."""
-GUARD = "overweave"
-"""Our own tables. They drop what bypasses the tunnel, so the fault is the route and never their rule."""
+MAX_CHAIN_DEPTH = 100
+"""The maximum nesting of chains. Kernels allow 16."""
+GUARD_TABLE = "overweave"
+"""The name of Overweave's own tables. They drop what bypasses the tunnel, so the fault is the route and never
+their rule."""
 
 
 @frozen
-class Dropped:
+class PacketDrop:
     """A packet that is dropped. ``chain`` is the one at the hook, and ``rule`` is None if the chain's policy
     drops the packet. ``certain`` is False if the packet may also pass, because something about the rules is
     unknown. ``path`` has the chains that the packet went through, in order."""
@@ -32,7 +33,7 @@ class Dropped:
 
 
 @frozen
-class _Outcome:
+class _ChainOutcome:
     """What may happen to the packet in a chain. It is accepted, gets to the end, or is dropped by a rule.
     ``drops`` has the first and the last such rule."""
 
@@ -41,37 +42,44 @@ class _Outcome:
     drops: tuple[Rule, ...]
 
 
-def drops(tables: Iterable[Table], packet: Packet, *, guess: bool = False) -> Iterator[Dropped]:
-    """Yields one for each chain at a hook that drops the packet or may do so, in the order of the hooks.
+def find_packet_drops(
+    tables: Iterable[Table], packet: Packet, *, skip_unknown: bool = False
+) -> Iterator[PacketDrop]:
+    """Yield a result for each base chain that drops the packet or may do so, in the order of the hooks.
 
-    A packet that one table accepts still has to pass all others. With ``guess``, rules that can't be judged
-    are skipped.
+    A packet that one table accepts still has to pass all others. With ``skip_unknown``, rules that can't be
+    evaluated are skipped.
     """
     hooks = packet.hooks
     families = (packet.family, "inet", "netdev")
-    foreign = (table for table in tables if table.family in families and table.name != GUARD)
-    met = [(table, chain) for table in foreign for chain in table.chains.values() if chain.hook in hooks]
-    for table, chain in sorted(met, key=lambda entry: (hooks.index(entry[1].hook), entry[1].priority)):
-        walk = _Walk(table.chains, packet, guess)
-        outcome = walk.through(chain)
+    foreign_tables = (table for table in tables if table.family in families and table.name != GUARD_TABLE)
+    base_chains = [
+        (table, chain) for table in foreign_tables for chain in table.chains.values() if chain.hook in hooks
+    ]
+    for table, chain in sorted(
+        base_chains, key=lambda entry: (hooks.index(entry[1].hook), entry[1].priority)
+    ):
+        evaluator = _ChainEvaluator(table.chains, packet, skip_unknown)
+        outcome = evaluator.evaluate_chain(chain)
         by_policy = outcome.at_end and chain.policy is RuleAction.DROP
         if outcome.drops or by_policy:
             certain = not (outcome.accepted or (outcome.at_end and not by_policy))
             # If the drop is certain, the last rule drops whatever earlier ones may have let through.
             last = None if by_policy or not outcome.drops else outcome.drops[-1]
             first = outcome.drops[0] if outcome.drops else None
-            yield Dropped(table, chain, last if certain else first, certain, tuple(walk.walked))
+            yield PacketDrop(table, chain, last if certain else first, certain, tuple(evaluator.walked))
 
 
-def address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
-    """The addresses that rules name. Between the edges of these ranges, all addresses are treated alike."""
-    return (span for spans in _address_sets(tables) for span in spans)
+def list_address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
+    """Yield the address ranges that rules name. Between the edges of these ranges, all addresses are treated
+    alike."""
+    return (span for spans in _list_address_sets(tables) for span in spans)
 
 
-def samples(tables: Iterable[Table], addresses: Iterable[Address]) -> list[Address]:
-    """One of each group of addresses that the rules treat alike."""
+def pick_sample_addresses(tables: Iterable[Table], addresses: Iterable[Address]) -> list[Address]:
+    """Return one address from each group of addresses that the rules treat alike."""
     sets = []
-    for spans in map(sorted, set(_address_sets(tables))):
+    for spans in map(sorted, set(_list_address_sets(tables))):
         sets.append(([low for low, _ in spans], [-1, *accumulate((high for _, high in spans), max)]))
     groups: dict[tuple[int, ...], Address] = {}
     for address in addresses:
@@ -81,41 +89,45 @@ def samples(tables: Iterable[Table], addresses: Iterable[Address]) -> list[Addre
     return list(groups.values())
 
 
-def _address_sets(tables: Iterable[Table]) -> Iterator[tuple[Span, ...]]:
+def _list_address_sets(tables: Iterable[Table]) -> Iterator[tuple[Span, ...]]:
+    """Yield the ranges of each condition on a source or destination address."""
     for rule in (rule for table in tables for chain in table.chains.values() for rule in chain.rules):
-        yield from (condition.spans for condition in rule.conditions if condition.what in ADDRESSES)
+        yield from (condition.spans for condition in rule.conditions if condition.what in ADDRESS_FIELDS)
 
 
-class _Walk:
+class _ChainEvaluator:
+    """Evaluates the chains of one table for one packet. ``walked`` has the visited chains in order."""
+
     def __init__(self, chains: Mapping[str, Chain], packet: Packet, guess: bool) -> None:
         self._guess = guess
         self._chains = chains
         self._packet = packet
-        self._known: dict[str, _Outcome] = {}
-        self._left = RULES_LIMIT
+        self._known: dict[str, _ChainOutcome] = {}
+        self._left = MAX_EVALUATED_RULES
         self._depth = 0
         self.walked: dict[str, None] = {}
 
-    def through(self, chain: Chain) -> _Outcome:
+    def evaluate_chain(self, chain: Chain) -> _ChainOutcome:
+        """Return what may happen to the packet in a chain, evaluating each chain only once."""
         if chain.name not in self._known:
             # A chain that jumps back to itself has no end, so anything may happen in it.
-            self._known[chain.name] = _Outcome(True, True, ())
+            self._known[chain.name] = _ChainOutcome(True, True, ())
             self.walked[chain.name] = None
             self._depth += 1
-            self._known[chain.name] = self._walk(chain)
+            self._known[chain.name] = self._evaluate_rules(chain)
             self._depth -= 1
         return self._known[chain.name]
 
-    def _walk(self, chain: Chain) -> _Outcome:
+    def _evaluate_rules(self, chain: Chain) -> _ChainOutcome:
         accepted, at_end = False, False
         drops: list[Rule] = []
         for rule in chain.rules:
             self._left -= 1
-            if self._left < 0 or self._depth > DEPTH_LIMIT:
-                return _Outcome(True, True, tuple(drops))
-            if any(condition.holds(self._packet) is False for condition in rule.conditions):
+            if self._left < 0 or self._depth > MAX_CHAIN_DEPTH:
+                return _ChainOutcome(True, True, tuple(drops))
+            if any(condition.matches_packet(self._packet) is False for condition in rule.conditions):
                 continue
-            continues = any(condition.holds(self._packet) is None for condition in rule.conditions)
+            continues = any(condition.matches_packet(self._packet) is None for condition in rule.conditions)
             if continues and self._guess:
                 continue
             match rule.act:
@@ -126,7 +138,7 @@ class _Walk:
                 case RuleAction.RETURN:
                     at_end = True
                 case RuleAction.JUMP | RuleAction.GOTO if rule.target in self._chains:
-                    inner = self.through(self._chains[rule.target])
+                    inner = self.evaluate_chain(self._chains[rule.target])
                     accepted |= inner.accepted
                     drops += inner.drops
                     if rule.act is RuleAction.GOTO:
@@ -141,5 +153,5 @@ class _Walk:
                     accepted, continues = True, True
                     drops.append(rule)
             if not continues:
-                return _Outcome(accepted, at_end, (*drops[:1], *drops[1:][-1:]))
-        return _Outcome(accepted, True, (*drops[:1], *drops[1:][-1:]))
+                return _ChainOutcome(accepted, at_end, (*drops[:1], *drops[1:][-1:]))
+        return _ChainOutcome(accepted, True, (*drops[:1], *drops[1:][-1:]))

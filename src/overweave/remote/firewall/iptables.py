@@ -11,47 +11,48 @@ from ipaddress import ip_address, ip_network
 
 from .rules import ALWAYS, NEVER, UNKNOWN, Chain, Condition, PacketField, Rule, RuleAction, Span, Table, Tool
 
-PRIORITIES = {"raw": -300, "mangle": -150, "nat": -100, "filter": 0, "security": 50}
-PROTOCOLS = {"6": "tcp", "17": "udp", "1": "icmp", "58": "ipv6-icmp"}
+TABLE_PRIORITIES = {"raw": -300, "mangle": -150, "nat": -100, "filter": 0, "security": 50}
+PROTOCOL_NAMES = {"6": "tcp", "17": "udp", "1": "icmp", "58": "ipv6-icmp"}
 
-ACTS = {
+ACTION_BY_TARGET = {
     "ACCEPT": RuleAction.ACCEPT,
     "DROP": RuleAction.DROP,
     "REJECT": RuleAction.DROP,
     "TARPIT": RuleAction.DROP,
     "RETURN": RuleAction.RETURN,
 }
-HARMLESS = {
+NON_TERMINATING_TARGETS = {
     *("AUDIT", "CHECKSUM", "CLASSIFY", "CONNMARK", "CONNSECMARK", "CT", "DSCP", "ECN", "HMARK", "IDLETIMER"),
     *("LED", "LOG", "MARK", "NFLOG", "NOTRACK", "RATEEST", "SECMARK", "SET", "TCPMSS", "TCPOPTSTRIP", "TEE"),
     *("TOS", "TRACE", "TTL", "ULOG"),
 }
 """Targets after which the packet goes on to the next rule."""
-WITHOUT_MEANING = frozenset(
+OPTION_ONLY_MODULES = frozenset(
     {"tcp", "udp", "comment", "multiport", "conntrack", "state", "addrtype", "iprange"}
 )
 """Modules that match nothing by themselves, only by their options."""
 
-SYN_OUT_OF = frozenset({"FIN", "SYN", "RST", "ACK", "PSH", "URG", "ALL"})
+KNOWN_TCP_FLAGS = frozenset({"FIN", "SYN", "RST", "ACK", "PSH", "URG", "ALL"})
 
-ADDRESSES = {
+ADDRESS_OPTIONS = {
     "-s": PacketField.SOURCE,
     "--src-range": PacketField.SOURCE,
     "-d": PacketField.DESTINATION,
     "--dst-range": PacketField.DESTINATION,
 }
-PORTS = {
+PORT_OPTIONS = {
     "--dport": PacketField.PORT,
     "--dports": PacketField.PORT,
     "--sport": PacketField.SOURCE_PORT,
     "--sports": PacketField.SOURCE_PORT,
 }
-INTERFACES = {"-i": PacketField.INTO, "-o": PacketField.OUT_OF}
-ADDRESS_TYPES = {"--dst-type": PacketField.TO_HOST, "--src-type": PacketField.FROM_HOST}
+INTERFACE_OPTIONS = {"-i": PacketField.INTO, "-o": PacketField.OUT_OF}
+ADDRESS_TYPE_OPTIONS = {"--dst-type": PacketField.TO_HOST, "--src-type": PacketField.FROM_HOST}
 
 
 def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
-    """The tables that can drop a packet to or from the host, which ``nat`` can't."""
+    """Parse the output of iptables-save into tables. The ``nat`` table is left out, because it can't drop a
+    packet to or from the host."""
     tables: list[Table] = []
     name, policies, rules = "", {}, {}  # type: str, dict[str, str], dict[str, list[Rule]]
     for line in text.splitlines():
@@ -62,28 +63,28 @@ def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
             policies[chain] = policy.partition(" ")[0]
             rules.setdefault(chain, [])
         elif line.strip() == "COMMIT" and name and name != "nat":
-            tables.append(Table(tool, family, name, _chains(name, policies, rules)))
+            tables.append(Table(tool, family, name, _build_chains(name, policies, rules)))
         elif match := re.match(r"(?:\[\d+:\d+\] )?(-A (\S+) .*)", line):
-            rules.setdefault(match[2], []).append(_rule(match[1]))
+            rules.setdefault(match[2], []).append(_parse_rule(match[1]))
     return tables
 
 
-def _chains(table: str, policies: dict[str, str], rules: dict[str, list[Rule]]) -> dict[str, Chain]:
+def _build_chains(table: str, policies: dict[str, str], rules: dict[str, list[Rule]]) -> dict[str, Chain]:
     return {
         name: Chain(
             name,
             tuple(rules_of_chain),
             hook=name.lower() if policies.get(name, "-") != "-" else "",
-            policy=ACTS.get(policies.get(name, "-"), RuleAction.ACCEPT),
-            priority=PRIORITIES.get(table, 0),
+            policy=ACTION_BY_TARGET.get(policies.get(name, "-"), RuleAction.ACCEPT),
+            priority=TABLE_PRIORITIES.get(table, 0),
         )
         for name, rules_of_chain in rules.items()
     }
 
 
 @lru_cache(maxsize=4096)
-def _rule(text: str) -> Rule:
-    """Hosts share most of their rules, and shlex is slow."""
+def _parse_rule(text: str) -> Rule:
+    """Parse one rule. The result is cached, because hosts share most of their rules and shlex is slow."""
     try:
         words = iter((shlex.split(text) if re.search(r"""["'\\]""", text) else text.split())[2:])
     except ValueError:
@@ -93,53 +94,59 @@ def _rule(text: str) -> Rule:
     for word in words:
         if word in ("-j", "-g"):
             target = next(words, "")
-            if target in HARMLESS:
+            if target in NON_TERMINATING_TARGETS:
                 break
-            action = ACTS.get(target, RuleAction.GOTO if word == "-g" else RuleAction.JUMP)
+            action = ACTION_BY_TARGET.get(target, RuleAction.GOTO if word == "-g" else RuleAction.JUMP)
             return Rule(text, tuple(conditions), action, target)
-        if condition := _condition(word, lambda: next(words, ""), negated):
+        if condition := _parse_option(word, lambda: next(words, ""), negated):
             conditions.append(condition)
         negated = word == "!"
     return Rule(text, tuple(conditions), RuleAction.NOTHING)
 
 
-def _condition(word: str, value: Callable[[], str], negated: bool) -> Condition | None:
-    """The condition of an option, if it has one. ``value`` takes the rule's next word."""
-    match word:
+def _parse_option(option: str, next_word: Callable[[], str], negated: bool) -> Condition | None:
+    """Return the condition that an option expresses, if any. ``next_word`` consumes the rule's next word."""
+    match option:
         case "-p":
-            protocol = value()
-            name = PROTOCOLS.get(protocol, protocol)
+            protocol = next_word()
+            name = PROTOCOL_NAMES.get(protocol, protocol)
             if name in ("all", "0"):
                 return ALWAYS
             return Condition(PacketField.PROTOCOL, names=(name,), negated=negated)
-        case _ if word in ADDRESSES:
-            return _addresses(ADDRESSES[word], value(), negated)
-        case _ if word in PORTS:
-            return _ports(PORTS[word], value(), negated)
-        case _ if word in INTERFACES:
-            return Condition(INTERFACES[word], names=(re.sub(r"\+$", "*", value()),), negated=negated)
-        case _ if word in ADDRESS_TYPES:
-            return Condition(ADDRESS_TYPES[word], negated=negated) if value() == "LOCAL" else UNKNOWN
+        case _ if option in ADDRESS_OPTIONS:
+            return _parse_address_match(ADDRESS_OPTIONS[option], next_word(), negated)
+        case _ if option in PORT_OPTIONS:
+            return _parse_port_match(PORT_OPTIONS[option], next_word(), negated)
+        case _ if option in INTERFACE_OPTIONS:
+            return Condition(
+                INTERFACE_OPTIONS[option], names=(re.sub(r"\+$", "*", next_word()),), negated=negated
+            )
+        case _ if option in ADDRESS_TYPE_OPTIONS:
+            return (
+                Condition(ADDRESS_TYPE_OPTIONS[option], negated=negated)
+                if next_word() == "LOCAL"
+                else UNKNOWN
+            )
         case "--ctstate" | "--state":
-            return Condition(PacketField.STATE, names=tuple(value().lower().split(",")), negated=negated)
+            return Condition(PacketField.STATE, names=tuple(next_word().lower().split(",")), negated=negated)
         case "--tcp-flags":
-            return _flags(value(), value(), negated)
+            return _parse_tcp_flags_match(next_word(), next_word(), negated)
         case "--comment":
-            value()
+            next_word()
             return None
         case "-f":
             return ALWAYS if negated else NEVER
         case "--rt-type":
             # No packet of ours has a routing header. ufw drops those before anything else.
-            value()
+            next_word()
             return NEVER
         case "-m":
-            return None if value() in WITHOUT_MEANING else UNKNOWN
+            return None if next_word() in OPTION_ONLY_MODULES else UNKNOWN
     # Any other word is "!", or the value of an unknown option, which has already given an unknown condition.
-    return UNKNOWN if word.startswith("-") else None
+    return UNKNOWN if option.startswith("-") else None
 
 
-def _addresses(what: PacketField, text: str, negated: bool) -> Condition:
+def _parse_address_match(packet_field: PacketField, text: str, negated: bool) -> Condition:
     low, dash, high = text.partition("-")
     try:
         if dash:
@@ -149,23 +156,24 @@ def _addresses(what: PacketField, text: str, negated: bool) -> Condition:
             span = (int(network.network_address), int(network.broadcast_address))
     except ValueError:
         return UNKNOWN
-    return Condition(what, spans=(span,), negated=negated)
+    return Condition(packet_field, spans=(span,), negated=negated)
 
 
-def _ports(what: PacketField, text: str, negated: bool) -> Condition:
+def _parse_port_match(packet_field: PacketField, text: str, negated: bool) -> Condition:
     spans: list[Span] = []
     for part in text.split(","):
         low, _, high = part.partition(":")
         if not re.fullmatch(r"[0-9]{1,5}", low) or not re.fullmatch(r"[0-9]{0,5}", high):
             return UNKNOWN
         spans.append((int(low), int(high or low)))
-    return Condition(what, spans=tuple(spans), negated=negated)
+    return Condition(packet_field, spans=tuple(spans), negated=negated)
 
 
-def _flags(mask: str, wanted: str, negated: bool) -> Condition:
-    """Whether the flags fit the first packet of a connection, which has only SYN."""
-    masks, set_ = set(mask.split(",")), set(wanted.split(",")) - {"NONE"}
-    if not (masks | set_) <= SYN_OUT_OF:
+def _parse_tcp_flags_match(mask: str, wanted: str, negated: bool) -> Condition:
+    """Return a constant condition that says whether the flags match the first packet of a connection, which
+    has only SYN."""
+    masks, required = set(mask.split(",")), set(wanted.split(",")) - {"NONE"}
+    if not (masks | required) <= KNOWN_TCP_FLAGS:
         return UNKNOWN
     masked = {"SYN"} if masks & {"SYN", "ALL"} else set()
-    return ALWAYS if (masked == set_) is not negated else NEVER
+    return ALWAYS if (masked == required) is not negated else NEVER

@@ -10,12 +10,23 @@ from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from typing import Any
 
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 
 from .rules import ALWAYS, NEVER, UNKNOWN, Chain, Condition, PacketField, Rule, RuleAction, Span, Table, Tool
 
 FAMILIES = ("ip", "ip6", "inet", "netdev")
-NOTHING = ("counter", "log", "comment", "mangle", "notrack", "set", "map", "ct helper", "ct timeout", "dup")
+NON_TERMINAL_STATEMENTS = (
+    "counter",
+    "log",
+    "comment",
+    "mangle",
+    "notrack",
+    "set",
+    "map",
+    "ct helper",
+    "ct timeout",
+    "dup",
+)
 """Statements after which a rule goes on."""
 VERDICTS = {
     "accept": RuleAction.ACCEPT,
@@ -24,7 +35,7 @@ VERDICTS = {
     "return": RuleAction.RETURN,
     "continue": RuleAction.NOTHING,
 }
-FIELDS = {
+PAYLOAD_FIELDS = {
     **{(family, "saddr"): PacketField.SOURCE for family in ("ip", "ip6")},
     **{(family, "daddr"): PacketField.DESTINATION for family in ("ip", "ip6")},
     ("ip", "protocol"): PacketField.PROTOCOL,
@@ -32,7 +43,7 @@ FIELDS = {
     **{(protocol, "dport"): PacketField.PORT for protocol in ("tcp", "udp", "th")},
     **{(protocol, "sport"): PacketField.SOURCE_PORT for protocol in ("tcp", "udp", "th")},
 }
-META = {
+META_FIELDS = {
     "l4proto": PacketField.PROTOCOL,
     "iifname": PacketField.INTO,
     "iif": PacketField.INTO,
@@ -40,12 +51,12 @@ META = {
     "oif": PacketField.OUT_OF,
 }
 NETWORK_PROTOCOLS = {"ipv4": "ip", "ip": "ip", "ipv6": "ip6", "ip6": "ip6", "arp": "arp"}
-STATUS = {"dnat": "dnat", "snat": "snat", "seen-reply": "established", "assured": "established"}
-NUMBERS = (PacketField.SOURCE, PacketField.DESTINATION, PacketField.PORT, PacketField.SOURCE_PORT)
-PROTOCOLS = {6: "tcp", 17: "udp"}
+STATE_BY_CT_STATUS = {"dnat": "dnat", "snat": "snat", "seen-reply": "established", "assured": "established"}
+NUMERIC_FIELDS = (PacketField.SOURCE, PacketField.DESTINATION, PacketField.PORT, PacketField.SOURCE_PORT)
+PROTOCOL_NAMES = {6: "tcp", 17: "udp"}
 
 Json = Any
-Key = tuple[str, str]
+TableKey = tuple[str, str]
 """Family and name of a table."""
 
 
@@ -54,17 +65,20 @@ class Unreadable(ValueError):
 
 
 def parse_nft(text: str, listing: str = "") -> list[Table]:
-    """``listing`` is the output of `nft -a list ruleset`, which has the text of each rule. Raises
-    `Unreadable`."""
+    """Parse nft's JSON ruleset into tables.
+
+    ``listing`` is the output of `nft -a list ruleset`, which has the text of each rule. Raises
+    `Unreadable`.
+    """
     try:
         objects = json.loads(text or '{"nftables": []}')["nftables"]
-        return _Ruleset(objects, _texts(listing)).tables()
+        return _RulesetParser(objects, _index_rule_texts(listing)).build_tables()
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as e:
         raise Unreadable(f"nft printed something that makes no sense: {type(e).__name__}") from e
 
 
-def _texts(listing: str) -> dict[tuple[str, str, int], str]:
-    """The text of each rule by family, table and handle."""
+def _index_rule_texts(listing: str) -> dict[tuple[str, str, int], str]:
+    """Return the text of each rule by family, table and handle."""
     texts: dict[tuple[str, str, int], str] = {}
     family = table = ""
     for line in listing.splitlines():
@@ -75,23 +89,25 @@ def _texts(listing: str) -> dict[tuple[str, str, int], str]:
     return texts
 
 
-class _Ruleset:
+class _RulesetParser:
+    """Converts the objects of nft's JSON output into tables, resolving named sets and maps."""
+
     def __init__(self, objects: list[Json], texts: Mapping[tuple[str, str, int], str]) -> None:
         self._texts = texts
-        self._of_kind = grouped(item for entry in objects for item in entry.items())
+        self._of_kind = group_by_key(item for entry in objects for item in entry.items())
         self._sets = {
             (str(s["family"]), str(s["table"]), str(s["name"])): list(s.get("elem") or ())
             for kind in ("set", "map")
             for s in self._of_kind.get(kind, ())
         }
 
-    def tables(self) -> list[Table]:
-        rules: dict[tuple[Key, str], list[Rule]] = {}
+    def build_tables(self) -> list[Table]:
+        rules: dict[tuple[TableKey, str], list[Rule]] = {}
         for raw in self._of_kind.get("rule", ()):
             key = (str(raw["family"]), str(raw["table"]))
             if key[0] in FAMILIES:
-                rules.setdefault((key, str(raw["chain"])), []).extend(self._rules(key, raw))
-        chains: dict[Key, dict[str, Chain]] = {}
+                rules.setdefault((key, str(raw["chain"])), []).extend(self._parse_rule(key, raw))
+        chains: dict[TableKey, dict[str, Chain]] = {}
         for raw in self._of_kind.get("chain", ()):
             key, name = (str(raw["family"]), str(raw["table"])), str(raw["name"])
             # A chain of type nat drops nothing.
@@ -104,10 +120,12 @@ class _Ruleset:
                 VERDICTS.get(str(raw.get("policy") or "accept"), RuleAction.ACCEPT),
                 priority if isinstance(priority, int) else 0,
             )
-        return [Table(Tool.NFT, *key, its) for key, its in chains.items() if key[0] in FAMILIES]
+        return [
+            Table(Tool.NFT, *key, table_chains) for key, table_chains in chains.items() if key[0] in FAMILIES
+        ]
 
-    def _rules(self, key: Key, raw: Json) -> Iterator[Rule]:
-        """Yields several rules for one that looks up its verdict in a map."""
+    def _parse_rule(self, key: TableKey, raw: Json) -> Iterator[Rule]:
+        """Yield the parsed rule, or one rule per element if it looks up its verdict in a map."""
         handle = raw.get("handle")
         text = self._texts.get(
             (*key, handle if isinstance(handle, int) else -1), f"rule with handle {handle}"
@@ -116,7 +134,7 @@ class _Ruleset:
         for statement in raw["expr"]:
             for kind, value in statement.items():
                 if kind == "match":
-                    conditions += self._match(key, value)
+                    conditions += self._parse_match(key, value)
                 elif kind in VERDICTS:
                     yield Rule(text, tuple(conditions), VERDICTS[kind])
                     return
@@ -124,118 +142,133 @@ class _Ruleset:
                     yield Rule(text, tuple(conditions), RuleAction(kind), str(value["target"]))
                     return
                 elif kind == "vmap":
-                    for more, act, target in self._map(key, value):
-                        yield Rule(text, (*conditions, *more), act, target)
+                    for map_conditions, action, target in self._expand_verdict_map(key, value):
+                        yield Rule(text, (*conditions, *map_conditions), action, target)
                     return
                 elif kind in ("limit", "quota", "ct count"):
                     conditions.append(UNKNOWN)
-                elif kind not in NOTHING:
+                elif kind not in NON_TERMINAL_STATEMENTS:
                     yield Rule(text, (*conditions, UNKNOWN), RuleAction.UNKNOWN)
                     return
         yield Rule(text, tuple(conditions), RuleAction.NOTHING)
 
-    def _match(self, key: Key, raw: Json) -> Iterator[Condition]:
-        op, left, right = raw.get("op"), raw["left"], self._resolved(key, raw["right"])
+    def _parse_match(self, key: TableKey, raw: Json) -> Iterator[Condition]:
+        op, left, right = raw.get("op"), raw["left"], self._resolve_values(key, raw["right"])
         if op not in ("==", "!=", "in") or (op == "!=" and "concat" in left):
             yield UNKNOWN
             return
-        *implied, last = _conditions(left, right)
+        *implied, last = _build_conditions(left, right)
         yield from implied
         yield last if last is NEVER else replace(last, negated=last.negated is not (op == "!="))
 
-    def _resolved(self, key: Key, right: Json) -> list[Json]:
-        """The values on the right side of a match, also those of a named set."""
+    def _resolve_values(self, key: TableKey, right: Json) -> list[Json]:
+        """Return the values on the right side of a match, expanding a named set."""
         if isinstance(right, str) and right.startswith("@"):
             # The values of a set without a list are unknown: packets may fill it.
             return self._sets.get((*key, right[1:])) or [None]
         if isinstance(right, dict) and "set" in right:
             right = right["set"]
-        return [_value(r) for r in right] if isinstance(right, list) else [right]
+        return [_unwrap_set_element(r) for r in right] if isinstance(right, list) else [right]
 
-    def _map(self, key: Key, raw: Json) -> Iterator[tuple[list[Condition], RuleAction, str]]:
-        for element in self._resolved(key, raw["data"]):
+    def _expand_verdict_map(
+        self, key: TableKey, raw: Json
+    ) -> Iterator[tuple[list[Condition], RuleAction, str]]:
+        """Yield the conditions, action and target chain of each element of a verdict map."""
+        for element in self._resolve_values(key, raw["data"]):
             if not isinstance(element, list) or len(element) != 2 or not isinstance(element[1], dict):
                 yield [UNKNOWN], RuleAction.UNKNOWN, ""
                 continue
             ((verdict, arguments),) = element[1].items()
-            value, left = _value(element[0]), raw["key"]
+            value, left = _unwrap_set_element(element[0]), raw["key"]
             if isinstance(left, dict) and "concat" in left:
                 values = value["concat"] if isinstance(value, dict) else [None] * len(left["concat"])
                 conditions = [
-                    c for one, v in zip(left["concat"], values, strict=True) for c in _conditions(one, [v])
+                    c
+                    for part, v in zip(left["concat"], values, strict=True)
+                    for c in _build_conditions(part, [v])
                 ]
             else:
-                conditions = list(_conditions(left, [value]))
+                conditions = list(_build_conditions(left, [value]))
             if verdict in ("jump", "goto"):
                 yield conditions, RuleAction(verdict), str(arguments["target"])
             else:
                 yield conditions, VERDICTS.get(verdict, RuleAction.UNKNOWN), ""
 
 
-def _value(element: Json) -> Json:
-    """A value without what a set stores with it, such as a timeout."""
+def _unwrap_set_element(element: Json) -> Json:
+    """Return an element's value without what a set stores with it, such as a timeout."""
     return element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
-def _conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
-    """The last condition is that ``left`` is one of ``values``. Those before it must hold for a packet that
-    has ``left`` at all: only a TCP packet has a TCP port."""
+def _build_conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
+    """Yield the conditions for matching the nft expression ``left`` against ``values``.
+
+    The last condition is that ``left`` is one of ``values``. Those before it must hold for a packet that
+    has ``left`` at all: only a TCP packet has a TCP port.
+    """
     if isinstance(left, dict) and "concat" in left:
-        yield from _concatenated(left["concat"], values)
+        yield from _build_concat_conditions(left["concat"], values)
         return
-    kind, about = next(iter(left.items())) if isinstance(left, dict) and len(left) == 1 else ("", {})
-    values = [_value(v) for v in values]
-    what = None
+    kind, details = next(iter(left.items())) if isinstance(left, dict) and len(left) == 1 else ("", {})
+    values = [_unwrap_set_element(v) for v in values]
+    packet_field = None
     if kind == "payload":
-        where = (str(about.get("protocol")), str(about.get("field")))
-        what = FIELDS.get(where)
-        if where[0] in ("ip", "ip6"):
-            yield Condition(PacketField.FAMILY, names=(where[0],))
-        if where[0] in ("icmp", "icmpv6", "arp", "ether", "vlan", "esp", "ah", "sctp"):
-            yield UNKNOWN if where[0] in ("ether", "vlan") else NEVER
+        header_field = (str(details.get("protocol")), str(details.get("field")))
+        packet_field = PAYLOAD_FIELDS.get(header_field)
+        if header_field[0] in ("ip", "ip6"):
+            yield Condition(PacketField.FAMILY, names=(header_field[0],))
+        if header_field[0] in ("icmp", "icmpv6", "arp", "ether", "vlan", "esp", "ah", "sctp"):
+            yield UNKNOWN if header_field[0] in ("ether", "vlan") else NEVER
             return
     elif kind == "meta":
-        key = str(about.get("key"))
+        key = str(details.get("key"))
         if key in ("nfproto", "protocol"):
-            yield _one_of(PacketField.FAMILY, values, NETWORK_PROTOCOLS)
+            yield _build_name_condition(PacketField.FAMILY, values, NETWORK_PROTOCOLS)
             return
-        what = META.get(key)
-    elif kind == "ct" and about.get("key") == "state":
-        what = PacketField.STATE
-    elif kind == "ct" and about.get("key") == "status":
-        yield _one_of(PacketField.STATE, values, STATUS)
+        packet_field = META_FIELDS.get(key)
+    elif kind == "ct" and details.get("key") == "state":
+        packet_field = PacketField.STATE
+    elif kind == "ct" and details.get("key") == "status":
+        yield _build_name_condition(PacketField.STATE, values, STATE_BY_CT_STATUS)
         return
-    if what is None:
+    if packet_field is None:
         yield UNKNOWN
         return
-    if kind == "payload" and about["protocol"] in ("tcp", "udp"):
-        yield Condition(PacketField.PROTOCOL, names=(about["protocol"],))
-    if what in NUMBERS:
-        spans = [_span(v) for v in values]
-        yield Condition(what, spans=tuple(s for s in spans if s), partial=None in spans)
+    if kind == "payload" and details["protocol"] in ("tcp", "udp"):
+        yield Condition(PacketField.PROTOCOL, names=(details["protocol"],))
+    if packet_field in NUMERIC_FIELDS:
+        spans = [_parse_span(v) for v in values]
+        yield Condition(packet_field, spans=tuple(s for s in spans if s), partial=None in spans)
     else:
-        names = [_name(v) for v in values]
-        yield Condition(what, names=tuple(n for n in names if n), partial=None in names)
+        names = [_parse_symbolic_value(v) for v in values]
+        yield Condition(packet_field, names=tuple(n for n in names if n), partial=None in names)
 
 
-def _concatenated(parts: list[Json], values: list[Json]) -> Iterator[Condition]:
-    """Conditions for ``a . b`` being one of several pairs. ``a`` may fit one pair and ``b`` another, so they
-    are not sufficient."""
-    tuples = [v["concat"] if isinstance(v, dict) and "concat" in v else None for v in map(_value, values)]
-    known = [one for one in tuples if one and len(one) == len(parts)]
+def _build_concat_conditions(parts: list[Json], values: list[Json]) -> Iterator[Condition]:
+    """Yield the conditions for ``a . b`` being one of several pairs. They are necessary but not sufficient,
+    since ``a`` may fit one pair and ``b`` another."""
+    tuples = [
+        v["concat"] if isinstance(v, dict) and "concat" in v else None
+        for v in map(_unwrap_set_element, values)
+    ]
+    known = [element for element in tuples if element and len(element) == len(parts)]
     for index, part in enumerate(parts):
-        for condition in _conditions(part, [one[index] for one in known]):
+        for condition in _build_conditions(part, [element[index] for element in known]):
             yield replace(condition, partial=condition.partial or len(known) < len(tuples))
     yield ALWAYS if len(tuples) == 1 else UNKNOWN
 
 
-def _one_of(what: PacketField, values: list[Json], known: Mapping[str, str]) -> Condition:
-    names = [known.get(str(value)) for value in values]
-    return Condition(what, names=tuple(name for name in names if name), partial=None in names)
+def _build_name_condition(
+    packet_field: PacketField, values: list[Json], name_by_value: Mapping[str, str]
+) -> Condition:
+    """Return the condition that a field has one of ``values``, translated through ``name_by_value``. It is
+    partial if a value is unknown."""
+    names = [name_by_value.get(str(value)) for value in values]
+    return Condition(packet_field, names=tuple(name for name in names if name), partial=None in names)
 
 
-def _span(value: Json) -> Span | None:
-    """The range of a value, or None if it is not known."""
+def _parse_span(value: Json) -> Span | None:
+    """Return the integer range of a port, address, prefix or range, or None for any other value."""
     if isinstance(value, bool):
         return None
     if isinstance(value, int):
@@ -248,14 +281,15 @@ def _span(value: Json) -> Span | None:
             network = ip_network(f"{value['prefix']['addr']}/{value['prefix']['len']}", strict=False)
             return (int(network.network_address), int(network.broadcast_address))
         if isinstance(value, dict) and "range" in value:
-            low, high = (_span(end) for end in value["range"])
+            low, high = (_parse_span(end) for end in value["range"])
             return (low[0], high[1]) if low and high else None
     except ValueError:
         return None
     return None
 
 
-def _name(value: Json) -> str | None:
+def _parse_symbolic_value(value: Json) -> str | None:
+    """Return a value as the name of a protocol, interface or state, or None if it has no known name."""
     if isinstance(value, int):
-        return PROTOCOLS.get(value)
+        return PROTOCOL_NAMES.get(value)
     return value if isinstance(value, str) and not value.startswith("@") else None

@@ -6,11 +6,10 @@ import shlex
 from collections.abc import Collection, Iterator
 from ipaddress import ip_network
 
-from overweave.core.grouping import grouped
-from overweave.core.render import render, script
+from overweave.core.grouping import group_by_key
+from overweave.core.render import read_bundled_script, render_template
 from overweave.remote.facts.between.report import Port
-from overweave.remote.facts.firewall import Firewall
-from overweave.remote.facts.openings import (
+from overweave.remote.facts.installed.openings import (
     FIREWALLD,
     FOLDER,
     IN,
@@ -22,120 +21,152 @@ from overweave.remote.facts.openings import (
     TUNNEL_OUT,
     UFW,
     Openings,
-    Place,
+    RuleLocation,
 )
-from overweave.remote.facts.tunnel import INTERFACE
+from overweave.remote.facts.installed.tunnel import INTERFACE
+from overweave.remote.facts.net.firewall import Firewall
 
-from .evaluate import Dropped
-from .remedy import listed, managed_by, zone_of
+from .evaluate import PacketDrop
+from .remedy import find_dropping_zone, identify_firewall_manager, summarize_addresses
 from .rules import Tool
 
-PRIORITY = -4789
+RICH_RULE_PRIORITY = -4789
 """Marks our rich rules, which have no comment, and puts them before the zone's own."""
-_INTERFACES = {TUNNEL_IN: "i", TUNNEL_OUT: "o", RELAY: "io"}
+_TUNNEL_SIDES = {TUNNEL_IN: "i", TUNNEL_OUT: "o", RELAY: "io"}
 
 
-def place_for(dropped: Dropped, traffic: str, firewall: Firewall) -> Place | None:
-    """Where a rule lets such packets through. None if that is for the user: in tables that only rewrite
-    packets, before routing, and in the policies and direct rules of firewalld."""
+def choose_rule_location(dropped: PacketDrop, traffic: str, firewall: Firewall) -> RuleLocation | None:
+    """Return where to add a rule that lets the dropped packets through.
+
+    Return None if that is left to the user: in tables that only rewrite packets, before routing, and in the
+    policies and direct rules of firewalld.
+    """
     table, chain = dropped.table, dropped.chain
     if chain.hook not in ("input", "output", "forward"):
         return None
-    match managed_by(dropped):
+    match identify_firewall_manager(dropped):
         case "ufw" if traffic != RELAY:
-            place = Place(UFW, table.family)
-        case "firewalld" if zone := zone_of(dropped):
-            place = Place(FIREWALLD, table=zone if traffic == IN else "")
+            place = RuleLocation(UFW, table.family)
+        case "firewalld" if zone := find_dropping_zone(dropped):
+            place = RuleLocation(FIREWALLD, table=zone if traffic == IN else "")
         case kind if kind == "nft" or (kind.startswith("ip") and table.name == "filter"):
             key = (table.tool, table.family, table.name, chain.name)
-            place = Place(*key, firewall.saved.get(key, ""))
+            place = RuleLocation(*key, firewall.saved.get(key, ""))
         case _:
             return None
     return place if place.is_valid else None
 
 
-def transition(former: Openings, wanted: Openings) -> str:
-    """The shell script that replaces one set of rules by another. It may run twice, and from any state in
-    between: until it is done, the record has both."""
+def render_transition_script(former: Openings, wanted: Openings) -> str:
+    """Render the shell script that replaces one set of rules by another. It may run twice, and from any state
+    in between: until it is done, the record has both sets."""
     kept = {place for place, _ in wanted.places}
     lines = [
-        script("firewall.sh"),
+        read_bundled_script("remote/firewall/firewall.sh"),
         f"(umask 022 && mkdir -p {FOLDER})",
-        _call("save", RECORD, (former | wanted).text()),
-        *(_call_for(p, "") for p in sorted({p for p, _ in former.places} - kept, key=lambda p: p.words)),
+        _format_shell_call("save", RECORD, (former | wanted).text()),
+        *(
+            _format_apply_call(p, "")
+            for p in sorted({p for p, _ in former.places} - kept, key=lambda p: p.words)
+        ),
     ]
     if wanted:
-        lines += [_call("save", SCRIPT, _script(wanted)), f"sh {SCRIPT} open"]
-        lines.append(_call("save", RECORD, wanted.text()))
+        lines += [_format_shell_call("save", SCRIPT, _render_rules_script(wanted)), f"sh {SCRIPT} open"]
+        lines.append(_format_shell_call("save", RECORD, wanted.text()))
     else:
         lines += ["at_boot ''", f"rm -r {FOLDER}", 'rmdir "${folder%/*}" 2> /dev/null || :']
     return "\n".join(lines) + "\n"
 
 
-def _script(openings: Openings) -> str:
-    lines = [script("firewall.sh")]
-    places = grouped(sorted(openings.places, key=lambda one: (one[0].words, one[1])))
+def _render_rules_script(openings: Openings) -> str:
+    lines = [read_bundled_script("remote/firewall/firewall.sh")]
+    places = group_by_key(sorted(openings.places, key=lambda entry: (entry[0].words, entry[1])))
     for place, kinds in places.items():
-        rules = (rule for traffic in kinds for rule in _rules(place, traffic, openings))
-        lines.append(_call_for(place, "\n".join(rules)))
+        rules = (rule for traffic in kinds for rule in _render_accept_rules(place, traffic, openings))
+        lines.append(_format_apply_call(place, "\n".join(rules)))
     unsaved = any(place.chain and not place.file for place in places)
-    lines.append(_call("at_boot", render("firewall.service.j2", script=SCRIPT).strip() if unsaved else ""))
+    lines.append(
+        _format_shell_call(
+            "at_boot",
+            render_template("remote/firewall/firewall.service.j2", script=SCRIPT).strip() if unsaved else "",
+        )
+    )
     return "\n".join(lines)
 
 
-def _call(*words: str) -> str:
+def _format_shell_call(*words: str) -> str:
     return shlex.join(words)
 
 
-def _call_for(place: Place, rules: str) -> str:
-    six = "6" if place.family == "ip6" else ""
+def _format_apply_call(place: RuleLocation, rules: str) -> str:
+    """Return the call of the function in firewall.sh that sets Overweave's rules at a location. Empty
+    ``rules`` remove them."""
+    ipv6_suffix = "6" if place.family == "ip6" else ""
     if place.kind == UFW:
-        return _call("in_ufw", six, rules)
+        return _format_shell_call("in_ufw", ipv6_suffix, rules)
     if place.kind == FIREWALLD:
         # Several kinds of traffic need the one interface.
         return (
-            _call("in_zone", place.table, rules)
+            _format_shell_call("in_zone", place.table, rules)
             if place.table
-            else _call("in_trusted_zone", rules and INTERFACE)
+            else _format_shell_call("in_trusted_zone", rules and INTERFACE)
         )
     if place.kind == Tool.NFT:
-        return _call("in_nftables", place.family, place.table, place.chain, place.file, rules)
-    return _call("in_iptables", place.kind.replace("ip", f"ip{six}", 1), place.chain, place.file, rules)
+        return _format_shell_call("in_nftables", place.family, place.table, place.chain, place.file, rules)
+    return _format_shell_call(
+        "in_iptables", place.kind.replace("ip", f"ip{ipv6_suffix}", 1), place.chain, place.file, rules
+    )
 
 
-def _rules(place: Place, traffic: str, openings: Openings) -> Iterator[str]:
-    if traffic in _INTERFACES:
-        yield _for_tunnel(place, _INTERFACES[traffic])
+def _render_accept_rules(place: RuleLocation, traffic: str, openings: Openings) -> Iterator[str]:
+    if traffic in _TUNNEL_SIDES:
+        yield _render_tunnel_rule(place, _TUNNEL_SIDES[traffic])
         return
     outgoing = traffic == OUT
-    ports = numbers(openings.peer_ports if outgoing else openings.ports)
+    ports = join_ports_by_protocol(openings.peer_ports if outgoing else openings.ports)
     for family, version in (("ip", 4), ("ip6", 6)):
-        peers = listed([peer for peer in openings.peers if peer.version == version])
+        peers = summarize_addresses([peer for peer in openings.peers if peer.version == version])
         if not peers or place.family not in (family, "inet", ""):
             continue
         if place.kind == UFW:
-            yield from (_ufw(peer, *port, outgoing) for peer in peers for port in ports.items())
+            yield from (_render_ufw_rule(peer, *port, outgoing) for peer in peers for port in ports.items())
         elif place.kind == FIREWALLD:
-            yield from (_rich(peer, port) for peer in peers for port in sorted(openings.ports))
+            yield from (
+                _render_firewalld_rule(peer, port) for peer in peers for port in sorted(openings.ports)
+            )
         elif place.kind == Tool.NFT:
-            ends = f"{family} {'daddr' if outgoing else 'saddr'} {{ {', '.join(peers)} }}"
-            for protocol, its in ports.items():
-                yield f"{ends} {f'{protocol} dport {{ {its} }}' if its else 'meta l4proto 50'} accept"
+            address_match = f"{family} {'daddr' if outgoing else 'saddr'} {{ {', '.join(peers)} }}"
+            for protocol, port_list in ports.items():
+                yield (
+                    f"{address_match} "
+                    f"{f'{protocol} dport {{ {port_list} }}' if port_list else 'meta l4proto 50'} accept"
+                )
         else:
             # Two chains, so that no other packet has to pass a rule for each host.
-            own = f"OVERWEAVE-{place.chain}"
-            yield from (f"-A {own} {_ports(*port)} -j {own}-HOSTS" for port in ports.items())
-            yield from (f"-A {own}-HOSTS {_address(peer, outgoing)} -j ACCEPT" for peer in peers)
+            own_chain = f"OVERWEAVE-{place.chain}"
+            yield from (
+                f"-A {own_chain} {_format_port_match(*port)} -j {own_chain}-HOSTS" for port in ports.items()
+            )
+            yield from (
+                f"-A {own_chain}-HOSTS {_format_address_match(peer, outgoing)} -j ACCEPT" for peer in peers
+            )
 
 
-def numbers(ports: Collection[Port]) -> dict[str, str]:
-    """The ports of each protocol, with commas; "" for ESP."""
-    by_protocol = grouped((port.protocol, port.number) for port in sorted(ports))
-    return {protocol: ",".join(str(n) for n in its if n) for protocol, its in by_protocol.items()}
+def join_ports_by_protocol(ports: Collection[Port]) -> dict[str, str]:
+    """Return the comma-separated port numbers of each protocol; "" for ESP."""
+    by_protocol = group_by_key((port.protocol, port.number) for port in sorted(ports))
+    return {
+        protocol: ",".join(str(n) for n in port_numbers if n)
+        for protocol, port_numbers in by_protocol.items()
+    }
 
 
-def _for_tunnel(place: Place, sides: str) -> str:
-    """Only the fleet's hosts can send through the tunnel, so one rule serves all their ports."""
+def _render_tunnel_rule(place: RuleLocation, sides: str) -> str:
+    """Render the rule that accepts all traffic on the tunnel's interface. ``sides`` has "i" for input, "o"
+    for output, or both.
+
+    Only the fleet's hosts can send through the tunnel, so one rule serves all their ports.
+    """
     if place.kind == Tool.NFT:
         return "".join(f'{side}ifname "{INTERFACE}" ' for side in sides) + "accept"
     rule = "".join(f"-{side} {INTERFACE} " for side in sides) + "-j ACCEPT"
@@ -145,24 +176,31 @@ def _for_tunnel(place: Place, sides: str) -> str:
     return f"allow any any 0.0.0.0/0 any 0.0.0.0/0 {direction}_{INTERFACE}|-A ufw-user-{direction}put {rule}"
 
 
-def _ufw(peer: str, protocol: str, ports: str, outgoing: bool) -> str:
-    anywhere, six = ("::/0", "6") if ":" in peer else ("0.0.0.0/0", "")
-    ends, direction = (f"{peer} any {anywhere}", "out") if outgoing else (f"{anywhere} any {peer}", "in")
-    rule = f"-A ufw{six}-user-{direction}put {_address(peer, outgoing)} {_ports(protocol, ports)} -j ACCEPT"
-    return f"allow {protocol} {ports or 'any'} {ends} {direction}|{rule}"
+def _render_ufw_rule(peer: str, protocol: str, ports: str, outgoing: bool) -> str:
+    anywhere, ipv6_suffix = ("::/0", "6") if ":" in peer else ("0.0.0.0/0", "")
+    addresses, direction = (f"{peer} any {anywhere}", "out") if outgoing else (f"{anywhere} any {peer}", "in")
+    rule = (
+        f"-A ufw{ipv6_suffix}-user-{direction}put {_format_address_match(peer, outgoing)} "
+        f"{_format_port_match(protocol, ports)} -j ACCEPT"
+    )
+    return f"allow {protocol} {ports or 'any'} {addresses} {direction}|{rule}"
 
 
-def _rich(peer: str, port: Port) -> str:
-    what = f'port port="{port.number}" protocol="{port.protocol}"' if port.number else 'protocol value="esp"'
+def _render_firewalld_rule(peer: str, port: Port) -> str:
+    port_match = (
+        f'port port="{port.number}" protocol="{port.protocol}"' if port.number else 'protocol value="esp"'
+    )
     family = "ipv6" if ":" in peer else "ipv4"
-    return f'rule priority="{PRIORITY}" family="{family}" source address="{peer}" {what} accept'
+    return (
+        f'rule priority="{RICH_RULE_PRIORITY}" family="{family}" source address="{peer}" {port_match} accept'
+    )
 
 
-def _address(peer: str, outgoing: bool) -> str:
+def _format_address_match(peer: str, outgoing: bool) -> str:
     return f"-{'d' if outgoing else 's'} {ip_network(peer)}"
 
 
-def _ports(protocol: str, ports: str) -> str:
+def _format_port_match(protocol: str, ports: str) -> str:
     if "," in ports:
         return f"-p {protocol} -m multiport --dports {ports}"
     return f"-p {protocol} -m {protocol} --dport {ports}" if ports else f"-p {protocol}"

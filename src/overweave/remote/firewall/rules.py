@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv6Address
 from itertools import groupby
 
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 
 Address = IPv4Address | IPv6Address
 Span = tuple[int, int]
@@ -34,7 +34,7 @@ class PacketField(StrEnum):
     UNKNOWN = "unknown"
 
 
-ADDRESSES = (PacketField.SOURCE, PacketField.DESTINATION)
+ADDRESS_FIELDS = (PacketField.SOURCE, PacketField.DESTINATION)
 
 
 @frozen
@@ -59,12 +59,12 @@ class Packet:
 
     @property
     def family(self) -> str:
-        """As nft calls it."""
+        """The address family by nft's name: ip or ip6."""
         return "ip6" if self.source.version == 6 else "ip"
 
     @property
     def hooks(self) -> tuple[str, ...]:
-        """The hooks that it passes, in order."""
+        """The netfilter hooks that the packet passes, in order."""
         if self.dnat:
             return ("forward",)
         if self.forwarded_to:
@@ -74,9 +74,10 @@ class Packet:
 
 @frozen
 class Condition:
-    """Holds if one of ``spans`` or ``names`` fits. A name that ends in ``*`` fits all that begin like it.
+    """A rule's test of one packet field, ``what``.
 
-    ``partial``: the rule has more values, which are unknown.
+    The test passes if the field is in one of ``spans`` or ``names``. A name that ends in ``*`` matches by
+    prefix. ``partial`` is true if the rule has more values, which are unknown.
     """
 
     what: PacketField
@@ -85,24 +86,26 @@ class Condition:
     negated: bool = False
     partial: bool = False
 
-    def holds(self, packet: Packet) -> bool | None:
-        """None if that is unknown."""
-        fits = self._fits(packet)
+    def matches_packet(self, packet: Packet) -> bool | None:
+        """Return whether the packet satisfies the condition, or None if that is unknown."""
+        fits = self._matches_field(packet)
         if fits is None or (self.partial and not fits):
             return None
         return fits is not self.negated
 
-    def _fits(self, packet: Packet) -> bool | None:
+    def _matches_field(self, packet: Packet) -> bool | None:
+        """Return whether the packet's field has one of the values, ignoring negation, or None if that is
+        unknown."""
         match self.what:
             case PacketField.SOURCE:
-                return self._within(int(packet.source))
+                return self._is_in_spans(int(packet.source))
             case PacketField.DESTINATION:
                 unknown = packet.dnat and packet.destination.is_unspecified
-                return None if unknown else self._within(int(packet.destination))
+                return None if unknown else self._is_in_spans(int(packet.destination))
             case PacketField.PORT:
-                return self._within(packet.port)
+                return self._is_in_spans(packet.port)
             case PacketField.SOURCE_PORT if packet.source_port:
-                return self._within(packet.source_port)
+                return self._is_in_spans(packet.source_port)
             case PacketField.SOURCE_PORT:
                 # It may be any free port, so only a range of all ports certainly has it.
                 return True if (0, 65535) in self.spans else None
@@ -112,10 +115,10 @@ class Condition:
                 state = "established" if packet.established else "new"
                 return state in self.names or (packet.dnat and "dnat" in self.names)
             case PacketField.INTO:
-                return False if packet.outgoing else self._named(packet.interface)
+                return False if packet.outgoing else self._matches_name(packet.interface)
             case PacketField.OUT_OF:
                 leaves_by = packet.interface if packet.outgoing else packet.forwarded_to
-                return bool(leaves_by) and self._named(leaves_by)
+                return bool(leaves_by) and self._matches_name(leaves_by)
             case PacketField.FAMILY:
                 return packet.family in self.names
             case PacketField.TO_HOST:
@@ -125,10 +128,10 @@ class Condition:
             case PacketField.UNKNOWN:
                 return None
 
-    def _within(self, value: int) -> bool:
+    def _is_in_spans(self, value: int) -> bool:
         return any(low <= value <= high for low, high in self.spans)
 
-    def _named(self, name: str) -> bool:
+    def _matches_name(self, name: str) -> bool:
         return any(name == n or (n.endswith("*") and name.startswith(n[:-1])) for n in self.names)
 
 
@@ -151,7 +154,10 @@ class RuleAction(StrEnum):
 
 @frozen
 class Rule:
-    """``text`` is the rule as its tool prints it. ``target`` is the chain of a jump or goto."""
+    """A firewall rule: its conditions, and the action ``act`` for packets that satisfy them all.
+
+    ``text`` is the rule as its tool prints it. ``target`` is the chain of a jump or goto.
+    """
 
     text: str
     conditions: tuple[Condition, ...]
@@ -161,8 +167,11 @@ class Rule:
 
 @frozen
 class Chain:
-    """``hook`` is "" for a chain that packets enter only by a jump. Otherwise ``policy`` says what happens to
-    a packet at the end of the chain."""
+    """A named sequence of firewall rules.
+
+    ``hook`` is "" for a chain that packets enter only by a jump. Otherwise ``policy`` says what happens to
+    a packet at the end of the chain.
+    """
 
     name: str
     rules: tuple[Rule, ...]
@@ -182,7 +191,7 @@ class Tool(StrEnum):
 
 @frozen
 class Table:
-    """``family`` is the one of nft: ip, ip6, inet or netdev."""
+    """A firewall table with its chains by name. ``family`` is as in nft: ip, ip6, inet or netdev."""
 
     tool: Tool
     family: str
@@ -191,33 +200,36 @@ class Table:
 
     @property
     def rules(self) -> int:
+        """The number of rules in all chains."""
         return sum(len(chain.rules) for chain in self.chains.values())
 
 
-MANY_RULES = 20
+MAX_UNMERGED_RULES = 20
 
 
-def condensed(table: Table) -> Table:
-    """A table that does the same with fewer rules. With a rule for each of hundreds of hosts, each packet
-    would take long, and each peer would need packets of its own."""
-    long = (chain for chain in table.chains.values() if len(chain.rules) > MANY_RULES)
-    shorter = {chain.name: replace(chain, rules=tuple(_merged(chain.rules))) for chain in long}
+def condense_table(table: Table) -> Table:
+    """Return an equivalent table with fewer rules. With a rule for each of hundreds of hosts, each packet
+    would take long to evaluate, and each peer would need packets of its own."""
+    long = (chain for chain in table.chains.values() if len(chain.rules) > MAX_UNMERGED_RULES)
+    shorter = {chain.name: replace(chain, rules=tuple(_merge_accept_rules(chain.rules))) for chain in long}
     return replace(table, chains={**table.chains, **shorter}) if shorter else table
 
 
-def _merged(rules: Sequence[Rule]) -> Iterator[Rule]:
-    """Accepting rules that follow each other have no order, so those that differ in one address are one."""
+def _merge_accept_rules(rules: Sequence[Rule]) -> Iterator[Rule]:
+    """Merge consecutive accept rules that differ only in one address. Their order does not matter."""
 
-    def address(rule: Rule) -> Condition | None:
-        named = (c for c in rule.conditions if c.what in ADDRESSES and not (c.negated or c.partial))
+    def find_address_condition(rule: Rule) -> Condition | None:
+        named = (c for c in rule.conditions if c.what in ADDRESS_FIELDS and not (c.negated or c.partial))
         return next(named, None) if rule.act is RuleAction.ACCEPT else None
 
-    for mergeable, run in groupby(rules, lambda rule: address(rule) is not None):
+    for mergeable, run in groupby(rules, lambda rule: find_address_condition(rule) is not None):
         if not mergeable:
             yield from run
             continue
-        split = ((rule, own) for rule in run if (own := address(rule)))
-        alike = grouped(((a.what, tuple(c for c in r.conditions if c is not a)), (r, a)) for r, a in split)
-        for (what, others), its in alike.items():
-            spans = tuple(span for _, own in its for span in own.spans)
-            yield replace(its[0][0], conditions=(*others, Condition(what, spans)))
+        split = ((rule, own) for rule in run if (own := find_address_condition(rule)))
+        groups = group_by_key(
+            ((a.what, tuple(c for c in r.conditions if c is not a)), (r, a)) for r, a in split
+        )
+        for (packet_field, shared_conditions), members in groups.items():
+            spans = tuple(span for _, condition in members for span in condition.spans)
+            yield replace(members[0][0], conditions=(*shared_conditions, Condition(packet_field, spans)))

@@ -9,7 +9,7 @@ from overweave.core.command import query_script
 
 from .rules import Tool
 
-Key = tuple[Tool, str, str, str]
+ChainKey = tuple[Tool, str, str, str]
 """A chain: the tool, family and name of its table, and its own name."""
 
 # Of each kind, Debian's unit and file come first, then RHEL's. nft's files may include others.
@@ -35,7 +35,7 @@ cd /etc
   show nftables nft /etc/nftables.conf || show nftables nft /etc/sysconfig/nftables.conf
 } 2> /dev/null | head -c 100000
 """
-SAVED = query_script(_SCRIPT)
+SAVED_CHAINS_QUERY = query_script(_SCRIPT)
 _NAME = r"([\w.-]+)"
 _FAMILY = r"(?:(ip6?|inet|netdev|arp|bridge) +)?"
 _TABLE = re.compile(rf"\s*(?:(?:add|create) +)?table +{_FAMILY}{_NAME}")
@@ -43,23 +43,25 @@ _CHAIN = re.compile(rf"\s*chain +{_NAME}\s*(?:{{|$)")
 _ADDED_CHAIN = re.compile(rf"\s*(?:add|create) +chain +{_FAMILY}{_NAME} +{_NAME}")
 
 
-def parse_saved(text: str, tool: Tool | None) -> dict[Key, str]:
-    """``tool`` is the variant behind plain `iptables`, which the services run.
+def parse_saved_chains(text: str, tool: Tool | None) -> dict[ChainKey, str]:
+    """Return the file from which each chain is restored at boot.
+
+    ``tool`` is the variant behind plain `iptables`, which the services run.
 
     A chain that is not found is left out: a rule for a missing chain would make the whole file fail at boot.
     """
-    saved: dict[Key, str] = {}
+    saved: dict[ChainKey, str] = {}
     for section in f"\n{text}".split("\n= ")[1:]:
         head, *lines = section.split("\n")
         kind, _, file = head.partition(" ")
         if kind == "nft":
-            saved |= {(Tool.NFT, *chain): file for chain in _of_nft(lines)}
+            saved |= {(Tool.NFT, *chain): file for chain in _parse_nft_chains(lines)}
         elif tool:
-            saved |= {(tool, kind, *chain): file for chain in _of_iptables(lines)}
+            saved |= {(tool, kind, *chain): file for chain in _parse_iptables_chains(lines)}
     return saved
 
 
-def _of_nft(lines: list[str]) -> Iterator[tuple[str, str, str]]:
+def _parse_nft_chains(lines: list[str]) -> Iterator[tuple[str, str, str]]:
     family = table = ""
     for line in lines:
         if match := _TABLE.match(line):
@@ -70,7 +72,7 @@ def _of_nft(lines: list[str]) -> Iterator[tuple[str, str, str]]:
             yield match[1] or "ip", match[2], match[3]
 
 
-def _of_iptables(lines: list[str]) -> Iterator[tuple[str, str]]:
+def _parse_iptables_chains(lines: list[str]) -> Iterator[tuple[str, str]]:
     table = ""
     for line in lines:
         if match := re.match(rf"\*{_NAME}", line):

@@ -7,51 +7,53 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from ipaddress import IPv4Address
 
-from overweave.agent.memberlist import PORT as PORT
-from overweave.agent.memberlist import SECONDS, Member, push_pull
-from overweave.agent.serf import Endpoint, event, event_time
+from overweave.agent.gossip.memberlist import PORT as PORT
+from overweave.agent.gossip.memberlist import PUSH_PULL_SECONDS, GossipMember, push_pull
+from overweave.agent.gossip.serf import SerfEndpoint, encode_serf_event, parse_event_clock
 from overweave.core.errors import ConnectionProblem, GossipError, NoWayToPorts
 from overweave.core.protocols import Reader, Stream
 
-from .islands import View
+from .islands import GossipView
 
-Left = Endpoint
-ON_DEMAND = "dummy"
+DepartedEndpoint = SerfEndpoint
+ON_DEMAND_ENDPOINT_ID = "dummy"
 """The endpoint id that an engine stores if it asked for the endpoint itself, at the first packet to it."""
 
 
 @contextmanager
-def gossiping(stream: Stream) -> Iterator[Stream]:
-    """Closes the stream. Raises `GossipError` if the engine gives no answer, or one that makes no sense."""
+def use_gossip_stream(stream: Stream) -> Iterator[Stream]:
+    """Yield a gossip stream and close it afterwards. Raises `GossipError` if the engine gives no answer, or a
+    malformed answer."""
     with closing(stream):
         try:
             yield stream
         except TimeoutError as e:
-            raise GossipError(f"no gossip answer within {SECONDS:g} s") from e
+            raise GossipError(f"no gossip answer within {PUSH_PULL_SECONDS:g} s") from e
         except (OSError, EOFError) as e:
             raise GossipError(f"gossip: {e}") from e
         except ValueError as e:
             raise GossipError(f"the gossip answer {e}") from e
 
 
-def exchange(stream: Stream, push: Iterable[Member] = ()) -> tuple[Member, ...]:
-    with gossiping(stream):
+def exchange_members(stream: Stream, push: Iterable[GossipMember] = ()) -> tuple[GossipMember, ...]:
+    """Send ``push`` to an engine in a memberlist push/pull, and return the members that the engine knows."""
+    with use_gossip_stream(stream):
         return push_pull(stream, push).members
 
 
-def view(reader: Reader, address: str) -> View | None:
-    """The engines that a host's engine sees; None if its gossip does not answer (yet). Raises `NoWayToPorts`
-    if nobody can ask it."""
+def fetch_gossip_view(reader: Reader, address: str) -> GossipView | None:
+    """Return the members that a host's engine sees, or None if its gossip does not answer (yet). Raises
+    `NoWayToPorts` if ssh can't reach any port on the host."""
     try:
-        members = exchange(reader.stream(address, PORT))
+        members = exchange_members(reader.stream(address, PORT))
     except NoWayToPorts:
         raise
     except (ConnectionProblem, GossipError):
         return None
-    return View(IPv4Address(address), members)
+    return GossipView(IPv4Address(address), members)
 
 
-def announce_left(connect: Callable[[], Stream], gone: Iterable[Left]) -> None:
+def announce_departed_endpoints(connect: Callable[[], Stream], departed: Iterable[DepartedEndpoint]) -> None:
     """Send one engine the serf event that containers have left. It passes that on to all others.
 
     An engine whose host died sends none, so the others still list its containers. When another container gets
@@ -60,14 +62,14 @@ def announce_left(connect: Callable[[], Stream], gone: Iterable[Left]) -> None:
 
     Raises `GossipError` if the engine does not answer, and the errors of ``connect``.
     """
-    with gossiping(connect()) as stream:
-        time = event_time(push_pull(stream))
-    for left in gone:
-        for endpoint in (left.endpoint, ON_DEMAND):
+    with use_gossip_stream(connect()) as stream:
+        lamport_time = parse_event_clock(push_pull(stream))
+    for departure in departed:
+        for endpoint in (departure.endpoint, ON_DEMAND_ENDPOINT_ID):
             # An engine skips events whose VTEP is spelled like its own, and may have entries that lead there.
-            entry = replace(left, vtep=f"::ffff:{left.vtep}", endpoint=endpoint)
-            with gossiping(connect()) as stream:
-                stream.settimeout(SECONDS)
-                stream.sendall(event("leave", entry, time, tcp=True))
+            entry = replace(departure, vtep=f"::ffff:{departure.vtep}", endpoint=endpoint)
+            with use_gossip_stream(connect()) as stream:
+                stream.settimeout(PUSH_PULL_SECONDS)
+                stream.sendall(encode_serf_event("leave", entry, lamport_time, tcp=True))
                 # The engine closes when it has read all of it.
                 stream.recv(1)

@@ -6,47 +6,55 @@ from collections.abc import Mapping
 from functools import cached_property
 from ipaddress import IPv4Address
 
-from overweave.agent.memberlist import Member
+from overweave.agent.gossip.memberlist import GossipMember
 from overweave.core.frozen import frozen
 
 
 @frozen
-class View:
+class GossipView:
     """What one engine knows: its own gossip address, and the members that it lists."""
 
     address: IPv4Address
-    members: tuple[Member, ...]
+    members: tuple[GossipMember, ...]
 
-    def sees(self, address: IPv4Address) -> bool:
-        return int(address) in self._alive
+    def has_alive_member(self, address: IPv4Address) -> bool:
+        """Return whether the engine lists the member at ``address`` as alive."""
+        return int(address) in self._alive_addresses
 
     @cached_property
-    def _alive(self) -> frozenset[int]:
+    def _alive_addresses(self) -> frozenset[int]:
         return frozenset(int(m.address) for m in self.members if m.alive)
 
-    def of(self, address: IPv4Address) -> Member | None:
+    def find_member(self, address: IPv4Address) -> GossipMember | None:
+        """Return the engine's entry for the member at ``address``, or None."""
         return next((m for m in self.members if m.address == address), None)
 
 
-def unseen(views: Mapping[str, View]) -> dict[str, tuple[str, ...]]:
-    """For each host, the others that it does not see alive. Hosts that see all are left out, so the result is
-    empty if the gossip is whole."""
+def find_unseen_peers(views: Mapping[str, GossipView]) -> dict[str, tuple[str, ...]]:
+    """Return for each host the peers that it does not see alive. Hosts that see all are left out, so the
+    result is empty if the gossip is complete."""
     missing = {
-        name: tuple(peer for peer in views if peer != name and not view.sees(views[peer].address))
+        name: tuple(peer for peer in views if peer != name and not view.has_alive_member(views[peer].address))
         for name, view in views.items()
     }
     return {name: others for name, others in missing.items() if others}
 
 
-def islands(views: Mapping[str, View]) -> list[tuple[str, ...]]:
-    """The hosts in groups, the largest first. The hosts of a group are linked by pairs that see each other.
+def find_gossip_partitions(views: Mapping[str, GossipView]) -> list[tuple[str, ...]]:
+    """Group the hosts into partitions, the largest first. The hosts of a partition are linked by pairs that
+    see each other.
 
-    Even a single group need not be whole: see `unseen`.
+    Even in a single partition, some hosts may not see each other: see `find_unseen_peers`.
     """
     group = {name: {name} for name in views}
     for a, view in views.items():
         for b, other in views.items():
-            if a < b and group[a] is not group[b] and view.sees(other.address) and other.sees(view.address):
+            if (
+                a < b
+                and group[a] is not group[b]
+                and view.has_alive_member(other.address)
+                and other.has_alive_member(view.address)
+            ):
                 merged = group[a] | group[b]
                 for name in merged:
                     group[name] = merged
@@ -54,11 +62,15 @@ def islands(views: Mapping[str, View]) -> list[tuple[str, ...]]:
     return sorted(groups, key=lambda names: (-len(names), names))
 
 
-def remedies(views: Mapping[str, View]) -> dict[str, tuple[Member, ...]]:
-    """For each host, the members that it misses, as they describe themselves."""
+def plan_member_pushes(views: Mapping[str, GossipView]) -> dict[str, tuple[GossipMember, ...]]:
+    """Return the members to push to each host: those that it misses, as they describe themselves."""
     to_push = {}
-    for name, others in unseen(views).items():
-        selves = (views[other].of(views[other].address) for other in others)
-        if push := tuple(own.revived(views[name].of(own.address)) for own in selves if own):
+    for name, others in find_unseen_peers(views).items():
+        self_entries = (views[other].find_member(views[other].address) for other in others)
+        if push := tuple(
+            member.build_alive_record(views[name].find_member(member.address))
+            for member in self_entries
+            if member
+        ):
             to_push[name] = push
     return to_push

@@ -16,16 +16,19 @@ from pathlib import Path
 import paramiko
 
 BEGIN, FORMAT = "-----BEGIN OPENSSH PRIVATE KEY-----", b"openssh-key-v1\0"
-USUAL = "SSH_AUTH_SOCK"
-KEY_FILES = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
+DEFAULT_AGENT_SOCKET = "SSH_AUTH_SOCK"
+DEFAULT_KEY_FILES = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
 
 
-class Agent(paramiko.Agent):
-    """``files`` are the host's key files, or none for the usual ones. ``only``: offer no other keys.
-    ``address`` is the value of ssh's `IdentityAgent`."""
+class OrderedKeyAgent(paramiko.Agent):
+    """A client of ssh-agent that offers the keys configured for a host first.
 
-    def __init__(self, files: Sequence[str], *, only: bool, address: str = USUAL) -> None:
-        if address == USUAL:
+    ``files`` are the host's key files, or none for the default files. With ``only``, no other keys are
+    offered. ``address`` is the value of ssh's `IdentityAgent`.
+    """
+
+    def __init__(self, files: Sequence[str], *, only: bool, address: str = DEFAULT_AGENT_SOCKET) -> None:
+        if address == DEFAULT_AGENT_SOCKET:
             super().__init__()
         else:
             paramiko.agent.AgentSSH.__init__(self)
@@ -37,7 +40,7 @@ class Agent(paramiko.Agent):
                 connection.close()
             else:
                 self._connect(connection)  # type: ignore[attr-defined]
-        wanted = {public_key(Path(file).expanduser()) for file in files or KEY_FILES}
+        wanted = {read_public_key(Path(file).expanduser()) for file in files or DEFAULT_KEY_FILES}
         self.held = super().get_keys()
         mine = [key for key in self.held if key.blob in wanted]
         others = [key for key in self.held if key.blob not in wanted]
@@ -47,20 +50,21 @@ class Agent(paramiko.Agent):
         return self._offered
 
 
-def public_key(path: Path) -> bytes | None:
-    """The public key in a private or public key file, or in the .pub file beside it."""
+def read_public_key(path: Path) -> bytes | None:
+    """Return the public key from a private or public key file, or from the .pub file beside it; None if there
+    is none."""
     for file in (path, path.with_name(f"{path.name}.pub")):
         with contextlib.suppress(OSError, ValueError, LookupError):
             first, _, rest = file.read_text().strip().partition("\n")
             if first == BEGIN:
                 data = base64.b64decode(rest.partition("-----")[0])
-                return _public_part(data.removeprefix(FORMAT))
+                return _extract_public_key(data.removeprefix(FORMAT))
             if not first.startswith("-----"):
                 return base64.b64decode(first.split()[1])
     return None
 
 
-def is_locked(path: Path) -> bool:
+def has_passphrase(path: Path) -> bool:
     """Whether a private key has a passphrase."""
     with contextlib.suppress(OSError, ValueError):
         first, _, rest = path.read_text().strip().partition("\n")
@@ -71,7 +75,7 @@ def is_locked(path: Path) -> bool:
     return False
 
 
-def _public_part(data: bytes) -> bytes:
+def _extract_public_key(data: bytes) -> bytes:
     """The public part of a private key in OpenSSH's own format (PROTOCOL.key), which does not encrypt it."""
     message = paramiko.Message(data)
     for _ in ("cipher", "key derivation", "its options"):

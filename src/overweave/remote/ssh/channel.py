@@ -19,14 +19,14 @@ from paramiko.common import MSG_CHANNEL_CLOSE, MSG_CHANNEL_FAILURE
 
 
 class OrderedChannel(paramiko.Channel):
-    """The message that closes the channel is sent after any other that is being sent. Nobody waits for
+    """A channel that sends its close message only after any message that is being sent. No thread blocks for
     that."""
 
     _sending: threading.Lock
     _ends: deque[paramiko.Message]
 
     @classmethod
-    def of(cls, channel: paramiko.Channel) -> OrderedChannel:
+    def from_channel(cls, channel: paramiko.Channel) -> OrderedChannel:
         """Change the class of a channel, because paramiko has no way to choose it."""
         channel._sending = threading.Lock()  # type: ignore[attr-defined]
         channel._ends = deque()  # type: ignore[attr-defined]
@@ -40,14 +40,14 @@ class OrderedChannel(paramiko.Channel):
         for buffer in (self.in_buffer, self.in_stderr_buffer):
             buffer.set_event(threading.Event())
         super().close()
-        self._send_ends()
+        self._flush_close_messages()
 
     def shutdown(self, how: int) -> None:
-        with self._turn():
+        with self._hold_send_lock():
             super().shutdown(how)
 
     def _send(self, s: Any, m: paramiko.Message) -> int:
-        with self._turn():
+        with self._hold_send_lock():
             return super()._send(s, m)  # type: ignore[misc,no-any-return]
 
     def _close_internal(self) -> tuple[()]:
@@ -56,15 +56,17 @@ class OrderedChannel(paramiko.Channel):
         return ()
 
     @contextmanager
-    def _turn(self) -> Iterator[None]:
+    def _hold_send_lock(self) -> Iterator[None]:
+        """Hold the send lock for the block, then send any queued close messages."""
         try:
             with self._sending:
                 yield
         finally:
-            self._send_ends()
+            self._flush_close_messages()
 
-    def _send_ends(self) -> None:
-        """If another thread is sending, it does this when it has finished."""
+    def _flush_close_messages(self) -> None:
+        """Send the queued close messages. If another thread is sending, that thread does so when it has
+        finished."""
         while self._ends and self._sending.acquire(blocking=False):
             try:
                 while self._ends:
@@ -73,17 +75,19 @@ class OrderedChannel(paramiko.Channel):
                 self._sending.release()
 
 
-def _send_ends_after(handler: Any) -> Any:
-    def handle(channel: paramiko.Channel, message: paramiko.Message) -> None:
+def _wrap_close_handler(handler: Any) -> Any:
+    """Wrap a message handler of paramiko, so that queued close messages are sent after it."""
+
+    def handle_and_flush(channel: paramiko.Channel, message: paramiko.Message) -> None:
         handler(channel, message)
         if isinstance(channel, OrderedChannel):
-            channel._send_ends()
+            channel._flush_close_messages()
 
-    return handle
+    return handle_and_flush
 
 
-HANDLERS: dict[int, Any] = {
-    MSG_CHANNEL_CLOSE: _send_ends_after(paramiko.Channel._handle_close),  # type: ignore[attr-defined]
-    MSG_CHANNEL_FAILURE: _send_ends_after(paramiko.Channel._request_failed),  # type: ignore[attr-defined]
+CLOSE_HANDLERS: dict[int, Any] = {
+    MSG_CHANNEL_CLOSE: _wrap_close_handler(paramiko.Channel._handle_close),  # type: ignore[attr-defined]
+    MSG_CHANNEL_FAILURE: _wrap_close_handler(paramiko.Channel._request_failed),  # type: ignore[attr-defined]
 }
 """The functions by which a transport handles messages that close a channel."""

@@ -12,23 +12,23 @@ import fabric
 from overweave.core.errors import HostKeyProblem, Interrupted
 from overweave.core.frozen import frozen
 from overweave.core.model import NO_JUMP, Host
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 
-from .agent import USUAL, Agent
-from .errors import connection_problem
-from .host_keys import trust
-from .jump_hosts import JumpHosts, gateway_of
-from .kept import account_of
+from .agent import DEFAULT_AGENT_SOCKET, OrderedKeyAgent
+from .errors import translate_connect_error
+from .host_keys import set_up_host_key_check
+from .jump_hosts import JumpHosts, resolve_gateway
 from .login import Connection
-from .prompts import Prompts, Queued
-from .settings import with_settings
+from .persistent_connections import get_login_account
+from .prompts import LoginPrompts, Queued
+from .settings import apply_ssh_config
 from .transport import Dropped, OrderedTransport
 
-JUMP_HOST = "jump host "
+JUMP_HOST_PREFIX = "jump host "
 CONNECT_SECONDS = 10
-ATTEMPTS = 6
+MAX_LOGIN_ATTEMPTS = 6
 """How often to log in if sshd drops the connection at once. Of thirty at a time, it drops half."""
-PAUSE_SECONDS = 0.5
+RETRY_PAUSE_SECONDS = 0.5
 """The pause between the first two attempts. Later ones are longer."""
 
 
@@ -39,97 +39,106 @@ class Connector:
     host: Host
     config: fabric.Config
     jump_hosts: JumpHosts
-    cancel: Cancel
+    cancel: CancelFlag
     accept_new_host_keys: bool = False
 
     def connect(self, besides: Collection[Connection] = ()) -> Connection:
-        """A new connection, or a kept one ``besides`` these. The caller releases it.
+        """Return a new connection, or a persistent connection that is not in ``besides``. The caller releases
+        it.
 
         Raises `ConnectionProblem` or a subclass. The ``host`` of the error may be a jump host.
         """
         host, access = self.host, self.host.access
-        connection = connection_to(host, self.config)
-        self._trust(connection, host.name)
+        connection = prepare_connection(host, self.config)
+        self._set_up_host_key_check(connection, host.name)
         gateway = self.jump_hosts.connect(
             connection.gateway,
             (access.known_hosts, access.more_known_hosts, access.jump and (access.key, access.more_keys)),
             self._connect_jump_host,
         )
         connection.gateway = gateway
-        with self.jump_hosts.turn(gateway):
-            return self._open(connection, host.name, besides)
+        with self.jump_hosts.limit_concurrent_logins(gateway):
+            return self._reuse_or_log_in(connection, host.name, besides)
 
     def _connect_jump_host(self, connection: Connection) -> Connection:
-        name = f"{JUMP_HOST}{connection.original_host}"
-        self._trust(connection, name, is_jump_host=True)
-        return self._open(connection, name)
+        name = f"{JUMP_HOST_PREFIX}{connection.original_host}"
+        self._set_up_host_key_check(connection, name, is_jump_host=True)
+        return self._reuse_or_log_in(connection, name)
 
-    def _trust(self, connection: fabric.Connection, name: str, *, is_jump_host: bool = False) -> None:
+    def _set_up_host_key_check(
+        self, connection: fabric.Connection, name: str, *, is_jump_host: bool = False
+    ) -> None:
         access = self.host.access
         # The first key of a jump host is never accepted without a question.
         accept_new = self.accept_new_host_keys or (access.key_learnt and not is_jump_host)
         try:
             files = [access.known_hosts, *access.more_known_hosts] if access.known_hosts else []
-            trust(connection, files, accept_new=accept_new, is_jump_host=is_jump_host)
+            set_up_host_key_check(connection, files, accept_new=accept_new, is_jump_host=is_jump_host)
         except HostKeyProblem as e:
             e.host = name
             raise
 
-    def _open(self, connection: Connection, name: str, besides: Collection[Connection] = ()) -> Connection:
-        account = account_of(connection)
+    def _reuse_or_log_in(
+        self, connection: Connection, name: str, excluded: Collection[Connection] = ()
+    ) -> Connection:
+        account = get_login_account(connection)
         with account.lock:
             try:
-                if kept := account.reuse(besides):
-                    connection.client.verify(kept.transport)
-                    return kept
-                who = f"{connection.user}@{name.removeprefix(JUMP_HOST).rpartition('@')[2]}"
+                if reusable := account.find_reusable_connection(excluded):
+                    connection.client.verify_host_key(reusable.transport)
+                    return reusable
+                login_label = f"{connection.user}@{name.removeprefix(JUMP_HOST_PREFIX).rpartition('@')[2]}"
                 batch = connection.ssh_config.get("batchmode") == "yes"
-                connection.client.prompts = prompts = Prompts(who, account.answers, self.cancel, batch=batch)
-                with prompts.open():
+                connection.client.prompts = prompts = LoginPrompts(
+                    login_label, account.answers, self.cancel, batch=batch
+                )
+                with prompts.track_login():
                     self._log_in(connection)
             except Interrupted:
                 raise
             except Exception as e:
-                raise connection_problem(e, connection, name, connection.connect_timeout) from e
+                raise translate_connect_error(e, connection, name, connection.connect_timeout) from e
             if prompts.asked:
-                account.keep(connection)
+                account.keep_connection(connection)
         return connection
 
     def _log_in(self, connection: Connection) -> None:
-        for attempt in range(1, ATTEMPTS + 1):
+        """Open the connection, retrying if sshd drops it or the login has to wait for other hosts'
+        prompts."""
+        for attempt in range(1, MAX_LOGIN_ATTEMPTS + 1):
             try:
-                connection.client._agent = agent = agent_of(connection)
+                connection.client._agent = agent = open_ssh_agent(connection)
                 # Its socket would double the open files of a fleet, and macOS allows 256.
                 with closing(agent):
                     connection.open()
                 break
             except Exception as e:
                 connection.client.close()
-                if not isinstance(e, Dropped | Queued) or attempt == ATTEMPTS:
+                if not isinstance(e, Dropped | Queued) or attempt == MAX_LOGIN_ATTEMPTS:
                     raise
                 if isinstance(e, Queued):
-                    connection.client.prompts.take_turn()
+                    connection.client.prompts.acquire_terminal()
                     continue
             # Random pauses, so that connections that were dropped together don't come back together.
-            self.cancel.pause(PAUSE_SECONDS * attempt * random.uniform(0.5, 1.5))  # noqa: S311
+            self.cancel.pause(RETRY_PAUSE_SECONDS * attempt * random.uniform(0.5, 1.5))  # noqa: S311
         connection.transport.watch()
 
 
-def connection_to(host: Host, config: fabric.Config) -> Connection:
+def prepare_connection(host: Host, config: fabric.Config) -> Connection:
     """Prepare a connection without opening it, or those to its jump hosts."""
     access = host.access
     # A fresh dictionary per host: Fabric appends key files to the one of the configuration.
     kwargs = {**config.connect_kwargs, "transport_factory": OrderedTransport}
     if access.key is not None:
-        others = (key for key in access.more_keys if key.is_file())
-        kwargs["key_filename"] = [str(key) for key in (access.key, *others)]
+        extra_keys = (key for key in access.more_keys if key.is_file())
+        kwargs["key_filename"] = [str(key) for key in (access.key, *extra_keys)]
         kwargs.setdefault("look_for_keys", False)
     timeout = kwargs.pop("timeout", None) or CONNECT_SECONDS
     connection = Connection(
         access.address,
         user=access.user,
         port=access.port,
-        config=with_settings(config, access.user, access.port, access.ssh_config),
+        config=apply_ssh_config(config, access.user, access.port, access.ssh_config),
         connect_kwargs=kwargs,
     )
     if access.key is not None:
@@ -141,23 +150,23 @@ def connection_to(host: Host, config: fabric.Config) -> Connection:
     elif access.jump or access.ssh_config:
         # The ssh configuration was read before, and knows this host by another name.
         connection.ssh_config["proxyjump"] = access.jump or NO_JUMP
-    connection.gateway = jump = gateway_of(connection)
+    connection.gateway = jump = resolve_gateway(connection)
     while isinstance(jump, fabric.Connection):
         jump.connect_kwargs = {**jump.connect_kwargs, "transport_factory": OrderedTransport}
         if access.jump and access.key:
             # The inventory names the jump host and this key, and has no other key for the jump host.
-            own = jump.connect_kwargs.get("key_filename", [])
-            jump.connect_kwargs["key_filename"] = [*own, *kwargs["key_filename"]]
+            jump_keys = jump.connect_kwargs.get("key_filename", [])
+            jump.connect_kwargs["key_filename"] = [*jump_keys, *kwargs["key_filename"]]
         jump.connect_kwargs.pop("timeout", None)
         jump.connect_timeout = connection.connect_timeout
         jump = jump.gateway
     return connection
 
 
-def agent_of(connection: fabric.Connection) -> Agent:
+def open_ssh_agent(connection: fabric.Connection) -> OrderedKeyAgent:
     settings = connection.ssh_config
-    return Agent(
+    return OrderedKeyAgent(
         connection.connect_kwargs.get("key_filename") or (),
         only=settings.get("identitiesonly") == "yes",
-        address=settings.get("identityagent", USUAL),
+        address=settings.get("identityagent", DEFAULT_AGENT_SOCKET),
     )

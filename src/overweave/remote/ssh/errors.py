@@ -15,34 +15,39 @@ from overweave.core.errors import ConnectionProblem, OverweaveError, Unreachable
 from .login import Connection, NeedsAgent, WrongAnswer
 from .transport import PROHIBITED, Dropped, NotOpened
 
-NO_ANSWER = "is the host up, and its sshd running?"
-NOT_ACCEPTED = f"{NO_ANSWER} If its firewall limits new connections (`ufw limit`), wait 30 s"
-LOCKED = (
+NO_ANSWER_HINT = "is the host up, and its sshd running?"
+REFUSED_HINT = f"{NO_ANSWER_HINT} If its firewall limits new connections (`ufw limit`), wait 30 s"
+PASSPHRASE_KEY_ADVICE = (
     "has a passphrase, and ssh-agent does not hold it",
     "give the passphrase with --prompt-for-passphrase",
 )
-FIDO = ("is a FIDO key, which Overweave can use only through ssh-agent", "give another key with -i FILE")
-NOT_SIGNED = "key cannot be used for signing"
+FIDO_KEY_ADVICE = (
+    "is a FIDO key, which Overweave can use only through ssh-agent",
+    "give another key with -i FILE",
+)
+AGENT_SIGNING_ERROR = "key cannot be used for signing"
 
 
-def connection_problem(error: Exception, connection: Connection, name: str, seconds: float) -> OverweaveError:
-    """The error for an exception from an attempt to connect to host ``name``. ``seconds`` was the time-out.
+def translate_connect_error(
+    error: Exception, connection: Connection, host_name: str, timeout_seconds: float
+) -> OverweaveError:
+    """Turn the exception of a failed attempt to connect into an error with a hint for the user.
 
     The most specific exceptions come first, because several are subclasses of later ones. An unknown
     exception is a bug, and is raised again.
     """
-    where, user = f"{connection.host} port {connection.port}", connection.user
-    problem, unreachable = partial(ConnectionProblem, host=name), partial(Unreachable, host=name)
+    target, user = f"{connection.host} port {connection.port}", connection.user
+    problem, unreachable = partial(ConnectionProblem, host=host_name), partial(Unreachable, host=host_name)
     if isinstance(error, OverweaveError):
-        error.host = name
+        error.host = host_name
         return error
     if isinstance(error, NeedsAgent):
-        why, otherwise = LOCKED if error.locked else FIDO
+        reason, alternative = PASSPHRASE_KEY_ADVICE if error.locked else FIDO_KEY_ADVICE
         return problem(
-            f"user {user} was not let in at {where}: {error.file} {why}",
-            hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or {otherwise}",
+            f"user {user} was not let in at {target}: {error.file} {reason}",
+            hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or {alternative}",
         )
-    if isinstance(error, paramiko.SSHException) and NOT_SIGNED in str(error):
+    if isinstance(error, paramiko.SSHException) and AGENT_SIGNING_ERROR in str(error):
         return problem(
             "ssh-agent did not sign with a key that it holds",
             hint="confirm the request or touch the FIDO token; `IdentityFile` with `IdentitiesOnly yes` in "
@@ -50,12 +55,12 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
         )
     if isinstance(error, WrongAnswer):
         return problem(
-            f"user {user} was not let in at {where}: the answer to its prompt was wrong, or came too late",
+            f"user {user} was not let in at {target}: the answer to its prompt was wrong, or came too late",
             hint=f"try `ssh -p {connection.port} {user}@{connection.host}`",
         )
     if isinstance(error, paramiko.AuthenticationException):
         return problem(
-            f"user {user} was not let in at {where}: no key or password was accepted",
+            f"user {user} was not let in at {target}: no key or password was accepted",
             hint=f"try `ssh -p {connection.port} {user}@{connection.host}`; "
             "give a key with -i FILE or `key:` in the inventory",
         )
@@ -79,15 +84,15 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
         )
     if isinstance(error, Dropped):
         return unreachable(
-            f"{where} hangs up at once" + (f": {error.said}" if error.said else ""),
+            f"{target} hangs up at once" + (f": {error.said}" if error.said else ""),
             hint="its sshd lets in fewer connections at a time (`MaxStartups`), or none from this address: "
             "see `journalctl -u ssh -u sshd` there",
         )
     if isinstance(error, NotOpened) and isinstance(connection.gateway, fabric.Connection):
-        return _not_forwarded(error, connection.gateway, where, name)
+        return _explain_jump_failure(error, connection.gateway, target, host_name)
     if isinstance(error, TimeoutError):
         return unreachable(
-            f"no answer from {where} within {seconds:g} s",
+            f"no answer from {target} within {timeout_seconds:g} s",
             hint="is the host up, and does a firewall let ssh through?",
         )
     errors: Collection[Exception] = (error,)
@@ -97,13 +102,15 @@ def connection_problem(error: Exception, connection: Connection, name: str, seco
         reasons = sorted({getattr(e, "strerror", None) or str(e) for e in errors})
         refused = any(isinstance(e, ConnectionRefusedError) for e in errors)
         return unreachable(
-            f"unreachable: {where}: {'; '.join(reasons)}",
-            hint=NOT_ACCEPTED if refused else NO_ANSWER,
+            f"unreachable: {target}: {'; '.join(reasons)}",
+            hint=REFUSED_HINT if refused else NO_ANSWER_HINT,
         )
     raise error
 
 
-def _not_forwarded(error: NotOpened, jump_host: fabric.Connection, where: str, name: str) -> OverweaveError:
+def _explain_jump_failure(
+    error: NotOpened, jump_host: fabric.Connection, target: str, host_name: str
+) -> OverweaveError:
     """Explain why a jump host did not connect to a host."""
     jump = jump_host.original_host
     if error.code == PROHIBITED:
@@ -114,4 +121,6 @@ def _not_forwarded(error: NotOpened, jump_host: fabric.Connection, where: str, n
             hint="set `AllowTcpForwarding yes` in its sshd_config, or use "
             f"`ProxyCommand ssh {jump} nc %h %p` instead of ProxyJump",
         )
-    return Unreachable(f"unreachable from jump host {jump}: {where}: {error}", host=name, hint=NO_ANSWER)
+    return Unreachable(
+        f"unreachable from jump host {jump}: {target}: {error}", host=host_name, hint=NO_ANSWER_HINT
+    )

@@ -11,34 +11,37 @@ import paramiko
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 
-CHUNK = 1 << 16
+CHUNK_BYTES = 1 << 16
 TICK_SECONDS = 0.2
-OUTPUT_LIMIT = 8 << 20
-"""The most bytes of a command's output. No real answer is longer, and `parallel.WIDTH` of them must fit into
-the operator's memory at once."""
-KILLED = -1
+MAX_OUTPUT_BYTES = 8 << 20
+"""The most bytes of a command's output. No real answer is longer, and `parallel.MAX_PARALLEL_HOSTS` of them
+must fit into the operator's memory at once."""
+KILLED_STATUS = -1
 """The status of a command that has no exit code."""
-BROKEN = (paramiko.SSHException, EOFError, OSError)
+CONNECTION_ERRORS = (paramiko.SSHException, EOFError, OSError)
 """The errors of a channel or connection that has broken."""
 
-Check = Callable[[], None]
+AbortCheck = Callable[[], None]
 """Called several times a second during a wait. It ends the wait by raising."""
 
 
 class EndlessOutput(Exception):
-    """A command prints more than `OUTPUT_LIMIT`."""
+    """A command prints more than `MAX_OUTPUT_BYTES`."""
 
 
 @frozen
-class Ended:
+class CommandExit:
+    """The exit status and the raw output of a finished command."""
+
     status: int
     out: bytes
     err: bytes
 
 
 @contextmanager
-def unless_ended(channel: paramiko.Channel) -> Iterator[None]:
-    """Send input to a command that may end without it. That is no broken connection: its output says why."""
+def ignore_early_exit(channel: paramiko.Channel) -> Iterator[None]:
+    """Ignore a failure to send input if the command has already exited. That is not a broken connection: the
+    command's output says why."""
     try:
         yield
     except OSError:
@@ -47,24 +50,28 @@ def unless_ended(channel: paramiko.Channel) -> Iterator[None]:
 
 
 @contextmanager
-def closed_on_error(channel: paramiko.Channel, ours: Callable[[Exception], OverweaveError]) -> Iterator[None]:
-    """Close the channel if the block fails. ``ours`` translates an error of `BROKEN`."""
+def close_on_error(
+    channel: paramiko.Channel, translate_error: Callable[[Exception], OverweaveError]
+) -> Iterator[None]:
+    """Close the channel if the block fails. ``translate_error`` translates an error of
+    `CONNECTION_ERRORS`."""
     try:
         yield
-    except (OverweaveError, *BROKEN) as e:
+    except (OverweaveError, *CONNECTION_ERRORS) as e:
         channel.close()
         if isinstance(e, OverweaveError):
             raise
-        raise ours(e) from e
+        raise translate_error(e) from e
 
 
-def exchange(channel: paramiko.Channel, stdin: bytes, check: Check) -> Ended:
-    """Wait for the end of a channel's command. Raises `EndlessOutput`, and the errors of paramiko."""
+def communicate_with_command(channel: paramiko.Channel, stdin: bytes, check: AbortCheck) -> CommandExit:
+    """Send ``stdin`` to a channel's command, and collect its output until it exits. Raises `EndlessOutput`,
+    and the errors of paramiko."""
     out, err = bytearray(), bytearray()
-    while not (channel.closed or (channel.eof_received and _drained(channel))):
+    while not (channel.closed or (channel.eof_received and _is_drained(channel))):
         if stdin and channel.send_ready():
-            with unless_ended(channel):
-                stdin = stdin[channel.send(stdin[:CHUNK]) :]
+            with ignore_early_exit(channel):
+                stdin = stdin[channel.send(stdin[:CHUNK_BYTES]) :]
             if stdin:
                 continue
         if not stdin and not channel.eof_sent:
@@ -73,17 +80,17 @@ def exchange(channel: paramiko.Channel, stdin: bytes, check: Check) -> Ended:
         select.select([channel], [], [], TICK_SECONDS)
         check()
         while channel.recv_ready():
-            out += channel.recv(CHUNK)
+            out += channel.recv(CHUNK_BYTES)
         while channel.recv_stderr_ready():
-            err += channel.recv_stderr(CHUNK)
-        if len(out) + len(err) > OUTPUT_LIMIT:
+            err += channel.recv_stderr(CHUNK_BYTES)
+        if len(out) + len(err) > MAX_OUTPUT_BYTES:
             raise EndlessOutput
-    while chunk := channel.recv(CHUNK):
+    while chunk := channel.recv(CHUNK_BYTES):
         out += chunk
-    while chunk := channel.recv_stderr(CHUNK):
+    while chunk := channel.recv_stderr(CHUNK_BYTES):
         err += chunk
-    return Ended(channel.recv_exit_status(), bytes(out), bytes(err))
+    return CommandExit(channel.recv_exit_status(), bytes(out), bytes(err))
 
 
-def _drained(channel: paramiko.Channel) -> bool:
+def _is_drained(channel: paramiko.Channel) -> bool:
     return not channel.recv_ready() and not channel.recv_stderr_ready()

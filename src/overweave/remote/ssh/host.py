@@ -15,24 +15,40 @@ from dataclasses import replace
 import fabric
 import paramiko
 
-from overweave.core.command import Change, Command, Query, Result, Secret
+from overweave.core.command import Change, Command, CommandResult, Query, Secret
 from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, SudoProblem
 from overweave.core.model import Host
-from overweave.core.parallel import Cancel
-from overweave.core.printable import one_line
-from overweave.core.protocols import Engine, Record, Recorder, Stream, unrecorded
+from overweave.core.parallel import CancelFlag
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import CallRecord, Engine, Recorder, Stream, discard_record
 
 from .connect import CONNECT_SECONDS, Connector
-from .exchange import BROKEN, KILLED, Check, Ended, EndlessOutput, closed_on_error, exchange, unless_ended
+from .exchange import (
+    CONNECTION_ERRORS,
+    KILLED_STATUS,
+    AbortCheck,
+    CommandExit,
+    EndlessOutput,
+    close_on_error,
+    communicate_with_command,
+    ignore_early_exit,
+)
 from .jump_hosts import JumpHosts
 from .login import Connection
-from .login_noise import AfterMark, before_mark, make_mark
-from .ports import Ports, local_port
-from .questions import Questions
-from .relays import INSTALL_PERL, NO_ENGINE_RELAY, REQUIRE_ENGINE_RELAY, SOCKET, dial_line, last_line
-from .runner import Runner
-from .sessions import Sessions
-from .sudo import WITH_PASSWORD, become_root
+from .login_noise import NoiseSkippingStream, make_mark, split_at_mark
+from .ports import PortDialer, forward_local_port
+from .query_batch import QueryBatch
+from .relays import (
+    ENGINE_SOCKET,
+    INSTALL_PERL,
+    NO_ENGINE_RELAY,
+    REQUIRE_ENGINE_RELAY,
+    build_engine_relay_line,
+    parse_relay_error,
+)
+from .runner import CommandRunner
+from .sessions import SessionPool
+from .sudo import SUDO_WITH_PASSWORD, detect_sudo_prefix
 from .transport import OrderedTransport
 
 ASK_SECONDS, DO_SECONDS = 60.0, 1800.0
@@ -42,7 +58,7 @@ ASK_SECONDS, DO_SECONDS = 60.0, 1800.0
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 logging.getLogger("paramiko").propagate = False
 
-EngineOver = Callable[[Callable[[], Stream], Host, Recorder], Engine]
+EngineFactory = Callable[[Callable[[], Stream], Host, Recorder], Engine]
 
 
 class SshHost:
@@ -56,16 +72,16 @@ class SshHost:
         host: Host,
         config: fabric.Config,
         *,
-        cancel: Cancel,
-        engine_over: EngineOver,
+        cancel: CancelFlag,
+        engine_over: EngineFactory,
         jump_hosts: JumpHosts,
         accept_new_host_keys: bool = False,
-        record: Recorder = unrecorded,
+        record: Recorder = discard_record,
     ) -> None:
         self.host = host
         self._record = record
         self._mark = make_mark()
-        self._print_mark = Command(("printf", r"%s\n", self._mark)).shell()
+        self._print_mark = Command(("printf", r"%s\n", self._mark)).to_shell_line()
         self._cancel = cancel
         self._sudo: tuple[str, ...] = ()
         self._password: Secret | None = None
@@ -74,16 +90,19 @@ class SshHost:
         connector = Connector(host, config, jump_hosts, cancel, accept_new_host_keys=accept_new_host_keys)
         self._connect = connector.connect
         self._connection: Connection | None = None
-        self._sessions = Sessions(host.name, self._connect)
-        self._runner = Runner(self._mark)
-        self._ports = Ports(host.name, self._mark, lambda: self._connected().transport, self._session)
+        self._sessions = SessionPool(host.name, self._connect)
+        self._runner = CommandRunner(self._mark)
+        self._ports = PortDialer(
+            host.name, self._mark, lambda: self._require_connection().transport, self._start_shell_line
+        )
         self.engine = engine_over(self._dial_engine, host, record)
         self._dialed: list[paramiko.Channel] = []
-        cancel.break_with(self._break_off)
+        cancel.add_cancel_callback(self._abort_engine_calls)
 
     @property
     def reached_at(self) -> str:
-        connection = self._connected()
+        """The address at which ssh reached the host, or its configured name if it is behind a gateway."""
+        connection = self._require_connection()
         if connection.gateway:
             return str(connection.host)
         return str(connection.transport.getpeername()[0])
@@ -104,28 +123,32 @@ class SshHost:
             connection.release()
 
     def check(self) -> None:
-        """Raises `ConnectionProblem` if the connection is gone."""
-        self._connected()
+        """Check that the connection is still open. Raises `ConnectionProblem` if it is gone."""
+        self._require_connection()
 
     def forward(self, port: int, remote_port: int) -> AbstractContextManager[int]:
-        """Forward a port of this machine's loopback to the host's: see `local_port`."""
-        return local_port(port, lambda: self.stream("127.0.0.1", remote_port))
+        """Forward a port of this machine's loopback to the host's: see `forward_local_port`."""
+        return forward_local_port(port, lambda: self.stream("127.0.0.1", remote_port))
 
-    def ask(self, *queries: Query) -> tuple[Result, ...]:
-        questions = Questions(queries)
-        (output,) = self._run([questions.command], seconds=ASK_SECONDS, questions=questions)
-        answers = questions.answers(output)
+    def ask(self, *queries: Query) -> tuple[CommandResult, ...]:
+        """Run read-only queries in one round trip, and return the result of each."""
+        batch = QueryBatch(queries)
+        (output,) = self._run_commands([batch.command], seconds=ASK_SECONDS, questions=batch)
+        answers = batch.split_results(output)
         if len(answers) < len(queries):
-            said = output.stderr if questions.private else output.output
-            raise CommandFailed(str(queries[len(answers)]), output.status, said, host=self.host.name)
+            error_output = output.stderr if batch.has_private_query else output.output
+            raise CommandFailed(str(queries[len(answers)]), output.status, error_output, host=self.host.name)
         return tuple(answers)
 
-    def do(self, change: Change) -> Result:
+    def do(self, change: Change) -> CommandResult:
+        """Run a command that changes the host. Raises `CommandFailed` if it fails."""
         (result,) = self.do_all([change])
         return result
 
-    def do_all(self, changes: Sequence[Change]) -> Generator[Result, None, None]:
-        with closing(self._run(changes)) as results:
+    def do_all(self, changes: Sequence[Change]) -> Generator[CommandResult, None, None]:
+        """Run changing commands in order and yield their results. Raises `CommandFailed` at the first that
+        fails."""
+        with closing(self._run_commands(changes)) as results:
             for result in results:
                 if not result.ok:
                     raise CommandFailed(
@@ -134,122 +157,132 @@ class SshHost:
                 yield result
 
     def start(self, command: Query | Change) -> Stream:
+        """Start a program on the host, and return a stream to its input and output."""
         started = time.monotonic()
-        channel = self._execute(command)
-        stream = AfterMark(channel, self._mark, self._odd_shell)
-        with closed_on_error(channel, lambda error: self._broke_off(command)):
+        channel = self._start_command(command)
+        stream = NoiseSkippingStream(channel, self._mark, self._make_non_posix_shell_error)
+        with close_on_error(channel, lambda error: self._make_connection_lost_error(command)):
             # If the stream closed before the shell has printed its mark, the shell would end with an error.
             channel.settimeout(CONNECT_SECONDS)
             stream.await_mark()
             channel.settimeout(None)
-            with unless_ended(channel):
+            with ignore_early_exit(channel):
                 channel.sendall(command.stdin_bytes())
-        self._record_call(f"$ {command.shell()}", started, "started, and stays connected")
+        self._record_call(f"$ {command.to_shell_line()}", started, "started, and stays connected")
         return stream
 
     def stream(self, address: str, port: int) -> Stream:
+        """Open a TCP connection from the host to an address and port."""
         return self._ports.stream(address, port)
 
-    def _record_call(self, what: str, started: float, outcome: str, output: str = "") -> None:
+    def _record_call(self, description: str, started: float, outcome: str, output: str = "") -> None:
+        """Record a call with its duration and outcome, with the sudo password redacted."""
         if self._given_password:
             output = output.replace(self._given_password.reveal(), str(self._given_password))
-        self._record(Record(self.host.name, what, time.monotonic() - started, outcome, output))
+        self._record(CallRecord(self.host.name, description, time.monotonic() - started, outcome, output))
 
     def _is_connected(self) -> bool:
         connection = self._connection
         return connection is not None and connection.transport.is_active()
 
-    def _connected(self) -> Connection:
+    def _require_connection(self) -> Connection:
         connection = self._connection
         if connection is None or not connection.transport.is_active():
-            raise self._gone()
+            raise self._make_disconnected_error()
         return connection
 
-    def _gone(self) -> ConnectionProblem:
-        self._record_end()
+    def _make_disconnected_error(self) -> ConnectionProblem:
+        self._record_disconnect()
         return ConnectionProblem(
             "the ssh connection is gone", host=self.host.name, hint="run the same command again"
         )
 
-    def _execute(self, command: Command, *, as_user: bool = False) -> paramiko.Channel:
+    def _start_command(self, command: Command, *, as_user: bool = False) -> paramiko.Channel:
         """Start a command as root, unless ``as_user``."""
-        whole = command if as_user else Command((*self._sudo, *command.words))
+        full_command = command if as_user else Command((*self._sudo, *command.words))
         # The login shell prints the mark first. Anything that its start-up files print comes before that.
-        line = f"{self._print_mark}; exec {whole.shell()}"
-        return self._session(line, str(whole), password=None if as_user else self._password)
+        line = f"{self._print_mark}; exec {full_command.to_shell_line()}"
+        return self._start_shell_line(line, str(full_command), password=None if as_user else self._password)
 
-    def _session(self, line: str, shown: str, *, password: Secret | None = None) -> paramiko.Channel:
+    def _start_shell_line(
+        self, line: str, description: str, *, password: Secret | None = None
+    ) -> paramiko.Channel:
         """Let the login shell run a line. ``password`` is for the sudo at its beginning."""
-        encoded = self._encode(line, shown)
+        encoded = self._encode_command_line(line, description)
         channel = None
         try:
-            channel = self._sessions.open(self._connected(), CONNECT_SECONDS)
+            channel = self._sessions.open(self._require_connection(), CONNECT_SECONDS)
             channel.exec_command(encoded)
             if password:
-                with unless_ended(channel):
+                with ignore_early_exit(channel):
                     channel.sendall(f"{password.reveal()}\n".encode())
-        except BROKEN as e:
+        except CONNECTION_ERRORS as e:
             if channel is not None:
                 channel.close()
             if not self._is_connected():
-                raise self._gone() from e
+                raise self._make_disconnected_error() from e
             raise ConnectionProblem(
-                f"`{shown}` could not be started: {e}",
+                f"`{description}` could not be started: {e}",
                 host=self.host.name,
                 hint="is the host up? Then run the same command again: it goes on from what it finds",
             ) from e
         return channel
 
-    def _encode(self, line: str, shown: str) -> bytes:
+    def _encode_command_line(self, line: str, description: str) -> bytes:
         try:
             encoded = line.encode()
         except UnicodeEncodeError as e:
-            raise CommandFailed(shown, 126, "it is no text", host=self.host.name) from e
+            raise CommandFailed(description, 126, "it is no text", host=self.host.name) from e
         if b"\0" in encoded:
-            raise CommandFailed(shown, 126, "no program takes a NUL", host=self.host.name)
+            raise CommandFailed(description, 126, "no program takes a NUL", host=self.host.name)
         return encoded
 
     def _dial_engine(self) -> Stream:
-        line = f"{REQUIRE_ENGINE_RELAY}; {self._print_mark}; {dial_line(self._sudo)}"
-        channel = self._session(line, f"dial {SOCKET}", password=self._password)
+        line = f"{REQUIRE_ENGINE_RELAY}; {self._print_mark}; {build_engine_relay_line(self._sudo)}"
+        channel = self._start_shell_line(line, f"dial {ENGINE_SOCKET}", password=self._password)
         self._dialed = [*(c for c in self._dialed if not c.closed), channel]
-        return AfterMark(channel, self._mark, self._no_engine)
+        return NoiseSkippingStream(channel, self._mark, self._make_engine_dial_error)
 
-    def _no_engine(self, said: bytes) -> ConnectionProblem:
-        if last_line(said) != NO_ENGINE_RELAY:
-            return self._odd_shell(said)
+    def _make_engine_dial_error(self, output: bytes) -> ConnectionProblem:
+        if parse_relay_error(output) != NO_ENGINE_RELAY:
+            return self._make_non_posix_shell_error(output)
         return ConnectionProblem(
             f"cannot reach its engine's socket: {NO_ENGINE_RELAY}", host=self.host.name, hint=INSTALL_PERL
         )
 
-    def _break_off(self) -> None:
+    def _abort_engine_calls(self) -> None:
         """End the present calls to the engine, such as a pull. Later calls connect again."""
         for channel in self._dialed:
             channel.close()
 
-    def _run(
+    def _run_commands(
         self,
         commands: Sequence[Command],
         *,
         as_user: bool = False,
         seconds: float = DO_SECONDS,
-        questions: Questions | None = None,
-    ) -> Generator[Result, None, None]:
-        """The results up to the first that fails. ``questions`` are those that a single command asks."""
+        questions: QueryBatch | None = None,
+    ) -> Generator[CommandResult, None, None]:
+        """Run and record commands, and yield their results up to the first that fails. ``questions`` is the
+        batch of queries that a single command stands for."""
 
-        def check() -> None:
+        def check_cancel_and_timeout() -> None:
             self._cancel.check()
             if time.monotonic() > started + seconds:
-                raise self._stuck(command, seconds)
+                raise self._make_timeout_error(command, seconds)
 
-        with closing(self._by_runner(commands, check, as_user=as_user)) as by_runner:
+        with closing(
+            self._run_via_runner(commands, check_cancel_and_timeout, as_user=as_user)
+        ) as runner_exits:
             for command in commands:
                 started = time.monotonic()
                 outcome, output = "broke off", ""
                 try:
-                    result = self._result(command, by_runner, check, as_user=as_user)
+                    result = self._collect_result(
+                        command, runner_exits, check_cancel_and_timeout, as_user=as_user
+                    )
                     outcome = f"exit code {result.status}"
-                    output = questions.record(result) if questions else result.output
+                    output = questions.format_for_log(result) if questions else result.output
                 except OverweaveError as e:
                     outcome = e.message
                     raise
@@ -257,76 +290,87 @@ class SshHost:
                     if isinstance(command.stdin, Secret) and command.stdin.reveal():
                         output = output.replace(command.stdin.reveal(), str(command.stdin))
                     self._record_call(
-                        f"$ {questions.shown if questions else command.shell()}", started, outcome, output
+                        f"$ {questions.shown if questions else command.to_shell_line()}",
+                        started,
+                        outcome,
+                        output,
                     )
                 yield result
                 if not result.ok:
                     return
 
-    def _result(self, command: Command, by_runner: Iterator[Ended], check: Check, *, as_user: bool) -> Result:
+    def _collect_result(
+        self, command: Command, runner_exits: Iterator[CommandExit], check: AbortCheck, *, as_user: bool
+    ) -> CommandResult:
+        """Return a command's result from the runner, or run the command in its own session if the runner is
+        unavailable."""
         try:
-            ended = next(by_runner, None) or self._by_session(command, check, as_user=as_user)
+            outcome = next(runner_exits, None) or self._run_in_own_session(command, check, as_user=as_user)
         except EndlessOutput:
             raise CommandFailed(str(command), 0, "its output has no end", host=self.host.name) from None
-        except BROKEN as e:
-            raise self._broke_off(command) from e
-        if ended.status == KILLED:
+        except CONNECTION_ERRORS as e:
+            raise self._make_connection_lost_error(command) from e
+        if outcome.status == KILLED_STATUS:
             raise CommandFailed(str(command), 128, "killed by a signal", host=self.host.name)
-        out, err = (said.decode(errors="replace") for said in (ended.out, ended.err))
-        return Result(command, ended.status, out, err)
+        out, err = (raw.decode(errors="replace") for raw in (outcome.out, outcome.err))
+        return CommandResult(command, outcome.status, out, err)
 
-    def _by_runner(
-        self, commands: Sequence[Command], check: Check, *, as_user: bool
-    ) -> Generator[Ended, None, None]:
+    def _run_via_runner(
+        self, commands: Sequence[Command], check: AbortCheck, *, as_user: bool
+    ) -> Generator[CommandExit, None, None]:
         sudo = () if as_user else self._sudo
         password = f"{self._password.reveal()}\n" if self._password and not as_user else ""
-        whole = [Command((*sudo, *c.words), password.encode() + c.stdin_bytes()) for c in commands]
-        for command in whole:
-            self._encode("".join(command.words), str(command))
-        yield from self._runner.run(whole, lambda line: self._session(line, str(whole[0])), check)
+        full_commands = [Command((*sudo, *c.words), password.encode() + c.stdin_bytes()) for c in commands]
+        for command in full_commands:
+            self._encode_command_line("".join(command.words), str(command))
+        yield from self._runner.run(
+            full_commands, lambda line: self._start_shell_line(line, str(full_commands[0])), check
+        )
 
-    def _by_session(self, command: Command, check: Check, *, as_user: bool) -> Ended:
-        with closing(self._execute(command, as_user=as_user)) as channel:
-            ended = exchange(channel, command.stdin_bytes(), check)
-        if ended.status == KILLED:
+    def _run_in_own_session(self, command: Command, check: AbortCheck, *, as_user: bool) -> CommandExit:
+        with closing(self._start_command(command, as_user=as_user)) as channel:
+            outcome = communicate_with_command(channel, command.stdin_bytes(), check)
+        if outcome.status == KILLED_STATUS:
             if not channel.get_transport().is_active():
-                raise self._broke_off(command)
-            return ended
-        noise, answer = before_mark(ended.out, self._mark)
+                raise self._make_connection_lost_error(command)
+            return outcome
+        noise, answer = split_at_mark(outcome.out, self._mark)
         if answer is None:
-            raise self._odd_shell(noise + ended.err)
-        return replace(ended, out=answer)
+            raise self._make_non_posix_shell_error(noise + outcome.err)
+        return replace(outcome, out=answer)
 
-    def _stuck(self, command: Command, seconds: float) -> ConnectionProblem:
+    def _make_timeout_error(self, command: Command, seconds: float) -> ConnectionProblem:
         return ConnectionProblem(
             f"`{command}` has not ended within {seconds:g} s",
             host=self.host.name,
             hint="something hangs there, such as a disk or a mount: `ssh` there, and see `dmesg`",
         )
 
-    def _odd_shell(self, said: bytes) -> ConnectionProblem:
-        user = self._connected().user
-        words = one_line(said.decode(errors="replace"), 200)
+    def _make_non_posix_shell_error(self, output: bytes) -> ConnectionProblem:
+        user = self._require_connection().user
+        message = to_safe_line(output.decode(errors="replace"), 200)
         return ConnectionProblem(
             f"the login shell of {user} is no POSIX shell: "
-            + (f"it says: {words}" if words else "it says nothing"),
+            + (f"it says: {message}" if message else "it says nothing"),
             host=self.host.name,
             hint=f"`chsh -s /bin/sh {user}` on the host, or connect as another user",
         )
 
-    def _record_end(self) -> None:
+    def _record_disconnect(self) -> None:
         """Record what ended the connection."""
         transport: OrderedTransport | None = self._connection.transport if self._connection else None
         error = transport.get_exception() if transport is not None else None
         if isinstance(error, ConnectionResetError | BrokenPipeError):
             # What the kernel says of a server that was killed depends on who of the two wrote last.
             error = None
-        said = str(error or "") or transport.last_words if transport is not None else ""
-        self._record(Record(self.host.name, "the ssh connection", 0, "is gone", said or "the server hung up"))
+        reason = str(error or "") or transport.last_words if transport is not None else ""
+        self._record(
+            CallRecord(self.host.name, "the ssh connection", 0, "is gone", reason or "the server hung up")
+        )
 
-    def _broke_off(self, command: Command) -> ConnectionProblem:
+    def _make_connection_lost_error(self, command: Command) -> ConnectionProblem:
         if not self._is_connected():
-            self._record_end()
+            self._record_disconnect()
         return ConnectionProblem(
             f"the ssh connection broke off during `{command}`",
             host=self.host.name,
@@ -334,14 +378,14 @@ class SshHost:
         )
 
     def _become_root(self, user: str) -> None:
-        def run(command: Command) -> Result:
-            (result,) = self._run([command], as_user=True, seconds=ASK_SECONDS)
+        def run_as_user(command: Command) -> CommandResult:
+            (result,) = self._run_commands([command], as_user=True, seconds=ASK_SECONDS)
             return result
 
         try:
-            self._sudo = become_root(run, user, self._given_password)
+            self._sudo = detect_sudo_prefix(run_as_user, user, self._given_password)
         except SudoProblem as e:
             e.host = self.host.name
             raise
-        if self._sudo == WITH_PASSWORD:
+        if self._sudo == SUDO_WITH_PASSWORD:
             self._password = self._given_password

@@ -20,59 +20,69 @@ import paramiko
 from overweave.core.errors import HostKeyProblem
 
 from . import known_hosts
-from .known_hosts import CA, REVOKED, Certificate, Entry
+from .known_hosts import CA, REVOKED, HostCertificate, KnownHostsEntry
 from .login import Connection
-from .settings import known_hosts_files
+from .settings import list_known_hosts_files
 from .transport import OrderedTransport
 
-ALGORITHMS: tuple[str, ...] = paramiko.Transport._preferred_keys  # type: ignore[attr-defined]
-NEW_KEY = "the host needs a key, or a certificate, that is not revoked; no option accepts this one"
+HOST_KEY_ALGORITHMS: tuple[str, ...] = paramiko.Transport._preferred_keys  # type: ignore[attr-defined]
+REVOKED_KEY_HINT = "the host needs a key, or a certificate, that is not revoked; no option accepts this one"
 
 
-def fingerprint(key: bytes) -> str:
+def format_fingerprint(key: bytes) -> str:
     """The fingerprint as OpenSSH prints it: ``ED25519 SHA256:…``."""
     name = paramiko.Message(key).get_text().removeprefix("ssh-").removeprefix("ecdsa-sha2-").upper()
     return f"{name} SHA256:{base64.b64encode(hashlib.sha256(key).digest()).decode().rstrip('=')}"
 
 
-def _open_to(do: str) -> str:
-    """In a container, the user is often another one than outside (`docker run --user`)."""
-    return f"who runs this, uid {os.getuid()}, has to be able to {do} it"
+def _format_permission_hint(verb: str) -> str:
+    """Return a hint that names the uid that needs access to a file. In a container, the user often differs
+    from the user outside (`docker run --user`)."""
+    return f"who runs this, uid {os.getuid()}, has to be able to {verb} it"
 
 
-def trust(connection: Connection, chosen: Sequence[Path], *, accept_new: bool, is_jump_host: bool) -> None:
-    """Let a connection check its host's key with the files that the user has ``chosen``, or else with those
-    of ssh. For a jump host, both count.
+def set_up_host_key_check(
+    connection: Connection, chosen_files: Sequence[Path], *, accept_new: bool, is_jump_host: bool
+) -> None:
+    """Make a connection verify its host's key against the known_hosts files that the user chose, or else
+    against those of ssh. For a jump host, both count.
 
     Raises `HostKeyProblem` if a file can't be read.
     """
-    usual = known_hosts_files(connection.ssh_config)
-    files = [*chosen, *(usual if is_jump_host or not chosen else [])]
-    entries: list[Entry] = []
+    default_files = list_known_hosts_files(connection.ssh_config)
+    files = [*chosen_files, *(default_files if is_jump_host or not chosen_files else [])]
+    entries: list[KnownHostsEntry] = []
     for path in files:
         try:
-            entries += known_hosts.read(path)
+            entries += known_hosts.read_known_hosts(path)
         except OSError as e:
             # As with ssh, one of several may be missing.
-            only_chosen = [path] == [*chosen] and not is_jump_host
+            only_chosen = [path] == [*chosen_files] and not is_jump_host
             if isinstance(e, FileNotFoundError) and (accept_new or not only_chosen):
                 continue
             raise HostKeyProblem(
                 f"{path}: can't be read: {e.strerror}",
-                hint="check `known_hosts` in the inventory" if only_chosen else _open_to("read"),
+                hint="check `known_hosts` in the inventory"
+                if only_chosen
+                else _format_permission_hint("read"),
             ) from e
-    policy = Verify(connection, entries, files[0] if accept_new else None)
+    policy = KnownHostsPolicy(connection, entries, files[0] if accept_new else None)
     # The client itself knows no key, so it asks the policy about each.
     connection.client.set_missing_host_key_policy(policy)
-    transport = partial(OrderedTransport, host_key_algorithms=policy.algorithms())
+    transport = partial(OrderedTransport, host_key_algorithms=policy.rank_key_algorithms())
     connection.connect_kwargs = {**connection.connect_kwargs, "transport_factory": transport}
 
 
-class Verify(paramiko.MissingHostKeyPolicy):
-    """Decides in ssh's order: revoked, certified, known, changed, known without its port, new. A new key is
-    written to ``new_keys``, or refused if that is None."""
+class KnownHostsPolicy(paramiko.MissingHostKeyPolicy):
+    """A paramiko policy that verifies a host's key against known_hosts entries.
 
-    def __init__(self, connection: Connection, entries: Sequence[Entry], new_keys: Path | None) -> None:
+    Decides in ssh's order: revoked, certified, known, changed, known without its port, new. A new key is
+    written to ``new_keys``, or refused if that is None.
+    """
+
+    def __init__(
+        self, connection: Connection, entries: Sequence[KnownHostsEntry], new_keys: Path | None
+    ) -> None:
         alias = connection.ssh_config.get("hostkeyalias", "")
         self._host = (alias or str(connection.host)).lower()
         portless = alias or connection.port == paramiko.config.SSH_PORT
@@ -83,11 +93,12 @@ class Verify(paramiko.MissingHostKeyPolicy):
         self._revocations = connection.ssh_config.get("revokedhostkeys", "")
         self._new_keys = new_keys
 
-    def algorithms(self) -> tuple[str, ...]:
-        """A host shows one of its keys, so ask first for those that can be checked."""
+    def rank_key_algorithms(self) -> tuple[str, ...]:
+        """Return the host key algorithms in order of preference. A host presents only one of its keys, so
+        those that can be verified come first."""
         kinds = {entry.kind for entry in self._exact or self._portless if not entry.marker}
-        known = [name for name in ALGORITHMS if ("ssh-rsa" if "rsa" in name else name) in kinds]
-        plain = [*known, *(name for name in ALGORITHMS if name not in known)]
+        known = [name for name in HOST_KEY_ALGORITHMS if ("ssh-rsa" if "rsa" in name else name) in kinds]
+        plain = [*known, *(name for name in HOST_KEY_ALGORITHMS if name not in known)]
         certified = [f"{name}-cert-v01@openssh.com" for name in plain]
         markers = {entry.marker for entry in self._all}
         # Only a certificate shows that its CA is revoked.
@@ -102,8 +113,8 @@ class Verify(paramiko.MissingHostKeyPolicy):
         problem = ""
         if certificate:
             trusted = any(entry.marker == CA and entry.key == certificate.ca for entry in self._all)
-            unknown = f"is signed by {fingerprint(certificate.ca)}, which is no {CA} for it"
-            problem = certificate.problem(self._host, time.time()) if trusted else unknown
+            unknown = f"is signed by {format_fingerprint(certificate.ca)}, which is no {CA} for it"
+            problem = certificate.find_problem(self._host, time.time()) if trusted else unknown
             if not problem:
                 return
         elif blob:
@@ -115,35 +126,38 @@ class Verify(paramiko.MissingHostKeyPolicy):
         if known:
             expected = next((entry for entry in known if entry.kind == key.get_name()), known[0])
             raise HostKeyProblem(
-                f"the host key of {self._name} has CHANGED: it is {fingerprint(shown)}, "
-                f"known was {fingerprint(expected.key)}{also}",
+                f"the host key of {self._name} has CHANGED: it is {format_fingerprint(shown)}, "
+                f"known was {format_fingerprint(expected.key)}{also}",
                 hint="either somebody listens in, or the host was reinstalled; if you are sure: "
-                f"{', '.join(dict.fromkeys(map(self._how_to_forget, known)))}, then --accept-new-host-keys",
+                f"{', '.join(dict.fromkeys(map(self._format_key_removal_hint, known)))}, "
+                "then --accept-new-host-keys",
             )
         if self._new_keys is None:
             raise HostKeyProblem(
-                f"unknown host key of {self._name}: {fingerprint(shown)}{also}",
-                hint="give the host a valid certificate, or "
-                * bool(problem)
+                f"unknown host key of {self._name}: {format_fingerprint(shown)}{also}",
+                hint=("give the host a valid certificate, or " if problem else "")
                 + "compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host, "
                 "then accept it with --accept-new-host-keys",
             )
-        keep(self._new_keys, self._name, key)
+        add_known_host(self._new_keys, self._name, key)
 
-    def _refuse_revoked(self, key: paramiko.PKey, certificate: Certificate | None) -> None:
-        what = {key.asbytes(): f"the host key of {self._name}"}
+    def _refuse_revoked(self, key: paramiko.PKey, certificate: HostCertificate | None) -> None:
+        """Raise `HostKeyProblem` if the key, its certificate or the certificate's CA is revoked."""
+        description_by_blob = {key.asbytes(): f"the host key of {self._name}"}
         if key.public_blob:
-            what[key.public_blob.key_blob] = f"the host certificate of {self._name}"
+            description_by_blob[key.public_blob.key_blob] = f"the host certificate of {self._name}"
         if certificate:
-            what[certificate.ca] = f"the CA that has signed the host key of {self._name}"
-        for blob, name in what.items():
+            description_by_blob[certificate.ca] = f"the CA that has signed the host key of {self._name}"
+        for blob, name in description_by_blob.items():
             places = [f"{e.file} line {e.line}" for e in self._all if e.marker == REVOKED and e.key == blob]
-            if self._revocations and _is_listed(blob, Path(self._revocations)):
+            if self._revocations and _is_key_revoked(blob, Path(self._revocations)):
                 places.append(self._revocations)
             if places:
-                raise HostKeyProblem(f"{name} is revoked by {places[0]}: {fingerprint(blob)}", hint=NEW_KEY)
+                raise HostKeyProblem(
+                    f"{name} is revoked by {places[0]}: {format_fingerprint(blob)}", hint=REVOKED_KEY_HINT
+                )
 
-    def _how_to_forget(self, entry: Entry) -> str:
+    def _format_key_removal_hint(self, entry: KnownHostsEntry) -> str:
         if "*" in entry.hosts or "?" in entry.hosts:
             # `ssh-keygen -R` would remove the line, and so the key of all other hosts that match it.
             return f"add `,!{self._name}` to the names in {entry.file} line {entry.line}"
@@ -151,7 +165,7 @@ class Verify(paramiko.MissingHostKeyPolicy):
         return f"`{shlex.join(words if os.access(entry.file, os.W_OK) else ('sudo', *words))}`"
 
 
-def _is_listed(key: bytes, file: Path) -> bool:
+def _is_key_revoked(key: bytes, file: Path) -> bool:
     """Whether ssh's `RevokedHostKeys` has a key. The file is a list of public keys, or a KRL."""
     encoded = base64.b64encode(key)
     try:
@@ -168,15 +182,17 @@ def _is_listed(key: bytes, file: Path) -> bool:
     return subprocess.run(words, input=line, capture_output=True, check=False).returncode != 0
 
 
-def keep(file: Path, name: str, key: paramiko.PKey) -> None:
+def add_known_host(file: Path, name: str, key: paramiko.PKey) -> None:
     """Add a key to a known_hosts file."""
     try:
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         # With one short write in append mode, keys that are accepted in parallel can't mix.
         with file.open("ab") as out:
-            unfinished = file.read_bytes()[-1:] not in (b"", b"\n")
-            out.write(b"\n" * unfinished + f"{name} {key.get_name()} {key.get_base64()}\n".encode())
+            lacks_newline = file.read_bytes()[-1:] not in (b"", b"\n")
+            out.write(
+                (b"\n" if lacks_newline else b"") + f"{name} {key.get_name()} {key.get_base64()}\n".encode()
+            )
     except OSError as e:
         raise HostKeyProblem(
-            f"{file}: the host's key can't be kept there: {e.strerror}", hint=_open_to("write")
+            f"{file}: the host's key can't be kept there: {e.strerror}", hint=_format_permission_hint("write")
         ) from e

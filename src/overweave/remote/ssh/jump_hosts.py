@@ -16,19 +16,20 @@ import fabric
 from fabric.connection import derive_shorthand
 
 from .login import Connection
-from .settings import with_settings
+from .settings import apply_ssh_config
 
-COMMANDS = 8
+MAX_PROXY_LOGINS = 8
 """How many connections through ProxyCommands log in at a time. All may lead to one sshd."""
 
 Gateway: TypeAlias = fabric.Connection | str | None
 """The last jump host before a host, a ProxyCommand, or None for a direct connection."""
 
 
-def gateway_of(connection: fabric.Connection, beyond: tuple[Hashable, ...] = ()) -> Gateway:
+def resolve_gateway(connection: fabric.Connection, destinations: tuple[Hashable, ...] = ()) -> Gateway:
     """The gateway that ssh's configuration names, or else Fabric's.
 
-    ``beyond`` are the hosts that this connection leads to: by `Host *`, a jump host may be behind itself.
+    ``destinations`` are the hosts that this connection leads to: by `Host *`, a jump host may be behind
+    itself.
     """
     if "proxyjump" not in connection.ssh_config:
         if "proxycommand" in connection.ssh_config:
@@ -37,20 +38,20 @@ def gateway_of(connection: fabric.Connection, beyond: tuple[Hashable, ...] = ())
     jumps = connection.ssh_config["proxyjump"]
     if jumps.lower() == "none":
         return None
-    beyond = (*beyond, _place(connection))
+    destinations = (*destinations, _get_host_and_port(connection))
     gateway: Gateway = None
     # ssh visits them in this order. Fabric takes them in reverse.
     for name in jumps.split(","):
         parts = derive_shorthand(name.strip().removeprefix("ssh://"))
-        jump = Connection(**parts, config=with_settings(connection.config, parts["user"], parts["port"]))
-        if _place(jump) in beyond:
+        jump = Connection(**parts, config=apply_ssh_config(connection.config, parts["user"], parts["port"]))
+        if _get_host_and_port(jump) in destinations:
             return None
-        jump.gateway = gateway or gateway_of(jump, beyond)
+        jump.gateway = gateway or resolve_gateway(jump, destinations)
         gateway = jump
     return gateway
 
 
-def _place(connection: fabric.Connection) -> tuple[str, int]:
+def _get_host_and_port(connection: fabric.Connection) -> tuple[str, int]:
     return connection.host, connection.port
 
 
@@ -60,7 +61,7 @@ class JumpHosts:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._connections: dict[Hashable, Future[fabric.Connection]] = {}
-        self._commands = threading.BoundedSemaphore(COMMANDS)
+        self._commands = threading.BoundedSemaphore(MAX_PROXY_LOGINS)
 
     def connect(
         self, gateway: Gateway, access: Hashable, connect_one: Callable[[Connection], Connection]
@@ -73,8 +74,10 @@ class JumpHosts:
         if not isinstance(gateway, fabric.Connection):
             return gateway
         gateway.gateway = self.connect(gateway.gateway, access, connect_one)
-        before = id(gateway.gateway) if isinstance(gateway.gateway, fabric.Connection) else gateway.gateway
-        key = (gateway.user, *_place(gateway), before, access)
+        previous_hop = (
+            id(gateway.gateway) if isinstance(gateway.gateway, fabric.Connection) else gateway.gateway
+        )
+        key = (gateway.user, *_get_host_and_port(gateway), previous_hop, access)
         with self._lock:
             is_first = key not in self._connections
             connection = self._connections.setdefault(key, Future())
@@ -87,8 +90,9 @@ class JumpHosts:
                 connection.set_result(opened)
         return connection.result()
 
-    def turn(self, gateway: Gateway) -> contextlib.AbstractContextManager[object]:
-        """Wait until a connection through this gateway may log in."""
+    def limit_concurrent_logins(self, gateway: Gateway) -> contextlib.AbstractContextManager[object]:
+        """Return a context that waits until a connection through this gateway may log in. Only ProxyCommands
+        are limited."""
         return self._commands if isinstance(gateway, str) else contextlib.nullcontext()
 
     def close(self) -> None:

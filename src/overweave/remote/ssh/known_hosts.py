@@ -17,16 +17,17 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 CA, REVOKED = "@cert-authority", "@revoked"
-HASHED = "|1|"
-_READING = threading.Lock()
+HASHED_HOST_PREFIX = "|1|"
+_READ_LOCK = threading.Lock()
 
 
 @frozen
-class Entry:
-    """One line. ``marker`` is `CA`, `REVOKED` or "". ``key`` is in ssh's wire format."""
+class KnownHostsEntry:
+    """One line of a known_hosts file. ``marker`` is `CA`, `REVOKED` or "". ``kind`` is the key type, and
+    ``key`` is in ssh's wire format."""
 
     file: Path
     line: int
@@ -36,14 +37,17 @@ class Entry:
     key: bytes
 
     def matches(self, name: str) -> bool:
-        if self.hosts.startswith(HASHED):
-            salt, digest = _salt_and_digest(self.hosts)
+        """Return whether the line applies to a host name, by its hash or its patterns."""
+        if self.hosts.startswith(HASHED_HOST_PREFIX):
+            salt, digest = _parse_hashed_host(self.hosts)
             return hmac.digest(salt, name.encode(errors="replace"), "sha1") == digest
-        found = [p for p in self.hosts.lower().split(",") if _fits(name, p.removeprefix("!"))]
-        return bool(found) and not any(pattern.startswith("!") for pattern in found)
+        matching_patterns = [
+            p for p in self.hosts.lower().split(",") if _matches_pattern(name, p.removeprefix("!"))
+        ]
+        return bool(matching_patterns) and not any(pattern.startswith("!") for pattern in matching_patterns)
 
 
-def _fits(name: str, pattern: str) -> bool:
+def _matches_pattern(name: str, pattern: str) -> bool:
     if "*" in pattern or "?" in pattern:
         # The brackets of [host]:port are no character class.
         return fnmatchcase(name, pattern.replace("[", "[[]"))
@@ -51,19 +55,20 @@ def _fits(name: str, pattern: str) -> bool:
 
 
 @lru_cache(maxsize=1 << 16)
-def _salt_and_digest(hosts: str) -> tuple[bytes, bytes]:
-    salt, digest = map(base64.b64decode, hosts.removeprefix(HASHED).split("|"))
+def _parse_hashed_host(hosts: str) -> tuple[bytes, bytes]:
+    salt, digest = map(base64.b64decode, hosts.removeprefix(HASHED_HOST_PREFIX).split("|"))
     return salt, digest
 
 
-def read(file: Path) -> tuple[Entry, ...]:
-    """Raises `OSError`. All hosts ask at once, and only the first one parses the file."""
-    with _READING:
-        return _parse(file, file.read_text(encoding="utf-8-sig", errors="replace"))
+def read_known_hosts(file: Path) -> tuple[KnownHostsEntry, ...]:
+    """Return the entries of a known_hosts file. All hosts ask at once, and only the first parses the file.
+    Raises `OSError`."""
+    with _READ_LOCK:
+        return _parse_known_hosts(file, file.read_text(encoding="utf-8-sig", errors="replace"))
 
 
 @lru_cache(maxsize=8)
-def _parse(file: Path, text: str) -> tuple[Entry, ...]:
+def _parse_known_hosts(file: Path, text: str) -> tuple[KnownHostsEntry, ...]:
     entries = []
     for number, line in enumerate(text.split("\n"), 1):
         words = line.split()
@@ -72,59 +77,61 @@ def _parse(file: Path, text: str) -> tuple[Entry, ...]:
         with suppress(ValueError):
             hosts, kind, encoded = words[:3]
             key = base64.b64decode(encoded, validate=True)
-            if hosts.startswith(HASHED):
-                _salt_and_digest(hosts)
+            if hosts.startswith(HASHED_HOST_PREFIX):
+                _parse_hashed_host(hosts)
             if not hosts.startswith(("#", "@")) and paramiko.Message(key).get_text() == kind:
-                entries.append(Entry(file, number, marker, hosts, kind, key))
+                entries.append(KnownHostsEntry(file, number, marker, hosts, kind, key))
     return tuple(entries)
 
 
 @frozen
-class Certificate:
+class HostCertificate:
     """A host's certificate. ``ca`` is the key that it names as its signer, in ssh's wire format."""
 
     ca: bytes
     content: serialization.SSHCertificate
 
-    def problem(self, name: str, now: float) -> str:
-        """Why it does not prove that its key belongs to the host ``name``; "" if it does."""
+    def find_problem(self, name: str, now: float) -> str:
+        """Return why the certificate does not prove that its key belongs to the host ``name``, or "" if it
+        does."""
         content = self.content
         try:
             content.verify_cert_signature()
         except InvalidSignature:
             return "has a wrong signature"
         principals = [principal.decode(errors="replace") for principal in content.valid_principals]
-        if self._signed_with_sha1():
+        if self._is_signed_with_sha1():
             return "is signed with SHA-1"
         if content.type != serialization.SSHCertificateType.HOST:
             return "is a user certificate"
         if now < content.valid_after:
-            return f"is not valid before {_date(content.valid_after)}"
+            return f"is not valid before {_format_timestamp(content.valid_after)}"
         if now >= content.valid_before:
-            return f"has expired on {_date(content.valid_before)}"
+            return f"has expired on {_format_timestamp(content.valid_before)}"
         # Without principals it is valid for all hosts (`man ssh-keygen`, CERTIFICATES).
         if principals and name not in principals:
-            return f"is for {one_line(', '.join(principals), 200)}, not for {name}"
+            return f"is for {to_safe_line(', '.join(principals), 200)}, not for {name}"
         return "has critical options" if content.critical_options else ""
 
-    def _signed_with_sha1(self) -> bool:
+    def _is_signed_with_sha1(self) -> bool:
         # The signature is the last field, right after the CA's key. It starts with its algorithm.
         after_ca = base64.b64decode(self.content.public_bytes().split()[1]).rpartition(self.ca)[2]
         return paramiko.Message(paramiko.Message(after_ca).get_binary()).get_binary() == b"ssh-rsa"
 
 
-def parse_certificate(kind: str, blob: bytes) -> Certificate | None:
-    """None if `cryptography` can't read it, as when the key of its CA is on a FIDO token."""
+def parse_certificate(kind: str, blob: bytes) -> HostCertificate | None:
+    """Parse an ssh certificate. Return None if `cryptography` can't read it, as when the key of its CA is on
+    a FIDO token."""
     with suppress(ValueError, UnsupportedAlgorithm):
         content = serialization.load_ssh_public_identity(kind.encode() + b" " + base64.b64encode(blob))
         if isinstance(content, serialization.SSHCertificate):
             ca = content.signature_key().public_bytes(
                 serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
             )
-            return Certificate(base64.b64decode(ca.split()[1]), content)
+            return HostCertificate(base64.b64decode(ca.split()[1]), content)
     return None
 
 
-def _date(seconds: int) -> str:
+def _format_timestamp(seconds: int) -> str:
     latest = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
     return f"{datetime.fromtimestamp(min(seconds, latest), UTC):%Y-%m-%d %H:%M} UTC"

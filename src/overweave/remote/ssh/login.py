@@ -15,21 +15,22 @@ import fabric
 import paramiko
 from paramiko.pkey import PublicBlob
 
-from overweave.core.ssh_settings import fill, refuse_for_shells
+from overweave.core.ssh_settings import expand_ssh_tokens, refuse_shell_unsafe_names
 
-from .agent import KEY_FILES, Agent, is_locked, public_key
-from .prompts import Prompts
+from .agent import DEFAULT_KEY_FILES, OrderedKeyAgent, has_passphrase, read_public_key
+from .prompts import LoginPrompts
 
 FIDO_FILES = ("~/.ssh/id_ed25519_sk", "~/.ssh/id_ecdsa_sk")
-KEY, QUESTIONS, PASSWORD = "publickey", "keyboard-interactive", "password"
-MOST_ATTEMPTS = 100
+KEY, KEYBOARD_INTERACTIVE, PASSWORD = "publickey", "keyboard-interactive", "password"
+MAX_AUTH_ATTEMPTS = 100
 """sshd hangs up long before. Another server might ask for ever."""
-ANSWER_SECONDS = 300
-"""For the user to type, or to confirm on a phone. sshd itself waits for two minutes."""
+PROMPT_TIMEOUT_SECONDS = 300
+"""The time that the user has to type, or to confirm on a phone. sshd itself waits for two minutes."""
 
 
 class NeedsAgent(paramiko.AuthenticationException):
-    """No key was accepted, and that in ``file`` could not be tried: it is ``locked``, or else a FIDO key."""
+    """No key was accepted, and the key in ``file`` could not be tried without ssh-agent. It has a passphrase
+    if ``locked`` is true, and is a FIDO key otherwise."""
 
     def __init__(self, file: Path, *, locked: bool) -> None:
         super().__init__(str(file))
@@ -40,18 +41,21 @@ class WrongAnswer(paramiko.AuthenticationException):
     """The host refused what the user answered, or hung up meanwhile."""
 
 
-class Client(paramiko.SSHClient):
-    """``certificates`` are the files of ssh's `CertificateFile`. Set ``prompts`` before each login."""
+class MultiFactorClient(paramiko.SSHClient):
+    """An ssh client that also logs in with certificates and with several authentication methods in a row.
 
-    _agent: Agent
-    prompts: Prompts
+    ``certificates`` are the files of ssh's `CertificateFile`. Set ``prompts`` before each login.
+    """
+
+    _agent: OrderedKeyAgent
+    prompts: LoginPrompts
     _policy: paramiko.MissingHostKeyPolicy
 
     def __init__(self, certificates: Sequence[str]) -> None:
         super().__init__()
         self._certificates = certificates
 
-    def verify(self, transport: paramiko.Transport) -> None:
+    def verify_host_key(self, transport: paramiko.Transport) -> None:
         """Check the host key of a connection that another client has opened. Raises `HostKeyProblem`."""
         self._policy.missing_host_key(self, "", transport.get_remote_server_key())
 
@@ -66,35 +70,35 @@ class Client(paramiko.SSHClient):
         passphrase: str | None,
     ) -> None:
         named = [Path(file).expanduser() for file in key_filenames]
-        usual = [Path(file).expanduser() for file in KEY_FILES + FIDO_FILES] if look_for_keys else []
+        usual = [Path(file).expanduser() for file in DEFAULT_KEY_FILES + FIDO_FILES] if look_for_keys else []
         usual = [path for path in usual if path not in named and os.access(path, os.R_OK)]
         held = self._agent.held if allow_agent else ()
         phrase = passphrase or password
 
-        def keys() -> Iterator[paramiko.PKey]:
-            yield from self._certified(named or usual, held, phrase)
+        def list_candidate_keys() -> Iterator[paramiko.PKey]:
+            yield from self._load_certified_keys(named or usual, held, phrase)
             yield from filter(None, [pkey])
-            yield from self._of_files(named, phrase)
+            yield from self._load_key_files(named, phrase)
             yield from self._agent.get_keys() if allow_agent else ()
-            yield from self._of_files(usual, phrase)
+            yield from self._load_key_files(usual, phrase)
 
         self.prompts.password = password
         try:
-            self._pass_methods(username, keys())
+            self._run_auth_methods(username, list_candidate_keys())
         except WrongAnswer:
             raise
         except paramiko.AuthenticationException as e:
             for path in named or usual:
-                blob = public_key(path) or b""
+                blob = read_public_key(path) or b""
                 if all(key.blob != blob for key in held):
                     if blob[4:].startswith(b"sk-"):
                         raise NeedsAgent(path, locked=False) from e
-                    if is_locked(path) and not any(self._of_files([path], phrase)):
+                    if has_passphrase(path) and not any(self._load_key_files([path], phrase)):
                         raise NeedsAgent(path, locked=True) from e
             raise
 
-    def _pass_methods(self, user: str, keys: Iterator[paramiko.PKey]) -> None:
-        """Pass what sshd's `AuthenticationMethods` wants, in the host's order.
+    def _run_auth_methods(self, user: str, keys: Iterator[paramiko.PKey]) -> None:
+        """Authenticate with the methods that sshd's `AuthenticationMethods` requires, in the host's order.
 
         Unlike ssh, this does not ask for a password in place of a refused key: a wrong key would make each
         host of a fleet ask.
@@ -104,17 +108,21 @@ class Client(paramiko.SSHClient):
         # A guess until the host says: asking first would cost each login two round trips.
         methods: Sequence[str] = (KEY, PASSWORD)
         may_ask = False
-        for attempt in range(MOST_ATTEMPTS):
+        for attempt in range(MAX_AUTH_ATTEMPTS):
             key, password = next(keys, None) if KEY in methods else None, prompts.password
             order = (
-                (PASSWORD, QUESTIONS) if password is not None else (QUESTIONS, PASSWORD) if may_ask else ()
+                (PASSWORD, KEYBOARD_INTERACTIVE)
+                if password is not None
+                else (KEYBOARD_INTERACTIVE, PASSWORD)
+                if may_ask
+                else ()
             )
             method = next((name for name in order if name in methods), None)
             try:
                 if key:
                     methods = transport.auth_publickey(user, key)
                 elif method:
-                    methods = self._answer(transport, user, method)
+                    methods = self._authenticate_by_prompt(transport, user, method)
                 elif not attempt:
                     methods = transport.auth_none(user)
                 else:
@@ -134,18 +142,22 @@ class Client(paramiko.SSHClient):
                 raise
         raise paramiko.AuthenticationException("no key or password was accepted")
 
-    def _answer(self, transport: paramiko.Transport, user: str, method: str) -> list[str]:
-        """Returns the methods of which the host wants one more."""
-        transport.auth_timeout = ANSWER_SECONDS
+    def _authenticate_by_prompt(self, transport: paramiko.Transport, user: str, method: str) -> list[str]:
+        """Authenticate by password or keyboard-interactive, and return the methods of which the host still
+        requires one."""
+        transport.auth_timeout = PROMPT_TIMEOUT_SECONDS
         if method == PASSWORD:
-            more = transport.auth_password(user, self.prompts.answer("Password:"), fallback=False)
+            remaining_methods = transport.auth_password(
+                user, self.prompts.answer("Password:"), fallback=False
+            )
         else:
-            more = transport.auth_interactive(user, self.prompts)
-        self.prompts.accepted()
-        return more
+            remaining_methods = transport.auth_interactive(user, self.prompts)
+        self.prompts.record_acceptance()
+        return remaining_methods
 
-    def _of_files(self, paths: Sequence[Path], passphrase: str | None) -> Iterator[paramiko.PKey]:
-        """The key of each file, first with the certificate beside it. Raises `OSError`."""
+    def _load_key_files(self, paths: Sequence[Path], passphrase: str | None) -> Iterator[paramiko.PKey]:
+        """Yield the private key of each file: first with the certificate beside it, if any, then without.
+        Raises `OSError`."""
         read: Any = self._key_from_filepath  # type: ignore[attr-defined]
         for path in paths:
             for kind in (paramiko.Ed25519Key, paramiko.ECDSAKey, paramiko.RSAKey):
@@ -159,36 +171,40 @@ class Client(paramiko.SSHClient):
                     yield key
                 break
 
-    def _certified(
-        self, paths: Sequence[Path], held: Sequence[paramiko.AgentKey], passphrase: str | None
+    def _load_certified_keys(
+        self, paths: Sequence[Path], agent_keys: Sequence[paramiko.AgentKey], passphrase: str | None
     ) -> Iterator[paramiko.PKey]:
-        """Each certificate with its private key, from the agent or a file. ssh skips one that has none."""
+        """Yield the private key of each certificate, from the agent or a file, with the certificate attached.
+        As in ssh, a certificate without a key is skipped."""
         for file in self._certificates:
             with suppress(OSError, ValueError):
                 certificate = PublicBlob.from_file(file)
                 # After its type and a nonce, a certificate has the fields of its public key.
-                fields = _after(certificate.key_blob, 2)
+                fields = _skip_wire_strings(certificate.key_blob, 2)
                 keys: list[paramiko.PKey] = [
                     paramiko.AgentKey(key.agent, key.blob)
-                    for key in held
-                    if fields.startswith(_after(key.blob, 1))
+                    for key in agent_keys
+                    if fields.startswith(_skip_wire_strings(key.blob, 1))
                 ]
-                for key in keys or self._of_files(paths, passphrase):
-                    if keys or fields.startswith(_after(key.asbytes(), 1)):
+                for key in keys or self._load_key_files(paths, passphrase):
+                    if keys or fields.startswith(_skip_wire_strings(key.asbytes(), 1)):
                         key.public_blob = certificate
                         yield key
                         break
 
 
-def _after(blob: bytes, strings: int) -> bytes:
+def _skip_wire_strings(blob: bytes, count: int) -> bytes:
+    """Return the rest of ``blob`` after so many length-prefixed strings."""
     message = paramiko.Message(blob)
-    for _ in range(strings):
+    for _ in range(count):
         message.get_binary()
     return message.get_remainder()
 
 
 class Connection(fabric.Connection):  # type: ignore[misc]
-    """The caller sets ``gateway``, because Fabric visits jump hosts in another order than ssh.
+    """A Fabric connection that logs in and runs a ProxyCommand as ssh does.
+
+    The caller sets ``gateway``, because Fabric visits jump hosts in another order than ssh.
 
     A ``kept`` connection stays until the program ends. It is ``reused`` once a second caller has got it.
     """
@@ -197,7 +213,7 @@ class Connection(fabric.Connection):  # type: ignore[misc]
 
     def __init__(self, host: str, **options: Any) -> None:
         super().__init__(host, **options, gateway=False)
-        self.client = Client(self.ssh_config.get("certificatefile", ()))
+        self.client = MultiFactorClient(self.ssh_config.get("certificatefile", ()))
 
     def open_gateway(self) -> paramiko.ProxyCommand | paramiko.Channel:
         if not isinstance(self.gateway, str):
@@ -206,13 +222,16 @@ class Connection(fabric.Connection):  # type: ignore[misc]
             )
             return channel
         shell = os.environ.get("SHELL") or "/bin/sh"
-        return paramiko.ProxyCommand(shlex.join((shell, "-c", f"exec {self.proxy_command()}")))
+        return paramiko.ProxyCommand(shlex.join((shell, "-c", f"exec {self.expand_proxy_command()}")))
 
-    def proxy_command(self) -> str:
-        refuse_for_shells(self.original_host, self.host, self.user)
+    def expand_proxy_command(self) -> str:
+        """Return the ProxyCommand with its tokens expanded. Host and user names that are unsafe in a shell
+        are refused."""
+        refuse_shell_unsafe_names(self.original_host, self.host, self.user)
         settings = {**self.ssh_config, "hostname": self.host, "port": str(self.port), "user": self.user}
-        return fill(self.gateway, self.original_host, settings)
+        return expand_ssh_tokens(self.gateway, self.original_host, settings)
 
     def release(self) -> None:
+        """Close the connection, unless it is kept until the program ends."""
         if not self.kept:
             self.client.close()

@@ -14,25 +14,27 @@ import paramiko
 
 from overweave.core.errors import OverweaveError
 
-NOISE_LIMIT = 1 << 16
-"""Bytes of noise before the mark is given up."""
+MAX_NOISE_BYTES = 1 << 16
+"""How much output is read before the search for the mark is abandoned."""
 
 
 def make_mark() -> str:
-    """A line that only POSIX shells print correctly: fish makes one backslash of two."""
+    """Return a random marker line that only POSIX shells print correctly: fish turns two backslashes into
+    one."""
     return rf"overweave-{token_hex(8)}\\"
 
 
-def before_mark(data: bytes, mark: str) -> tuple[bytes, bytes | None]:
-    """What came before the mark's line, and what came after it; None if there is no such line."""
+def split_at_mark(data: bytes, mark: str) -> tuple[bytes, bytes | None]:
+    """Return the bytes before and after the mark's line. The second value is None if there is no such
+    line."""
     noise, found, rest = data.partition(f"{mark}\n".encode())
     return noise, rest if found else None
 
 
-class AfterMark:
-    """A channel as a socket that begins after the mark.
+class NoiseSkippingStream:
+    """A socket-like wrapper of a channel that skips the login shell's output up to the mark.
 
-    If the mark does not come, reading or writing raises what ``without`` makes of the noise.
+    If the mark does not come, reading or writing raises the error that ``without`` builds from that output.
     """
 
     def __init__(
@@ -49,10 +51,10 @@ class AfterMark:
         while self._seen is not None:
             chunk = self._channel.recv(1 << 12)
             self._seen += chunk
-            noise, rest = before_mark(self._seen, self._mark)
+            noise, rest = split_at_mark(self._seen, self._mark)
             if rest is not None:
                 self._seen, self._rest = None, rest
-            elif not chunk or len(self._seen) > NOISE_LIMIT:
+            elif not chunk or len(self._seen) > MAX_NOISE_BYTES:
                 raise self._without(noise)
 
     def recv(self, size: int, /) -> bytes:

@@ -16,15 +16,18 @@ from overweave.core.errors import ConnectionProblem, NoWayToPorts, OverweaveErro
 from overweave.core.protocols import Stream
 
 from .connect import CONNECT_SECONDS
-from .exchange import BROKEN, CHUNK, closed_on_error
-from .login_noise import AfterMark
-from .relays import INSTALL_PERL, NO_RELAY, last_line, port_line
+from .exchange import CHUNK_BYTES, CONNECTION_ERRORS, close_on_error
+from .login_noise import NoiseSkippingStream
+from .relays import INSTALL_PERL, NO_RELAY, build_port_relay_line, parse_relay_error
 from .transport import PROHIBITED, NotOpened
 
 
 @dataclass(eq=False, repr=False)
-class Ports:
-    """``session`` lets the login shell run a line, which errors call by the second argument."""
+class PortDialer:
+    """Opens TCP connections from a host.
+
+    ``session`` runs a line in the login shell; its second argument describes the line in errors.
+    """
 
     host: str
     mark: str
@@ -33,32 +36,40 @@ class Ports:
     _forwards: bool = True
 
     def stream(self, address: str, port: int) -> Stream:
+        """Connect from the host to a TCP port, through sshd or, if that forbids forwarding, through a relay
+        program."""
         if self._forwards:
             transport = self.transport()
             try:
                 channel: paramiko.Channel = transport.open_channel(
                     "direct-tcpip", (address, port), ("127.0.0.1", 0), timeout=CONNECT_SECONDS
                 )
-            except BROKEN as e:
+            except CONNECTION_ERRORS as e:
                 if not isinstance(e, NotOpened) or e.code != PROHIBITED:
-                    raise self._no_port(address, port, str(e)) from e
+                    raise self._make_connect_error(address, port, str(e)) from e
                 # Hardened hosts have `AllowTcpForwarding no`.
                 self._forwards = False
             else:
                 channel.settimeout(CONNECT_SECONDS)
                 return channel
-        return self._relay(address, port)
+        return self._connect_via_relay(address, port)
 
-    def _relay(self, address: str, port: int) -> Stream:
+    def _connect_via_relay(self, address: str, port: int) -> Stream:
         """Connect to a port through a program on the host, instead of its sshd."""
-        channel = self.session(port_line(self.mark, address, port), f"connect to {address} port {port}")
+        channel = self.session(
+            build_port_relay_line(self.mark, address, port), f"connect to {address} port {port}"
+        )
         channel.settimeout(CONNECT_SECONDS)
-        stream = AfterMark(channel, self.mark, lambda said: self._no_port(address, port, last_line(said)))
-        with closed_on_error(channel, lambda error: self._no_port(address, port, str(error))):
+        stream = NoiseSkippingStream(
+            channel,
+            self.mark,
+            lambda output: self._make_connect_error(address, port, parse_relay_error(output)),
+        )
+        with close_on_error(channel, lambda error: self._make_connect_error(address, port, str(error))):
             stream.await_mark()
         return stream
 
-    def _no_port(self, address: str, port: int, reason: str) -> ConnectionProblem:
+    def _make_connect_error(self, address: str, port: int, reason: str) -> ConnectionProblem:
         if reason == NO_RELAY:
             return NoWayToPorts(
                 "its sshd forwards no ports, and it has neither Perl nor bash to do that instead",
@@ -73,28 +84,30 @@ class Ports:
         )
 
 
-class _Server(ThreadingTCPServer):
+class _ForwardingServer(ThreadingTCPServer):
     allow_reuse_address = True
     daemon_threads = True
     block_on_close = False
 
 
 @contextlib.contextmanager
-def local_port(port: int, connect: Callable[[], Stream]) -> Iterator[int]:
+def forward_local_port(port: int, connect: Callable[[], Stream]) -> Iterator[int]:
     """Forward a port of loopback over streams, and return its number. 0 chooses a free one.
 
     Raises `UsageError` if the port is taken.
     """
 
     class Forward(BaseRequestHandler):
+        """Forwards one local connection over a new stream."""
+
         def handle(self) -> None:
             # If nothing listens on the host, the local end closes, as it would there.
             with contextlib.suppress(OverweaveError), contextlib.closing(connect()) as stream:
                 stream.settimeout(None)
-                _forward(self.request, stream)
+                _forward_both_ways(self.request, stream)
 
     try:
-        server = _Server(("127.0.0.1", port), Forward)
+        server = _ForwardingServer(("127.0.0.1", port), Forward)
     except OSError as e:
         raise UsageError(
             f"local port {port}: {e.strerror}", hint="choose another with --port, or none"
@@ -107,19 +120,19 @@ def local_port(port: int, connect: Callable[[], Stream]) -> Iterator[int]:
             server.shutdown()
 
 
-def _forward(local: socket.socket, stream: Stream) -> None:
+def _forward_both_ways(local: socket.socket, stream: Stream) -> None:
     """Forward data in both directions until either end hangs up."""
 
-    def up() -> None:
+    def copy_local_to_remote() -> None:
         with contextlib.suppress(OSError, EOFError):
-            while data := local.recv(CHUNK):
+            while data := local.recv(CHUNK_BYTES):
                 stream.sendall(data)
         with contextlib.suppress(OSError, EOFError):
             stream.close()
 
-    threading.Thread(target=up, daemon=True).start()
+    threading.Thread(target=copy_local_to_remote, daemon=True).start()
     with contextlib.suppress(OSError, EOFError):
-        while data := stream.recv(CHUNK):
+        while data := stream.recv(CHUNK_BYTES):
             local.sendall(data)
     with contextlib.suppress(OSError):
         local.shutdown(socket.SHUT_RDWR)

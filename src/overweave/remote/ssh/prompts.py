@@ -9,31 +9,31 @@ from contextlib import contextmanager
 
 from overweave.core.command import Secret
 from overweave.core.errors import ConnectionProblem, Interrupted
-from overweave.core.parallel import Cancel
-from overweave.core.printable import one_line
+from overweave.core.parallel import CancelFlag
+from overweave.core.printable import to_safe_line
 
 from . import terminal
 
-TRIES = 3
+MAX_PROMPT_ATTEMPTS = 3
 """As ssh's `NumberOfPasswordPrompts`."""
 QUEUE_SECONDS = 15.0
 """How long a login waits for the prompts of other hosts. sshd hangs up after its `LoginGraceTime`, which
 hardened hosts set to 30 or 60 s."""
-_TURN = threading.Lock()
+_TERMINAL_LOCK = threading.Lock()
 
 
 class Queued(Exception):
-    """Other hosts are still asking. Hang up, `take_turn`, and connect again."""
+    """Other hosts are still asking. Hang up, `acquire_terminal`, and connect again."""
 
 
-class Prompts:
+class LoginPrompts:
     """The questions of one login. ``who`` begins each, as in ``ops@web1``. ``batch`` is ssh's `BatchMode`.
 
     ``remembered`` has the answers of an earlier login to this host, which are tried first. They are removed
     if the host refuses them, and each answer that the host accepts is added.
     """
 
-    def __init__(self, who: str, remembered: dict[str, Secret], cancel: Cancel, *, batch: bool) -> None:
+    def __init__(self, who: str, remembered: dict[str, Secret], cancel: CancelFlag, *, batch: bool) -> None:
         self._who, self._remembered, self._cancel, self._batch = who, remembered, cancel, batch
         self._unused = dict(remembered)
         self._given: dict[str, Secret] = {}
@@ -46,65 +46,70 @@ class Prompts:
         """Whether this login needed the user."""
 
     @contextmanager
-    def open(self) -> Iterator[None]:
-        """The login. Its turn lasts to the end, so that a host's questions stay together."""
+    def track_login(self) -> Iterator[None]:
+        """Enclose one login. Once the login has the terminal, it keeps it until the block ends, so that a
+        host's questions stay together."""
         try:
             yield
         finally:
             self._ended = True
             if self._has_turn:
-                _TURN.release()
+                _TERMINAL_LOCK.release()
 
-    def take_turn(self, seconds: float = float("inf")) -> None:
-        """Raises `Queued` after ``seconds``."""
-        end = time.monotonic() + seconds
+    def acquire_terminal(self, seconds: float = float("inf")) -> None:
+        """Wait until no other login is prompting the user. Raises `Queued` after ``seconds``."""
+        deadline = time.monotonic() + seconds
         while not self._has_turn:
-            self._check()
-            if time.monotonic() > end:
+            self._check_not_interrupted()
+            if time.monotonic() > deadline:
                 raise Queued
-            self._has_turn = _TURN.acquire(timeout=terminal.TICK_SECONDS)
+            self._has_turn = _TERMINAL_LOCK.acquire(timeout=terminal.TICK_SECONDS)
 
     def __call__(self, title: str, instructions: str, questions: Sequence[tuple[str, bool]]) -> list[str]:
         """paramiko calls it for each request of keyboard-interactive. No answer is echoed, whatever the host
         allows."""
-        if lines := [line for line in map(one_line, f"{title}\n{instructions}".splitlines()) if line]:
-            self.take_turn(QUEUE_SECONDS)
-            terminal.say("\n".join(f"({self._who}) {line}" for line in lines))
+        if lines := [line for line in map(to_safe_line, f"{title}\n{instructions}".splitlines()) if line]:
+            self.acquire_terminal(QUEUE_SECONDS)
+            terminal.print_to_terminal("\n".join(f"({self._who}) {line}" for line in lines))
         return [self.answer(question) for question, _ in questions]
 
     def answer(self, question: str) -> str:
-        """Raises `ConnectionProblem` if nobody answers, and `Queued`."""
+        """Answer a prompt with a remembered answer, with the given password, or by asking the user.
+
+        Raises `ConnectionProblem` if nobody answers, and `Queued`.
+        """
         if question in self._unused:
             answer, self.asked = self._unused.pop(question).reveal(), True
         elif self.password is not None:
             answer, self.password = self.password, None
             return answer
         else:
-            answer, self.asked, self._typed = self._ask(question), True, True
+            answer, self.asked, self._typed = self._prompt_user(question), True, True
         self._given[question] = Secret(answer)
         return answer
 
-    def accepted(self) -> None:
+    def record_acceptance(self) -> None:
+        """Remember the answers that the host has just accepted."""
         self._remembered.update(self._given)
         self._given = {}
 
     def refused(self) -> bool:
-        """Whether to try again."""
+        """Forget all answers after the host has refused them, and return whether to try again."""
         if self._given and not self._typed:
             self._note = "another connection needs a new answer, because `MaxSessions` is low or one was lost"
         else:
             self._note = "not accepted, try again"
             self._refusals += 1
         # A host that asks nothing would refuse again.
-        again = self.asked and self._refusals < TRIES
+        should_retry = self.asked and self._refusals < MAX_PROMPT_ATTEMPTS
         self._remembered.clear()
         self._unused, self._given, self._typed = {}, {}, False
-        return again
+        return should_retry
 
-    def _ask(self, question: str) -> str:
+    def _prompt_user(self, question: str) -> str:
         # Some have a menu before their last line.
-        *menu, last = [line for line in map(one_line, question.splitlines()) if line] or ["Answer:"]
-        if self._batch or not terminal.can_ask():
+        *menu, last = [line for line in map(to_safe_line, question.splitlines()) if line] or ["Answer:"]
+        if self._batch or not terminal.can_prompt():
             raise ConnectionProblem(
                 f'the login asks "{last}", and '
                 + ("ssh's configuration has `BatchMode yes`" if self._batch else "there is no terminal"),
@@ -113,11 +118,13 @@ class Prompts:
                 else "run the command in a terminal, or set SSH_ASKPASS to a program that prints the answer; "
                 "for unattended runs, use an account that needs only a key",
             )
-        self.take_turn(QUEUE_SECONDS)
+        self.acquire_terminal(QUEUE_SECONDS)
         for line in filter(None, (self._note, *menu)):
-            terminal.say(f"({self._who}) {line}")
+            terminal.print_to_terminal(f"({self._who}) {line}")
         self._note = ""
-        answer = terminal.ask(f"({self._who}) {last} ", self._cancel, self._check)
+        answer = terminal.prompt_for_secret(
+            f"({self._who}) {last} ", self._cancel, self._check_not_interrupted
+        )
         if answer is None:
             raise ConnectionProblem(
                 f'the login asks "{last}", and got no answer',
@@ -125,7 +132,7 @@ class Prompts:
             )
         return answer
 
-    def _check(self) -> None:
+    def _check_not_interrupted(self) -> None:
         self._cancel.check()
         if self._ended:
             raise Interrupted("the login has ended")

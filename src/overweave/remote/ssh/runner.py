@@ -14,21 +14,33 @@ from contextlib import suppress
 import paramiko
 
 from overweave.core.command import Command
-from overweave.core.render import script
+from overweave.core.render import read_bundled_script
 
-from .exchange import BROKEN, CHUNK, KILLED, OUTPUT_LIMIT, TICK_SECONDS, Check, Ended, EndlessOutput
-from .login_noise import NOISE_LIMIT, before_mark
+from .exchange import (
+    CHUNK_BYTES,
+    CONNECTION_ERRORS,
+    KILLED_STATUS,
+    MAX_OUTPUT_BYTES,
+    TICK_SECONDS,
+    AbortCheck,
+    CommandExit,
+    EndlessOutput,
+)
+from .login_noise import MAX_NOISE_BYTES, split_at_mark
 from .relays import PERL
 
-HEAD = struct.Struct("!III")
-"""The head of a request, and of an answer: see templates/run-commands.pl."""
+FRAME_HEADER = struct.Struct("!III")
+"""The head of a request, and of an answer: see remote/ssh/run-commands.pl."""
 
 OpenSession = Callable[[str], paramiko.Channel]
 """Lets the login shell run a line."""
 
 
-class Runner:
-    """Any thread may use it. The first command starts the program."""
+class CommandRunner:
+    """The client of the long-lived Perl program that runs commands on a host.
+
+    Any thread may use it. The first command starts the program.
+    """
 
     def __init__(self, mark: str) -> None:
         self._mark = mark
@@ -37,8 +49,8 @@ class Runner:
         self._possible = True
 
     def run(
-        self, commands: Sequence[Command], session: OpenSession, check: Check
-    ) -> Generator[Ended, None, None]:
+        self, commands: Sequence[Command], session: OpenSession, check: AbortCheck
+    ) -> Generator[CommandExit, None, None]:
         """Send all commands at once, and yield how each ends, up to the first that fails. Starts and yields
         nothing if another command runs, or the host can't run the program.
 
@@ -46,80 +58,91 @@ class Runner:
         """
         if not self._possible or not self._busy.acquire(blocking=False):
             return
-        awaited = len(commands)
+        pending = len(commands)
         try:
-            if channel := self._ready(session, check):
-                _send(channel, b"".join(_request(c, follows=n > 0) for n, c in enumerate(commands)), check)
-                while awaited:
-                    ended = _answer(channel, check)
-                    awaited = 0 if ended.status else awaited - 1
-                    yield ended
+            if channel := self._ensure_started(session, check):
+                _send_all(
+                    channel,
+                    b"".join(_encode_request(c, continues_batch=n > 0) for n, c in enumerate(commands)),
+                    check,
+                )
+                while pending:
+                    outcome = _read_command_exit(channel, check)
+                    pending = 0 if outcome.status else pending - 1
+                    yield outcome
         finally:
-            if awaited:
+            if pending:
                 # An answer may still come, and must not be taken for that of the next command.
-                self._close()
+                self._close_channel()
             self._busy.release()
 
-    def _ready(self, session: OpenSession, check: Check) -> paramiko.Channel | None:
+    def _ensure_started(self, session: OpenSession, check: AbortCheck) -> paramiko.Channel | None:
+        """Return the channel to the program, starting it if necessary, or None if the host can't run it."""
         channel = self._channel
         # What has come between two commands is no answer. A job of the login shell may have printed it.
         if channel and not (channel.closed or channel.eof_received or channel.recv_ready()):
             return channel
-        self._close()
-        program = Command((PERL, "-e", script("run-commands.pl"), self._mark, str(OUTPUT_LIMIT)))
-        self._channel = channel = session(f"exec {program.shell()}")
+        self._close_channel()
+        program = Command(
+            (PERL, "-e", read_bundled_script("remote/ssh/run-commands.pl"), self._mark, str(MAX_OUTPUT_BYTES))
+        )
+        self._channel = channel = session(f"exec {program.to_shell_line()}")
         channel.settimeout(TICK_SECONDS)
-        said = b""
-        while len(said) <= NOISE_LIMIT and (chunk := _receive(channel, CHUNK, check)):
-            said += chunk
-            if before_mark(said, self._mark)[1] is not None:
+        output = b""
+        while len(output) <= MAX_NOISE_BYTES and (chunk := _receive_chunk(channel, CHUNK_BYTES, check)):
+            output += chunk
+            if split_at_mark(output, self._mark)[1] is not None:
                 return channel
-            if self._mark.rstrip("\\").encode() in said and said.endswith(b"\n"):
+            if self._mark.rstrip("\\").encode() in output and output.endswith(b"\n"):
                 # A shell that quotes in another way has changed the mark, and so the program, too.
                 break
         self._possible = False
-        self._close()
+        self._close_channel()
         return None
 
-    def _close(self) -> None:
+    def _close_channel(self) -> None:
         channel, self._channel = self._channel, None
         if channel:
-            with suppress(*BROKEN):
+            with suppress(*CONNECTION_ERRORS):
                 channel.close()
 
 
-def _request(command: Command, *, follows: bool) -> bytes:
+def _encode_request(command: Command, *, continues_batch: bool) -> bytes:
     words, stdin = "".join(f"{word}\0" for word in command.words).encode(), command.stdin_bytes()
-    return HEAD.pack(follows, len(words), len(stdin)) + words + stdin
+    return FRAME_HEADER.pack(continues_batch, len(words), len(stdin)) + words + stdin
 
 
-def _send(channel: paramiko.Channel, data: bytes, check: Check) -> None:
+def _send_all(channel: paramiko.Channel, data: bytes, check: AbortCheck) -> None:
     sent = 0
     while sent < len(data):
         try:
-            sent += channel.send(data[sent : sent + CHUNK])
+            sent += channel.send(data[sent : sent + CHUNK_BYTES])
         except TimeoutError:
             check()
 
 
-def _answer(channel: paramiko.Channel, check: Check) -> Ended:
-    status, out, err = HEAD.unpack(_take(channel, HEAD.size, check))
-    if out + err > OUTPUT_LIMIT:
+def _read_command_exit(channel: paramiko.Channel, check: AbortCheck) -> CommandExit:
+    status, stdout_size, stderr_size = FRAME_HEADER.unpack(_read_exactly(channel, FRAME_HEADER.size, check))
+    if stdout_size + stderr_size > MAX_OUTPUT_BYTES:
         raise EndlessOutput
     code, signal = divmod(status, 256)
-    return Ended(KILLED if signal else code, _take(channel, out, check), _take(channel, err, check))
+    return CommandExit(
+        KILLED_STATUS if signal else code,
+        _read_exactly(channel, stdout_size, check),
+        _read_exactly(channel, stderr_size, check),
+    )
 
 
-def _take(channel: paramiko.Channel, size: int, check: Check) -> bytes:
+def _read_exactly(channel: paramiko.Channel, size: int, check: AbortCheck) -> bytes:
     data = bytearray()
     while len(data) < size:
-        if not (chunk := _receive(channel, size - len(data), check)):
+        if not (chunk := _receive_chunk(channel, size - len(data), check)):
             raise EOFError("the session ended before its answer")
         data += chunk
     return bytes(data)
 
 
-def _receive(channel: paramiko.Channel, size: int, check: Check) -> bytes:
+def _receive_chunk(channel: paramiko.Channel, size: int, check: AbortCheck) -> bytes:
     while True:
         check()
         with suppress(TimeoutError):

@@ -15,15 +15,19 @@ import paramiko
 
 from overweave.core.errors import ConnectionProblem
 
-from .exchange import BROKEN
+from .exchange import CONNECTION_ERRORS
 from .login import Connection
 from .transport import CONNECT_FAILED, NotOpened
 
-REMEDY = "set `MaxSessions 10` in /etc/ssh/sshd_config on the host, and reload its sshd"
+MAX_SESSIONS_HINT = "set `MaxSessions 10` in /etc/ssh/sshd_config on the host, and reload its sshd"
 
 
-class Sessions:
-    """``connect`` gives a connection to the ``host`` besides the given ones. Raises `ConnectionProblem`."""
+class SessionPool:
+    """Opens ssh sessions on a host, and adds a connection when the others are full.
+
+    ``connect`` returns a connection to the host other than those that it is given, or raises
+    `ConnectionProblem`.
+    """
 
     def __init__(self, host: str, connect: Callable[[Collection[Connection]], Connection]) -> None:
         self._host = host
@@ -39,7 +43,7 @@ class Sessions:
         """
         tried = (first, *(c for c in self._further if c.transport.is_active()))
         for connection in tried:
-            if (session := self._open(connection, seconds)) is not None:
+            if (session := self._try_open_session(connection, seconds)) is not None:
                 return session
         try:
             connection = self._connect(tried)
@@ -47,10 +51,10 @@ class Sessions:
             raise ConnectionProblem(
                 f"its sshd allows no more sessions here, and another connection fails: {e.message}",
                 host=self._host,
-                hint=REMEDY,
+                hint=MAX_SESSIONS_HINT,
             ) from e
         try:
-            session = self._open(connection, seconds)
+            session = self._try_open_session(connection, seconds)
         finally:
             # Only now, or another thread may take its only session.
             self._further.append(connection)
@@ -58,20 +62,22 @@ class Sessions:
             return session
         if connection.reused:
             return self.open(first, seconds)
-        raise ConnectionProblem("its sshd allows no sessions (`MaxSessions 0`)", host=self._host, hint=REMEDY)
+        raise ConnectionProblem(
+            "its sshd allows no sessions (`MaxSessions 0`)", host=self._host, hint=MAX_SESSIONS_HINT
+        )
 
     def close(self) -> None:
         """End all sessions. On a connection that is not kept, its end does that."""
         with self._lock:
             sessions = list(self._on_kept)
         for session in sessions:
-            with suppress(*BROKEN):
+            with suppress(*CONNECTION_ERRORS):
                 session.close()
         for connection in self._further:
             connection.release()
 
-    def _open(self, connection: Connection, seconds: float) -> paramiko.Channel | None:
-        """None if the connection has too many already."""
+    def _try_open_session(self, connection: Connection, seconds: float) -> paramiko.Channel | None:
+        """Open a session, or return None if the connection has too many already."""
         try:
             session: paramiko.Channel = connection.transport.open_session(timeout=seconds)
         except NotOpened as e:

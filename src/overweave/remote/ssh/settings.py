@@ -14,16 +14,16 @@ from overweave.core.ssh_settings import (
     NO_FILES,
     NO_PORT,
     NOT_GIVEN,
-    ask_ssh,
-    fill_path,
-    including,
-    refuse_for_shells,
-    split_paths,
+    build_include_config,
+    expand_ssh_path,
+    refuse_shell_unsafe_names,
+    resolve_ssh_config,
+    split_known_hosts_paths,
 )
 
-USUAL_FILES = ("~/.ssh/config", "/etc/ssh/ssh_config")
-KNOWN_HOSTS = "~/.ssh/known_hosts"
-PASSED_ON = (
+DEFAULT_CONFIG_FILES = ("~/.ssh/config", "/etc/ssh/ssh_config")
+DEFAULT_KNOWN_HOSTS = "~/.ssh/known_hosts"
+PASSTHROUGH_OPTIONS = (
     "hostname",
     "proxyjump",
     "proxycommand",
@@ -34,29 +34,41 @@ PASSED_ON = (
 )
 
 
-def with_settings(
-    config: fabric.Config, user: str | None, port: int | None, configuration: str = ""
+def apply_ssh_config(
+    config: fabric.Config, user: str | None, port: int | None, ssh_config_text: str = ""
 ) -> fabric.Config:
-    """A copy of a configuration that asks ssh about a host whose ``user`` and ``port`` may be given already.
-    ``configuration`` is the text that ssh reads for this host and its jump hosts, instead of its
-    files. If there is no program `ssh`, paramiko reads these."""
-    refuse_for_shells(user or "")
-    known = config.base_ssh_config
-    text = configuration or (known.configuration if isinstance(known, Settings) else _of_files(config))
+    """Return a copy of a Fabric configuration that asks the ssh program for a host's settings. ``user`` and
+    ``port`` may be given already.
+
+    ``ssh_config_text`` is the text that ssh reads for this host and its jump hosts, instead of its files. If
+    there is no program `ssh`, paramiko reads the files.
+    """
+    refuse_shell_unsafe_names(user or "")
+    base_config = config.base_ssh_config
+    text = ssh_config_text or (
+        base_config.configuration
+        if isinstance(base_config, OpenSshConfig)
+        else _include_ssh_config_files(config)
+    )
     config = config.clone()
     if text and shutil.which("ssh"):
         options = (*(("-l", user) if user else ()), *(("-p", str(port)) if port else ()))
-        config._set(base_ssh_config=Settings(text, options))
+        config._set(base_ssh_config=OpenSshConfig(text, options))
     return config
 
 
-def _of_files(config: fabric.Config) -> str:
-    own = config._runtime_ssh_path
-    files = (own,) if own else USUAL_FILES if config.load_ssh_configs else ()
-    return including([path for name in files if (path := Path(name).expanduser().absolute()).is_file()])
+def _include_ssh_config_files(config: fabric.Config) -> str:
+    """Return ssh configuration text that includes the existing files that Fabric would read."""
+    runtime_path = config._runtime_ssh_path
+    files = (runtime_path,) if runtime_path else DEFAULT_CONFIG_FILES if config.load_ssh_configs else ()
+    return build_include_config(
+        [path for name in files if (path := Path(name).expanduser().absolute()).is_file()]
+    )
 
 
-class Settings(paramiko.SSHConfig):
+class OpenSshConfig(paramiko.SSHConfig):
+    """A replacement for paramiko's configuration parser that gets a host's settings from the ssh program."""
+
     def __init__(self, configuration: str, options: Sequence[str]) -> None:
         super().__init__()
         self.configuration, self._options = configuration, tuple(options)
@@ -64,19 +76,26 @@ class Settings(paramiko.SSHConfig):
     def lookup(self, hostname: str) -> paramiko.SSHConfigDict:
         """Tokens are replaced only in the paths of keys. Raises `UsageError` if ssh refuses its
         configuration."""
-        values = ask_ssh(hostname, self.configuration, self._options)
-        settings = paramiko.SSHConfigDict({key: values[key][0] for key in PASSED_ON if key in values})
+        values = resolve_ssh_config(hostname, self.configuration, self._options)
+        settings = paramiko.SSHConfigDict(
+            {key: values[key][0] for key in PASSTHROUGH_OPTIONS if key in values}
+        )
         settings |= {
             key: values[key][0]
             for key, default in (("user", NOT_GIVEN), ("port", NO_PORT), ("connecttimeout", "none"))
             if values[key][0] != default
         }
         # ssh ignores key files that don't exist.
-        keys = [Path(fill_path(path, hostname, settings)).expanduser() for path in values["identityfile"]]
+        keys = [
+            Path(expand_ssh_path(path, hostname, settings)).expanduser() for path in values["identityfile"]
+        ]
         if existing := [str(path) for path in keys if str(path) not in NO_FILES and path.exists()]:
             settings["identityfile"] = existing  # type: ignore[assignment]
         certificates, revoked = (
-            [str(Path(fill_path(path, hostname, settings)).expanduser()) for path in values.get(key, ())]
+            [
+                str(Path(expand_ssh_path(path, hostname, settings)).expanduser())
+                for path in values.get(key, ())
+            ]
             for key in ("certificatefile", "revokedhostkeys")
         )
         settings["certificatefile"] = certificates  # type: ignore[assignment]
@@ -86,8 +105,8 @@ class Settings(paramiko.SSHConfig):
         return settings
 
 
-def known_hosts_files(settings: Mapping[str, str]) -> list[Path]:
-    """The files of the user, then those of the machine. They need not exist."""
-    own = split_paths(settings.get("userknownhostsfile", "none")) or [KNOWN_HOSTS]
-    shared = split_paths(settings.get("globalknownhostsfile", "/etc/ssh/ssh_known_hosts"))
-    return [Path(path).expanduser() for path in (*own, *shared)]
+def list_known_hosts_files(settings: Mapping[str, str]) -> list[Path]:
+    """Return the user's known_hosts files, then the machine's. They need not exist."""
+    user_files = split_known_hosts_paths(settings.get("userknownhostsfile", "none")) or [DEFAULT_KNOWN_HOSTS]
+    global_files = split_known_hosts_paths(settings.get("globalknownhostsfile", "/etc/ssh/ssh_known_hosts"))
+    return [Path(path).expanduser() for path in (*user_files, *global_files)]

@@ -17,15 +17,17 @@ from typing import Any
 
 import paramiko
 
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 SILENCE_SECONDS = 15.0
-"""Less than `lock.HEARTBEAT_TIMEOUT_SECONDS`, so that this side gives up first."""
-QUESTIONS = 3
-"""How many questions are sent in that time, the first after a third of it."""
+"""How long the other end may be silent. It is less than `lock.HEARTBEAT_TIMEOUT_SECONDS`, so that this side
+gives up first."""
+KEEPALIVE_INTERVALS = 3
+"""The number of intervals into which `SILENCE_SECONDS` is divided. A keepalive is sent after each but the
+last."""
 
-READS_OF_A_LOGIN = 60
-FIRST_WORDS = 200
+QUICK_ACK_READS = 60
+MAX_GREETING_BYTES = 200
 """How many of the first bytes are kept. An sshd that refuses a connection may say why."""
 
 
@@ -37,26 +39,30 @@ class Silence(ConnectionError):
         super().__init__(errno.ECONNABORTED, what)
 
 
-class Watched:
-    """Watches the socket, channel or `paramiko.ProxyCommand` ``beneath`` it. Call `watch` to start.
+class KeepaliveSocket:
+    """A wrapper of a socket, channel or `paramiko.ProxyCommand` that raises `Silence` if the other end stops
+    answering. Call `watch` to start.
 
     Only the time spent waiting counts, not the time in which this machine slept or was too busy.
     """
 
     def __init__(self, beneath: Any, seconds: float = SILENCE_SECONDS) -> None:
         self.beneath = beneath
-        self._pipes = _Pipes(beneath) if isinstance(beneath, paramiko.ProxyCommand) else None
+        self._pipes = _ProxyCommandPipes(beneath) if isinstance(beneath, paramiko.ProxyCommand) else None
         self._seconds = seconds
         self._timeout = 0.0
         self._quiet = self._stuck = 0.0
         self._asked = 0
-        self._quick_acks = READS_OF_A_LOGIN
+        self._quick_acks = QUICK_ACK_READS
         self._ask: Callable[[], None] | None = None
         self.first_words = b""
         """The first bytes from the other end, or those of a ProxyCommand that ends without any."""
 
     def watch(self, ask: Callable[[], None]) -> None:
-        """``ask`` sends a message that the other end must answer. The reading thread calls it."""
+        """Start to detect silence.
+
+        ``ask`` sends a message that the other end must answer. The reading thread calls it.
+        """
         self._quiet, self._asked, self._ask = 0.0, 0, ask
 
     def settimeout(self, seconds: float | None) -> None:
@@ -64,18 +70,18 @@ class Watched:
         self.beneath.settimeout(seconds)
 
     def recv(self, size: int) -> bytes:
-        self._acknowledge_at_once()
+        self._enable_quick_ack()
         try:
             data: bytes = (self._pipes or self.beneath).recv(size)
         except TimeoutError:
-            self._nothing_came()
+            self._handle_read_timeout()
             raise
         self._quiet, self._asked = 0.0, 0
         if not data and self._pipes and not self.first_words:
             # `>&2` closes standard output before the command says anything, and paramiko then ends it.
-            self.first_words = self._pipes.errors()
-        if len(self.first_words) < FIRST_WORDS:
-            self.first_words += data[:FIRST_WORDS]
+            self.first_words = self._pipes.read_stderr()
+        if len(self.first_words) < MAX_GREETING_BYTES:
+            self.first_words += data[:MAX_GREETING_BYTES]
         return data
 
     def send(self, data: bytes) -> int:
@@ -89,31 +95,35 @@ class Watched:
         self._stuck = 0.0
         return sent
 
-    def complaint(self) -> str:
-        """The last words of the other end, or of the ProxyCommand to it, before it hung up."""
-        said = self.first_words or (self._pipes.errors() if self._pipes else b"")
-        return one_line(said.decode(errors="replace").strip(), FIRST_WORDS)
+    def describe_hangup(self) -> str:
+        """Return what the other end, or the ProxyCommand to it, printed before it hung up."""
+        output = self.first_words or (self._pipes.read_stderr() if self._pipes else b"")
+        return to_safe_line(output.decode(errors="replace").strip(), MAX_GREETING_BYTES)
 
     def close(self) -> None:
-        """It may be closed already."""
+        """Close the wrapped socket, which may be closed already."""
         with contextlib.suppress(EOFError, OSError, paramiko.SSHException):
             self.beneath.close()
 
-    def _acknowledge_at_once(self) -> None:
-        """Until its first session, sshd holds a second message back until the first is acknowledged, which
-        Linux delays by 40 ms. The kernel forgets this option again and again."""
+    def _enable_quick_ack(self) -> None:
+        """Turn off delayed TCP acknowledgements for the reads of the login.
+
+        Until its first session, sshd holds a second message back until the first is acknowledged, which
+        Linux delays by 40 ms. The kernel forgets this option again and again.
+        """
         if self._quick_acks and isinstance(self.beneath, socket.socket) and hasattr(socket, "TCP_QUICKACK"):
             self._quick_acks -= 1
             with contextlib.suppress(OSError):
                 self.beneath.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
-    def _nothing_came(self) -> None:
+    def _handle_read_timeout(self) -> None:
+        """Count the silent time, send a keepalive if one is due, and raise `Silence` at the limit."""
         if self._ask is None:
             return
         self._quiet += self._timeout
         if self._quiet >= self._seconds:
             raise Silence(f"no answer for {self._seconds:g} s") from None
-        if self._quiet >= (self._asked + 1) * self._seconds / QUESTIONS:
+        if self._quiet >= (self._asked + 1) * self._seconds / KEEPALIVE_INTERVALS:
             self._asked += 1
             self._ask()
 
@@ -121,7 +131,7 @@ class Watched:
         return getattr(self.beneath, name)
 
 
-class _Pipes:
+class _ProxyCommandPipes:
     """The pipes of a ProxyCommand. paramiko's own methods don't notice when the command ends, and wait for
     ever if it does not read."""
 
@@ -132,11 +142,12 @@ class _Pipes:
         assert out is not None
         self._into, self._out = into.fileno(), out.fileno()
 
-    def errors(self) -> bytes:
-        """What is on standard error now. Its end may never come: a child of the command can keep it open."""
+    def read_stderr(self) -> bytes:
+        """Return what is on standard error now, without waiting for its end: a child of the command can keep
+        it open."""
         stderr = self._command.process.stderr
         assert stderr is not None
-        return os.read(stderr.fileno(), FIRST_WORDS) if select.select([stderr], [], [], 1)[0] else b""
+        return os.read(stderr.fileno(), MAX_GREETING_BYTES) if select.select([stderr], [], [], 1)[0] else b""
 
     def recv(self, size: int) -> bytes:
         if not select.select([self._out], [], [], self._command.timeout)[0]:

@@ -4,42 +4,45 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from overweave.core.command import Command, Result, Secret
+from overweave.core.command import Command, CommandResult, Secret
 from overweave.core.errors import SudoProblem
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
-WITHOUT_PASSWORD = ("sudo", "-n", "--")
-WITH_PASSWORD = ("sudo", "-k", "-S", "-p", "", "--")
+SUDO_WITHOUT_PASSWORD = ("sudo", "-n", "--")
+SUDO_WITH_PASSWORD = ("sudo", "-k", "-S", "-p", "", "--")
 """-k: a password that sudo remembers would otherwise end up in the command's own input."""
-ENGLISH = ("env", "LC_ALL=C")
+C_LOCALE_PREFIX = ("env", "LC_ALL=C")
 NOT_FOUND = 127
-WANTS_TERMINAL = "must have a tty"
-WANTS_PASSWORD = ("password is required", "interactive authentication is required")
+TTY_REQUIRED_MESSAGE = "must have a tty"
+PASSWORD_REQUIRED_MESSAGES = ("password is required", "interactive authentication is required")
 """The words of sudo, and of sudo-rs."""
 
 
-def become_root(run: Callable[[Command], Result], user: str, password: Secret | None) -> tuple[str, ...]:
-    """The words that make a command root's: `WITH_PASSWORD` only where sudo asks for one.
+def detect_sudo_prefix(
+    run: Callable[[Command], CommandResult], user: str, password: Secret | None
+) -> tuple[str, ...]:
+    """Return the sudo prefix that runs a command as root: `SUDO_WITH_PASSWORD` only where sudo asks for a
+    password.
 
     ``run`` runs a command as the user. Raises `SudoProblem`.
     """
-    result = run(Command((*ENGLISH, *WITHOUT_PASSWORD, "true")))
+    result = run(Command((*C_LOCALE_PREFIX, *SUDO_WITHOUT_PASSWORD, "true")))
     if result.ok:
-        return WITHOUT_PASSWORD
+        return SUDO_WITHOUT_PASSWORD
     if result.status == NOT_FOUND:
         raise SudoProblem(
             f"user {user} is not root and there is no sudo", hint="install sudo, or connect as root"
         )
-    if password is None or WANTS_TERMINAL in result.stderr:
-        raise _refusal(user, result)
-    result = run(Command((*ENGLISH, *WITH_PASSWORD, "true"), Secret(f"{password.reveal()}\n")))
+    if password is None or TTY_REQUIRED_MESSAGE in result.stderr:
+        raise _explain_sudo_failure(user, result)
+    result = run(Command((*C_LOCALE_PREFIX, *SUDO_WITH_PASSWORD, "true"), Secret(f"{password.reveal()}\n")))
     if not result.ok:
-        raise _refusal(user, result)
-    return WITH_PASSWORD
+        raise _explain_sudo_failure(user, result)
+    return SUDO_WITH_PASSWORD
 
 
-def _refusal(user: str, result: Result) -> SudoProblem:
-    if WANTS_TERMINAL in result.stderr:
+def _explain_sudo_failure(user: str, result: CommandResult) -> SudoProblem:
+    if TTY_REQUIRED_MESSAGE in result.stderr:
         return SudoProblem(
             f"sudo lets user {user} in from a terminal only (`requiretty` in its sudoers)",
             hint=f"in a terminal there: `echo 'Defaults:{user} !requiretty' | "
@@ -49,14 +52,14 @@ def _refusal(user: str, result: Result) -> SudoProblem:
         return SudoProblem(
             f"sudo does not take the password of user {user}", hint=f"try `sudo -v` as {user} on the host"
         )
-    if any(words in result.stderr for words in WANTS_PASSWORD):
+    if any(phrase in result.stderr for phrase in PASSWORD_REQUIRED_MESSAGES):
         return SudoProblem(
             f"sudo asks user {user} for a password, or does not know the user",
             hint="add --prompt-for-sudo-password; without a terminal, set FABRIC_SUDO_PASSWORD in the "
             f"environment; or give {user} NOPASSWD in /etc/sudoers.d",
         )
-    said = one_line(result.output, 200).removeprefix("sudo: ")
+    reason = to_safe_line(result.output, 200).removeprefix("sudo: ")
     return SudoProblem(
-        f"sudo refuses user {user}: {said or 'it does not say why'}",
+        f"sudo refuses user {user}: {reason or 'it does not say why'}",
         hint=f"try `sudo true` as {user} on the host",
     )

@@ -11,18 +11,18 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 
 TERMINAL = "/dev/tty"
-"""Not standard input, which may have the inventory."""
+"""The controlling terminal. Standard input is not used, because it may have the inventory."""
 TICK_SECONDS = 0.1
 
 
-def can_ask() -> bool:
-    return bool(_askpass()) or _has_terminal()
+def can_prompt() -> bool:
+    return bool(_find_askpass_program()) or _has_terminal()
 
 
-def say(text: str) -> None:
+def print_to_terminal(text: str) -> None:
     try:
         with open(TERMINAL, "w", errors="replace") as terminal:
             terminal.write(f"{text}\n")
@@ -30,9 +30,10 @@ def say(text: str) -> None:
         print(text, file=sys.stderr)
 
 
-def ask(prompt: str, cancel: Cancel, check: Callable[[], None]) -> str | None:
-    """None if the user gives no answer, as by Ctrl-D. ``check`` raises to end the wait."""
-    if program := _askpass():
+def prompt_for_secret(prompt: str, cancel: CancelFlag, check: Callable[[], None]) -> str | None:
+    """Ask the user for a secret without echo. Return None if there is no answer, as after Ctrl-D. ``check``
+    raises to end the wait."""
+    if program := _find_askpass_program():
         with suppress(OSError, subprocess.CalledProcessError):
             answer = subprocess.check_output((program, prompt), stdin=subprocess.DEVNULL)
             return answer.decode(errors="replace").partition("\n")[0]
@@ -41,31 +42,31 @@ def ask(prompt: str, cancel: Cancel, check: Callable[[], None]) -> str | None:
     import termios
 
     with open(TERMINAL, "r+b", buffering=0) as terminal:
-        before, silent = termios.tcgetattr(terminal), termios.tcgetattr(terminal)
-        silent[3] = silent[3] & ~termios.ECHO | termios.ICANON
-        once = threading.Lock()
+        saved_mode, no_echo_mode = termios.tcgetattr(terminal), termios.tcgetattr(terminal)
+        no_echo_mode[3] = no_echo_mode[3] & ~termios.ECHO | termios.ICANON
+        restore_once = threading.Lock()
 
-        def restore() -> None:
+        def restore_terminal() -> None:
             with suppress(termios.error, OSError):
-                if once.acquire(blocking=False):
-                    termios.tcsetattr(terminal, termios.TCSAFLUSH, before)
+                if restore_once.acquire(blocking=False):
+                    termios.tcsetattr(terminal, termios.TCSAFLUSH, saved_mode)
                     terminal.write(b"\n")
 
         # After Ctrl-C the program ends without waiting for this thread, so getpass would leave the echo off.
-        cancel.break_with(restore)
-        atexit.register(restore)
+        cancel.add_cancel_callback(restore_terminal)
+        atexit.register(restore_terminal)
         try:
-            termios.tcsetattr(terminal, termios.TCSAFLUSH, silent)
+            termios.tcsetattr(terminal, termios.TCSAFLUSH, no_echo_mode)
             terminal.write(prompt.encode())
             while not select.select([terminal], [], [], TICK_SECONDS)[0]:
                 check()
             line = terminal.readline()
         finally:
-            restore()
+            restore_terminal()
     return line.decode(errors="replace").removesuffix("\n") if line else None
 
 
-def _askpass() -> str:
+def _find_askpass_program() -> str:
     """The program that asks instead of the terminal, "" for none (`man ssh`, ENVIRONMENT)."""
     required = os.environ.get("SSH_ASKPASS_REQUIRE", "")
     program = os.environ.get("SSH_ASKPASS", "") if required != "never" else ""

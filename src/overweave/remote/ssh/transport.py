@@ -13,16 +13,16 @@ import paramiko
 from paramiko.common import CONNECTION_FAILED_CODE, cMSG_GLOBAL_REQUEST
 from paramiko.transport import ChannelMap
 
-from .channel import HANDLERS, OrderedChannel
-from .silence import SILENCE_SECONDS, Watched
+from .channel import CLOSE_HANDLERS, OrderedChannel
+from .silence import SILENCE_SECONDS, KeepaliveSocket
 
-OPEN_SECONDS = 10.0
+CHANNEL_OPEN_SECONDS = 10.0
 """A host may take so long to open a channel. paramiko would wait for an hour. A jump host that connects to a
 host that is gone takes minutes to give up."""
 
 CIPHERS: tuple[str, ...] = paramiko.Transport._preferred_ciphers  # type: ignore[attr-defined]
 
-KEEPALIVE = "keepalive@openssh.com"
+KEEPALIVE_REQUEST = "keepalive@openssh.com"
 
 PROHIBITED, CONNECT_FAILED = 1, 2
 """Why sshd opens no channel (RFC 4254, 5.1): its settings forbid it, or nothing answers. One session too many
@@ -44,25 +44,29 @@ class NotOpened(paramiko.ChannelException):
         return str(self.text)
 
 
-class _Channels(ChannelMap):
-    """Orders each channel before its first message, and keeps it for the thread that is opening it."""
+class _OrderedChannelMap(ChannelMap):
+    """A channel map that makes each channel an `OrderedChannel` before its first message, and keeps it for
+    the thread that is opening it."""
 
     def __init__(self) -> None:
         super().__init__()
         self._opening = threading.local()
 
     def put(self, chanid: int, chan: paramiko.Channel) -> None:
-        self._opening.channel = OrderedChannel.of(chan)
+        self._opening.channel = OrderedChannel.from_channel(chan)
         super().put(chanid, chan)
 
-    def take_newest(self) -> paramiko.Channel | None:
-        """The channel that this thread has begun to open, even if it has ended since."""
+    def pop_opening_channel(self) -> paramiko.Channel | None:
+        """Return and forget the channel that this thread has begun to open, even if it has ended since."""
         channel: paramiko.Channel | None = vars(self._opening).pop("channel", None)
         return channel
 
 
 class OrderedTransport(paramiko.Transport):
-    _channel_handler_table: ClassVar = paramiko.Transport._channel_handler_table | HANDLERS  # type: ignore[attr-defined]
+    """A paramiko transport that closes channels in order, detects a silent host, and keeps the server's
+    reasons for refusals."""
+
+    _channel_handler_table: ClassVar = paramiko.Transport._channel_handler_table | CLOSE_HANDLERS  # type: ignore[attr-defined]
     # paramiko has GCM last, after 3DES. It needs no second pass over the data for a MAC.
     _preferred_ciphers = tuple(sorted(CIPHERS, key=lambda name: "gcm" not in name))
 
@@ -77,14 +81,17 @@ class OrderedTransport(paramiko.Transport):
         if isinstance(sock, socket.socket) and sock.family != socket.AF_UNIX:
             # paramiko leaves Nagle's algorithm on, which holds the second of two messages back for 40 ms.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._watched = Watched(sock, self.silence_seconds)
+        self._watched = KeepaliveSocket(sock, self.silence_seconds)
         self._not_opened: dict[int, NotOpened] = {}
         super().__init__(self._watched, *args, **options)  # type: ignore[arg-type]
-        self._channels = _Channels()
+        self._channels = _OrderedChannelMap()
 
     @property
     def preferred_keys(self) -> tuple[str, ...]:
-        """paramiko always has certificates last, so a host would never show one."""
+        """The host key algorithms in the order that the caller chose.
+
+        paramiko always has certificates last, so a host would never show one.
+        """
         usual = tuple(super().preferred_keys)
         return tuple(name for name in self._host_key_algorithms if name in usual) or usual
 
@@ -96,7 +103,10 @@ class OrderedTransport(paramiko.Transport):
         super().close()
 
     def start_client(self, *args: Any, **options: Any) -> None:
-        """Raises `Dropped` if the server hangs up before it says its version."""
+        """Negotiate the ssh session.
+
+        Raises `Dropped` if the server hangs up before it says its version.
+        """
         try:
             super().start_client(*args, **options)
         except (paramiko.SSHException, EOFError, OSError) as e:
@@ -104,29 +114,30 @@ class OrderedTransport(paramiko.Transport):
                 e.__context__, EOFError | ConnectionError
             )
             if hung_up and not self.remote_version:
-                raise Dropped(self._watched.complaint()) from e
+                raise Dropped(self._watched.describe_hangup()) from e
             raise
 
     def watch(self) -> None:
         """From now on, end the connection when the host is silent for too long. Call this after the login."""
-        self._watched.watch(self._ask)
+        self._watched.watch(self._send_keepalive_request)
 
-    def answers(self) -> bool:
-        """Whether the host is still there. A connection outlives a reboot until something is sent."""
+    def probe_host(self) -> bool:
+        """Send a keepalive and return whether the host is still there. A connection outlives a reboot until
+        something is sent."""
         with suppress(EOFError, OSError, paramiko.SSHException):
             if self.is_active():
-                self.global_request(KEEPALIVE)
+                self.global_request(KEEPALIVE_REQUEST)
         return self.is_active()
 
-    def _ask(self) -> None:
+    def _send_keepalive_request(self) -> None:
         """Ask for something that every ssh server has to answer, if only with a no."""
         # Not while keys are exchanged: this thread has to read the new ones.
         if self.clear_to_send.is_set():
-            asked = paramiko.Message()
-            asked.add_byte(cMSG_GLOBAL_REQUEST)
-            asked.add_string(KEEPALIVE)
-            asked.add_boolean(True)
-            self._send_user_message(asked)  # type: ignore[attr-defined]
+            request = paramiko.Message()
+            request.add_byte(cMSG_GLOBAL_REQUEST)
+            request.add_string(KEEPALIVE_REQUEST)
+            request.add_boolean(True)
+            self._send_user_message(request)  # type: ignore[attr-defined]
 
     def _parse_disconnect(self, m: paramiko.Message) -> None:
         m.get_int()
@@ -144,13 +155,16 @@ class OrderedTransport(paramiko.Transport):
         super()._parse_channel_open_failure(m)  # type: ignore[misc]
 
     def open_channel(self, *args: Any, **options: Any) -> paramiko.Channel:
-        """Raises `NotOpened`, or `TimeoutError` if the host does not answer in time."""
-        options["timeout"] = seconds = options.get("timeout") or OPEN_SECONDS
+        """Open a channel with a time limit.
+
+        Raises `NotOpened`, or `TimeoutError` if the host does not answer in time.
+        """
+        options["timeout"] = seconds = options.get("timeout") or CHANNEL_OPEN_SECONDS
         started = time.monotonic()
         try:
             return super().open_channel(*args, **options)
         except paramiko.SSHException as e:
-            channel = self._channels.take_newest()
+            channel = self._channels.pop_opening_channel()
             if channel and (refusal := self._not_opened.pop(channel.chanid, None)):
                 raise refusal from e
             # paramiko takes a channel for refused if the host has already answered on it and closed it.
@@ -160,4 +174,4 @@ class OrderedTransport(paramiko.Transport):
                 raise
             raise TimeoutError(f"no answer within {seconds:g} s") from e
         finally:
-            self._channels.take_newest()
+            self._channels.pop_opening_channel()

@@ -5,7 +5,7 @@ A step need not be listed here: that only shortens its import.
 
 from __future__ import annotations
 
-from .base import some
+from .base import abbreviate_names
 from .consul_servers import (
     AwaitAgent,
     CheckVersion,
@@ -33,9 +33,18 @@ from .endpoints import (
     ReconnectContainer,
     RejoinNetwork,
 )
-from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, is_version
+from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, matches_version
 from .etcd_servers import AddMember, MoveMember, RemoveMember
-from .files import RELOAD, InstallUnit, RecordBefore, RemoveFile, RemoveUnit, TuneLink, WriteFile, WriteSecret
+from .files import (
+    RELOAD_STORE_SCRIPT,
+    InstallUnit,
+    RecordBefore,
+    RemoveFile,
+    RemoveUnit,
+    TuneLink,
+    WriteFile,
+    WriteSecret,
+)
 from .forwarding import FdbRepair, RemoveVxlan, RepairFdb
 from .gossip import AnnounceLeft, JoinGossip, PassGate, ProvePairs
 from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay

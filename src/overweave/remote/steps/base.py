@@ -16,7 +16,8 @@ from .context import StepContext
 
 @frozen
 class BaseStep(ABC):
-    """``restarts`` names what is down for a moment. ``destructive`` steps lose data or state."""
+    """One action of a plan, with its ``host`` and the reason ``why`` it is needed. A ``destructive`` step
+    loses data or state."""
 
     host: str
     why: str
@@ -28,6 +29,7 @@ class BaseStep(ABC):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """The names of what the step takes down for a moment, such as the engine or containers."""
         return ()
 
     @property
@@ -41,23 +43,26 @@ class HostStep(BaseStep):
     """A step that changes its ``host``."""
 
     @abstractmethod
-    def run(self, context: StepContext) -> None: ...
+    def run(self, context: StepContext) -> None:
+        """Carry out the step on its host."""
 
     @abstractmethod
     def undo(self) -> UndoRecord | None:
-        """How the host rolls the step back; None if there is nothing to roll back. See also `no_undo`."""
+        """Return the record by which the host rolls the step back, or None if there is nothing to roll back.
+        See also `no_undo`."""
 
     def undo_elsewhere(self) -> tuple[str, UndoRecord] | None:
-        """Another host that has to roll something back for this step, and its undo record."""
+        """Return another host that has to roll something back for this step, with its undo record, or
+        None."""
         return None
 
     def undone_by(self, earlier: BaseStep) -> bool:
-        """Whether the undo of an earlier step of the run makes this one's needless."""
+        """Return whether rolling back an earlier step of the run makes this step's undo unnecessary."""
         return False
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        """The command that sets aside what the step replaces, and the record that removes it once the changes
-        are committed."""
+        """Return the command that backs up what the step replaces, and the record that removes the backup
+        once the changes are committed. Return None if nothing needs a backup."""
         return None
 
 
@@ -67,52 +72,67 @@ class MeshStep(BaseStep):
 
     @property
     @abstractmethod
-    def hosts(self) -> tuple[str, ...]: ...
+    def hosts(self) -> tuple[str, ...]:
+        """The names of the hosts that the step changes."""
 
     @abstractmethod
-    def run(self, context: StepContext) -> None: ...
+    def run(self, context: StepContext) -> None:
+        """Carry out the step on all its hosts."""
 
     @abstractmethod
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
-        """How one host rolls back its part."""
+        """Return the records by which one host rolls back its part of the step."""
 
 
 def no_undo(reason: str) -> Callable[[HostStep], None]:
-    """``undo = no_undo("why not")`` in the class of a step that is never rolled back, or in a base class
-    of several."""
+    """Return an undo method for a step that is never rolled back; ``reason`` only documents why.
+
+    Write ``undo = no_undo("why not")`` in the class of the step, or in a base class of several.
+    """
     return lambda step: None
 
 
 class Removal(HostStep):
+    """A step that removes something. It is never rolled back."""
+
     undo = no_undo("the next run goes on with the removal")
 
 
 class Repair(HostStep):
+    """A step that fixes a fault. It is never rolled back."""
+
     undo = no_undo("nobody wants the fault back")
 
 
 class MoveStep(HostStep):
+    """A step of a migration or rejoin, which is resumed instead of rolled back."""
+
     undo = no_undo("the same command goes on with the move")
 
 
 class QuorumChange(HostStep):
+    """A step that changes who is in a raft quorum. It is never rolled back."""
+
     undo = no_undo("a host that rolled back alone would split the quorum")
 
 
 class SwarmChange(HostStep):
+    """A step that changes a swarm's shared state. It is never rolled back."""
+
     undo = no_undo("a new swarm ends anyway, and on any other the next run goes on from here")
 
 
-SHOWN = 3
+MAX_LISTED_NAMES = 3
 
 
-def some(names: Iterable[str]) -> str:
-    """The first few names, and the number of the others."""
+def abbreviate_names(names: Iterable[str]) -> str:
+    """Join the first few names with commas, and add the number of the others."""
     listed = list(names)
-    more = f" and {len(listed) - SHOWN} more" if len(listed) > SHOWN else ""
-    return ", ".join(listed[:SHOWN]) + more
+    more = f" and {len(listed) - MAX_LISTED_NAMES} more" if len(listed) > MAX_LISTED_NAMES else ""
+    return ", ".join(listed[:MAX_LISTED_NAMES]) + more
 
 
-def does_not_start(what: str, failed: CommandFailed, host: str, hint: str) -> OverweaveError:
-    lines = "\n".join(f"    {line}" for line in failed.output.splitlines()[-8:])
-    return OverweaveError(f"{what} does not start:\n{lines}", host=host, hint=hint)
+def make_start_error(service: str, failure: CommandFailed, host: str, hint: str) -> OverweaveError:
+    """Return the error for a service that does not start, with the last lines of its output."""
+    lines = "\n".join(f"    {line}" for line in failure.output.splitlines()[-8:])
+    return OverweaveError(f"{service} does not start:\n{lines}", host=host, hint=hint)

@@ -4,40 +4,42 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from overweave.agent.routed_bgp import BGP_PORT, of_family
+from overweave.agent.model.routed_bgp import BGP_PORT, filter_same_family
 from overweave.core.command import Change, Secret, change_script
 from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
-from overweave.core.render import render
-from overweave.remote.facts import bgp, routed
-from overweave.remote.facts.bgp import CONFIG, PACKAGES, UNIT, UNIT_FILE
-from overweave.remote.facts.question import ask_all
-from overweave.remote.undo import UndoRecord, files_aside, files_back
+from overweave.core.render import render_template
+from overweave.remote.facts.base.question import ask_all
+from overweave.remote.facts.installed import bgp, routed
+from overweave.remote.facts.installed.bgp import CONFIG, PACKAGES, UNIT, UNIT_FILE
+from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
 
-from .base import Removal, some
+from .base import Removal, abbreviate_names
 from .context import StepContext
 from .files import ENABLE_UNIT, REMOVE_UNIT, FileStep, write_file
 from .packages import InstallPackages, RemovePackages
 from .unit_start import START_UNIT
 
-SECONDS = 30
+BGP_TIMEOUT_SECONDS = 30
 SESSION_HINT = (
     f"the router needs this host as a neighbour, with the same AS numbers and password, and TCP {BGP_PORT} "
     f"must pass; `journalctl -u {bgp.NAME}` shows what BIRD says"
 )
 FILES = (CONFIG, UNIT_FILE)
-_REMOVE = (
+_REMOVE_SCRIPT = (
     f"set -- {UNIT} {routed.BGP_FOLDER} {' '.join(f'{path} {path}.new' for path in FILES)}\n{REMOVE_UNIT}"
 )
 
 
-def unit_text() -> str:
+def render_bgp_unit() -> str:
     paths = {"config": CONFIG, "folder": bgp.RUN_FOLDER, "socket": bgp.SOCKET}
-    return render("bgp.service.j2", name=bgp.NAME, agent=routed.UNIT, **paths)
+    return render_template("remote/steps/bgp.service.j2", name=bgp.NAME, agent=routed.UNIT, **paths)
 
 
 @frozen
 class InstallBird(InstallPackages):
+    """Install BIRD's packages, and disable the distribution's own BIRD service."""
+
     listed_in = PACKAGES
 
     def run(self, context: StepContext) -> None:
@@ -58,6 +60,8 @@ class InstallBird(InstallPackages):
 
 @frozen
 class RemoveBird(RemovePackages):
+    """Remove the packages that `InstallBird` brought, unless others need them by now."""
+
     listed_in = PACKAGES
 
 
@@ -72,37 +76,50 @@ class RunBgp(FileStep):
     there: bool = False
 
     def __str__(self) -> str:
-        what = f"announce {' and '.join(self.slices)} to {some(self.routers)}"
+        what = f"announce {' and '.join(self.slices)} to {abbreviate_names(self.routers)}"
         return f"{'update' if self.there else 'install'} {UNIT}: {what}"
 
     def change(self) -> Change:
-        start = f"shift 3\n{ENABLE_UNIT}{START_UNIT}start_unit reload-or-restart {UNIT} {SECONDS}"
-        return write_file(CONFIG, self.config, UNIT, UNIT_FILE, unit_text(), mode="600", then=start)
+        start = f"shift 3\n{ENABLE_UNIT}{START_UNIT}start_unit reload-or-restart {UNIT} {BGP_TIMEOUT_SECONDS}"
+        return write_file(CONFIG, self.config, UNIT, UNIT_FILE, render_bgp_unit(), mode="600", then=start)
 
     def run(self, context: StepContext) -> None:
-        def problem() -> str:
-            down = bgp.down(ask_all(context.writers[self.host], bgp.sessions)[bgp.sessions], self.routers)
+        def describe_missing_sessions() -> str:
+            down = bgp.find_down_sessions(
+                ask_all(context.writers[self.host], bgp.sessions_question)[bgp.sessions_question],
+                self.routers,
+            )
             lost = [
-                f"{to} ({why})" for to, why in down.items() if down.keys() >= {*of_family(self.routers, to)}
+                f"{router} ({reason})"
+                for router, reason in down.items()
+                if down.keys() >= {*filter_same_family(self.routers, router)}
             ]
-            return f"no BGP session with {some(lost)} within {SECONDS} s" * bool(lost)
+            return (
+                f"no BGP session with {abbreviate_names(lost)} within {BGP_TIMEOUT_SECONDS} s" if lost else ""
+            )
 
         super().run(context)
-        context.wait_out(problem, SECONDS, SESSION_HINT, interval=0.2, longest=1)
+        context.wait_out(
+            describe_missing_sessions, BGP_TIMEOUT_SECONDS, SESSION_HINT, interval=0.2, longest=1
+        )
 
     def undo(self) -> UndoRecord:
         if not self.there:
-            return UndoRecord("file", _REMOVE)
-        return UndoRecord("service", f"{files_back(FILES)}systemctl --no-block reload-or-restart {UNIT}\n")
+            return UndoRecord("file", _REMOVE_SCRIPT)
+        return UndoRecord(
+            "service", f"{render_restore_files(FILES)}systemctl --no-block reload-or-restart {UNIT}\n"
+        )
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        return files_aside(FILES) if self.there else None
+        return plan_file_backups(FILES) if self.there else None
 
 
 @frozen
 class RemoveBgp(Removal, FileStep):
+    """Stop Overweave's BIRD and remove its files, so that the routers forget the host's slice."""
+
     def __str__(self) -> str:
         return f"remove {UNIT}, so that the routers forget the slice"
 
     def change(self) -> Change:
-        return change_script(_REMOVE)
+        return change_script(_REMOVE_SCRIPT)

@@ -15,21 +15,26 @@ from overweave.remote import consul_version
 from overweave.remote.facts.store import consul as store_facts
 
 from .base import HostStep, QuorumChange, Removal, no_undo
-from .context import StepContext, tolerant
+from .context import StepContext, ignore_store_errors
 from .etcd_servers import RemoveServer
-from .store_program import StopsStore, forget, recover, refuse_dying
-from .store_restore import agents_known
+from .store_program import (
+    StopsStore,
+    build_raft_recovery_command,
+    build_raft_wipe_command,
+    check_not_crash_looping,
+)
+from .store_restore import reregister_stale_agents
 
-AGENT_SECONDS = 30.0
-VOTES_SECONDS = 60.0
+AGENT_JOIN_SECONDS = 30.0
+VOTER_WAIT_SECONDS = 60.0
 """Autopilot gives a new server its vote after 10 steady seconds."""
-GONE_SECONDS = 30.0
+DEPARTURE_WAIT_SECONDS = 30.0
 LEAVE_SECONDS = 10.0
 """How long a server may take to leave by itself. One that answers nobody never will."""
-VERSION = """\
+IMAGE_VERSION_SCRIPT = """\
 docker -H unix:///var/run/docker.sock run --rm --network none --entrypoint consul "$1" version
 """
-UNKNOWN = "the store knows its agent under another id"
+STALE_ID_PROBLEM = "the store knows its agent under another id"
 FORGET_SECONDS = 30.0
 """An agent that was just killed counts as failed after 4 s (measured), and can be removed only then."""
 
@@ -49,25 +54,25 @@ class AwaitAgent(QuorumChange):
 
     def run(self, context: StepContext) -> None:
         # Read first how far the new server must get: a store in use is written to all the time.
-        target = max((_commit_index(context.consul(host)) for host in self.others), default=0)
+        target_index = max((_fetch_commit_index(context.consul(host)) for host in self.others), default=0)
         store = context.consul(self.host)
-        seconds = VOTES_SECONDS if self.votes else AGENT_SECONDS
+        seconds = VOTER_WAIT_SECONDS if self.votes else AGENT_JOIN_SECONDS
         missing = "its agent does not answer"
 
-        def problem() -> str:
+        def describe_join_problem() -> str:
             nonlocal missing
             try:
-                agent = store_facts.agent(store)
+                agent = store_facts.fetch_agent_info(store)
             except StoreError:
-                refuse_dying(context.writers[self.host])
+                check_not_crash_looping(context.writers[self.host])
             else:
                 with contextlib.suppress(StoreError):
-                    missing = _missing(self, store, agent, target)
-                    if missing == UNKNOWN:
-                        agents_known(self.host, context)
+                    missing = _find_agent_problem(self, store, agent, target_index)
+                    if missing == STALE_ID_PROBLEM:
+                        reregister_stale_agents(self.host, context)
             return missing and f"after {seconds:g} s {missing}"
 
-        context.wait_out(problem, seconds, f"see `{context.logs}` on the host", longest=0.5)
+        context.wait_out(describe_join_problem, seconds, f"see `{context.logs}` on the host", longest=0.5)
 
 
 @frozen
@@ -87,18 +92,24 @@ class RetireServer(QuorumChange):
         return "remove its server from the quorum, and delete its copy of the store"
 
     def run(self, context: StepContext) -> None:
-        """A server that answers leaves by itself; the others remove one that does not. A server that has left
-        runs on for 5 s, for those that still ask it. It is stopped without waiting for that."""
-        stop = forget(self.run_as)
+        """Take the server out of the quorum, then stop it and delete its raft data.
+
+        A server that answers leaves by itself; the others remove one that does not. A server that has left
+        runs on for 5 s, for those that still ask it. It is stopped without waiting for that.
+        """
+        wipe_command = build_raft_wipe_command(self.run_as)
         if not self.id:
-            context.do(self.host, stop)
+            context.do(self.host, wipe_command)
             return
 
         def stop_when_gone() -> None:
             _await_departure(self, context)
-            context.do(self.host, stop)
+            context.do(self.host, wipe_command)
 
-        context.each((tolerant(lambda: context.consul(self.host).leave()), stop_when_gone), lambda act: act())
+        context.each(
+            (ignore_store_errors(lambda: context.consul(self.host).leave()), stop_when_gone),
+            lambda action: action(),
+        )
 
 
 @frozen
@@ -107,7 +118,7 @@ class RemovePeer(RemoveServer):
     if unknown. ``host`` has a server that stays."""
 
     def run(self, context: StepContext) -> None:
-        _remove_from(context.consul(self.host), self)
+        _force_remove_server(context.consul(self.host), self)
 
 
 @frozen
@@ -121,7 +132,7 @@ class ForgetQuorum(QuorumChange, StopsStore):
         return "stop its server, and delete its copy of the store"
 
     def run(self, context: StepContext) -> None:
-        context.do(self.host, forget(self.run_as))
+        context.do(self.host, build_raft_wipe_command(self.run_as))
 
 
 @frozen
@@ -139,7 +150,7 @@ class RecoverQuorum(QuorumChange, StopsStore):
 
     def run(self, context: StepContext) -> None:
         peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
-        context.do(self.host, recover(self.run_as, peers.encode()))
+        context.do(self.host, build_raft_recovery_command(self.run_as, peers.encode()))
 
 
 @frozen
@@ -153,12 +164,15 @@ class CheckVersion(HostStep):
         return f"check which version {self.image} has"
 
     def run(self, context: StepContext) -> None:
-        """Raises `Refused` if the image's version may not follow those that run."""
+        """Run the image to read its version of Consul.
+
+        Raises `Refused` if the image's version may not follow those that run.
+        """
         output = ""
         with contextlib.suppress(CommandFailed):
-            output = context.do(self.host, change_script(VERSION, self.image)).stdout
-        version = consul_version.said(output)
-        if refused := consul_version.forbidden(self.running, version):
+            output = context.do(self.host, change_script(IMAGE_VERSION_SCRIPT, self.image)).stdout
+        version = consul_version.parse_consul_version(output)
+        if refused := consul_version.check_consul_upgrade(self.running, version):
             refused.message = f"{self.image}: {refused.message}"
             raise refused
         context.progress(self.host, f"{self.image} is Consul {version}")
@@ -183,71 +197,86 @@ class ForgetAgent(Removal):
         """Remove the agent and wait until the store no longer lists it. Does nothing if that was done before.
         Raises `StoreError` if the store refuses, and `DeadlineExceeded` if it still lists the agent."""
         store = context.consul()
-        if self.server and any(peer.id == self.server for peer in store_facts.peers(store)):
+        if self.server and any(peer.id == self.server for peer in store_facts.fetch_raft_peers(store)):
             store.remove_server(self.server)
-        if any(member.name == self.agent and not member.gone for member in store_facts.members(store)):
+        if any(member.name == self.agent and not member.gone for member in store_facts.fetch_members(store)):
             store.force_leave(self.agent)
 
-        def gone() -> bool:
-            known = {member.name for member in store_facts.members(store) if not member.gone}
-            return self.agent not in known | {node.name for node in store_facts.nodes(store)}
+        def is_agent_gone() -> bool:
+            known = {member.name for member in store_facts.fetch_members(store) if not member.gone}
+            return self.agent not in known | {node.name for node in store_facts.fetch_catalog_nodes(store)}
 
         hint = "does that host still run? `fab store-status` shows it"
         # A leader that changes in between answers the next time.
-        context.wait(tolerant(gone), FORGET_SECONDS, f"the store still lists its agent {self.agent}", hint)
+        context.wait(
+            ignore_store_errors(is_agent_gone),
+            FORGET_SECONDS,
+            f"the store still lists its agent {self.agent}",
+            hint,
+        )
 
 
-def _missing(step: AwaitAgent, store: ClusterStore, agent: store_facts.Agent, target: int) -> str:
-    """What an agent still lacks, "" if nothing."""
+def _find_agent_problem(
+    step: AwaitAgent, store: ClusterStore, agent: store_facts.ConsulAgentInfo, target_index: int
+) -> str:
+    """Return why an agent has not fully joined the store yet, or "" if it has."""
     if not store.leader():
         return "its agent has no leader"
     if agent.server != step.votes:
         return "its agent is still a server" if agent.server else "its agent is not a server yet"
-    nodes = [node for node in store_facts.nodes(store) if node.name == agent.name]
+    nodes = [node for node in store_facts.fetch_catalog_nodes(store) if node.name == agent.name]
     if not nodes:
         return "the store does not know its agent"
     if nodes[0].id != agent.id:
-        return UNKNOWN
+        return STALE_ID_PROBLEM
     if not step.votes:
         return ""
-    if not any(peer.voter and peer.id == agent.id for peer in store_facts.peers(store)):
+    if not any(peer.voter and peer.id == agent.id for peer in store_facts.fetch_raft_peers(store)):
         return "its server does not vote"
     applied = agent.raft.applied_index if agent.raft else 0
-    return "" if applied >= target else f"its server has applied {applied} of {target} entries"
+    return "" if applied >= target_index else f"its server has applied {applied} of {target_index} entries"
 
 
-def _commit_index(store: ClusterStore) -> int:
+def _fetch_commit_index(store: ClusterStore) -> int:
     with contextlib.suppress(StoreError):
-        raft = store_facts.agent(store).raft
+        raft = store_facts.fetch_agent_info(store).raft
         return raft.commit_index if raft else 0
     return 0
 
 
 def _await_departure(step: RetireServer, context: StepContext) -> None:
-    since = context.clock.monotonic()
+    """Wait until the other servers no longer list a retiring server. Remove it by force after
+    `LEAVE_SECONDS`."""
+    started_at = context.clock.monotonic()
 
-    def gone() -> bool:
+    def has_departed() -> bool:
         for other in step.others:
             with contextlib.suppress(StoreError):
                 store = context.consul(other)
-                is_peer = any(peer.id == step.id for peer in store_facts.peers(store))
+                is_peer = any(peer.id == step.id for peer in store_facts.fetch_raft_peers(store))
                 is_alive = any(
-                    member.name == step.name and member.alive for member in store_facts.members(store)
+                    member.name == step.name and member.alive for member in store_facts.fetch_members(store)
                 )
-                if (is_peer or is_alive) and context.clock.monotonic() - since > LEAVE_SECONDS:
-                    _remove_from(store, step)
+                if (is_peer or is_alive) and context.clock.monotonic() - started_at > LEAVE_SECONDS:
+                    _force_remove_server(store, step)
                 return not (is_peer or is_alive)
         return False
 
-    what, hint = "the other servers still list this one", "`fab store-status` shows who votes"
+    timeout_message, hint = "the other servers still list this one", "`fab store-status` shows who votes"
     # With its host: `each` would name the function that waits in its place.
     wait_until(
-        gone, what=what, seconds=GONE_SECONDS, clock=context.clock, host=step.host, hint=hint, longest=0.3
+        has_departed,
+        what=timeout_message,
+        seconds=DEPARTURE_WAIT_SECONDS,
+        clock=context.clock,
+        host=step.host,
+        hint=hint,
+        longest=0.3,
     )
 
 
-def _remove_from(store: ClusterStore, step: RemovePeer | RetireServer) -> None:
-    if any(peer.id == step.id for peer in store_facts.peers(store)):
+def _force_remove_server(store: ClusterStore, step: RemovePeer | RetireServer) -> None:
+    if any(peer.id == step.id for peer in store_facts.fetch_raft_peers(store)):
         store.remove_server(step.id)
     if step.name:
         store.force_leave(step.name)

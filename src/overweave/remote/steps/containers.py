@@ -11,16 +11,22 @@ from typing import Any
 from overweave.core.command import Change, change
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
-from overweave.core.protocols import unless_gone
-from overweave.remote.facts import boot_unit
-from overweave.remote.undo import UndoRecord, bring_back, call, container_aside, if_exists
+from overweave.core.protocols import call_ignoring_404
+from overweave.remote.facts.installed import boot_unit
+from overweave.remote.undo import (
+    UndoRecord,
+    plan_container_backup,
+    render_if_exists,
+    render_restore_container,
+    render_undo_call,
+)
 
 from .base import HostStep, MoveStep, Removal
 from .context import StepContext
 
-NAME_TAKEN = "endpoint with name"
+ENDPOINT_EXISTS_ERROR = "endpoint with name"
 """The engine's error goes on: "… already exists in network …"."""
-NO_PROGRAM = "executable file not found"
+MISSING_PROGRAM_ERROR = "executable file not found"
 """A part of the engine's error if an image lacks the program that the container should run."""
 
 
@@ -42,9 +48,12 @@ class RunContainer(HostStep):
         return (self.name,) if self.replace else ()
 
     def run(self, context: StepContext) -> None:
-        """If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
+        """Create and start the container, retrying after temporary errors.
+
+        If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
         taken. An endpoint that an earlier container of this name left there, as happens when its engine is
-        killed, is removed first (the engine answers 403)."""
+        killed, is removed first (the engine answers 403).
+        """
         engine = context.engine(self.host)
 
         def create_and_start() -> None:
@@ -58,7 +67,7 @@ class RunContainer(HostStep):
                     engine.remove_container(self.name)
                     with contextlib.suppress(EngineError):
                         engine.disconnect(self.spec["HostConfig"]["NetworkMode"], self.name)
-                if NO_PROGRAM in e.message:
+                if MISSING_PROGRAM_ERROR in e.message:
                     e.hint = (
                         f"the image lacks that program. `docker rmi {self.spec['Image']}` on the host "
                         "removes it, and the next run brings it again"
@@ -67,18 +76,19 @@ class RunContainer(HostStep):
 
         if self.replace:
             engine.remove_container(self.name)
-        context.retry(create_and_start, also=(NAME_TAKEN,))
+        context.retry(create_and_start, also=(ENDPOINT_EXISTS_ERROR,))
 
     def undo(self) -> UndoRecord:
         if self.replace:
-            return UndoRecord("engine", bring_back(self.name))
+            return UndoRecord("engine", render_restore_container(self.name))
         volumes = "".join(
-            if_exists("volume", name, f"docker volume rm {shlex.quote(name)}") for name in self.new_volumes
+            render_if_exists("volume", name, f"docker volume rm {shlex.quote(name)}")
+            for name in self.new_volumes
         )
-        return UndoRecord("engine", call(f"remove container {shlex.quote(self.name)}") + volumes)
+        return UndoRecord("engine", render_undo_call(f"remove container {shlex.quote(self.name)}") + volumes)
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        return container_aside(self.name) if self.replace else None
+        return plan_container_backup(self.name) if self.replace else None
 
 
 @frozen
@@ -110,7 +120,7 @@ class StopContainers(MoveStep):
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        context.each(self.names, lambda name: unless_gone(engine.stop_container, name))
+        context.each(self.names, lambda name: call_ignoring_404(engine.stop_container, name))
 
 
 @frozen
@@ -126,11 +136,14 @@ class RewireContainer(MoveStep):
         return f"connect container {self.container} to the new {', '.join(self.join)}"
 
     def run(self, context: StepContext) -> None:
-        """An engine takes a stopped container off a network by name, even if it no longer knows that network.
+        """Stop the container if it runs, and move it from the old networks to the new.
+
+        An engine takes a stopped container off a network by name, even if it no longer knows that network.
         It also connects one to a network that it will know only when the container starts (measured with a
-        worker, 20.10)."""
+        worker, 20.10).
+        """
         engine = context.engine(self.host)
-        container = unless_gone(engine.container, self.container)
+        container = call_ignoring_404(engine.container, self.container)
         if container is None:
             return
         if (container.get("State") or {}).get("Running"):
@@ -154,13 +167,13 @@ class StartContainers(MoveStep):
         return f"start {', '.join(self.names)}"
 
     def run(self, context: StepContext) -> None:
-        """Containers that were removed in the meantime are no error."""
+        """Start the containers, skipping any that were removed in the meantime."""
         engine = context.engine(self.host)
 
-        def start(name: str) -> None:
-            context.retry(lambda: unless_gone(engine.start_container, name))
+        def start_with_retry(name: str) -> None:
+            context.retry(lambda: call_ignoring_404(engine.start_container, name))
 
-        context.each(self.names, start)
+        context.each(self.names, start_with_retry)
 
 
 @frozen
@@ -188,7 +201,7 @@ class RemoveVolume(Removal):
         return f"remove volume {self.name}"
 
     def run(self, context: StepContext) -> None:
-        unless_gone(context.engine(self.host).remove_volume, self.name)
+        call_ignoring_404(context.engine(self.host).remove_volume, self.name)
 
 
 @frozen

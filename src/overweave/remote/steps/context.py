@@ -1,4 +1,4 @@
-"""What steps work with."""
+"""The context in which steps run: access to the hosts and the store, and helpers for waiting and retrying."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeVar, cast
 
-from overweave.core.command import Change, Result
+from overweave.core.command import Change, CommandResult
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError, StoreError
 from overweave.core.model import Store
-from overweave.core.parallel import Cancel, each
-from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, unrecorded
+from overweave.core.parallel import CancelFlag, run_parallel
+from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, discard_record
 from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
 from overweave.core.waiting import wait_until
-from overweave.remote.audit import Audit, Silent
+from overweave.remote.audit import Audit, NullAudit
 
 K = TypeVar("K")
 V = TypeVar("V")
-LEAST_TRIES = 3
+MIN_ATTEMPTS = 3
 RETRY_SECONDS = 5.0
 
 
@@ -38,41 +38,47 @@ class StepContext:
     writers: Mapping[str, Writer]
     store: KeyValue
     clock: Clock
-    cancel: Cancel
+    cancel: CancelFlag
     progress: Progress
-    audit: Audit = field(default_factory=Silent)
+    audit: Audit = field(default_factory=NullAudit)
     lock: Callable[[str], None] = lambda host: None
     prove: Callable[[Sequence[str]], None] = lambda hosts: None
     agent: Callable[[str], KeyValue] | None = None
     logs: str = Store().logs
     unstarted: list[OverweaveError] = field(default_factory=list)
-    record: Recorder = unrecorded
+    record: Recorder = discard_record
 
-    def do(self, host: str, change: Change) -> Result:
+    def do(self, host: str, change: Change) -> CommandResult:
+        """Run a changing command on a host. Raises `CommandFailed` if it fails."""
         return self.writers[host].do(change)
 
     def each(self, items: Iterable[K], work: Callable[[K], V]) -> dict[K, V]:
-        """Work in parallel. Raises the errors of all that failed, when the others have finished."""
-        return each(items, work, cancel=self.cancel).all()
+        """Call ``work`` for all items in parallel, and return the results by item. Raises the errors of all
+        that failed, when the others have finished."""
+        return run_parallel(items, work, cancel=self.cancel).all()
 
     def wait(
         self, condition: Callable[[], V | None], seconds: float, what: str = "", hint: str = "", **pace: float
     ) -> V:
-        """As `wait_until`, whose ``interval`` and ``longest`` are the ``pace``."""
+        """Poll ``condition`` until it returns a true value, and return that value.
+
+        Raises `DeadlineExceeded` with ``what`` and ``hint`` after ``seconds``. ``pace`` takes the
+        ``interval`` and ``longest`` of `wait_until`.
+        """
         return wait_until(condition, what=what, seconds=seconds, clock=self.clock, host="", hint=hint, **pace)
 
     def wait_out(self, problem: Callable[[], str], seconds: float, hint: str, **pace: float) -> None:
         """Wait until ``problem`` returns "". Raises `DeadlineExceeded` with its last text."""
-        last = ""
+        last_problem = ""
 
-        def solved() -> bool:
-            nonlocal last
-            return not (last := problem())
+        def is_resolved() -> bool:
+            nonlocal last_problem
+            return not (last_problem := problem())
 
         try:
-            self.wait(solved, seconds, "", "", **pace)
+            self.wait(is_resolved, seconds, "", "", **pace)
         except DeadlineExceeded as e:
-            raise DeadlineExceeded(last or e.message, hint=hint) from e
+            raise DeadlineExceeded(last_problem or e.message, hint=hint) from e
 
     def retry(self, act: Callable[[], object], *, also: Sequence[str] = ()) -> None:
         """Call ``act`` until it succeeds, for some seconds. It is repeated after an internal error of the
@@ -85,20 +91,20 @@ class StepContext:
         """
         tries = 0
 
-        def attempt() -> bool:
+        def count_and_attempt() -> bool:
             nonlocal tries
             tries += 1
             act()
             return True
 
-        def temporary(error: EngineError) -> bool:
+        def is_temporary(error: EngineError) -> bool:
             return error.status == 500 or any(words in error.message for words in also)
 
         while True:
             try:
-                return self.wait_despite(temporary, attempt, RETRY_SECONDS, interval=0.2)
+                return self.wait_despite(is_temporary, count_and_attempt, RETRY_SECONDS, interval=0.2)
             except EngineError as e:
-                if tries >= LEAST_TRIES or not temporary(e):
+                if tries >= MIN_ATTEMPTS or not is_temporary(e):
                     raise
 
     def wait_despite(
@@ -110,10 +116,11 @@ class StepContext:
         hint: str = "",
         interval: float = 0.05,
     ) -> None:
-        """As `wait`. A temporary error is raised only if the last try ends with it."""
+        """Poll ``condition`` as `wait` does, ignoring the engine errors for which ``temporary`` is true. Such
+        an error is raised only if the last try ends with it."""
         error: EngineError | None = None
 
-        def holds() -> bool:
+        def is_condition_met() -> bool:
             nonlocal error
             try:
                 error = None
@@ -125,32 +132,34 @@ class StepContext:
                 return False
 
         try:
-            self.wait(holds, seconds, what, hint, interval=interval)
+            self.wait(is_condition_met, seconds, what, hint, interval=interval)
         except DeadlineExceeded as e:
             raise error or e from None
 
     def engine(self, host: str) -> Engine:
+        """Return the client of a host's Docker engine."""
         return self.writers[host].engine
 
     def at(self, host: str) -> KeyValue:
-        """The store through a host."""
+        """Return a client that reaches the store through the given host."""
         return self.agent(host) if self.agent else self.store
 
     def consul(self, host: str = "") -> ClusterStore:
-        """The store as Consul, through a given host or any."""
+        """Return the store as a Consul client, through the given host or any."""
         return cast(ClusterStore, self.at(host) if host else self.store)
 
     def etcd(self, host: str) -> EtcdStore:
-        """The store as etcd, through a host."""
+        """Return the store as an etcd client, through the given host."""
         return cast(EtcdStore, self.at(host))
 
 
-def tolerant(ask: Callable[[], V]) -> Callable[[], V | None]:
-    """``ask`` as a condition to wait for, which does not hold while the store does not answer."""
+def ignore_store_errors(request: Callable[[], V]) -> Callable[[], V | None]:
+    """Wrap ``request`` so that it returns None instead of raising `StoreError`, for use as a condition to
+    wait for."""
 
-    def condition() -> V | None:
+    def try_request() -> V | None:
         with suppress(StoreError):
-            return ask()
+            return request()
         return None
 
-    return condition
+    return try_request

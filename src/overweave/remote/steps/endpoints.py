@@ -10,18 +10,18 @@ from typing import Any
 
 from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refused, StoreError
 from overweave.core.frozen import frozen
-from overweave.core.protocols import Engine, unless_gone
+from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.store import address_mask
-from overweave.remote.facts.store.records import ENDPOINTS
-from overweave.remote.facts.swarm.migration import kept
-from overweave.remote.undo import UndoRecord, if_exists
+from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
+from overweave.remote.facts.swarm.migration import extract_endpoint_settings
+from overweave.remote.undo import UndoRecord, render_if_exists
 
-from .base import HostStep, MoveStep, Removal, Repair, no_undo, some
+from .base import HostStep, MoveStep, Removal, Repair, abbreviate_names, no_undo
 from .context import StepContext
 
-MASK_SECONDS = 5.0
+MASK_UPDATE_SECONDS = 5.0
 """How long to try to change a subnet's address mask while engines write to it."""
-UNKNOWN = ("not found",)
+NOT_FOUND_ERRORS = ("not found",)
 NOT_CONNECTED = "is not connected to"
 """The engine's error if there is nothing to disconnect. Its status is 500, as of an internal error."""
 
@@ -38,15 +38,20 @@ class ReconnectContainer(MoveStep):
         return f"connect {self.container} to {self.network} again"
 
     def run(self, context: StepContext) -> None:
-        """No error for a container that was removed in the meantime."""
+        """Connect the container, unless it was removed in the meantime."""
         engine = context.engine(self.host)
-        if unless_gone(engine.container, self.container) is None:
+        if call_ignoring_404(engine.container, self.container) is None:
             return
         try:
-            context.retry(lambda: _connect(engine, self.network, self.container, self.settings), also=UNKNOWN)
+            context.retry(
+                lambda: _ensure_connected(engine, self.network, self.container, self.settings),
+                also=NOT_FOUND_ERRORS,
+            )
         except EngineError as e:
-            anywhere = {key: value for key, value in self.settings.items() if key != "IPAMConfig"}
-            command = _connect_command(self.network, self.container, anywhere)
+            settings_without_address = {
+                key: value for key, value in self.settings.items() if key != "IPAMConfig"
+            }
+            command = _format_connect_command(self.network, self.container, settings_without_address)
             e.hint = f"if its address is taken by now, {command} on the host gives it another"
             raise
 
@@ -65,7 +70,7 @@ class LeaveNetwork(Removal):
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        context.retry(lambda: _disconnect(engine, self.network, self.container))
+        context.retry(lambda: _ensure_disconnected(engine, self.network, self.container))
 
 
 @frozen
@@ -81,16 +86,20 @@ class DetachContainer(HostStep):
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        context.retry(lambda: _disconnect(engine, self.network, self.container))
+        context.retry(lambda: _ensure_disconnected(engine, self.network, self.container))
 
     def undo(self) -> UndoRecord:
-        name, listed = (
+        name, networks_template = (
             shlex.quote(self.container),
             "{{range $k, $_ := .NetworkSettings.Networks}}{{println $k}}{{end}}",
         )
-        is_connected = f"docker inspect -f '{listed}' {name} | grep -qxF {shlex.quote(self.network)}"
-        connect = shlex.join(_connect_words(self.network, self.container, self.settings))
-        return UndoRecord("engine", if_exists("container", self.container, f"{is_connected} || {connect}"))
+        is_connected = (
+            f"docker inspect -f '{networks_template}' {name} | grep -qxF {shlex.quote(self.network)}"
+        )
+        connect = shlex.join(_build_connect_argv(self.network, self.container, self.settings))
+        return UndoRecord(
+            "engine", render_if_exists("container", self.container, f"{is_connected} || {connect}")
+        )
 
 
 @frozen
@@ -100,18 +109,20 @@ class ReattachContainer(HostStep):
     detached: DetachContainer
 
     def __str__(self) -> str:
-        return str(self._reconnection)
+        return str(self._reconnect_step)
 
     @property
-    def _reconnection(self) -> ReconnectContainer:
-        was = self.detached
-        return ReconnectContainer(self.host, self.why, was.container, was.network, was.settings)
+    def _reconnect_step(self) -> ReconnectContainer:
+        detach_step = self.detached
+        return ReconnectContainer(
+            self.host, self.why, detach_step.container, detach_step.network, detach_step.settings
+        )
 
     def run(self, context: StepContext) -> None:
-        self._reconnection.run(context)
+        self._reconnect_step.run(context)
 
     def undo(self) -> UndoRecord:
-        return _undo_connection(self.detached.network, self.detached.container)
+        return _make_disconnect_record(self.detached.network, self.detached.container)
 
 
 @frozen
@@ -129,19 +140,24 @@ class ConnectContainer(HostStep):
         return f"connect container {self.container} to network {self.network}{at}{known}"
 
     def run(self, context: StepContext) -> None:
-        """An overlay that another engine has just created is known here a moment later. A worker that has
-        just left a swarm's network of that name still sees the old one for a moment."""
+        """Connect the container, retrying while the engine does not find the network.
+
+        An overlay that another engine has just created is known here a moment later. A worker that has
+        just left a swarm's network of that name still sees the old one for a moment.
+        """
         engine = context.engine(self.host)
         settings: dict[str, Any] = {"Aliases": list(self.aliases)} if self.aliases else {}
         if self.address:
             settings["IPAMConfig"] = {"IPv4Address": self.address}
-        context.retry(lambda: _connect(engine, self.network, self.container, settings), also=UNKNOWN)
+        context.retry(
+            lambda: _ensure_connected(engine, self.network, self.container, settings), also=NOT_FOUND_ERRORS
+        )
 
     def undo(self) -> UndoRecord:
-        return _undo_connection(self.network, self.container)
+        return _make_disconnect_record(self.network, self.container)
 
 
-def _undo_connection(network: str, container: str) -> UndoRecord:
+def _make_disconnect_record(network: str, container: str) -> UndoRecord:
     words = shlex.join(("docker", "network", "disconnect", "-f", network, container))
     # The container may not have been connected yet.
     return UndoRecord("engine", f"{words} > /dev/null 2>&1\ntrue\n")
@@ -163,18 +179,22 @@ class DisconnectEndpoint(Repair):
 
     @property
     def asks(self) -> str:
+        """The statement that the user must confirm if the endpoint's own host is gone, or ""."""
         return f"the host at {self.gone} does not come back" if self.gone else ""
 
     def __str__(self) -> str:
         return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
 
     def run(self, context: StepContext) -> None:
-        """The engine first searches for a container of that name, then for one whose id begins with it, and
-        would disconnect that one. Raises `Refused` if it has such a container."""
+        """Disconnect the endpoint by name, if the store still has it.
+
+        The engine first searches for a container of that name, then for one whose id begins with it, and
+        would disconnect that one. Raises `Refused` if it has such a container.
+        """
         engine = context.engine(self.host)
-        if context.store.get(f"{ENDPOINTS}{self.network}/{self.endpoint}/") is None:
+        if context.store.get(f"{ENDPOINTS_PREFIX}{self.network}/{self.endpoint}/") is None:
             return
-        container = unless_gone(engine.container, self.name)
+        container = call_ignoring_404(engine.container, self.name)
         if container is not None:
             label = f"{str(container['Name']).lstrip('/')} ({str(container['Id'])[:12]})"
             raise Refused(
@@ -183,7 +203,7 @@ class DisconnectEndpoint(Repair):
                 hint=f"`docker network disconnect -f {self.network_name} {self.name}` on a host that has no "
                 "container of that name, and none whose id begins with it",
             )
-        unless_gone(engine.disconnect, self.network, self.name)
+        call_ignoring_404(engine.disconnect, self.network, self.name)
 
 
 @frozen
@@ -196,28 +216,31 @@ class HoldAddresses(Repair):
     addresses: tuple[str, ...]
 
     def __str__(self) -> str:
-        return f"mark {some(self.addresses)} of {self.subnet} as taken in the store"
+        return f"mark {abbreviate_names(self.addresses)} of {self.subnet} as taken in the store"
 
     def run(self, context: StepContext) -> None:
-        """Engines change the mask, too: it is read again if another one wrote to it in the meantime."""
+        """Set the addresses in the subnet's mask by compare-and-swap.
 
-        def held() -> bool:
+        Engines change the mask, too: it is read again if another one wrote to it in the meantime.
+        """
+
+        def try_mark_addresses() -> bool:
             old = context.store.get(self.key)
             try:
                 if old is None:
                     raise ValueError("it is gone")
                 mask = address_mask.parse_mask(old)
                 subnet = IPv4Network(self.subnet)
-                numbers = (address_mask.number_of(address, subnet) for address in self.addresses)
-                new = address_mask.with_taken(mask, numbers)
+                numbers = (address_mask.compute_address_offset(address, subnet) for address in self.addresses)
+                new = address_mask.mark_assigned(mask, numbers)
             except ValueError as e:
                 raise StoreError(
                     f"the store can't mark addresses of {self.subnet} as taken: {e}",
                     hint="run `fab doctor`: containers have these addresses, and others may get them too",
                 ) from e
-            return new == mask or context.store.swap(self.key, old, address_mask.value_of(new))
+            return new == mask or context.store.swap(self.key, old, address_mask.encode_mask(new))
 
-        context.wait(held, MASK_SECONDS, f"marking addresses of {self.subnet} as taken")
+        context.wait(try_mark_addresses, MASK_UPDATE_SECONDS, f"marking addresses of {self.subnet} as taken")
 
 
 @frozen
@@ -239,51 +262,57 @@ class RejoinNetwork(HostStep):
         return f"reconnect {self.container} to network {self.network_name} with another address"
 
     def run(self, context: StepContext) -> None:
-        """The container keeps its names and options. One that is already disconnected is only connected.
-        Whatever fails, it is connected again, even after an interruption."""
+        """Disconnect the container, reserve its old address if required, and connect it again.
+
+        The container keeps its names and options. One that is already disconnected is only connected.
+        Whatever fails, it is connected again, even after an interruption.
+        """
         engine = context.engine(self.host)
-        container = unless_gone(engine.container, self.container)
+        container = call_ignoring_404(engine.container, self.container)
         if container is None:
             return
         networks = container["NetworkSettings"]["Networks"]
         endpoint = networks.get(self.network_name)
         if endpoint and self.endpoint and endpoint.get("EndpointID") != self.endpoint:
             return
-        settings = kept(endpoint or {}, str(container["Id"]))
+        settings = extract_endpoint_settings(endpoint or {}, str(container["Id"]))
 
-        def connect() -> None:
-            context.retry(lambda: _connect(engine, self.network, self.container, settings))
+        def connect_with_retry() -> None:
+            context.retry(lambda: _ensure_connected(engine, self.network, self.container, settings))
 
-        failed: OverweaveError | None = None
+        reserve_error: OverweaveError | None = None
         try:
             if self.network_name in networks:
-                context.retry(lambda: _disconnect(engine, self.network, self.container))
+                context.retry(lambda: _ensure_disconnected(engine, self.network, self.container))
             try:
                 if self.keep:
                     self.keep.run(context)
             except Interrupted:
                 raise
             except OverweaveError as e:
-                failed = e
-            connect()
+                reserve_error = e
+            connect_with_retry()
         except (OverweaveError, KeyboardInterrupt) as e:
             engine.hang_up()
             try:
                 with context.cancel.lifted():
-                    connect()
-            except OverweaveError as final:
-                raise _left_disconnected(self, settings, context, e, final) from final
+                    connect_with_retry()
+            except OverweaveError as connect_error:
+                raise _make_disconnected_error(self, settings, context, e, connect_error) from connect_error
             raise
-        if failed:
-            raise failed
+        if reserve_error:
+            raise reserve_error
 
     undo = no_undo("it connects the container again even if it fails, unless the run is killed")
 
 
-def _connect(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:
-    """No error if the container is connected already: an earlier call that failed, or was cut off, may have
-    done it. Then the engine answers 409 on a network of a swarm, and 403 on any other. It also answers 403 if
-    another container has left an endpoint with this name."""
+def _ensure_connected(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:
+    """Connect a container to a network, unless it is connected already.
+
+    An earlier call that failed, or was cut off, may have done it. Then the engine answers 409 on a network of
+    a swarm, and 403 on any other. It also answers 403 if another container has left an endpoint with this
+    name.
+    """
     try:
         engine.connect(network, container, settings)
     except EngineError as e:
@@ -293,48 +322,50 @@ def _connect(engine: Engine, network: str, container: str, settings: Mapping[str
 
 def _is_connected(engine: Engine, network: str, container: str) -> bool:
     """Whether a running container has an endpoint on a network."""
-    inspected = unless_gone(engine.container, container)
-    endpoints = (unless_gone(engine.network, network) or {}).get("Containers") or {}
+    inspected = call_ignoring_404(engine.container, container)
+    endpoints = (call_ignoring_404(engine.network, network) or {}).get("Containers") or {}
     return inspected is not None and inspected["Id"] in endpoints
 
 
-def _disconnect(engine: Engine, network: str, container: str) -> None:
-    """No error if the container is not connected, or does not exist."""
+def _ensure_disconnected(engine: Engine, network: str, container: str) -> None:
+    """Disconnect a container from a network, unless it is not connected or does not exist."""
     try:
-        unless_gone(engine.disconnect, network, container)
+        call_ignoring_404(engine.disconnect, network, container)
     except EngineError as e:
         if NOT_CONNECTED not in e.message:
             raise
 
 
-def _connect_command(network: str, container: str, settings: Mapping[str, Any]) -> str:
-    return f"`{shlex.join(_connect_words(network, container, settings))}`"
+def _format_connect_command(network: str, container: str, settings: Mapping[str, Any]) -> str:
+    return f"`{shlex.join(_build_connect_argv(network, container, settings))}`"
 
 
-def _connect_words(network: str, container: str, settings: Mapping[str, Any]) -> list[str]:
+def _build_connect_argv(network: str, container: str, settings: Mapping[str, Any]) -> list[str]:
     options = [("--alias", alias) for alias in settings.get("Aliases", ())]
     options += [("--link", link) for link in settings.get("Links", ())]
     options += [("--driver-opt", f"{key}={value}") for key, value in settings.get("DriverOpts", {}).items()]
-    fixed = settings.get("IPAMConfig", {})
-    options += [("--ip", fixed.get("IPv4Address")), ("--ip6", fixed.get("IPv6Address"))]
-    options += [("--link-local-ip", address) for address in fixed.get("LinkLocalIPs") or ()]
+    ipam_config = settings.get("IPAMConfig", {})
+    options += [("--ip", ipam_config.get("IPv4Address")), ("--ip6", ipam_config.get("IPv6Address"))]
+    options += [("--link-local-ip", address) for address in ipam_config.get("LinkLocalIPs") or ()]
     options += [("--gw-priority", settings.get("GwPriority"))]
     words = [str(word) for option in options if option[1] for word in option]
     return ["docker", "network", "connect", *words, network, container]
 
 
-def _left_disconnected(
+def _make_disconnected_error(
     step: RejoinNetwork,
     settings: Mapping[str, Any],
     context: StepContext,
     cause: BaseException,
-    final: OverweaveError,
+    connect_error: OverweaveError,
 ) -> OverweaveError:
     """The error that says how to connect the container by hand. An interrupted run prints little more than
     "interrupted", so then it is shown as progress, too."""
     problem = f"{step.container} is disconnected from {step.network_name}"
-    command = _connect_command(step.network_name, step.container, settings)
+    command = _format_connect_command(step.network_name, step.container, settings)
     if isinstance(cause, Interrupted | KeyboardInterrupt):
         context.progress(step.host, f"{problem}: {command}")
         return Interrupted(f"interrupted: {problem}", host=step.host, hint=f"run {command} on the host")
-    return OverweaveError(f"{problem}: {final.message}", host=step.host, hint=f"run {command} on the host")
+    return OverweaveError(
+        f"{problem}: {connect_error.message}", host=step.host, hint=f"run {command} on the host"
+    )

@@ -13,25 +13,25 @@ from ipaddress import IPv4Address
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, EngineError, OverweaveError, Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import OWN_IMAGE, Archive
-from overweave.core.protocols import Writer, unless_gone
-from overweave.core.render import script
-from overweave.remote.facts.docker_unit import UNIT
-from overweave.remote.gossip.exchange import view
-from overweave.remote.lock import do_restarting
+from overweave.core.model import OWN_IMAGE, ImageArchive
+from overweave.core.protocols import Writer, call_ignoring_404
+from overweave.core.render import read_bundled_script
+from overweave.remote.facts.docker.docker_unit import UNIT
+from overweave.remote.gossip.exchange import fetch_gossip_view
+from overweave.remote.lock import run_with_restart_lock
 from overweave.remote.undo import UndoRecord
 
-from .base import HostStep, Removal, does_not_start, no_undo
+from .base import HostStep, Removal, make_start_error, no_undo
 from .context import StepContext
 from .gossip import GOSSIP_SECONDS
 from .unit_start import START_UNIT
 
-SHOWN = 5_000_000
+MIN_PROGRESS_BYTES = 5_000_000
 """Uploads of more bytes than this show their progress."""
 RESTART_SECONDS = 90
 """An engine that can't bring its overlay up delays its own start by 60 s (measured)."""
-STOP = 'systemctl stop docker.socket 2>/dev/null; timeout "$2" systemctl stop "$1"'
-RESTART = f'{START_UNIT}systemctl daemon-reload && start_unit restart "$1" "$2"'
+STOP_SCRIPT = 'systemctl stop docker.socket 2>/dev/null; timeout "$2" systemctl stop "$1"'
+RESTART_SCRIPT = f'{START_UNIT}systemctl daemon-reload && start_unit restart "$1" "$2"'
 _REMOVE_IMAGE = """\
 # An engine goes on with an upload that was broken off when all of it had arrived.
 n=0
@@ -61,7 +61,7 @@ class RestartEngine(HostStep):
     peers: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
 
     def __str__(self) -> str:
-        return "restart the engine" + _list_containers(self.stops, self.deletes)
+        return "restart the engine" + _describe_container_impact(self.stops, self.deletes)
 
     @property
     def restarts(self) -> tuple[str, ...]:
@@ -73,9 +73,9 @@ class RestartEngine(HostStep):
             context.progress(
                 self.host, f"it stays down until the others have forgotten {self.former}: about 40 s"
             )
-            do_restarting(writer, change_script(STOP, UNIT, str(RESTART_SECONDS)))
-            _await_forgotten(self.former, self.peers, context)
-        _restart(writer)
+            run_with_restart_lock(writer, change_script(STOP_SCRIPT, UNIT, str(RESTART_SECONDS)))
+            _await_gossip_expiry(self.former, self.peers, context)
+        _restart_engine(writer)
 
     def undo(self) -> UndoRecord:
         start = f'sh "${{0%/*}}/take-back" start {shlex.join(self.stops)}\n' if self.stops else "true\n"
@@ -85,7 +85,7 @@ class RestartEngine(HostStep):
 @frozen
 class UpgradeEngine(HostStep):
     """Run the operator's command that installs another engine, and restart the engine if the command did not.
-    Its version must then be ``version``, or begin with it: see `is_version`."""
+    Its version must then be ``version``, or begin with it: see `matches_version`."""
 
     command: str
     version: str
@@ -93,7 +93,7 @@ class UpgradeEngine(HostStep):
     deletes: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        containers = _list_containers(self.stops, self.deletes)
+        containers = _describe_container_impact(self.stops, self.deletes)
         return f"upgrade the engine to {self.version} with `{self.command}`{containers}"
 
     @property
@@ -103,17 +103,17 @@ class UpgradeEngine(HostStep):
     def run(self, context: StepContext) -> None:
         writer = context.writers[self.host]
         try:
-            do_restarting(writer, change_script(self.command))
+            run_with_restart_lock(writer, change_script(self.command))
         finally:
             writer.engine.hang_up()
         version = ""
         with contextlib.suppress(EngineError):
             version = str(writer.engine.version()["Version"])
-        if not is_version(version, self.version):
+        if not matches_version(version, self.version):
             # Most packages restart the engine themselves; files that were installed by hand don't.
-            _restart(writer)
+            _restart_engine(writer)
             version = str(writer.engine.version()["Version"])
-        if not is_version(version, self.version):
+        if not matches_version(version, self.version):
             raise OverweaveError(
                 f"after `{self.command}` the engine is Docker {version}, not {self.version}",
                 host=writer.host.name,
@@ -130,7 +130,7 @@ class ProvideImage(HostStep):
     ``otherwise`` is what the user can do so that the image is not needed."""
 
     image: str
-    archive: Archive | None = None
+    archive: ImageArchive | None = None
     otherwise: str = ""
 
     def __str__(self) -> str:
@@ -138,23 +138,24 @@ class ProvideImage(HostStep):
 
     @property
     def pulls(self) -> bool:
+        """Whether the image is pulled from a registry, instead of uploaded or built on the host."""
         return self.archive is None and self.image != OWN_IMAGE
 
     def run(self, context: StepContext) -> None:
         if self.archive is None:
-            return self._pull(context) if self.pulls else self._make(context)
-        shown = 0
+            return self._pull_image(context) if self.pulls else self._build_image(context)
+        reported_quarters = 0
 
         def show_progress(sent: int, size: int) -> None:
-            nonlocal shown
+            nonlocal reported_quarters
             percent = 100 * sent // max(size, 1)
-            if size > SHOWN and percent // 25 > shown:
-                shown = percent // 25
+            if size > MIN_PROGRESS_BYTES and percent // 25 > reported_quarters:
+                reported_quarters = percent // 25
                 context.progress(self.host, f"upload image {self.image}: {percent} % of {size / 1e6:.0f} MB")
 
         return context.engine(self.host).load_image(self.image, self.archive, show_progress)
 
-    def _pull(self, context: StepContext) -> None:
+    def _pull_image(self, context: StepContext) -> None:
         try:
             context.engine(self.host).pull_image(self.image)
         except EngineError as e:
@@ -162,7 +163,7 @@ class ProvideImage(HostStep):
             raise Refused(message, host=self.host, hint=hint) from e
 
     def unavailable(self, error: EngineError) -> tuple[str, str]:
-        """The message and the remedy for an error of the image's registry."""
+        """Return the message and the remedy for an error of the image's registry."""
         reason = error.message.removeprefix(f"pulling image {self.image}: ")
         entry = json.dumps({self.image: "FILE"})
         archive = (
@@ -175,9 +176,11 @@ class ProvideImage(HostStep):
             "; or ".join(filter(None, (self.otherwise, archive))),
         )
 
-    def _make(self, context: StepContext) -> None:
+    def _build_image(self, context: StepContext) -> None:
         try:
-            context.do(self.host, change_script(script("make-image.sh"), self.image))
+            context.do(
+                self.host, change_script(read_bundled_script("remote/steps/make-image.sh"), self.image)
+            )
         except CommandFailed as e:
             hint = "fix the cause, or name a busybox image under `images: probe:` in the inventory"
             raise CommandFailed(str(self), e.status, e.output, host=self.host, hint=hint) from e
@@ -194,41 +197,45 @@ class RemoveImage(Removal):
         return f"remove image {self.name}"
 
     def run(self, context: StepContext) -> None:
-        unless_gone(context.engine(self.host).remove_image, self.name)
+        call_ignoring_404(context.engine(self.host).remove_image, self.name)
 
 
-def _list_containers(stops: tuple[str, ...], deletes: tuple[str, ...]) -> str:
+def _describe_container_impact(stops: tuple[str, ...], deletes: tuple[str, ...]) -> str:
+    """Return the end of a plan's line that names the containers that an engine restart restarts or
+    deletes."""
     restarted = [name for name in stops if name not in deletes]
     text = f", which also restarts {', '.join(restarted)}" if restarted else ""
     return text + (f"; this deletes {', '.join(deletes)}" if deletes else "")
 
 
-def is_version(version: str, wanted: str) -> bool:
+def matches_version(version: str, wanted: str) -> bool:
     """Whether an engine has the wanted version, whose end may be left out: 20.10.24 stands for
     20.10.24+dfsg1, but 20.10.2 does not."""
     return re.match(rf"{re.escape(wanted)}(?!\d)", version) is not None
 
 
-def _restart(writer: Writer) -> None:
+def _restart_engine(writer: Writer) -> None:
     # reset-failed: the unit allows 3 starts in 60 s and would refuse the fourth (measured).
     try:
-        do_restarting(writer, change_script(RESTART, UNIT, str(RESTART_SECONDS)))
+        run_with_restart_lock(writer, change_script(RESTART_SCRIPT, UNIT, str(RESTART_SECONDS)))
     except CommandFailed as e:
         hint = "see `journalctl -u docker` on the host; `fab destroy-overlay` restores its unit"
-        raise does_not_start("the engine", e, writer.host.name, hint) from e
+        raise make_start_error("the engine", e, writer.host.name, hint) from e
     finally:
         writer.engine.hang_up()
 
 
-def _await_forgotten(address: str, peers: Mapping[str, str], context: StepContext) -> None:
+def _await_gossip_expiry(address: str, peers: Mapping[str, str], context: StepContext) -> None:
     """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
     ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
 
-    def forgotten() -> bool:
-        views = context.each(peers, lambda name: view(context.writers[name], peers[name]))
-        return not any(seen and seen.of(IPv4Address(address)) for seen in views.values())
+    def is_forgotten_by_all() -> bool:
+        views = context.each(peers, lambda name: fetch_gossip_view(context.writers[name], peers[name]))
+        return not any(
+            peer_view and peer_view.find_member(IPv4Address(address)) for peer_view in views.values()
+        )
 
     # Each drops members that are dead for 30 s, when it has probed all others, one a second.
     seconds = 2 * GOSSIP_SECONDS + len(peers)
-    what, hint = f"the other engines forget {address}", "does another engine run at that address?"
-    context.wait(forgotten, seconds, what, hint=hint, interval=1.0)
+    timeout_message, hint = f"the other engines forget {address}", "does another engine run at that address?"
+    context.wait(is_forgotten_by_all, seconds, timeout_message, hint=hint, interval=1.0)

@@ -7,19 +7,21 @@ from collections.abc import Callable
 from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
 from overweave.core.store_protocols import EtcdStore
-from overweave.remote.facts.store.etcd import members
-from overweave.remote.stores.etcd import peer_url
+from overweave.remote.facts.store.etcd import fetch_members
+from overweave.remote.stores.etcd import format_peer_url
 
 from .base import QuorumChange
 from .context import StepContext
 
-SECONDS = 30.0
+MEMBER_CHANGE_SECONDS = 30.0
 """etcd adds or removes no server until all others have been connected for 5 s (etcdserver.HealthInterval).
 Until then it only answers status 500."""
 
 
 @frozen
 class RemoveServer(QuorumChange):
+    """The base of the steps that remove a server from the quorum of Consul or etcd."""
+
     id: str
     name: str
     address: str
@@ -39,11 +41,11 @@ class AddMember(QuorumChange):
         return f"add the server on {self.name} at {self.address} to the store"
 
     def run(self, context: StepContext) -> None:
-        def add(store: EtcdStore) -> None:
-            if all(member.address.rpartition(":")[0] != self.address for member in members(store)):
-                store.add_member(peer_url(self.address))
+        def add_if_missing(store: EtcdStore) -> None:
+            if all(member.address.rpartition(":")[0] != self.address for member in fetch_members(store)):
+                store.add_member(format_peer_url(self.address))
 
-        _repeat(add, self.host, context)
+        _retry_member_change(add_if_missing, self.host, context)
 
 
 @frozen
@@ -57,12 +59,12 @@ class MoveMember(QuorumChange):
         return f"tell the store that its server moves to {self.address}"
 
     def run(self, context: StepContext) -> None:
-        def move(store: EtcdStore) -> None:
-            for member in members(store):
+        def update_peer_url(store: EtcdStore) -> None:
+            for member in fetch_members(store):
                 if member.name == self.host:
-                    store.move_member(member.id, peer_url(self.address))
+                    store.move_member(member.id, format_peer_url(self.address))
 
-        _repeat(move, self.via, context)
+        _retry_member_change(update_peer_url, self.via, context)
 
 
 @frozen
@@ -70,22 +72,26 @@ class RemoveMember(RemoveServer):
     """Remove a server from a store in etcd by its ``id``. ``host`` has a server that stays."""
 
     def run(self, context: StepContext) -> None:
-        def remove(store: EtcdStore) -> None:
-            if any(member.id == self.id for member in members(store)):
+        def remove_if_listed(store: EtcdStore) -> None:
+            if any(member.id == self.id for member in fetch_members(store)):
                 store.remove_member(self.id)
 
-        _repeat(remove, self.host, context)
+        _retry_member_change(remove_if_listed, self.host, context)
 
 
-def _repeat(change: Callable[[EtcdStore], None], via: str, context: StepContext) -> None:
-    """``change`` reads the list of servers first: the answer to its last try may have been lost."""
+def _retry_member_change(change: Callable[[EtcdStore], None], via: str, context: StepContext) -> None:
+    """Repeat a change of etcd's members through the host ``via`` until it succeeds or times out.
 
-    def problem() -> str:
+    ``change`` must read the list of servers first: the answer to its last try may have been lost.
+    """
+
+    def try_change() -> str:
+        """Apply the change, and return the error message, or "" on success."""
         try:
             change(context.etcd(via))
         except StoreError as e:
-            return f"after {SECONDS:g} s: {e.message}"
+            return f"after {MEMBER_CHANGE_SECONDS:g} s: {e.message}"
         return ""
 
     hint = "run `fab store-status`: all servers have to be alive, except one that is removed"
-    context.wait_out(problem, SECONDS, hint, longest=0.5)
+    context.wait_out(try_change, MEMBER_CHANGE_SECONDS, hint, longest=0.5)

@@ -10,18 +10,18 @@ from posixpath import basename
 
 from overweave.core.command import Change, Secret, change_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.before import PATH as RECORD_PATH
-from overweave.remote.facts.before import Before
-from overweave.remote.facts.credentials import MODE
+from overweave.remote.facts.installed.credentials import SECRET_FILE_MODE
 from overweave.remote.facts.store.service import UNIT
+from overweave.remote.facts.system.before import PATH as RECORD_PATH
+from overweave.remote.facts.system.before import Before
 from overweave.remote.stores.consul import CONTAINER as STORE
-from overweave.remote.undo import ASIDE, UndoRecord, write_back
+from overweave.remote.undo import ASIDE_SUFFIX, UndoRecord, render_rewrite_files
 
 from .base import HostStep, Removal
 from .context import StepContext
 from .unit_start import START_UNIT
 
-RELOAD = f"""\
+RELOAD_STORE_SCRIPT = f"""\
 if systemctl --quiet is-active {UNIT}; then
   systemctl kill --kill-who=main --signal HUP {UNIT}
 else
@@ -29,7 +29,7 @@ else
 fi || true
 """
 """Shell code that makes the store on a host reload its certificate, if it runs."""
-WRITE = """\
+WRITE_FILE_SCRIPT = """\
 set -e
 umask 022
 [ -d "${1%/*}/" ] || mkdir -p -m "$3" "${1%/*}"
@@ -39,12 +39,13 @@ chmod "$2" "$1.new"
 sync "$1.new" 2>/dev/null || true
 mv "$1.new" "$1"
 """
-REPLACE = """\
+REPLACE_DROP_IN_SCRIPT = """\
 rm -f "$4"
 systemctl daemon-reload
 """
-"""For a drop-in with a new name: its engine may go on, and has it when somebody restarts it."""
-REMOVE = """\
+"""Removes the old file of a renamed drop-in. The engine may keep running, and gets the new drop-in when
+somebody restarts it."""
+REMOVE_FILE_SCRIPT = """\
 rm -f "$1" "$1.new" || exit
 if [ "$2" ]; then rmdir "$(dirname "$1")" 2>/dev/null; fi
 true
@@ -65,7 +66,10 @@ done
 systemctl --quiet --no-reload enable "$unit"
 systemctl daemon-reload
 """
-"""Arguments: the unit, then the path and the text of each of its files."""
+"""Shell code that writes a unit's files and enables it.
+
+Arguments: the unit, then the path and the text of each of its files.
+"""
 _START_AT_ONCE = """\
 case $unit in
 *.timer)
@@ -98,7 +102,7 @@ done
 true
 """
 _COPY_ASIDE = '[ ! -e "$1" ] || [ -e "$2" ] || cp -p "$1" "$2"'
-_NO_UNIT = """\
+_UNDO_INSTALL_SCRIPT = """\
 systemctl --quiet disable {unit} 2> /dev/null
 # One that is stopped at its work has failed, and stays so without its file.
 timeout 20 systemctl --quiet stop {units} 2> /dev/null
@@ -112,10 +116,12 @@ true
 
 @frozen
 class FileStep(HostStep):
-    """A step of one command. Those that follow each other share a round trip, unless they override `run`."""
+    """A step that consists of one command. Consecutive steps of this kind share a round trip, unless they
+    override `run`."""
 
     @abstractmethod
-    def change(self) -> Change: ...
+    def change(self) -> Change:
+        """Return the command that carries out the step."""
 
     def run(self, context: StepContext) -> None:
         context.do(self.host, self.change())
@@ -139,8 +145,12 @@ class RecordBefore(FileStep):
 
 @frozen
 class WriteFile(FileStep):
-    """``new_folder``: the folder is created for this file alone. ``replaces``: the path of a unit's former
-    drop-in, which goes; ``previous`` is then its text."""
+    """Write a text file atomically.
+
+    ``previous`` is the text to restore in a rollback. With ``new_folder``, the folder is created for this
+    file alone. ``replaces`` is the path of a unit's former drop-in, which is removed; ``previous`` is then
+    the text of that file.
+    """
 
     path: str
     content: str
@@ -155,12 +165,12 @@ class WriteFile(FileStep):
 
     def change(self) -> Change:
         if self.replaces:
-            return write_file(self.path, self.content, self.replaces, then=REPLACE)
+            return write_file(self.path, self.content, self.replaces, then=REPLACE_DROP_IN_SCRIPT)
         return write_file(self.path, self.content)
 
     def undo(self) -> UndoRecord:
         if not (self.previous or self.replaces):
-            return _remove_new(self.path, with_folder=self.new_folder)
+            return _make_file_removal_record(self.path, with_folder=self.new_folder)
         former = self.replaces or self.path
         path, new = shlex.quote(former), shlex.quote(f"{former}.new")
         remove = f" && rm -f {shlex.join((self.path, f'{self.path}.new'))}" if self.replaces else ""
@@ -184,27 +194,29 @@ class WriteSecret(FileStep):
         return f"{'change' if self.there else 'write'} {self.path}, readable only by root"
 
     def change(self) -> Change:
-        return write_file(self.path, self.content, mode=MODE, then=RELOAD if self.reload else "")
+        return write_file(
+            self.path, self.content, mode=SECRET_FILE_MODE, then=RELOAD_STORE_SCRIPT if self.reload else ""
+        )
 
     def undo(self) -> UndoRecord:
         if not self.there:
-            return _remove_new(self.path, with_folder=self.new_folder)
-        path, aside = shlex.quote(self.path), shlex.quote(self.path + ASIDE)
-        again = f" || exit\n{RELOAD}" if self.reload else "\n"
-        return UndoRecord("file", f"[ ! -e {aside} ] || mv {aside} {path}{again}")
+            return _make_file_removal_record(self.path, with_folder=self.new_folder)
+        path, backup_path = shlex.quote(self.path), shlex.quote(self.path + ASIDE_SUFFIX)
+        reload_suffix = f" || exit\n{RELOAD_STORE_SCRIPT}" if self.reload else "\n"
+        return UndoRecord("file", f"[ ! -e {backup_path} ] || mv {backup_path} {path}{reload_suffix}")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
         if not self.there:
             return None
         # The secret is copied on the host: it must not get into an undo record, nor into this process.
-        aside = self.path + ASIDE
+        aside = self.path + ASIDE_SUFFIX
         remove = UndoRecord("settle", f"rm -f {shlex.quote(aside)}\n")
         return change_script(_COPY_ASIDE, self.path, aside), remove
 
 
 @frozen
 class RemoveFile(Removal, FileStep):
-    """``with_folder``: remove its folder too, if that is then empty."""
+    """Remove a file. With ``with_folder``, also remove its folder if that is then empty."""
 
     path: str
     with_folder: bool = False
@@ -213,7 +225,7 @@ class RemoveFile(Removal, FileStep):
         return f"remove {self.path}"
 
     def change(self) -> Change:
-        return change_script(REMOVE, self.path, "yes" if self.with_folder else "")
+        return change_script(REMOVE_FILE_SCRIPT, self.path, "yes" if self.with_folder else "")
 
 
 @frozen
@@ -239,14 +251,14 @@ class InstallUnit(FileStep):
 
     def undo(self) -> UndoRecord:
         if self.previous:
-            new = sorted(self.files.keys() - self.previous.keys())
-            remove = f"rm -f {shlex.join(new)}\n" if new else ""
-            return UndoRecord("file", write_back(self.previous) + remove + "true\n")
+            new_files = sorted(self.files.keys() - self.previous.keys())
+            remove = f"rm -f {shlex.join(new_files)}\n" if new_files else ""
+            return UndoRecord("file", render_rewrite_files(self.previous) + remove + "true\n")
         files = shlex.join([name for path in self.files for name in (path, f"{path}.new")])
-        others = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
-        units = shlex.join(dict.fromkeys([self.unit, *others]))
+        unit_names = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
+        units = shlex.join(dict.fromkeys([self.unit, *unit_names]))
         return UndoRecord(
-            "file", _NO_UNIT.format(unit=self.unit, units=units, files=files, folder=self.folder)
+            "file", _UNDO_INSTALL_SCRIPT.format(unit=self.unit, units=units, files=files, folder=self.folder)
         )
 
 
@@ -268,21 +280,24 @@ class RemoveUnit(Removal, FileStep):
 def write_file(
     path: str,
     content: str | Secret,
-    *more: str,
+    *extra_arguments: str,
     mode: str = "644",
     folder_mode: str = "755",
     then: str = "",
 ) -> Change:
-    """Write a file atomically: a host that loses power halfway has the old file or the new one.
+    """Return the command that writes a file atomically: a host that loses power halfway has the old file or
+    the new one.
 
     ``then`` runs in the same command, so this process can't end between the two. Its arguments from ``$4`` on
-    are ``more``.
+    are ``extra_arguments``.
     """
     stdin = content if isinstance(content, Secret) else content.encode()
-    return change_script(f"{WRITE}{then}\n", path, mode, folder_mode, *more, stdin=stdin)
+    return change_script(
+        f"{WRITE_FILE_SCRIPT}{then}\n", path, mode, folder_mode, *extra_arguments, stdin=stdin
+    )
 
 
-def _remove_new(path: str, *, with_folder: bool) -> UndoRecord:
+def _make_file_removal_record(path: str, *, with_folder: bool) -> UndoRecord:
     folder = f"rmdir $(dirname {shlex.quote(path)}) 2> /dev/null\n" if with_folder else ""
     return UndoRecord("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from overweave.core.command import change_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.namespaces import FOLDER
+from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
 
-from .base import Repair, some
+from .base import Repair, abbreviate_names
 from .context import StepContext
 
-REPAIR = """\
+REPAIR_FDB_SCRIPT = """\
 cd "$1" || exit
 in=$2 device=$3
 [ -e "$in" ] || exit 0
@@ -27,7 +27,7 @@ done
 """
 """Writes entries as the engine does (``ip neigh``, ``bridge fdb show`` on 20.10.5). The engine removes those
 that it knows of by itself, and overwrites the others when a container joins (measured)."""
-REMOVE = """\
+REMOVE_VXLAN_SCRIPT = """\
 in=$1 device=$2 vni=$3
 inside() { if [ "$in" ]; then nsenter --net="$in" "$@"; else "$@"; fi; }
 [ -z "$in" ] || [ -e "$in" ] || exit 0
@@ -85,13 +85,13 @@ class RepairFdb(Repair):
     def __str__(self) -> str:
         dropped = [*self.drop_neighbours, *map(" at ".join, self.drop_forwarding)]
         parts = [
-            *([f"write the entries of {some(map(str, self.write))}"] if self.write else []),
-            *([f"delete the entries of {some(dropped)}"] if dropped else []),
+            *([f"write the entries of {abbreviate_names(map(str, self.write))}"] if self.write else []),
+            *([f"delete the entries of {abbreviate_names(dropped)}"] if dropped else []),
         ]
         return f"on network {self.network}: {'; '.join(parts)}"
 
     def run(self, context: StepContext) -> None:
-        """One round trip, which does nothing if the namespace is gone.
+        """Write and delete the entries in one round trip. Nothing happens if the namespace is gone.
 
         Each entry is four lines of standard input: as arguments, 2,500 entries are more than Linux takes in
         one argument of ``sh -c`` (128 KiB).
@@ -102,7 +102,10 @@ class RepairFdb(Repair):
             *(f"forwarding\n\n{mac}\n{vtep}\n" for mac, vtep in self.drop_forwarding),
         )
         stdin = "".join(entries).encode()
-        context.do(self.host, change_script(REPAIR, FOLDER, self.namespace, self.device, stdin=stdin))
+        context.do(
+            self.host,
+            change_script(REPAIR_FDB_SCRIPT, DOCKER_NETNS_FOLDER, self.namespace, self.device, stdin=stdin),
+        )
 
 
 @frozen
@@ -123,8 +126,11 @@ class RemoveVxlan(Repair):
         return f"remove vxlan device {self.device} (VNI {self.vni}){inside}{more}"
 
     def run(self, context: StepContext) -> None:
-        """Raises `CommandFailed` if a container has joined the namespace in the meantime, if somebody uses
-        the device, or if that can't be found out."""
+        """Remove the device, and the namespace if requested.
+
+        Raises `CommandFailed` if a container has joined the namespace in the meantime, if somebody uses
+        the device, or if that can't be found out.
+        """
         with_namespace = "yes" if self.with_namespace else ""
         words = (self.namespace, self.device, str(self.vni), with_namespace)
-        context.do(self.host, change_script(REMOVE, *words))
+        context.do(self.host, change_script(REMOVE_VXLAN_SCRIPT, *words))

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
-from overweave.remote.gossip.exchange import PORT, Left, announce_left
+from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, announce_departed_endpoints
 
-from .base import BaseStep, Removal, some
+from .base import BaseStep, Removal, abbreviate_names
 from .context import StepContext
 
 GOSSIP_SECONDS = 45.0
@@ -63,14 +63,14 @@ class AnnounceLeft(Removal):
     it is gone, too."""
 
     address: str
-    gone: tuple[Left, ...] = field(repr=False)
+    gone: tuple[DepartedEndpoint, ...] = field(repr=False)
 
     def __str__(self) -> str:
-        who = some(left.address for left in self.gone)
+        who = abbreviate_names(left.address for left in self.gone)
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
     def run(self, context: StepContext) -> None:
-        announce_left(lambda: context.writers[self.host].stream(self.address, PORT), self.gone)
+        announce_departed_endpoints(lambda: context.writers[self.host].stream(self.address, PORT), self.gone)
 
 
 @frozen
@@ -80,4 +80,4 @@ class ProvePairs(BaseStep):
     hosts: tuple[str, ...]
 
     def __str__(self) -> str:
-        return f"test the pairs of {some(self.hosts)}"
+        return f"test the pairs of {abbreviate_names(self.hosts)}"

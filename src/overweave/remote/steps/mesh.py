@@ -6,39 +6,39 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import field, replace
 
-from overweave.core.command import Result, change_script, query
+from overweave.core.command import CommandResult, change_script, query
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
-from overweave.core.render import script
-from overweave.remote.facts.tunnel import (
+from overweave.core.render import read_bundled_script
+from overweave.remote.facts.installed.tunnel import (
     FOLDER,
     INTERFACE,
     PEERS,
     PRIVATE_KEY,
-    ROUTER,
+    ROUTES_SCRIPT,
     SCRIPT,
     UNIT,
-    parse_key,
+    parse_public_key,
 )
-from overweave.remote.facts.tunnel_files import Entry, Routes
-from overweave.remote.undo import ASIDE, UndoRecord, write_back
+from overweave.remote.facts.installed.tunnel_files import PeerEntry, RoutesConfig
+from overweave.remote.undo import ASIDE_SUFFIX, UndoRecord, render_rewrite_files
 
-from .base import MeshStep, some
+from .base import MeshStep, abbreviate_names
 from .context import StepContext
 from .tunnel import RELOAD_TUNNEL
 
-ROUTE = """\
+SET_ROUTES_SCRIPT = """\
 sh "$1" set && sh "$1" check && exit
 echo "the kernel does not follow the routes into the tunnel: see 'ip rule'; iproute2 must be 4.17 or later"
 exit 1
 """
 HANDSHAKE_SECONDS = 12
 """If two hosts begin in the same moment, both may fail, and WireGuard tries again after 5 s."""
-_OLD_KEY = (
-    f'[ "$(cat {PRIVATE_KEY}{ASIDE} 2> /dev/null | wg pubkey 2> /dev/null)" != {{}} ] || '
-    f"mv {PRIVATE_KEY}{ASIDE} {PRIVATE_KEY}\n"
+_RESTORE_OLD_KEY = (
+    f'[ "$(cat {PRIVATE_KEY}{ASIDE_SUFFIX} 2> /dev/null | wg pubkey 2> /dev/null)" != {{}} ] || '
+    f"mv {PRIVATE_KEY}{ASIDE_SUFFIX} {PRIVATE_KEY}\n"
 )
-_NO_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE} {PRIVATE_KEY}.next\n"
+_REMOVE_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE_SUFFIX} {PRIVATE_KEY}.next\n"
 
 
 @frozen
@@ -50,7 +50,7 @@ class ConnectTunnel(MeshStep):
     don't reach each other, in words.
     """
 
-    entries: Mapping[str, tuple[Entry, ...]] = field(repr=False)
+    entries: Mapping[str, tuple[PeerEntry, ...]] = field(repr=False)
     previous: Mapping[str, str] = field(repr=False)
     relayed: tuple[str, ...] = ()
 
@@ -59,45 +59,52 @@ class ConnectTunnel(MeshStep):
         return tuple(self.entries)
 
     def __str__(self) -> str:
-        relayed = f"; {some(self.relayed)}" if self.relayed else ""
+        relayed = f"; {abbreviate_names(self.relayed)}" if self.relayed else ""
         return f"connect the tunnels of {len(self.entries)} hosts{relayed}"
 
     def run(self, context: StepContext) -> None:
-        """Raises an `OverweaveError` for each host that gets no answer from some of the others."""
+        """Collect the public keys, configure each host's peers, and wait for the handshakes.
 
-        def ask_for_key(host: str) -> str:
+        Raises an `OverweaveError` for each host that gets no answer from some of the others.
+        """
+
+        def fetch_public_key(host: str) -> str:
             (answer,) = context.writers[host].ask(query("wg", "show", INTERFACE, "public-key"))
-            return _public_key(host, answer)
+            return _require_public_key(host, answer)
 
-        keys = context.each(self.entries, ask_for_key)
-        known = {
+        keys = context.each(self.entries, fetch_public_key)
+        peers_by_host = {
             host: [replace(entry, key=entry.key or keys[entry.host]) for entry in entries]
             for host, entries in self.entries.items()
         }
 
-        def meet(host: str) -> None:
-            text = "".join(entry.text() for entry in known[host])
+        def configure_peers(host: str) -> None:
+            text = "".join(entry.text() for entry in peers_by_host[host])
             context.do(host, change_script('sh "$@"', SCRIPT, "meet", stdin=text.encode()))
 
-        def call(host: str) -> None:
-            done = context.do(host, change_script('sh "$@"', SCRIPT, "call", str(HANDSHAKE_SECONDS)))
-            left = set(done.stdout.split())
-            if lost := [entry for entry in known[host] if entry.key in left]:
-                ends = ", ".join(f"{entry.host} ({entry.endpoint})" for entry in lost)
+        def await_handshakes(host: str) -> None:
+            result = context.do(host, change_script('sh "$@"', SCRIPT, "call", str(HANDSHAKE_SECONDS)))
+            silent_keys = set(result.stdout.split())
+            if silent_peers := [entry for entry in peers_by_host[host] if entry.key in silent_keys]:
+                peer_list = ", ".join(f"{entry.host} ({entry.endpoint})" for entry in silent_peers)
                 raise OverweaveError(
-                    f"no answer through the tunnel from {ends}",
+                    f"no answer through the tunnel from {peer_list}",
                     host=host,
                     hint="let firewalls between them pass UDP to these ports, in both directions",
                 )
 
         # Whoever is called must know the caller, or it does not answer.
-        context.each(self.entries, meet)
-        context.each(self.entries, call)
+        context.each(self.entries, configure_peers)
+        context.each(self.entries, await_handshakes)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         # A new tunnel goes with all that it knows.
-        known = self.previous.get(host)
-        return (UndoRecord("last", write_back({PEERS: known}) + RELOAD_TUNNEL),) if known else ()
+        previous_peers = self.previous.get(host)
+        return (
+            (UndoRecord("last", render_rewrite_files({PEERS: previous_peers}) + RELOAD_TUNNEL),)
+            if previous_peers
+            else ()
+        )
 
 
 @frozen
@@ -112,36 +119,47 @@ class RouteOverlay(MeshStep):
     moving: tuple[str, ...]
     ports: tuple[str, ...]
     inside: Mapping[str, str] = field(repr=False)
-    previous: Mapping[str, Routes] = field(repr=False)
+    previous: Mapping[str, RoutesConfig] = field(repr=False)
 
     @property
     def hosts(self) -> tuple[str, ...]:
         return tuple(self.previous)
 
-    def routes_of(self, host: str) -> Routes:
+    def compute_routes(self, host: str) -> RoutesConfig:
+        """Return the tunnel routes that a host has after this step."""
         if host in self.inside:
-            return Routes(self.ports)
-        return Routes(self.ports, tuple(self.inside.values())) if self.inside else Routes()
+            return RoutesConfig(self.ports)
+        return RoutesConfig(self.ports, tuple(self.inside.values())) if self.inside else RoutesConfig()
 
     def __str__(self) -> str:
         path = "through" if self.moving[0] in self.inside else "past"
-        return f"send the overlay of {some(self.moving)} {path} the tunnel"
+        return f"send the overlay of {abbreviate_names(self.moving)} {path} the tunnel"
 
     def run(self, context: StepContext) -> None:
-        def route(host: str) -> None:
-            context.do(host, change_script(ROUTE, ROUTER, stdin=self.routes_of(host).text().encode()))
+        def apply_routes(host: str) -> None:
+            context.do(
+                host,
+                change_script(
+                    SET_ROUTES_SCRIPT, ROUTES_SCRIPT, stdin=self.compute_routes(host).text().encode()
+                ),
+            )
 
-        context.each(self.hosts, route)
+        context.each(self.hosts, apply_routes)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         text = shlex.quote(self.previous[host].text())
-        return (UndoRecord("last", f"[ ! -e {ROUTER} ] || printf %s {text} | sh {ROUTER} set\n"),)
+        return (
+            UndoRecord("last", f"[ ! -e {ROUTES_SCRIPT} ] || printf %s {text} | sh {ROUTES_SCRIPT} set\n"),
+        )
 
 
 @frozen
 class ReplaceTunnelKeys(MeshStep):
-    """Let each host make a new key, and change to it together with its peers, one host after the other.
-    ``keys`` are the public ones of now, and ``previous`` the text that names the peers on each host."""
+    """Rotate the WireGuard keys: each host in turn generates a key and switches to it together with its
+    peers.
+
+    ``keys`` are the current public keys, and ``previous`` is the text of peers.conf on each host.
+    """
 
     keys: Mapping[str, str]
     previous: Mapping[str, str] = field(repr=False)
@@ -151,32 +169,37 @@ class ReplaceTunnelKeys(MeshStep):
         return tuple(self.keys)
 
     def __str__(self) -> str:
-        return f"replace the tunnel's keys of {some(self.keys)}, host by host"
+        return f"replace the tunnel's keys of {abbreviate_names(self.keys)}, host by host"
 
     def run(self, context: StepContext) -> None:
-        def do(at: str, *words: str) -> Result:
-            return context.do(at, change_script(script("tunnel-key.sh"), FOLDER, *words))
+        def run_key_script(target_host: str, *arguments: str) -> CommandResult:
+            return context.do(
+                target_host,
+                change_script(read_bundled_script("remote/steps/tunnel-key.sh"), FOLDER, *arguments),
+            )
 
-        def replace_key(host: str, old: str) -> None:
+        def replace_key(host: str, old_key: str) -> None:
             context.progress(host, "a new key for the tunnel")
-            new = _public_key(host, do(host, "make"))
-            peers = [peer for peer, known in self.previous.items() if old in known]
-            context.each(peers, lambda peer: do(peer, "expect", old, new))
-            do(host, "use")
-            context.each(peers, lambda peer: do(peer, "keep", old, new))
+            new_key = _require_public_key(host, run_key_script(host, "make"))
+            peers = [peer for peer, peers_text in self.previous.items() if old_key in peers_text]
+            context.each(peers, lambda peer: run_key_script(peer, "expect", old_key, new_key))
+            run_key_script(host, "use")
+            context.each(peers, lambda peer: run_key_script(peer, "keep", old_key, new_key))
 
         for host, key in self.keys.items():
             replace_key(host, key)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
-        restore = _OLD_KEY.format(shlex.quote(self.keys[host])) + write_back({PEERS: self.previous[host]})
-        on_commit = UndoRecord("settle", _NO_SPARE_KEYS)
-        return UndoRecord("last", restore + _NO_SPARE_KEYS + RELOAD_TUNNEL), on_commit
+        restore = _RESTORE_OLD_KEY.format(shlex.quote(self.keys[host])) + render_rewrite_files(
+            {PEERS: self.previous[host]}
+        )
+        on_commit = UndoRecord("settle", _REMOVE_SPARE_KEYS)
+        return UndoRecord("last", restore + _REMOVE_SPARE_KEYS + RELOAD_TUNNEL), on_commit
 
 
-def _public_key(host: str, answer: Result) -> str:
+def _require_public_key(host: str, answer: CommandResult) -> str:
     try:
-        return parse_key(answer.stdout)
+        return parse_public_key(answer.stdout)
     except ValueError:
         hint = f"see `journalctl -u {UNIT}` on the host"
         raise OverweaveError(f"{INTERFACE} has no public key", host=host, hint=hint) from None

@@ -6,37 +6,39 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import field
 
-from overweave.agent.fleet_keys import SPARE
+from overweave.agent.runtime.fleet_keys import SPARE_KEYS_SUFFIX
 from overweave.core.command import Change, change_script
 from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
-from overweave.remote.facts.monitor import FILES, FOLDER, KEY, NAME, UNIT
-from overweave.remote.undo import UndoRecord, files_aside, files_back
+from overweave.remote.facts.installed.monitor import FILES, FOLDER, KEY, NAME, UNIT
+from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
 
-from .base import HostStep, Repair, does_not_start
+from .base import HostStep, Repair, make_start_error
 from .context import StepContext
 from .files import REMOVE_UNIT, RemoveUnit, write_file
 from .unit_start import START_UNIT
 
-START = f"""\
+RESTART_MONITOR_SCRIPT = f"""\
 systemctl --quiet --no-reload enable {UNIT} && systemctl daemon-reload || exit
 # The monitor tells systemd when it listens at its ports, and this waits for that.
 {START_UNIT}start_unit restart {UNIT} 90 && exec rm -f -- "$@"
 """
-"""Arguments: files that the former monitor has written, and this one does not."""
+"""Enables and restarts the monitor. Its arguments are files to delete: those that the former monitor wrote
+and the new one does not."""
 
 
-def start(context: StepContext, host: str, *obsolete: str) -> None:
+def restart_monitor(context: StepContext, host: str, *obsolete_files: str) -> None:
     try:
-        context.do(host, change_script(START, *obsolete))
+        context.do(host, change_script(RESTART_MONITOR_SCRIPT, *obsolete_files))
     except CommandFailed as e:
-        raise does_not_start("the monitor", e, host, f"see `journalctl -u {NAME}` on the host") from e
+        raise make_start_error("the monitor", e, host, f"see `journalctl -u {NAME}` on the host") from e
 
 
-def remove_monitor(host: str, why: str, textfile: str) -> RemoveUnit:
-    files = (*FILES, KEY, KEY + SPARE, *filter(None, [textfile]))
+def build_monitor_removal(host: str, why: str, textfile: str) -> RemoveUnit:
+    """Return the step that removes a host's monitor with its files, its key and its metrics file."""
+    files = (*FILES, KEY, KEY + SPARE_KEYS_SUFFIX, *filter(None, [textfile]))
     return RemoveUnit(
-        host, why, UNIT, tuple(f"{path}{end}" for path in files for end in ("", ".new")), FOLDER
+        host, why, UNIT, tuple(f"{path}{suffix}" for path in files for suffix in ("", ".new")), FOLDER
     )
 
 
@@ -63,21 +65,23 @@ class RunMonitor(HostStep):
         # By standard input: the program is too large for a command line.
         list(context.writers[self.host].do_all([write_file(*file) for file in self.files.items()]))
         if self.starts:
-            start(context, self.host, *({self.former_textfile} - {self.textfile, ""}))
+            restart_monitor(context, self.host, *({self.former_textfile} - {self.textfile, ""}))
 
     def undo(self) -> UndoRecord:
         if not self.there:
-            removal = remove_monitor(self.host, self.why, self.textfile)
+            removal = build_monitor_removal(self.host, self.why, self.textfile)
             return UndoRecord("file", f"set -- {shlex.join((UNIT, FOLDER, *removal.files))}\n{REMOVE_UNIT}")
-        new = shlex.join({self.textfile} - {self.former_textfile, ""})
+        new_textfile = shlex.join({self.textfile} - {self.former_textfile, ""})
         # At a boot, the monitor waits for the rollback, so this must not wait for the monitor.
-        again = f"systemctl --no-block start {UNIT}\n" if self.runs else ""
+        restart_line = f"systemctl --no-block start {UNIT}\n" if self.runs else ""
         return UndoRecord(
-            "service", f"systemctl --quiet stop {UNIT}\nrm -f {new}\n{files_back(FILES)}{again}"
+            "service",
+            f"systemctl --quiet stop {UNIT}\nrm -f {new_textfile}\n"
+            f"{render_restore_files(FILES)}{restart_line}",
         )
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        return files_aside(FILES) if self.there else None
+        return plan_file_backups(FILES) if self.there else None
 
 
 @frozen
@@ -88,4 +92,4 @@ class StartMonitor(Repair):
         return f"start {UNIT}"
 
     def run(self, context: StepContext) -> None:
-        start(context, self.host)
+        restart_monitor(context, self.host)

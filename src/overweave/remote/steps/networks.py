@@ -11,13 +11,13 @@ from typing import Any
 from overweave.core.errors import DeadlineExceeded, EngineError, StoreError
 from overweave.core.frozen import frozen
 from overweave.core.model import MTU_OPTION, OWN_PREFIXES, ROUTED_LABEL
-from overweave.core.printable import visible
-from overweave.core.protocols import Engine, Json, unless_gone
+from overweave.core.printable import quote_if_invisible
+from overweave.core.protocols import Engine, Json, call_ignoring_404
 from overweave.core.store_protocols import KeyValue
-from overweave.remote.facts.networks import NONE_HERE
-from overweave.remote.facts.store.record_keys import count, count_key
-from overweave.remote.facts.store.records import ENDPOINTS
-from overweave.remote.undo import UndoRecord, call, network_words
+from overweave.remote.facts.docker.networks import NO_SANDBOX_PREFIX
+from overweave.remote.facts.store.record_keys import encode_endpoint_count, format_endpoint_count_key
+from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
+from overweave.remote.undo import UndoRecord, build_network_create_args, render_undo_call
 
 from .base import BaseStep, HostStep
 from .context import RETRY_SECONDS, StepContext
@@ -29,18 +29,23 @@ GATEWAY_BRIDGE = "docker_gwbridge"
 
 @frozen
 class CreateNetwork(HostStep):
+    """Create a Docker network, unless one with its name exists. ``spec`` is the body of ``POST
+    /networks/create``."""
+
     name: str
     spec: Mapping[str, Any] = field(repr=False)
 
     def __str__(self) -> str:
-        subnets = ", ".join(_pool(c) for c in self.spec["IPAM"]["Config"])
+        subnets = ", ".join(_format_ipam_pool(c) for c in self.spec["IPAM"]["Config"])
         shown = {} if self.name == GATEWAY_BRIDGE else self.spec["Options"]
         if ROUTED_LABEL in (self.spec.get("Labels") or ()):
             shown = {"mtu": shown[MTU_OPTION]}
         elif self.spec["Driver"] == "overlay":
             # The usual size is no news, though it is set to override `default-network-opts`.
             shown = {key: value for key, value in shown.items() if (key, value) != (MTU_OPTION, "1500")}
-        options = "".join(f", {visible(key)}={visible(value)}" for key, value in sorted(shown.items()))
+        options = "".join(
+            f", {quote_if_invisible(key)}={quote_if_invisible(value)}" for key, value in sorted(shown.items())
+        )
         internal = ", internal" if self.spec.get("Internal") else ""
         details = f"{subnets or 'any subnet'}{internal}{options}"
         return f"create {self.spec['Driver']} network {self.name} ({details})"
@@ -48,21 +53,22 @@ class CreateNetwork(HostStep):
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
 
-        def scopes() -> list[object]:
+        def list_existing_scopes() -> list[object]:
+            """Return the scope of each existing network with this name."""
             return [network.get("Scope") for network in engine.networks() if network["Name"] == self.name]
 
-        listed = scopes()
-        if "swarm" in listed:
+        existing = list_existing_scopes()
+        if "swarm" in existing:
             # For a moment, an engine still lists its own copy of a network that the swarm has removed.
             with contextlib.suppress(DeadlineExceeded):
-                context.wait(lambda: not scopes(), RETRY_SECONDS)
-            listed = scopes()
+                context.wait(lambda: not list_existing_scopes(), RETRY_SECONDS)
+            existing = list_existing_scopes()
         # A store that was away comes back with its networks.
-        if not listed:
+        if not existing:
             context.retry(lambda: engine.create_network(self.spec))
 
     def undo(self) -> UndoRecord:
-        return UndoRecord("engine", call(f"remove network {shlex.quote(self.name)}"))
+        return UndoRecord("engine", render_undo_call(f"remove network {shlex.quote(self.name)}"))
 
     def undone_by(self, earlier: BaseStep) -> bool:
         # A network of the swarm ends with it.
@@ -71,8 +77,11 @@ class CreateNetwork(HostStep):
 
 @frozen
 class RemoveNetwork(HostStep):
-    """``former`` is the specification of a network that is replaced: it is created again if the new one can't
-    be."""
+    """Remove a Docker network.
+
+    ``former`` is the specification of a network that is replaced: it is created again if the new one can't
+    be.
+    """
 
     name: str
     former: Mapping[str, Any] | None = field(default=None, repr=False)
@@ -82,13 +91,13 @@ class RemoveNetwork(HostStep):
         return f"remove network {self.name}"
 
     def run(self, context: StepContext) -> None:
-        """Endpoints of our own containers that are gone are removed first. Raises `EngineError` if the
-        network is in use."""
+        """Remove the network, clearing endpoints that Overweave's own containers have left if they prevent
+        that. Raises `EngineError` if the network is in use."""
         engine = context.engine(self.host)
 
-        def remove() -> None:
+        def try_remove_network() -> None:
             try:
-                unless_gone(engine.remove_network, self.name)
+                call_ignoring_404(engine.remove_network, self.name)
             except EngineError as e:
                 e.hint = (
                     f"`docker network inspect {self.name}` lists its containers: "
@@ -99,28 +108,28 @@ class RemoveNetwork(HostStep):
         try:
             # When 25 engines let go of a network at once, one may be late (2 of 25 teardowns).
             # A swarm needs a moment to release what a worker's container had.
-            context.retry(remove, also=("has active endpoints", "is in use by task"))
+            context.retry(try_remove_network, also=("has active endpoints", "is in use by task"))
         except EngineError as e:
             if e.status == 500:
                 raise
             network = engine.network(self.name)
-            leftovers = _leftover_endpoints(engine, network)
+            leftovers = _find_leftover_endpoints(engine, network)
             for name in leftovers:
                 with contextlib.suppress(EngineError):
                     engine.disconnect(self.name, name)
             if not (_reset_endpoint_count(network, context.store) or leftovers):
                 raise
-            context.retry(remove)
+            context.retry(try_remove_network)
 
     def undo(self) -> UndoRecord | None:
         if not self.former:
             return None
-        words = shlex.join(network_words(self.former))
+        words = shlex.join(build_network_create_args(self.former))
         return UndoRecord("engine", f'sh "${{0%/*}}/take-back" create {words}\n')
 
 
-def _pool(config: Mapping[str, Any]) -> str:
-    """A subnet, and the part of it that containers get."""
+def _format_ipam_pool(config: Mapping[str, Any]) -> str:
+    """Describe a subnet, and the range in it that containers get."""
     part = f", containers in {config['IPRange']}" if config.get("IPRange") else ""
     return f"{config['Subnet']}{part}"
 
@@ -133,16 +142,16 @@ def _reset_endpoint_count(network: Json, store: KeyValue) -> bool:
     """
     if network.get("Scope") != "global":
         return False
-    key = count_key(network["Id"])
+    key = format_endpoint_count_key(network["Id"])
     with contextlib.suppress(StoreError):
         # In this order: a new endpoint is either listed, or its engine's write makes the swap fail.
         old = store.get(key)
-        if old and not any(store.tree(f"{ENDPOINTS}{network['Id']}/").values()):
-            return store.swap(key, old, count(0))
+        if old and not any(store.tree(f"{ENDPOINTS_PREFIX}{network['Id']}/").values()):
+            return store.swap(key, old, encode_endpoint_count(0))
     return False
 
 
-def _leftover_endpoints(engine: Engine, network: Json) -> list[str]:
+def _find_leftover_endpoints(engine: Engine, network: Json) -> list[str]:
     """Names of the network's endpoints that belong to no container of this engine, and that only our own
     containers can have left.
 
@@ -155,6 +164,8 @@ def _leftover_endpoints(engine: Engine, network: Json) -> list[str]:
         names = [str(endpoint.get("Name")) for key, endpoint in containers.items() if key not in alive]
         return [name for name in names if name.startswith("gateway_")]
     names = [
-        str(endpoint.get("Name")) for key, endpoint in containers.items() if str(key).startswith(NONE_HERE)
+        str(endpoint.get("Name"))
+        for key, endpoint in containers.items()
+        if str(key).startswith(NO_SANDBOX_PREFIX)
     ]
     return [name for name in names if name.startswith(OWN_PREFIXES)]

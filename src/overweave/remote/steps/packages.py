@@ -8,9 +8,15 @@ from contextlib import suppress
 from overweave.core.command import change_script
 from overweave.core.errors import CommandFailed, DeadlineExceeded, EngineError
 from overweave.core.frozen import frozen
-from overweave.remote.facts import python
-from overweave.remote.facts.question import ask_all
-from overweave.remote.packages import INSTALL_DOCKER, LIST, Packages, command, last_line
+from overweave.remote.facts.base.question import ask_all
+from overweave.remote.facts.system import python
+from overweave.remote.packages import (
+    INSTALL_DOCKER,
+    TUNNEL_PACKAGES_FILE,
+    PackageManager,
+    build_package_script,
+    extract_last_line,
+)
 from overweave.remote.undo import UndoRecord
 
 from .base import BaseStep, HostStep, Removal, no_undo
@@ -21,12 +27,15 @@ from .files import write_file
 
 @frozen
 class PackageStep(HostStep):
+    """The base of the steps that use a host's package manager. ``listed_in`` is the file that records what
+    they have installed."""
+
     manager: str
     packages: tuple[str, ...]
-    listed_in = LIST
+    listed_in = TUNNEL_PACKAGES_FILE
 
-    def _packages(self, context: StepContext) -> Packages:
-        return Packages(self.manager, context.clock, context.progress, self.listed_in)
+    def _make_package_manager(self, context: StepContext) -> PackageManager:
+        return PackageManager(self.manager, context.clock, context.progress, self.listed_in)
 
 
 @frozen
@@ -35,11 +44,11 @@ class InstallPackages(PackageStep):
         return f"install {' and '.join(self.packages)}"
 
     def run(self, context: StepContext) -> None:
-        self._packages(context).change(context.writers[self.host], "install", self.packages)
+        self._make_package_manager(context).change(context.writers[self.host], "install", self.packages)
 
     def undo(self) -> UndoRecord:
-        removal = change_script(*command("undo", self.manager, self.packages, self.listed_in))
-        return UndoRecord("last", f"{removal.shell()}\n")
+        removal = change_script(*build_package_script("undo", self.manager, self.packages, self.listed_in))
+        return UndoRecord("last", f"{removal.to_shell_line()}\n")
 
 
 @frozen
@@ -50,12 +59,12 @@ class RemovePackages(Removal, PackageStep):
         return f"remove {' and '.join(self.packages)}"
 
     def run(self, context: StepContext) -> None:
-        self._packages(context).change(context.writers[self.host], "remove")
+        self._make_package_manager(context).change(context.writers[self.host], "remove")
 
 
 @frozen
 class InstallDocker(PackageStep):
-    """Without ``packages``, the host chooses them."""
+    """Install Docker and start its engine. If ``packages`` is empty, the host chooses them."""
 
     def __str__(self) -> str:
         names = f" ({', '.join(self.packages)})" if self.packages else ""
@@ -63,7 +72,7 @@ class InstallDocker(PackageStep):
 
     def run(self, context: StepContext) -> None:
         writer = context.writers[self.host]
-        self._packages(context).change(writer, INSTALL_DOCKER, self.packages)
+        self._make_package_manager(context).change(writer, INSTALL_DOCKER, self.packages)
         writer.engine.hang_up()
         try:
             writer.engine.version()
@@ -75,48 +84,54 @@ class InstallDocker(PackageStep):
     undo = no_undo("somebody may use the engine at once, and its removal would delete their containers")
 
 
-def hosts_getting_docker(steps: Iterable[BaseStep]) -> list[str]:
+def list_docker_install_hosts(steps: Iterable[BaseStep]) -> list[str]:
     return [step.host for step in steps if isinstance(step, InstallDocker)]
 
 
 @frozen
 class InstallPython(InstallPackages):
-    """A failure is only a warning, and leaves a marker on the host: the overlay works without Python."""
+    """Install Python for the agent.
 
-    listed_in = python.PACKAGES
+    A failure is only a warning, and leaves a marker on the host: the overlay works without Python.
+    """
+
+    listed_in = python.PYTHON_PACKAGES_FILE
 
     def run(self, context: StepContext) -> None:
-        if why := self._install(context):
-            context.do(self.host, write_file(python.FAILED, f"{why}\n", folder_mode="700"))
-            retry = f"install it yourself, or delete {python.FAILED} to have the next deployment try again"
-            context.progress(self.host, f"warning: Python could not be installed: {why}; {retry}")
+        if failure := self._try_install(context):
+            context.do(self.host, write_file(python.INSTALL_FAILURE_FILE, f"{failure}\n", folder_mode="700"))
+            retry = (
+                f"install it yourself, or delete {python.INSTALL_FAILURE_FILE} to have the next "
+                "deployment try again"
+            )
+            context.progress(self.host, f"warning: Python could not be installed: {failure}; {retry}")
 
-    def _install(self, context: StepContext) -> str:
-        """Returns why it failed, or ""."""
-        writer, packages = context.writers[self.host], self._packages(context)
+    def _try_install(self, context: StepContext) -> str:
+        """Install Python, and return why that failed, or "" on success."""
+        writer, packages = context.writers[self.host], self._make_package_manager(context)
         # The trial has a time limit, which a mirror that never answers needs.
-        if why := packages.why_uninstallable(writer, self.packages):
-            return why
+        if failure := packages.find_install_problem(writer, self.packages):
+            return failure
         try:
             packages.change(writer, "install", self.packages)
         except DeadlineExceeded as e:
             return e.message
         except CommandFailed as e:
-            why = last_line(e.output) or f"{self.manager} failed"
-        if not why and ask_all(writer, python.question)[python.question].missing:
-            why = f"{self.packages[0]} is not Python 3.8 or later"
-        if why:
+            failure = extract_last_line(e.output) or f"{self.manager} failed"
+        if not failure and ask_all(writer, python.question)[python.question].missing:
+            failure = f"{self.packages[0]} is not Python 3.8 or later"
+        if failure:
             # What can't be removed now stays listed, for the teardown.
             with suppress(CommandFailed, DeadlineExceeded):
                 packages.change(writer, "undo", self.packages)
-        return why
+        return failure
 
     def undo(self) -> UndoRecord:
-        return UndoRecord("last", f"rm -f {python.FAILED}\n{super().undo().text}")
+        return UndoRecord("last", f"rm -f {python.INSTALL_FAILURE_FILE}\n{super().undo().text}")
 
 
 @frozen
 class RemovePython(RemovePackages):
     """Remove the packages that `InstallPython` brought, unless others need them by now."""
 
-    listed_in = python.PACKAGES
+    listed_in = python.PYTHON_PACKAGES_FILE

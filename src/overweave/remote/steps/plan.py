@@ -10,13 +10,18 @@ from .base import HostStep, MeshStep
 from .gossip import JoinGossip, PassGate, ProvePairs
 
 Step = HostStep | MeshStep | JoinGossip | PassGate | ProvePairs
-"""The last three check the whole fleet, so their ``host`` is "". Apply runs them itself: their results decide
-which changes stay."""
+"""Any step of a plan.
+
+The last three check the whole fleet, so their ``host`` is "". Apply runs them itself: their results decide
+which changes stay.
+"""
 
 
 @frozen
 class Stage:
-    """The steps of one host run in order, and all hosts in parallel. The next stage waits for all of them.
+    """A group of steps that must all finish before the plan continues.
+
+    The steps of one host run in order, and all hosts in parallel. The next stage waits for all of them.
     Only steps on files don't wait for an image that comes directly before them.
 
     The steps of a ``guarded`` stage are rolled back unless their host passes a later `PassGate`.
@@ -26,12 +31,13 @@ class Stage:
     steps: tuple[Step, ...]
     guarded: bool = False
     in_turns: bool = False
-    """Its steps slow each other down, so only a few begin at once."""
+    """Whether only a few steps begin at once, because they slow each other down."""
 
 
 @frozen
 class Plan:
-    """What would change. A plan has no empty stages, so one without stages changes nothing."""
+    """The changes that a run would make, in stages. A plan has no empty stages, so a plan without stages
+    changes nothing."""
 
     stages: tuple[Stage, ...] = ()
 
@@ -40,7 +46,7 @@ class Plan:
 
     @property
     def digest(self) -> str:
-        """Identifies the plan in an audit log."""
+        """A short hash that identifies the plan in an audit log."""
         return hashlib.sha256(repr((self, *map(str, self.steps))).encode()).hexdigest()[:16]
 
     @property
@@ -49,4 +55,5 @@ class Plan:
 
 
 def make_plan(*stages: Stage) -> Plan:
+    """Build a plan from the stages that have steps."""
     return Plan(tuple(stage for stage in stages if stage.steps))

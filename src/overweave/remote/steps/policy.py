@@ -5,23 +5,23 @@ from __future__ import annotations
 import shlex
 from dataclasses import field
 
-from overweave.agent.routed_config import POLICY_TABLE
+from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.core.command import Change, change_script
 from overweave.core.frozen import frozen
-from overweave.core.render import render
-from overweave.core.wording import counted
-from overweave.remote.facts.routed import (
+from overweave.core.render import render_template
+from overweave.core.wording import format_count
+from overweave.remote.facts.installed.routed import (
     GATE,
     GATE_FILE,
     NAME,
     POLICY,
-    REVISION,
+    POLICY_REVISION_FILE,
     RUN_FOLDER,
     START,
     UNIT,
     digest_policy,
 )
-from overweave.remote.undo import UndoRecord, files_aside, files_back
+from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
 
 from .files import FileStep, write_file
 
@@ -33,11 +33,11 @@ if [ -e {GATE_FILE} ]; then
   systemctl --quiet reset-failed {GATE} 2> /dev/null
 fi
 """
-_NEEDS_MODULE = """\
+_REQUIRE_BR_NETFILTER = """\
 [ -d /proc/sys/net/bridge ] || modprobe br_netfilter ||
   { echo "a policy needs the kernel module br_netfilter"; exit 1; }
 """
-_TELL_AGENT = f"""\
+_RELOAD_AGENT_SCRIPT = f"""\
 systemctl --quiet is-active {UNIT} || exit 0
 # The agent loads the rules when the engine has listed its containers. Until then, the gate keeps them closed.
 systemctl --quiet is-active docker.service || exec systemctl kill --kill-who=main --signal HUP {UNIT}
@@ -53,16 +53,17 @@ exit 1
 """
 
 
-def gate_unit() -> str:
-    return render("policy-gate.service.j2", agent=UNIT, table=POLICY_TABLE, start=START)
+def render_gate_unit() -> str:
+    """Render the systemd unit that keeps the engine from starting without the policy's packet filter."""
+    return render_template("remote/steps/policy-gate.service.j2", agent=UNIT, table=POLICY_TABLE, start=START)
 
 
-def _follow_file() -> str:
-    """Shell code that makes the host enforce what its file says, or nothing if there is no file."""
+def _render_enforce_script() -> str:
+    """Return shell code that makes the host enforce its policy file, or no policy if there is no file."""
     return f"""\
 set +e
 if [ -e {POLICY} ]; then
-{_NEEDS_MODULE}  unit={shlex.quote(gate_unit())}
+{_REQUIRE_BR_NETFILTER}  unit={shlex.quote(render_gate_unit())}
   if ! printf %s "$unit" | cmp -s - {GATE_FILE} || ! systemctl --quiet is-enabled {GATE}; then
     (umask 022 && printf %s "$unit" > {GATE_FILE}.new) && sync {GATE_FILE}.new &&
       mv {GATE_FILE}.new {GATE_FILE} && systemctl --quiet --no-reload enable {GATE} &&
@@ -70,11 +71,11 @@ if [ -e {POLICY} ]; then
   fi
 else
 {REMOVE_GATE}fi
-{_TELL_AGENT}"""
+{_RELOAD_AGENT_SCRIPT}"""
 
 
 @frozen
-class Cut:
+class BlockedConnections:
     """Connections that a policy forbids: ``open`` ones, and those that have ended lately. ``rules`` are the
     numbers of the rules that select one of the ends."""
 
@@ -97,7 +98,7 @@ class SetPolicy(FileStep):
     rules: int
     there: bool = False
     revision: int = 0
-    cuts: tuple[Cut, ...] = field(default=(), compare=False, repr=False)
+    cuts: tuple[BlockedConnections, ...] = field(default=(), compare=False, repr=False)
     unread: str = field(default="", compare=False, repr=False)
     gained: tuple[str, ...] = field(default=(), compare=False, repr=False)
     lost: tuple[str, ...] = field(default=(), compare=False, repr=False)
@@ -106,18 +107,24 @@ class SetPolicy(FileStep):
     def __str__(self) -> str:
         if not self.text:
             return "remove the policy, so that every container reaches every other"
-        return f"enforce a policy of {counted(self.rules, 'rule')}, digest {digest_policy(self.text)}"
+        return f"enforce a policy of {format_count(self.rules, 'rule')}, digest {digest_policy(self.text)}"
 
     def change(self) -> Change:
-        then = f"echo {self.revision} {digest_policy(self.text)} > {REVISION} || exit\nsync {REVISION}\n"
+        write_revision = (
+            f"echo {self.revision} {digest_policy(self.text)} > {POLICY_REVISION_FILE} || exit\n"
+            f"sync {POLICY_REVISION_FILE}\n"
+        )
         if self.text:
-            return write_file(POLICY, self.text, then=then + _follow_file())
-        return change_script(f"rm -f {POLICY} || exit\n{then}{_follow_file()}")
+            return write_file(POLICY, self.text, then=write_revision + _render_enforce_script())
+        return change_script(f"rm -f {POLICY} || exit\n{write_revision}{_render_enforce_script()}")
 
     def undo(self) -> UndoRecord:
         # A host that had lost its file stays closed.
         as_before = f"touch {POLICY}\n" if self.there else f"rm -f {POLICY}\n"
-        return UndoRecord("service", files_back([POLICY, REVISION]) + as_before + _follow_file())
+        return UndoRecord(
+            "service",
+            render_restore_files([POLICY, POLICY_REVISION_FILE]) + as_before + _render_enforce_script(),
+        )
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        return files_aside([POLICY, REVISION])
+        return plan_file_backups([POLICY, POLICY_REVISION_FILE])

@@ -6,17 +6,19 @@ from dataclasses import field
 
 from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
-from overweave.remote.facts.credentials import AGENT_RULES, ENGINE_RULES, Credentials
+from overweave.remote.facts.installed.credentials import AGENT_RULES, ENGINE_RULES, Credentials
 
 from .base import HostStep, Repair, no_undo
-from .context import StepContext, tolerant
+from .context import StepContext, ignore_store_errors
 
 LEADER_SECONDS = 30.0
-ADMIT_SECONDS = 20.0
+TOKEN_WAIT_SECONDS = 20.0
 
 
 @frozen
 class AwaitLeader(HostStep):
+    """Wait until the store, asked through ``host``, has elected a leader."""
+
     def __str__(self) -> str:
         return "wait until the store has elected a leader"
 
@@ -50,7 +52,10 @@ class PutKeys(Repair):
         return self.does
 
     def run(self, context: StepContext) -> None:
-        """Keys that an interrupted run has written are right and stay: the next run goes on after them."""
+        """Write each key by compare-and-swap, and raise `StoreError` if somebody else has changed one.
+
+        Keys that an interrupted run has written are right and stay: the next run goes on after them.
+        """
         for write in self.writes:
             context.cancel.check()
             swapped = context.store.swap(write.key, write.old, write.new)
@@ -72,20 +77,23 @@ class GrantAccess(HostStep):
         return "restrict the store to the fleet's agents and engines"
 
     def run(self, context: StepContext) -> None:
-        admit(self.credentials, context)
+        grant_store_access(self.credentials, context)
 
     undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
-def admit(credentials: Credentials, context: StepContext) -> None:
+def grant_store_access(credentials: Credentials, context: StepContext) -> None:
     """Let agents and engines with these credentials into the store.
 
     A leader knows the management token only a moment after its election. Raises `DeadlineExceeded` if that
     takes too long, and `StoreError` if the store refuses.
     """
-    admits = tolerant(lambda: context.consul().admits(credentials.best))
-    what, hint = "the store does not know its management token", f"see `{context.logs}` on its host"
-    context.wait(admits, ADMIT_SECONDS, what, hint, longest=0.1)
+    is_token_accepted = ignore_store_errors(lambda: context.consul().admits(credentials.strongest_token))
+    timeout_message, hint = (
+        "the store does not know its management token",
+        f"see `{context.logs}` on its host",
+    )
+    context.wait(is_token_accepted, TOKEN_WAIT_SECONDS, timeout_message, hint, longest=0.1)
     context.consul().grant("overweave-agent", AGENT_RULES, credentials.agent)
     context.consul().grant("overweave-engine", ENGINE_RULES, credentials.engine)
     context.consul().gossip_with(credentials.gossip)

@@ -9,29 +9,34 @@ from overweave.core.command import Change, change_script, query_script
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.model import SERVICE
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Writer
-from overweave.remote.facts.parsing import number
+from overweave.remote.facts.base.parsing import parse_uint
 from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 from overweave.remote.stores.consul import CONFIG, CONTAINER, DATA, SECRETS, VOLUME
-from overweave.remote.undo import UndoRecord, bring_back, container_aside, if_exists
+from overweave.remote.undo import (
+    UndoRecord,
+    plan_container_backup,
+    render_if_exists,
+    render_restore_container,
+)
 
-from .base import HostStep, Removal, does_not_start
+from .base import HostStep, Removal, make_start_error
 from .context import StepContext
 from .unit_start import START_UNIT
 
-MOST_STARTS = 3
+CRASH_LOOP_RESTARTS = 3
 _DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
 _MOUNTPOINT = """folder=$(docker volume inspect -f '{{.Mountpoint}}' "$2")"""
-FORGET_CONTAINER = f"""\
+WIPE_CONTAINER_SCRIPT = f"""\
 {_DOCKER}if docker container inspect "$1" > /dev/null 2>&1; then docker stop -t 0 "$1" > /dev/null || exit; fi
 docker volume inspect "$2" > /dev/null 2>&1 || exit 0
 {_MOUNTPOINT} && [ "$folder" ] && rm -rf "$folder/raft"
 """
-FORGET_SERVICE = """\
+WIPE_SERVICE_SCRIPT = """\
 systemctl stop "$1" && rm -rf "$2/raft"
 """
-_PEERS = """\
+_WRITE_PEERS_JSON = """\
 umask 077
 cat > "$folder/raft/peers.json.new"
 sync "$folder/raft/peers.json.new" 2> /dev/null || true
@@ -42,16 +47,16 @@ set -e
 {_DOCKER}{_MOUNTPOINT}
 test -d "$folder/raft"
 docker stop -t 5 "$1" > /dev/null
-{_PEERS}docker start "$1" > /dev/null
+{_WRITE_PEERS_JSON}docker start "$1" > /dev/null
 """
 RECOVER_SERVICE = f"""\
 set -e
 folder=$2
 test -d "$folder/raft"
 systemctl stop "$1"
-{_PEERS}{START_UNIT}start_unit start "$1" 300
+{_WRITE_PEERS_JSON}{START_UNIT}start_unit start "$1" 300
 """
-RUN = f"""\
+RUN_SERVICE_SCRIPT = f"""\
 # A running store is not stopped for settings that Consul refuses.
 said=$(consul validate "$4" "$5" 2>&1) || {{ printf '%s\\n' "$said"; exit 1; }}
 umask 022
@@ -60,8 +65,8 @@ sync "$2" 2> /dev/null
 systemctl daemon-reload && systemctl --quiet enable "$1" || exit
 {START_UNIT}start_unit restart "$1" 60
 """
-START = f'{START_UNIT}start_unit start "$1" 60'
-REMOVE = """\
+START_SERVICE_SCRIPT = f'{START_UNIT}start_unit start "$1" 60'
+REMOVE_SERVICE_SCRIPT = """\
 systemctl --quiet disable "$1" 2> /dev/null
 timeout 60 systemctl stop "$1" 2> /dev/null
 rm -rf "$2" "$2.new" "$3" || exit
@@ -69,7 +74,7 @@ systemctl daemon-reload
 systemctl reset-failed "$1" 2> /dev/null
 true
 """
-TO_SERVICE = f"""\
+COPY_TO_SERVICE_SCRIPT = f"""\
 set -e
 {_DOCKER}{_MOUNTPOINT}
 test -d "$folder"
@@ -80,7 +85,7 @@ cp -a "$folder/." "$3/"
 chown -R 0:0 "$3"
 chmod 700 "$3"
 """
-TO_CONTAINER = f"""\
+COPY_TO_CONTAINER_SCRIPT = f"""\
 set -e
 {_DOCKER}systemctl --quiet disable "$1"
 timeout 60 systemctl stop "$1"
@@ -92,8 +97,8 @@ cp -a "$3/." "$folder/"
 """
 TAIL_CONTAINER = 'docker -H unix:///var/run/docker.sock logs --tail 5 "$1" 2>&1'
 TAIL_SERVICE = 'journalctl "_SYSTEMD_UNIT=$1" -o cat -n 5 --no-pager 2>&1'
-STARTS = 'systemctl show -p NRestarts --value "$1"'
-_NO_SERVICE = """\
+COUNT_RESTARTS_SCRIPT = 'systemctl show -p NRestarts --value "$1"'
+_REMOVE_SERVICE_TEMPLATE = """\
 systemctl --quiet disable {unit} 2> /dev/null
 timeout 60 systemctl stop {unit} 2> /dev/null
 rm -rf {files}
@@ -101,7 +106,7 @@ systemctl daemon-reload
 systemctl reset-failed {unit} 2> /dev/null
 true
 """
-_OLD_SERVICE = """\
+_RESTORE_SERVICE_TEMPLATE = """\
 printf %s {text} > {path}.new && mv {path}.new {path} && systemctl daemon-reload || exit
 systemctl --quiet enable {unit}
 systemctl reset-failed {unit} 2> /dev/null
@@ -113,11 +118,13 @@ since=$(TZ=UTC systemctl show -p ActiveEnterTimestamp --value {unit})
 systemctl --no-block {verb} {unit}
 """
 _START_SERVICE = "systemctl --quiet enable {0} && systemctl --no-block start {0}\n"
-_NO_VOLUME = if_exists("volume", VOLUME, f"docker volume rm {VOLUME}")
+_REMOVE_VOLUME = render_if_exists("volume", VOLUME, f"docker volume rm {VOLUME}")
 
 
 @frozen
 class StopsStore(HostStep):
+    """The base of the steps that stop Consul on their host."""
+
     @property
     def restarts(self) -> tuple[str, ...]:
         return ("consul",)
@@ -145,29 +152,33 @@ class RunService(HostStep):
     def run(self, context: StepContext) -> None:
         writer = context.writers[self.host]
         try:
-            writer.do(change_script(RUN, self.unit, self.path, self.content, CONFIG, SECRETS))
+            writer.do(change_script(RUN_SERVICE_SCRIPT, self.unit, self.path, self.content, CONFIG, SECRETS))
         except CommandFailed as e:
             hint = f"correct `store: options:`; `journalctl -u {self.unit}` on the host shows more"
-            raise does_not_start("the store", e, writer.host.name, hint) from e
+            raise make_start_error("the store", e, writer.host.name, hint) from e
 
     def undo(self) -> UndoRecord:
         if not self.previous:
             files = shlex.join([self.path, f"{self.path}.new", *([self.new_data] if self.new_data else [])])
-            return UndoRecord("service", _NO_SERVICE.format(unit=self.unit, files=files))
+            return UndoRecord("service", _REMOVE_SERVICE_TEMPLATE.format(unit=self.unit, files=files))
         path, text = shlex.quote(self.path), shlex.quote(self.previous)
         verb = "restart" if self.replace else "stop"
-        return UndoRecord("service", _OLD_SERVICE.format(unit=self.unit, path=path, text=text, verb=verb))
+        return UndoRecord(
+            "service", _RESTORE_SERVICE_TEMPLATE.format(unit=self.unit, path=path, text=text, verb=verb)
+        )
 
 
 @frozen
 class StartService(HostStep):
+    """Start the store's installed systemd service."""
+
     unit: str
 
     def __str__(self) -> str:
         return f"start service {self.unit}"
 
     def run(self, context: StepContext) -> None:
-        context.do(self.host, change_script(START, self.unit))
+        context.do(self.host, change_script(START_SERVICE_SCRIPT, self.unit))
 
     def undo(self) -> UndoRecord:
         return UndoRecord("service", f"systemctl --no-block stop {self.unit}\n")
@@ -186,7 +197,7 @@ class RemoveService(Removal, StopsStore):
         return f"remove service {self.unit}, and its data"
 
     def run(self, context: StepContext) -> None:
-        context.do(self.host, change_script(REMOVE, self.unit, self.path, self.data))
+        context.do(self.host, change_script(REMOVE_SERVICE_SCRIPT, self.unit, self.path, self.data))
 
 
 @frozen
@@ -205,50 +216,56 @@ class MoveStore(StopsStore):
 
     def run(self, context: StepContext) -> None:
         # By now the old container or service is stopped and set aside: see `set_aside`.
-        script = TO_SERVICE if self.to == SERVICE else TO_CONTAINER
+        script = COPY_TO_SERVICE_SCRIPT if self.to == SERVICE else COPY_TO_CONTAINER_SCRIPT
         context.do(self.host, change_script(script, UNIT, VOLUME, DATA))
 
     def undo(self) -> UndoRecord:
         if self.to != SERVICE:
-            return UndoRecord("engine", _NO_VOLUME + _START_SERVICE.format(UNIT))
-        return UndoRecord("engine", f"rm -rf {DATA}\n" + bring_back(CONTAINER))
+            return UndoRecord("engine", _REMOVE_VOLUME + _START_SERVICE.format(UNIT))
+        return UndoRecord("engine", f"rm -rf {DATA}\n" + render_restore_container(CONTAINER))
 
     def set_aside(self) -> tuple[Change, UndoRecord]:
         if self.to != SERVICE:
-            remove = _NO_SERVICE.format(unit=UNIT, files=shlex.join([UNIT_FILE, DATA]))
+            remove = _REMOVE_SERVICE_TEMPLATE.format(unit=UNIT, files=shlex.join([UNIT_FILE, DATA]))
             return change_script('timeout 60 systemctl stop "$1"', UNIT), UndoRecord("settle", remove)
-        image = if_exists("image", self.image, f"docker rmi {shlex.quote(self.image)}") if self.image else ""
-        return container_aside(CONTAINER, then=_NO_VOLUME + image)
+        image = (
+            render_if_exists("image", self.image, f"docker rmi {shlex.quote(self.image)}")
+            if self.image
+            else ""
+        )
+        return plan_container_backup(CONTAINER, then=_REMOVE_VOLUME + image)
 
 
-def forget(run_as: str) -> Change:
-    """Stop a server, and remove its copy of the store."""
+def build_raft_wipe_command(run_as: str) -> Change:
+    """Return the command that stops a server and removes its copy of the store."""
     if run_as == SERVICE:
-        return change_script(FORGET_SERVICE, UNIT, DATA)
-    return change_script(FORGET_CONTAINER, CONTAINER, VOLUME)
+        return change_script(WIPE_SERVICE_SCRIPT, UNIT, DATA)
+    return change_script(WIPE_CONTAINER_SCRIPT, CONTAINER, VOLUME)
 
 
-def recover(run_as: str, peers: bytes) -> Change:
-    """Restart a server with only these peers as voters."""
+def build_raft_recovery_command(run_as: str, peers: bytes) -> Change:
+    """Return the command that restarts a server with only these peers as voters."""
     if run_as == SERVICE:
         return change_script(RECOVER_SERVICE, UNIT, DATA, stdin=peers)
     return change_script(RECOVER_CONTAINER, CONTAINER, VOLUME, stdin=peers)
 
 
-def refuse_dying(writer: Writer) -> None:
+def check_not_crash_looping(writer: Writer) -> None:
     """Raise `OverweaveError` if Docker or systemd keeps restarting the agent, which will not help. The error
     has the end of its log, which may be gone later."""
-    shown, result = writer.ask(query_script(STARTS, UNIT), query_script('test -e "$1"', UNIT_FILE))
-    if result.ok:
-        starts = number(shown.stdout) or 0
+    restarts_result, unit_test = writer.ask(
+        query_script(COUNT_RESTARTS_SCRIPT, UNIT), query_script('test -e "$1"', UNIT_FILE)
+    )
+    if unit_test.ok:
+        restart_count = parse_uint(restarts_result.stdout) or 0
         tail = query_script(TAIL_SERVICE, UNIT)
     else:
-        starts = int(writer.engine.container(CONTAINER).get("RestartCount") or 0)
+        restart_count = int(writer.engine.container(CONTAINER).get("RestartCount") or 0)
         tail = query_script(TAIL_CONTAINER, CONTAINER)
-    if starts < MOST_STARTS:
+    if restart_count < CRASH_LOOP_RESTARTS:
         return
     (log,) = writer.ask(tail)
-    lines = [f"\n    {one_line(line, 200)}" for line in log.stdout.splitlines()[-5:]]
+    lines = [f"\n    {to_safe_line(line, 200)}" for line in log.stdout.splitlines()[-5:]]
     raise OverweaveError(
         "its agent does not stay up" + (":" + "".join(lines) if lines else ""),
         host=writer.host.name,

@@ -8,23 +8,29 @@ from dataclasses import field
 
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, StoreError
 from overweave.core.frozen import frozen
-from overweave.remote.facts.credentials import Credentials
+from overweave.remote.facts.installed.credentials import Credentials
 from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.facts.store.record_keys import COUNTS
-from overweave.remote.facts.store.records import ENDPOINTS, NETWORKS, NODES, OVERLAYS, ROOT
+from overweave.remote.facts.store.record_keys import ENDPOINT_COUNTS_PREFIX
+from overweave.remote.facts.store.records import (
+    ENDPOINTS_PREFIX,
+    NETWORKS_PREFIX,
+    NODES_PREFIX,
+    OVERLAYS_PREFIX,
+    ROOT_PREFIX,
+)
 
 from .base import HostStep, no_undo
 from .context import StepContext
-from .store_keys import LEADER_SECONDS, KeyWrite, admit
+from .store_keys import LEADER_SECONDS, KeyWrite, grant_store_access
 
-ROUNDS = 5
+MAX_RESTORE_ROUNDS = 5
 REGISTERED_SECONDS = 45.0
 """Two heartbeats of the largest fleet: an engine that is not back by then needs a restart."""
 
 
 @frozen
 class Restore(HostStep):
-    """``label`` describes the backup."""
+    """The base of the steps that replace the store's data with a backup. ``label`` describes the backup."""
 
     label: str
     destructive = True
@@ -48,8 +54,11 @@ class RestoreStore(Restore):
     credentials: Credentials | None = field(default=None, repr=False)
 
     def run(self, context: StepContext) -> None:
-        """Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
-        leader. An engine that does not come back is only reported: the checkup after this deals with it."""
+        """Restore the snapshot, and wait until the store has a leader and the engines are registered again.
+
+        Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
+        leader. An engine that does not come back is only reported: the checkup after this deals with it.
+        """
         context.consul().restore(self.snapshot)
         hint = f"see `{context.logs}` on the host"
         context.wait(
@@ -59,11 +68,13 @@ class RestoreStore(Restore):
             hint,
         )
         if self.credentials:
-            admit(self.credentials, context)
-        what = "the restored store does not know its own agents"
-        context.wait(lambda: agents_known(self.host, context), LEADER_SECONDS, what, hint)
+            grant_store_access(self.credentials, context)
+        timeout_message = "the restored store does not know its own agents"
+        context.wait(
+            lambda: reregister_stale_agents(self.host, context), LEADER_SECONDS, timeout_message, hint
+        )
         # The snapshot may have an engine's key without the engine: only a key with a session counts.
-        _engines_back(self.engines, context, lambda: context.consul().holders(NODES))
+        _await_engines_or_warn(self.engines, context, lambda: context.consul().holders(NODES_PREFIX))
 
 
 @frozen
@@ -78,74 +89,86 @@ class RestoreKeys(Restore):
         """Write each key only if its value has not changed since it was read, and repeat that until all are
         right: engines write at the same time. Raises `StoreError` if that never ends. An engine that does not
         come back is only reported."""
-        for _ in range(ROUNDS):
-            present = {k: v for k, v in context.store.tree(ROOT).items() if not k.startswith(NODES)}
+        for _ in range(MAX_RESTORE_ROUNDS):
+            present = {
+                k: v for k, v in context.store.tree(ROOT_PREFIX).items() if not k.startswith(NODES_PREFIX)
+            }
             if present == self.keys:
                 break
-            changed = [w for w in to_write(present, self.keys) if not context.store.swap(w.key, w.old, w.new)]
+            changed = [
+                w for w in plan_key_writes(present, self.keys) if not context.store.swap(w.key, w.old, w.new)
+            ]
             if changed:
                 context.progress(self.host, f"{len(changed)} keys have changed in the meantime: try again")
         else:
             raise StoreError(
-                f"the store still differs from the backup after {ROUNDS} tries: engines keep writing to it",
+                f"the store still differs from the backup after {MAX_RESTORE_ROUNDS} tries: "
+                "engines keep writing to it",
                 host=self.host,
                 hint="run the same command again while no containers start or stop",
             )
-        _engines_back(self.engines, context, lambda: context.store.tree(NODES))
+        _await_engines_or_warn(self.engines, context, lambda: context.store.tree(NODES_PREFIX))
 
 
-def to_write(present: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[KeyWrite]:
+def plan_key_writes(present: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[KeyWrite]:
     """The writes that turn the present keys into the wanted ones.
 
     Taken addresses are written first, so that nobody else gets them, then the parts of a network, and the
     network itself last. Keys are deleted in the opposite order.
     """
-    deleted = sorted(present.keys() - wanted.keys(), key=_rank, reverse=True)
-    written = sorted((key for key, value in wanted.items() if present.get(key) != value), key=_rank)
+    deleted = sorted(present.keys() - wanted.keys(), key=_rank_key_for_writing, reverse=True)
+    written = sorted(
+        (key for key, value in wanted.items() if present.get(key) != value), key=_rank_key_for_writing
+    )
     return [
         *(KeyWrite(key, present[key], None) for key in deleted),
         *(KeyWrite(key, present.get(key), wanted[key]) for key in written),
     ]
 
 
-def _rank(key: str) -> tuple[int, str]:
-    order = (OVERLAYS, ENDPOINTS, COUNTS, NETWORKS)
+def _rank_key_for_writing(key: str) -> tuple[int, str]:
+    """Return the sort key that puts address masks first, then the parts of a network, and the network itself
+    last."""
+    order = (OVERLAYS_PREFIX, ENDPOINTS_PREFIX, ENDPOINT_COUNTS_PREFIX, NETWORKS_PREFIX)
     return next((n for n, prefix in enumerate(order, 1) if key.startswith(prefix)), 0), key
 
 
-def agents_known(host: str, context: StepContext) -> bool:
+def reregister_stale_agents(host: str, context: StepContext) -> bool:
     """Register agents again that the store knows under an old id, as happens when a server was replaced. The
     progress is shown for ``host``. Returns False if the store does not answer."""
     store = context.consul()
     with contextlib.suppress(StoreError):
-        for member in store_facts.stale_nodes(store_facts.nodes(store), store_facts.members(store)):
+        for member in store_facts.find_agents_with_stale_id(
+            store_facts.fetch_catalog_nodes(store), store_facts.fetch_members(store)
+        ):
             context.progress(host, f"register the store's agent on {member.name} under its new id")
             store.register_anew(member.name, member.id, member.address)
         return True
     return False
 
 
-def _engines_back(
-    engines: Mapping[str, str], context: StepContext, read: Callable[[], Collection[str]]
+def _await_engines_or_warn(
+    engines: Mapping[str, str], context: StepContext, list_keys: Callable[[], Collection[str]]
 ) -> None:
-    for host in await_registered(engines, read, context, REGISTERED_SECONDS):
+    for host in await_registered(engines, list_keys, context, REGISTERED_SECONDS):
         context.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
 
 
 def await_registered(
-    engines: Mapping[str, str], read: Callable[[], Collection[str]], context: StepContext, seconds: float
+    engines: Mapping[str, str], list_keys: Callable[[], Collection[str]], context: StepContext, seconds: float
 ) -> list[str]:
-    """Wait until ``read`` lists the key of each host's engine. Returns the hosts that are still missing."""
+    """Wait until ``list_keys`` lists the key of each host's engine. Returns the hosts that are still
+    missing."""
     missing = list(engines)
 
-    def complete() -> bool:
+    def are_all_registered() -> bool:
         # A store that has just restarted may not answer yet.
         with contextlib.suppress(StoreError, ConnectionProblem):
-            keys = read()
-            missing[:] = [host for host, node in engines.items() if f"{NODES}{node}" not in keys]
+            keys = list_keys()
+            missing[:] = [host for host, node in engines.items() if f"{NODES_PREFIX}{node}" not in keys]
         return not missing
 
     with contextlib.suppress(DeadlineExceeded):
         # All hosts wait for it, and asking takes 3 ms.
-        context.wait(complete, seconds, longest=0.2)
+        context.wait(are_all_registered, seconds, longest=0.2)
     return missing

@@ -7,18 +7,18 @@ from collections.abc import Callable, Mapping
 
 from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.frozen import frozen
-from overweave.core.ip import with_port
+from overweave.core.ip import join_address_port
 from overweave.core.model import MANAGER_PORT, MTU_OPTION
-from overweave.core.printable import one_line
-from overweave.core.protocols import Engine, unless_gone
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.records import INGRESS
-from overweave.remote.undo import UndoRecord, call
+from overweave.remote.undo import UndoRecord, render_undo_call
 
-from .base import HostStep, MoveStep, QuorumChange, Removal, SwarmChange, some
+from .base import HostStep, MoveStep, QuorumChange, Removal, SwarmChange, abbreviate_names
 from .context import StepContext
 
-SECONDS = 30.0
+SWARM_WAIT_SECONDS = 30.0
 """An engine answers that a join has timed out after 20 s, and goes on joining in the background."""
 LEAVE_SECONDS = 60.0
 """Enough for four tries: a busy engine gives each of them up after 15 s."""
@@ -26,7 +26,10 @@ LEAVE_SECONDS = 60.0
 
 @frozen
 class InitSwarm(HostStep):
-    """Other hosts reach the manager and its containers at ``address``. ``port`` is that of VXLAN (UDP)."""
+    """Create a swarm whose first manager is ``host``.
+
+    Other hosts reach the manager and its containers at ``address``. ``port`` is that of VXLAN (UDP).
+    """
 
     address: str
     port: int
@@ -40,13 +43,16 @@ class InitSwarm(HostStep):
         context.engine(self.host).init_swarm(self.address, port=self.port, pool=self.pool)
 
     def undo(self) -> UndoRecord:
-        return UndoRecord("engine", call("leave"))
+        return UndoRecord("engine", render_undo_call("leave"))
 
 
 @frozen
 class ResizeIngress(SwarmChange):
-    """``host`` is the only manager of a new swarm. ``mtu`` is the underlay's: engines take 1500 by
-    themselves."""
+    """Recreate the swarm's ingress network with the right MTU.
+
+    ``host`` is the only manager of a new swarm. ``mtu`` is the underlay's: engines take 1500 by
+    themselves.
+    """
 
     mtu: int
 
@@ -56,13 +62,13 @@ class ResizeIngress(SwarmChange):
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
 
-        def is_there() -> bool:
+        def has_ingress() -> bool:
             return any(network["Name"] == INGRESS for network in engine.networks())
 
         # Both happen in the background.
-        context.wait(is_there, SECONDS, "ingress network")
-        context.retry(lambda: unless_gone(engine.remove_network, INGRESS))
-        context.wait(lambda: not is_there(), SECONDS, "end of ingress network")
+        context.wait(has_ingress, SWARM_WAIT_SECONDS, "ingress network")
+        context.retry(lambda: call_ignoring_404(engine.remove_network, INGRESS))
+        context.wait(lambda: not has_ingress(), SWARM_WAIT_SECONDS, "end of ingress network")
         spec = {
             "Name": INGRESS,
             "Driver": "overlay",
@@ -75,11 +81,14 @@ class ResizeIngress(SwarmChange):
 
 @frozen
 class JoinSwarm(HostStep):
-    """``via`` is a manager's host: it is asked for the join token only when this step runs. ``remotes`` are
+    """Make a host's engine join a swarm, as a manager or a worker.
+
+    ``via`` is a manager's host: it is asked for the join token only when this step runs. ``remotes`` are
     the managers' addresses with their ports. For the three after ``manager``, see `Engine.join_swarm`.
 
     ``new``: the swarm has no users yet, so nobody waits until a manager has caught up with the leader. That
-    often takes until the leader's next heartbeat, a second."""
+    often takes until the leader's next heartbeat, a second.
+    """
 
     address: str
     via: str
@@ -91,14 +100,14 @@ class JoinSwarm(HostStep):
     new: bool = False
 
     def __str__(self) -> str:
-        at = self.address if self.port == MANAGER_PORT else with_port(self.address, self.port)
+        at = self.address if self.port == MANAGER_PORT else join_address_port(self.address, self.port)
         apart = f" (VXLAN at {self.data_path})" if self.data_path not in ("", self.address) else ""
         return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
         token = context.engine(self.via).join_token(manager=self.manager)
-        late: EngineError | None = None
+        timeout_error: EngineError | None = None
         try:
             engine.join_swarm(
                 self.address,
@@ -111,32 +120,35 @@ class JoinSwarm(HostStep):
         except EngineError as e:
             if e.status != 503 or "background" not in e.message:
                 raise
-            late = e
-        if self.new and not late:
+            timeout_error = e
+        if self.new and not timeout_error:
             return
         try:
             context.wait(
-                lambda: swarm.member(engine).active,
-                SECONDS,
+                lambda: swarm.fetch_membership(engine).active,
+                SWARM_WAIT_SECONDS,
                 "the engine has not joined the swarm",
                 hint=f"see `journalctl -u docker` on the host: can it reach TCP {self.port} of a manager?",
             )
         except DeadlineExceeded as e:
-            raise late or e from None
+            raise timeout_error or e from None
 
     def undo(self) -> UndoRecord:
-        return UndoRecord("engine", call("leave", "wait"))
+        return UndoRecord("engine", render_undo_call("leave", "wait"))
 
     def undo_elsewhere(self) -> tuple[str, UndoRecord]:
-        """The host on which a swarm was created leaves last. Engines that leave at the same time may not hear
+        """Return the record by which the manager on ``via`` drops this node in a rollback.
+
+        The host on which a swarm was created leaves last. Engines that leave at the same time may not hear
         each other, and then keep listening on the gossip port ("timeout waiting for leave broadcast", 26.1).
         """
-        return self.via, UndoRecord("engine", call(f"forget {shlex.quote(self.address)}"))
+        return self.via, UndoRecord("engine", render_undo_call(f"forget {shlex.quote(self.address)}"))
 
 
 @frozen
 class ChangeRole(SwarmChange):
-    """``host`` is a manager's, and ``node`` the id of the node that it promotes or demotes."""
+    """Promote a node to a manager, or demote it to a worker. The step runs on a manager's ``host``, and
+    ``node`` is the node's id."""
 
     node: str
     name: str
@@ -146,22 +158,29 @@ class ChangeRole(SwarmChange):
         return f"make {self.name} a {'manager' if self.manager else 'worker'} of the swarm"
 
     def run(self, context: StepContext) -> None:
-        """The node is read again if somebody else has changed it in the meantime. A manager that was just
-        promoted does not answer for a moment ("Manager is being prepared", measured)."""
+        """Change the node's role, and wait until that has taken effect.
+
+        The node is read again if somebody else has changed it in the meantime. A manager that was just
+        promoted does not answer for a moment ("Manager is being prepared", measured).
+        """
         engine = context.engine(self.host)
         role = "manager" if self.manager else "worker"
 
-        def changed() -> bool:
+        def try_change_role() -> bool:
             node = swarm.gather_nodes(engine).nodes.get(self.node)
             if node is None:
                 return True
             if node.role == role:
                 return bool(node.manager) == self.manager
-            unless_outdated(lambda: engine.change_node(node.id, node.version, {**node.spec, "Role": role}))
+            try_versioned_update(
+                lambda: engine.change_node(node.id, node.version, {**node.spec, "Role": role})
+            )
             return False
 
-        what, hint = f"{self.name} is not a {role} yet", "see `docker node ls` on a manager"
-        context.wait_despite(lambda e: e.status == 503, changed, SECONDS, what, hint)
+        timeout_message, hint = f"{self.name} is not a {role} yet", "see `docker node ls` on a manager"
+        context.wait_despite(
+            lambda e: e.status == 503, try_change_role, SWARM_WAIT_SECONDS, timeout_message, hint
+        )
 
 
 @frozen
@@ -172,18 +191,18 @@ class LabelNode(MoveStep):
     labels: Mapping[str, str]
 
     def __str__(self) -> str:
-        return f"label its node: {some(one_line(key, 60) for key in self.labels)}"
+        return f"label its node: {abbreviate_names(to_safe_line(key, 60) for key in self.labels)}"
 
     def run(self, context: StepContext) -> None:
-        manager, id_ = context.engine(self.via), swarm.member(context.engine(self.host)).node
+        manager, node_id = context.engine(self.via), swarm.fetch_membership(context.engine(self.host)).node
 
-        def label() -> None:
-            node = swarm.gather_nodes(manager).nodes.get(id_)
+        def set_labels() -> None:
+            node = swarm.gather_nodes(manager).nodes.get(node_id)
             if node is None:
                 raise EngineError(f"{self.via} does not list its node", hint="run the same command again")
-            manager.change_node(id_, node.version, {**node.spec, "Labels": dict(self.labels)})
+            manager.change_node(node_id, node.version, {**node.spec, "Labels": dict(self.labels)})
 
-        context.retry(label, also=("out of sequence", "does not list"))
+        context.retry(set_labels, also=("out of sequence", "does not list"))
 
 
 @frozen
@@ -194,20 +213,25 @@ class LeaveSwarm(Removal):
         return "leave the swarm"
 
     def run(self, context: StepContext) -> None:
-        """A busy engine answers "context deadline exceeded", goes on stopping its part of the swarm in the
-        background, and is out after another call (moby#35337). If it is out already, the call does
-        nothing."""
+        """Make the engine leave its swarm, retrying after a timeout.
 
-        def leave() -> bool:
+        A busy engine answers "context deadline exceeded", goes on stopping its part of the swarm in the
+        background, and is out after another call (moby#35337). If it is out already, the call does
+        nothing.
+        """
+
+        def try_leave_swarm() -> bool:
             context.engine(self.host).leave_swarm()
             return True
 
-        context.wait_despite(lambda e: "deadline exceeded" in e.message, leave, LEAVE_SECONDS, interval=1.0)
+        context.wait_despite(
+            lambda e: "deadline exceeded" in e.message, try_leave_swarm, LEAVE_SECONDS, interval=1.0
+        )
 
 
 @frozen
 class RemoveNode(Removal):
-    """``host`` is a manager's."""
+    """Remove a node from the swarm by its id. The step runs on a manager's ``host``."""
 
     node: str
     name: str
@@ -222,7 +246,8 @@ class RemoveNode(Removal):
 
 @frozen
 class TakeOverSwarm(QuorumChange):
-    """``host`` is a manager's whose swarm has lost its leader. It keeps its addresses and its port."""
+    """Make the manager on ``host`` the only manager of a swarm that has lost its leader. It keeps its
+    addresses and its port."""
 
     address: str
     port: int = MANAGER_PORT
@@ -234,7 +259,7 @@ class TakeOverSwarm(QuorumChange):
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        if not swarm.member(engine).there:
+        if not swarm.fetch_membership(engine).there:
             raise EngineError(
                 "the engine is no longer in a swarm: it would start a new one",
                 host=self.host,
@@ -242,20 +267,20 @@ class TakeOverSwarm(QuorumChange):
             )
         engine.take_over_swarm(self.address, port=self.port, data_path=self.data_path)
 
-        def leads() -> bool:
-            facts = gather_if_led(engine)
+        def has_ready_leader() -> bool:
+            facts = try_gather_nodes(engine)
             return facts is not None and any(node.leader and node.ready for node in facts.nodes.values())
 
         context.wait(
-            leads,
-            SECONDS,
+            has_ready_leader,
+            SWARM_WAIT_SECONDS,
             "the engine has not become the leader of its swarm",
             hint="see `journalctl -u docker` on the host, then run the same command again to go on",
         )
 
 
-def gather_if_led(engine: Engine) -> swarm.SwarmFacts | None:
-    """None while the managers elect a leader."""
+def try_gather_nodes(engine: Engine) -> swarm.SwarmFacts | None:
+    """Gather the swarm's nodes and settings, or return None while the managers elect a leader."""
     try:
         return swarm.gather_nodes(engine)
     except EngineError as e:
@@ -264,8 +289,9 @@ def gather_if_led(engine: Engine) -> swarm.SwarmFacts | None:
         return None
 
 
-def unless_outdated(update: Callable[[], object]) -> bool:
-    """False if the swarm refuses an update because somebody else has changed the object since it was read."""
+def try_versioned_update(update: Callable[[], object]) -> bool:
+    """Run an update of a swarm object. Return False if the swarm refuses it because somebody else has changed
+    the object since it was read."""
     try:
         update()
     except EngineError as e:

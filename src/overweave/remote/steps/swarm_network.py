@@ -7,23 +7,23 @@ from functools import partial
 
 from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
-from overweave.core.protocols import EngineReader, unless_gone
+from overweave.core.protocols import EngineReader, call_ignoring_404
 from overweave.core.waiting import holds_within
-from overweave.remote.facts.parsing import nested
-from overweave.remote.facts.swarm.records import INGRESS, known_names
-from overweave.remote.undo import UndoRecord, call
+from overweave.remote.facts.base.parsing import get_nested
+from overweave.remote.facts.swarm.records import INGRESS, fetch_gossiped_names
+from overweave.remote.undo import UndoRecord, render_undo_call
 
 from .base import HostStep, MeshStep, SwarmChange
 from .context import RETRY_SECONDS, StepContext
 
-RESERVATION = "overweave-reservation"
+RESERVATION_SERVICE = "overweave-reservation"
 GOSSIP_SECONDS = 2.0
 """An engine repeats news eight times, 0.2 s apart. What has not arrived by then is lost."""
-EXCHANGE_SECONDS = 65.0
+FULL_SYNC_SECONDS = 65.0
 """An engine's first full exchange with another one is due 30 to 60 s after its start (memberlist)."""
 JOIN_SECONDS = 15.0
 """A join that ends later than this has given up on an engine."""
-ROUNDS = 3
+MAX_REJOIN_ROUNDS = 3
 INGRESS_SANDBOX = "ingress-sbox"
 
 
@@ -42,13 +42,13 @@ class ReserveAddresses(HostStep):
     nodes: int
 
     def __str__(self) -> str:
-        return f"reserve an address on {self.network} for each node, with service {RESERVATION}"
+        return f"reserve an address on {self.network} for each node, with service {RESERVATION_SERVICE}"
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
         spec = {
-            "Name": RESERVATION,
-            "Labels": {PROBE_LABEL: RESERVATION},
+            "Name": RESERVATION_SERVICE,
+            "Labels": {PROBE_LABEL: RESERVATION_SERVICE},
             "TaskTemplate": {
                 "ContainerSpec": {"Image": self.image},
                 "Placement": {"Platforms": [{"OS": "none"}]},
@@ -59,32 +59,37 @@ class ReserveAddresses(HostStep):
         }
         service = engine.create_service(spec)
 
-        def allocated() -> bool:
-            states = [nested(task, "Status", "State") for task in engine.tasks(service)]
+        def are_tasks_allocated() -> bool:
+            states = [get_nested(task, "Status", "State") for task in engine.tasks(service)]
             return len(states) - states.count("new") >= self.nodes
 
         # The leader allocates in order, so the nodes now come before any container. It only saves time.
-        holds_within(RETRY_SECONDS, allocated, context.clock, interval=0.01)
+        holds_within(RETRY_SECONDS, are_tasks_allocated, context.clock, interval=0.01)
 
     def undo(self) -> UndoRecord:
-        """A rollback keeps a swarm that has services."""
-        return UndoRecord("engine", call(f"remove service {RESERVATION}"))
+        """Return the record that removes the service, because a rollback keeps a swarm that has services."""
+        return UndoRecord("engine", render_undo_call(f"remove service {RESERVATION_SERVICE}"))
 
 
 @frozen
 class EndReservation(SwarmChange):
-    """Nodes that have a container on the network keep their address."""
+    """Remove the service that `ReserveAddresses` created.
+
+    Nodes that have a container on the network keep their address.
+    """
 
     def __str__(self) -> str:
-        return f"remove service {RESERVATION}"
+        return f"remove service {RESERVATION_SERVICE}"
 
     def run(self, context: StepContext) -> None:
-        context.engine(self.host).remove_service(RESERVATION)
+        context.engine(self.host).remove_service(RESERVATION_SERVICE)
 
 
 @frozen
 class AwaitGossip(MeshStep):
-    """An engine that joins a network exchanges its records with each engine there. One that has missed the
+    """Wait until all engines of a swarm have heard of each other by gossip.
+
+    An engine that joins a network exchanges its records with each engine there. One that has missed the
     newcomer's arrival in the gossip does not answer, so the join hangs for 30 s, and a container's start
     fails after 20 (networkdb, ``bulkSyncNode``).
 
@@ -103,22 +108,26 @@ class AwaitGossip(MeshStep):
         return f"wait until all {len(self.engines)} engines have heard of each other"
 
     def run(self, context: StepContext) -> None:
-        """What does not come in time is left to the next steps, which report their own errors."""
+        """Poll the ingress network until the gossip has converged. A timeout is left to the next steps, which
+        report their own errors."""
         unaware, joining = set(self.engines), set(self.engines)
-        in_time = context.clock.monotonic() + JOIN_SECONDS
+        join_deadline = context.clock.monotonic() + JOIN_SECONDS
 
-        def ask(host: str) -> None:
-            ingress = unless_gone(context.engine(host).network, INGRESS) or {}
+        def poll_ingress(host: str) -> None:
+            ingress = call_ignoring_404(context.engine(host).network, INGRESS) or {}
             if len(ingress.get("Peers") or ()) >= len(self.engines):
                 unaware.discard(host)
-            if INGRESS_SANDBOX in (ingress.get("Containers") or ()) and context.clock.monotonic() < in_time:
+            if (
+                INGRESS_SANDBOX in (ingress.get("Containers") or ())
+                and context.clock.monotonic() < join_deadline
+            ):
                 joining.discard(host)
 
-        def settled() -> bool:
-            context.each(sorted(unaware | joining), ask)
+        def has_converged() -> bool:
+            context.each(sorted(unaware | joining), poll_ingress)
             return not (unaware and joining)
 
-        holds_within(EXCHANGE_SECONDS, settled, context.clock, interval=0.2)
+        holds_within(FULL_SYNC_SECONDS, has_converged, context.clock, interval=0.2)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         return ()
@@ -126,7 +135,9 @@ class AwaitGossip(MeshStep):
 
 @frozen
 class SpreadNames(MeshStep):
-    """``anchors`` has, by host, the name of its only container on ``network``.
+    """Wait until every engine knows all anchor containers, and restart each anchor that an engine has missed.
+
+    ``anchors`` has, by host, the name of its only container on ``network``.
 
     An engine announces by gossip that it has joined a network, and by chance one of the others may not hear
     it. That one ignores all its containers until two full exchanges have passed, each due every 30 s
@@ -144,36 +155,43 @@ class SpreadNames(MeshStep):
         return f"wait until all {len(self.anchors)} engines know the anchors, and restart any that one misses"
 
     def run(self, context: StepContext) -> None:
-        """What stays unknown is left to the proof, which finds the cause."""
-        for _ in range(ROUNDS):
-            missed = set().union(*context.each(self.anchors, partial(self._missed_by, context)).values())
+        """Restart missed anchors for a few rounds. Anchors that stay unknown are left to the proof, which
+        finds the cause."""
+        for _ in range(MAX_REJOIN_ROUNDS):
+            missed = set().union(
+                *context.each(self.anchors, partial(self._find_missed_hosts, context)).values()
+            )
             # So many are no chance.
             if not missed or len(missed) > len(self.anchors) // 2:
                 return
-            context.each(sorted(missed), partial(self._join_again, context))
+            context.each(sorted(missed), partial(self._restart_anchor, context))
 
-    def _missed_by(self, context: StepContext, host: str) -> set[str]:
+    def _find_missed_hosts(self, context: StepContext, host: str) -> set[str]:
+        """Return the hosts whose anchors the engine on ``host`` has not heard of after a short wait."""
         missed = set(self.anchors) - {host}
 
-        def knows_all() -> bool:
-            known = known_names(context.engine(host), self.network)
+        def knows_all_anchors() -> bool:
+            known = fetch_gossiped_names(context.engine(host), self.network)
             missed.difference_update(other for other, name in self.anchors.items() if name in known)
             return not missed
 
-        holds_within(GOSSIP_SECONDS, knows_all, context.clock, interval=0.2)
+        holds_within(GOSSIP_SECONDS, knows_all_anchors, context.clock, interval=0.2)
         return missed
 
-    def _join_again(self, context: StepContext, host: str) -> None:
+    def _restart_anchor(self, context: StepContext, host: str) -> None:
         engine, anchor = context.engine(host), self.anchors[host]
         context.progress(host, f"restart {anchor}: another engine has missed it in the gossip")
         engine.stop_container(anchor)
-        holds_within(RETRY_SECONDS, lambda: _has_left(engine, self.network), context.clock)
+        holds_within(RETRY_SECONDS, lambda: _has_left_network(engine, self.network), context.clock)
         context.retry(lambda: engine.start_container(anchor))
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         return ()
 
 
-def _has_left(engine: EngineReader, network: str) -> bool:
-    """A worker forgets the network. A manager still shows the swarm's record, which has no peers."""
-    return not (unless_gone(engine.network, network) or {}).get("Peers")
+def _has_left_network(engine: EngineReader, network: str) -> bool:
+    """Return whether an engine has left the gossip of a network.
+
+    A worker forgets the network. A manager still shows the swarm's record, which has no peers.
+    """
+    return not (call_ignoring_404(engine.network, network) or {}).get("Peers")

@@ -10,30 +10,30 @@ from overweave.core.command import Secret, change_script
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Engine, Json
-from overweave.remote.facts import boot_unit
+from overweave.remote.facts.installed import boot_unit
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
 
-from .base import HostStep, SwarmChange, no_undo, some
+from .base import HostStep, SwarmChange, abbreviate_names, no_undo
 from .context import StepContext
-from .swarm import SECONDS, gather_if_led, unless_outdated
+from .swarm import SWARM_WAIT_SECONDS, try_gather_nodes, try_versioned_update
 
-FINISH = """\
+RERUN_BOOT_UNIT_SCRIPT = """\
 if systemctl --quiet is-enabled "$1" 2> /dev/null; then systemctl --no-block restart "$1"; fi
 """
-CA_SECONDS = 120.0
+CA_ROTATION_SECONDS = 120.0
 """Managers renew the certificates of 30 nodes at a time, and check every 3 s (swarmkit)."""
 
 
 class Renewal(HostStep):
-    """``host`` is a manager's."""
+    """The base of the steps that rotate a secret of the swarm. They run on a manager's ``host``."""
 
     undo = no_undo("the former secret is no longer trusted")
 
 
 @frozen
 class RenewCa(Renewal):
-    """The swarm has so many ``nodes``."""
+    """Rotate the swarm's CA and the certificates of all nodes. ``nodes`` is their number."""
 
     nodes: int
 
@@ -41,34 +41,35 @@ class RenewCa(Renewal):
         return f"renew the swarm's certificate authority, and the certificates of its {self.nodes} nodes"
 
     def run(self, context: StepContext) -> None:
-        """If a renewal is already under way, wait for that one: a second one would be of no use."""
+        """Start the rotation and wait until all nodes have a new certificate. If a rotation is already under
+        way, only wait: a second would be of no use."""
         engine = context.engine(self.host)
         before = swarm.gather_nodes(engine)
         if not before.cluster.rotating:
-            before = _change(engine, _with_new_ca, context)
+            before = _update_swarm_spec(engine, _build_ca_rotation_spec, context)
         reported = len(before.nodes) + 1
-        late = f"not all nodes have a certificate of the new CA after {CA_SECONDS:g} s"
+        timeout_message = f"not all nodes have a certificate of the new CA after {CA_ROTATION_SECONDS:g} s"
         names = ""
 
-        def problem() -> str:
+        def describe_pending_nodes() -> str:
             nonlocal reported, names
             # Managers may elect another leader while they take their new certificates.
-            if (facts := gather_if_led(engine)) is None:
-                return late + names
+            if (facts := try_gather_nodes(engine)) is None:
+                return timeout_message + names
             nodes, cluster = facts.nodes.values(), facts.cluster
-            old = [node.name for node in nodes if node.authority == before.cluster.authority]
-            names = f": {some(old)}" if old else ""
-            if len(old) < reported:
-                reported = len(old)
+            pending_nodes = [node.name for node in nodes if node.authority == before.cluster.authority]
+            names = f": {abbreviate_names(pending_nodes)}" if pending_nodes else ""
+            if len(pending_nodes) < reported:
+                reported = len(pending_nodes)
                 context.progress(
                     self.host, f"{len(nodes) - reported} of {len(nodes)} nodes have their new certificate"
                 )
             renewed = not cluster.rotating and all(node.authority == cluster.authority for node in nodes)
-            return "" if renewed else late + names
+            return "" if renewed else timeout_message + names
 
         context.wait_out(
-            problem,
-            CA_SECONDS,
+            describe_pending_nodes,
+            CA_ROTATION_SECONDS,
             hint="the swarm goes on by itself when they answer, and the same command waits for it again; "
             "remove nodes that are gone for good with `docker node rm` on a manager",
         )
@@ -80,12 +81,15 @@ class RenewJoinTokens(Renewal):
         return "renew the swarm's join tokens"
 
     def run(self, context: StepContext) -> None:
-        _change(context.engine(self.host), lambda cluster: dict(cluster.spec), context, join_tokens=True)
+        _update_swarm_spec(
+            context.engine(self.host), lambda cluster: dict(cluster.spec), context, join_tokens=True
+        )
 
 
 @frozen
 class ChangeAutolock(SwarmChange):
-    """``host`` is a manager's. ``on``: all managers wait for the unlock key when they start."""
+    """Turn the swarm's autolock on or off, through the manager on ``host``. With ``on``, all managers wait
+    for the unlock key when they start."""
 
     on: bool
 
@@ -95,7 +99,9 @@ class ChangeAutolock(SwarmChange):
         return "let the swarm's managers start without an unlock key"
 
     def run(self, context: StepContext) -> None:
-        _change(context.engine(self.host), lambda cluster: _with_autolock(cluster, on=self.on), context)
+        _update_swarm_spec(
+            context.engine(self.host), lambda cluster: _build_autolock_spec(cluster, on=self.on), context
+        )
 
 
 @frozen
@@ -104,7 +110,9 @@ class RenewUnlockKey(Renewal):
         return "renew the swarm's unlock key"
 
     def run(self, context: StepContext) -> None:
-        _change(context.engine(self.host), lambda cluster: dict(cluster.spec), context, unlock_key=True)
+        _update_swarm_spec(
+            context.engine(self.host), lambda cluster: dict(cluster.spec), context, unlock_key=True
+        )
 
 
 @frozen
@@ -120,7 +128,7 @@ class UnlockSwarm(SwarmChange):
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
-        if swarm.member(engine).state != swarm.LOCKED:
+        if swarm.fetch_membership(engine).state != swarm.LOCKED:
             return
         try:
             engine.unlock_swarm(self.key or context.engine(self.via).unlock_key())
@@ -128,37 +136,38 @@ class UnlockSwarm(SwarmChange):
             e.hint = "the key may have been renewed: `fab swarm-unlock-key` reads it from an unlocked manager"
             raise
         context.wait(
-            lambda: swarm.member(engine).active,
-            SECONDS,
+            lambda: swarm.fetch_membership(engine).active,
+            SWARM_WAIT_SECONDS,
             "the engine has not rejoined its swarm",
             hint="see `journalctl -u docker` on the host: can it reach TCP 2377 of another manager?",
         )
         # By now Docker has given up starting its containers on the swarm's networks, and our unit may
         # have, too.
-        context.do(self.host, change_script(FINISH, boot_unit.UNIT))
+        context.do(self.host, change_script(RERUN_BOOT_UNIT_SCRIPT, boot_unit.UNIT))
 
 
-def _with_autolock(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
-    now = cluster.spec.get("EncryptionConfig") or {}
-    return {**cluster.spec, "EncryptionConfig": {**now, "AutoLockManagers": on}}
+def _build_autolock_spec(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
+    encryption_config = cluster.spec.get("EncryptionConfig") or {}
+    return {**cluster.spec, "EncryptionConfig": {**encryption_config, "AutoLockManagers": on}}
 
 
-def _change(
-    engine: Engine, new_spec: Callable[[Cluster], Mapping[str, Json]], context: StepContext, **renew: bool
+def _update_swarm_spec(
+    engine: Engine, build_spec: Callable[[Cluster], Mapping[str, Json]], context: StepContext, **renew: bool
 ) -> SwarmFacts:
     """Change the swarm's specification. It is read again if somebody else changes it in the meantime. Returns
     the facts from before the change."""
 
-    def changed() -> SwarmFacts | None:
+    def try_update() -> SwarmFacts | None:
         facts = swarm.gather_nodes(engine)
-        update = partial(engine.change_cluster, facts.cluster.version, new_spec(facts.cluster), **renew)
-        return facts if unless_outdated(update) else None
+        update = partial(engine.change_cluster, facts.cluster.version, build_spec(facts.cluster), **renew)
+        return facts if try_versioned_update(update) else None
 
-    return context.wait(changed, SECONDS, "somebody else keeps changing the swarm")
+    return context.wait(try_update, SWARM_WAIT_SECONDS, "somebody else keeps changing the swarm")
 
 
-def _with_new_ca(cluster: Cluster) -> Mapping[str, Json]:
-    """As `docker swarm ca --rotate` does it: a higher number, and no certificate."""
-    now = cluster.spec.get("CAConfig") or {}
-    kept = {key: value for key, value in now.items() if key not in ("SigningCACert", "SigningCAKey")}
-    return {**cluster.spec, "CAConfig": kept | {"ForceRotate": (now.get("ForceRotate") or 0) + 1}}
+def _build_ca_rotation_spec(cluster: Cluster) -> Mapping[str, Json]:
+    """Return the specification that rotates the CA as `docker swarm ca --rotate` does: with a higher
+    ForceRotate, and without a signing certificate."""
+    ca_config = cluster.spec.get("CAConfig") or {}
+    kept = {key: value for key, value in ca_config.items() if key not in ("SigningCACert", "SigningCAKey")}
+    return {**cluster.spec, "CAConfig": kept | {"ForceRotate": (ca_config.get("ForceRotate") or 0) + 1}}

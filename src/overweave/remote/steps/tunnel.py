@@ -8,12 +8,12 @@ from dataclasses import field
 
 from overweave.core.command import change_script
 from overweave.core.frozen import frozen
-from overweave.core.render import script
-from overweave.remote.facts.tunnel import CLOSED, CONFIG, FOLDER, GUARD, GUARD_UNIT, UNIT
-from overweave.remote.facts.tunnel_files import parse_settings
-from overweave.remote.undo import UndoRecord, write_back
+from overweave.core.render import read_bundled_script
+from overweave.remote.facts.installed.tunnel import CLOSED_PORTS_FILE, CONFIG, FOLDER, GUARD, GUARD_UNIT, UNIT
+from overweave.remote.facts.installed.tunnel_files import parse_interface_config
+from overweave.remote.undo import UndoRecord, render_rewrite_files
 
-from .base import HostStep, Removal, some
+from .base import HostStep, Removal, abbreviate_names
 from .context import StepContext
 from .files import ENABLE_UNIT
 from .unit_start import START_UNIT
@@ -24,8 +24,8 @@ TRY_GUARD = f"""\
 systemctl --quiet is-active docker || [ ! -e /etc/systemd/system/docker.service.requires/{GUARD_UNIT} ] ||
   sh {GUARD} up
 """
-START = f'{START_UNIT}start_unit reload-or-restart "$unit" 300\n'
-CLOSE = """\
+START_TUNNEL_SCRIPT = f'{START_UNIT}start_unit reload-or-restart "$unit" 300\n'
+CLOSE_PORTS_SCRIPT = """\
 file=$1 guard=$2
 shift 2
 [ $# -gt 0 ] || { rm -f "$file"; exec sh "$guard" down; }
@@ -43,7 +43,7 @@ class InstallTunnel(HostStep):
     previous: Mapping[str, str] = field(repr=False)
 
     def __str__(self) -> str:
-        settings = parse_settings(self.files[CONFIG])
+        settings = parse_interface_config(self.files[CONFIG])
         at = f" at {settings.address.ip}, UDP {settings.port}" if settings else ""
         if self.files == self.previous:
             return f"start the encrypted tunnel{at} again"
@@ -51,16 +51,22 @@ class InstallTunnel(HostStep):
 
     def run(self, context: StepContext) -> None:
         words = (word for file in self.files.items() for word in file)
-        context.do(self.host, change_script(ENABLE_UNIT + TRY_GUARD + START + ENABLE_GUARD, UNIT, *words))
+        context.do(
+            self.host,
+            change_script(ENABLE_UNIT + TRY_GUARD + START_TUNNEL_SCRIPT + ENABLE_GUARD, UNIT, *words),
+        )
 
     def undo(self) -> UndoRecord:
         if not self.previous:
-            remove = f"sh -s {shlex.join((UNIT, FOLDER))} <<'END'\n{script('tunnel-remove.sh')}END\n"
+            remove = (
+                f"sh -s {shlex.join((UNIT, FOLDER))} <<'END'\n"
+                f"{read_bundled_script('remote/steps/tunnel-remove.sh')}END\n"
+            )
             return UndoRecord("last", remove)
         # An engine that restarts needs the tunnel as it was. Its scripts stay: those of an earlier
         # version would not know the guard that these have written.
         settings = {path: text for path, text in self.previous.items() if path == CONFIG}
-        return UndoRecord("service", write_back(settings) + RELOAD_TUNNEL)
+        return UndoRecord("service", render_rewrite_files(settings) + RELOAD_TUNNEL)
 
 
 @frozen
@@ -71,12 +77,15 @@ class RemoveTunnel(Removal):
         return "remove the encrypted tunnel"
 
     def run(self, context: StepContext) -> None:
-        context.do(self.host, change_script(script("tunnel-remove.sh"), UNIT, FOLDER))
+        context.do(
+            self.host, change_script(read_bundled_script("remote/steps/tunnel-remove.sh"), UNIT, FOLDER)
+        )
 
 
 @frozen
 class ClosePorts(HostStep):
-    """Let these ``ports``, as in ``udp/4789``, in by the tunnel alone. ``previous`` are those of now."""
+    """Accept these ``ports``, such as ``udp/4789``, only from the tunnel. ``previous`` are the ports that are
+    restricted now."""
 
     ports: tuple[str, ...]
     previous: tuple[str, ...] = ()
@@ -84,12 +93,19 @@ class ClosePorts(HostStep):
     def __str__(self) -> str:
         if not self.ports:
             return "accept the overlay's ports outside of the tunnel again"
-        return f"accept {some(tuple(port.replace('/', ' ') for port in self.ports))} only from the tunnel"
+        return (
+            f"accept {abbreviate_names(tuple(port.replace('/', ' ') for port in self.ports))} only "
+            "from the tunnel"
+        )
 
     def run(self, context: StepContext) -> None:
-        context.do(self.host, change_script(CLOSE, CLOSED, GUARD, *self.ports))
+        context.do(self.host, change_script(CLOSE_PORTS_SCRIPT, CLOSED_PORTS_FILE, GUARD, *self.ports))
 
     def undo(self) -> UndoRecord:
         if self.previous:
-            return UndoRecord("last", write_back({CLOSED: " ".join(self.previous)}) + RELOAD_TUNNEL)
-        return UndoRecord("last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED}\n" + RELOAD_TUNNEL)
+            return UndoRecord(
+                "last", render_rewrite_files({CLOSED_PORTS_FILE: " ".join(self.previous)}) + RELOAD_TUNNEL
+            )
+        return UndoRecord(
+            "last", f"[ ! -e {GUARD} ] || sh {GUARD} down\nrm -f {CLOSED_PORTS_FILE}\n" + RELOAD_TUNNEL
+        )

@@ -25,4 +25,5 @@ start_unit() { # VERB UNIT SECONDS
   return "$status"
 }
 """
-"""Shell functions. A unit of ours that has failed, and that the unit needs, has the last word."""
+"""Defines the shell function start_unit, which starts a unit and prints its log if that fails. The log of a
+failed Overweave unit that it depends on comes last."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from overweave.core.frozen import frozen
-from overweave.core.model import OWN_LOG, SPEC_LABEL, spec_digest
+from overweave.core.model import OWN_LOG_CONFIG, SPEC_LABEL, compute_spec_digest
 
 FOLDER = "/etc/overweave"
 TLS = f"{FOLDER}/tls.pem"
@@ -32,8 +32,9 @@ class Listener:
     everywhere: bool = False
 
 
-def read(config: str) -> dict[str, Any]:
-    """The settings in the text of a configuration file. Empty if it is none."""
+def parse_store_config(config: str) -> dict[str, Any]:
+    """Return the settings in the text of a configuration file, or an empty dict if it is not a JSON
+    object."""
     try:
         settings = json.loads(config)
     except (ValueError, RecursionError):
@@ -41,21 +42,21 @@ def read(config: str) -> dict[str, Any]:
     return settings if isinstance(settings, dict) else {}
 
 
-def without(config: str, at_its_start: Collection[str]) -> dict[str, Any]:
-    """The settings in a configuration file for which the store's container must be replaced, which are all
-    but those in ``at_its_start``."""
-    return {key: value for key, value in read(config).items() if key not in at_its_start}
+def omit_bootstrap_settings(config: str, bootstrap_keys: Collection[str]) -> dict[str, Any]:
+    """Return the settings of a configuration file except ``bootstrap_keys``. If any of the rest changes, the
+    store's container must be replaced."""
+    return {key: value for key, value in parse_store_config(config).items() if key not in bootstrap_keys}
 
 
-def container(
-    image: str, program: str, arguments: Sequence[str], volume: str, lasting: Mapping[str, Any]
+def build_container_spec(
+    image: str, program: str, arguments: Sequence[str], volume: str, runtime_settings: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """The body of ``POST /containers/create``. ``volume`` is its name and mount point. ``lasting`` are other
-    settings for which the container must be replaced.
+    """Return the body of ``POST /containers/create`` for a store. ``volume`` is its name and mount point.
+    ``runtime_settings`` are other settings whose change requires a new container.
 
-    It does not use the image's own entry point. Consul's tries to change the owner of its configuration,
-    which belongs to root and is mounted read-only. Root in the container may only read and write files of
-    others, such as a volume that an earlier container left.
+    The image's own entry point is not used. Consul's tries to change the owner of its configuration, which
+    belongs to root and is mounted read-only. The only privilege of root in the container is to read and write
+    files of others, such as a volume that an earlier container left.
     """
     spec: dict[str, Any] = {
         "Image": image,
@@ -73,9 +74,9 @@ def container(
             "SecurityOpt": ["no-new-privileges"],
         },
     }
-    digest = spec_digest({**spec, "config": lasting})
+    digest = compute_spec_digest({**spec, "config": runtime_settings})
     # The container needs these to start in spite of the engine's defaults. With userns-remap, only the host's
     # own user namespace can share the host's network. A container that already runs needs neither, so the
     # digest ignores them.
-    starts = {"LogConfig": OWN_LOG, "UsernsMode": "host"}
-    return spec | {"HostConfig": spec["HostConfig"] | starts, "Labels": {SPEC_LABEL: digest}}
+    startup_overrides = {"LogConfig": OWN_LOG_CONFIG, "UsernsMode": "host"}
+    return spec | {"HostConfig": spec["HostConfig"] | startup_overrides, "Labels": {SPEC_LABEL: digest}}

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from overweave.core.model import Store
-from overweave.core.store_versions import numbers
+from overweave.core.store_versions import parse_store_version
 
 from . import common
 from .common import Listener
@@ -25,64 +25,79 @@ DATA = "/var/lib/overweave/consul"
 """The data folder of the service. The configuration file has the container's. It is the same file for both,
 so that either of them can start while the store moves from one to the other."""
 LOOPBACK = common.LOOPBACK
-FIRST_WITH_GRPC = (1, 14, 0)
+MIN_GRPC_VERSION = (1, 14, 0)
 """From this version on, servers open another port on loopback: gRPC with TLS."""
-AT_ITS_START = ("retry_join", "bootstrap_expect")
+BOOTSTRAP_SETTINGS = ("retry_join", "bootstrap_expect")
 """Settings that an agent needs only until it knows other agents. One that runs is not replaced for them."""
 
 
 def has_grpc(versions: Iterable[str]) -> bool:
     """Whether servers of one of these versions listen for gRPC. An unknown version is taken for a new one."""
-    return any((numbers(version) or FIRST_WITH_GRPC) >= FIRST_WITH_GRPC for version in versions)
+    return any((parse_store_version(version) or MIN_GRPC_VERSION) >= MIN_GRPC_VERSION for version in versions)
 
 
-def listeners(store: Store, servers: int, *, grpc: bool = False) -> tuple[Listener, ...]:
+def list_listeners(store: Store, server_count: int, *, grpc: bool = False) -> tuple[Listener, ...]:
     """The ports on which a store with that many servers listens."""
-    changed = store.options.get("ports")
+    port_overrides = store.options.get("ports")
     ports = {"dns": 8600, "server": 8300, "serf_lan": 8301, "grpc_tls": 8503 if grpc else -1}
-    if isinstance(changed, dict):
-        ports |= {name: port for name, port in changed.items() if name in ports and isinstance(port, int)}
-    many = servers > 1
+    if isinstance(port_overrides, dict):
+        ports |= {
+            name: port for name, port in port_overrides.items() if name in ports and isinstance(port, int)
+        }
+    is_clustered = server_count > 1
     all_listeners = (
-        Listener("tcp", store.port, local=True, reached=False, everywhere=many),
-        Listener("tcp", store.https, local=True, vital=not many, reached=not many, everywhere=many),
+        Listener("tcp", store.port, local=True, reached=False, everywhere=is_clustered),
+        Listener(
+            "tcp",
+            store.https_port,
+            local=True,
+            vital=not is_clustered,
+            reached=not is_clustered,
+            everywhere=is_clustered,
+        ),
         *(
-            Listener(protocol, ports["dns"], local=True, reached=False, everywhere=many)
+            Listener(protocol, ports["dns"], local=True, reached=False, everywhere=is_clustered)
             for protocol in ("tcp", "udp")
         ),
         Listener("tcp", ports["grpc_tls"], local=True, reached=False),
-        Listener("tcp", ports["server"], vital=many),
-        *(Listener(protocol, ports["serf_lan"], vital=many, everywhere=many) for protocol in ("tcp", "udp")),
+        Listener("tcp", ports["server"], vital=is_clustered),
+        *(
+            Listener(protocol, ports["serf_lan"], vital=is_clustered, everywhere=is_clustered)
+            for protocol in ("tcp", "udp")
+        ),
     )
     # Consul takes -1 for a port that is off.
     return tuple(listener for listener in all_listeners if 0 < listener.number < 65536)
 
 
-def url(address: str, port: int) -> str:
-    """The value of ``--cluster-store``. It has one address and no list, and does not mention TLS."""
+def format_store_url(address: str, port: int) -> str:
+    """Return the value of ``--cluster-store``. It has one address and no list, and does not mention TLS."""
     return f"consul://{address}:{port}"
 
 
-def server_name(store: Store) -> str:
+def format_tls_server_name(store: Store) -> str:
     """The name that Consul demands in a server's certificate. A client's must not have it."""
     datacenter = str(store.options.get("datacenter", "dc1")).lower()
     domain = str(store.options.get("domain", "consul")).strip(".")
     return f"server.{datacenter}.{domain}"
 
 
-def config(
+def render_config(
     store: Store, *, address: str, servers: Sequence[str], server: bool, strangers: bool = False
 ) -> str:
-    """The text of a host's configuration file.
+    """Render a host's Consul configuration file.
 
     HTTP listens on loopback only, HTTPS also on a server's advertise address. Agents accept only certificates
-    of the fleet's CA, from each other and for HTTPS. The TLS settings have their names from before
-    1.12, which newer versions also accept (agent/config/deprecated.go).
+    of the fleet's CA, from each other and for HTTPS. The TLS settings have their names from before 1.12,
+    which newer versions also accept (agent/config/deprecated.go).
+
     With ``raft_multiplier = 1`` the servers elect a leader in 1-2 s instead of 7-10 (measured). An agent that
     stops with its engine does not leave, because a server that leaves takes itself out of the quorum.
-    ``strangers``: clients without a token may do everything, also by HTTP, as long as some engines have none.
+
+    With ``strangers``, clients without a token may do everything, also by HTTP. That is needed as long as
+    some engines have no token.
     """
-    ours: dict[str, Any] = {
+    settings: dict[str, Any] = {
         "server": server,
         "bind_addr": address,
         "client_addr": LOOPBACK,
@@ -93,7 +108,7 @@ def config(
         "data_dir": "/consul/data",
         "performance": {"raft_multiplier": 1},
         # A single fleet has no use for the WAN port, so it stays closed.
-        "ports": {"http": store.port, "https": store.https, "serf_wan": -1},
+        "ports": {"http": store.port, "https": store.https_port, "serf_wan": -1},
         **dict.fromkeys(("ca_file", "cert_file", "key_file"), TLS),
         **dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True),
         "acl": {
@@ -106,43 +121,51 @@ def config(
         "skip_leave_on_interrupt": True,
     }
     if server:
-        ours["bootstrap_expect"] = len(servers)
+        settings["bootstrap_expect"] = len(servers)
     if len(servers) > 1:
-        ours |= {"retry_join": list(servers), "retry_interval": "2s"}
+        settings |= {"retry_join": list(servers), "retry_interval": "2s"}
     for key, value in store.options.items():
-        own_value = ours.get(key)
+        required_value = settings.get(key)
         # Settings that the overlay needs stay: the engines use ports.http.
-        if isinstance(value, dict) and isinstance(own_value, dict):
-            ours[key] = {**value, **own_value}
+        if isinstance(value, dict) and isinstance(required_value, dict):
+            settings[key] = {**value, **required_value}
         else:
-            ours[key] = value
-    return json.dumps(ours, indent=2, sort_keys=True) + "\n"
+            settings[key] = value
+    return json.dumps(settings, indent=2, sort_keys=True) + "\n"
 
 
-def servers_of(config: str) -> tuple[str, ...]:
-    """The servers' addresses in a configuration file that `config` made for several. Empty for any other."""
-    addresses = common.read(config).get("retry_join")
+def parse_server_addresses(config: str) -> tuple[str, ...]:
+    """Return the servers' addresses from a configuration file that was rendered for several servers, or
+    nothing for any other file."""
+    addresses = common.parse_store_config(config).get("retry_join")
     if not isinstance(addresses, list) or not all(isinstance(address, str) for address in addresses):
         return ()
     return tuple(addresses)
 
 
 def is_server(config: str) -> bool:
-    return common.read(config).get("server") is True
+    return common.parse_store_config(config).get("server") is True
 
 
-def arguments(data: str = "") -> list[str]:
-    """The program's arguments. ``data`` is its data folder if it is not the one in the configuration file."""
+def build_agent_arguments(data_folder: str = "") -> list[str]:
+    """The program's arguments. ``data_folder`` is its data folder if it is not the one in the configuration
+    file."""
     files = (f"-config-file={path}" for path in (CONFIG, SECRETS))
-    return ["agent", "-ui", *files, *([f"-data-dir={data}"] if data else [])]
+    return ["agent", "-ui", *files, *([f"-data-dir={data_folder}"] if data_folder else [])]
 
 
-def lasting(config: str) -> dict[str, Any]:
-    """The settings for which an agent must be replaced: all but `AT_ITS_START`."""
-    return common.without(config, AT_ITS_START)
+def extract_runtime_settings(config: str) -> dict[str, Any]:
+    """Return the settings whose change requires replacing the agent: all but `BOOTSTRAP_SETTINGS`."""
+    return common.omit_bootstrap_settings(config, BOOTSTRAP_SETTINGS)
 
 
-def container(store: Store, config: str) -> dict[str, Any]:
+def build_container_spec(store: Store, config: str) -> dict[str, Any]:
     """The body of ``POST /containers/create`` for a host with that configuration file. The container is not
-    replaced if only the list of servers changes: see `AT_ITS_START`."""
-    return common.container(store.image, "consul", arguments(), f"{VOLUME}:/consul/data", lasting(config))
+    replaced if only the list of servers changes: see `BOOTSTRAP_SETTINGS`."""
+    return common.build_container_spec(
+        store.image,
+        "consul",
+        build_agent_arguments(),
+        f"{VOLUME}:/consul/data",
+        extract_runtime_settings(config),
+    )

@@ -19,49 +19,56 @@ from .common import FOLDER, LOOPBACK, TLS, Listener
 CONTAINER = "etcd"
 VOLUME = "overweave-etcd"
 CONFIG = f"{FOLDER}/etcd.json"
-TRUSTED = f"{FOLDER}/trusted.pem"
+TRUSTED_CA_FILE = f"{FOLDER}/trusted.pem"
 """A file with the CAs only. etcd reads every block of it as a certificate (pkg/tlsutil, 3.4), and
 `TLS` also has a key."""
 DATA = "/var/lib/etcd"
 PEER_PORT = 2380
-AT_ITS_START = ("initial-cluster", "initial-cluster-state", "initial-cluster-token")
+BOOTSTRAP_SETTINGS = ("initial-cluster", "initial-cluster-state", "initial-cluster-token")
 """Settings that a server reads only while it has no data. One with data is not replaced for them."""
 
 
-def listeners(store: Store, servers: int) -> tuple[Listener, ...]:
+def list_listeners(store: Store, server_count: int) -> tuple[Listener, ...]:
     """The ports on which a store with that many servers listens."""
     return (
         Listener("tcp", store.port, local=True, vital=True),
-        Listener("tcp", PEER_PORT, vital=servers > 1),
+        Listener("tcp", PEER_PORT, vital=server_count > 1),
     )
 
 
-def url(addresses: Iterable[str], port: int) -> str:
+def format_store_url(addresses: Iterable[str], port: int) -> str:
     """The value of ``--cluster-store``. The engine uses HTTPS by itself if the store's options name the
     certificate's files (measured on 20.10.24)."""
     return "etcd://" + ",".join(f"{address}:{port}" for address in addresses)
 
 
-def peer_url(address: str) -> str:
-    """The URL at which other servers reach this one."""
+def format_peer_url(address: str) -> str:
+    """Return the URL at which other servers reach the server at ``address``."""
     return f"https://{address}:{PEER_PORT}"
 
 
-def config(store: Store, *, name: str, servers: Mapping[str, str], joins: bool = False) -> str:
+def render_config(
+    store: Store, *, name: str, servers: Mapping[str, str], joins_existing: bool = False
+) -> str:
     """The text of the configuration file of the server on host ``name``. ``servers`` has the addresses of
     all.
 
-    ``joins``: the other servers already run. Once the server has data, its file is the same as if it had been
-    there from the start. So a server that has lost its data is not let in, where it would vote without
-    knowing anything.
+    ``joins_existing``: the other servers already run. Once the server has data, its file is the same as if it
+    had been there from the start. So a server that has lost its data is not let in, where it would vote
+    without knowing anything.
 
     Engines use version 2 of the API, which etcd 3.4 offers only if its configuration says so.
     """
     address = servers[name]
-    files = {"cert-file": TLS, "key-file": TLS, "trusted-ca-file": TRUSTED, "client-cert-auth": True}
+    tls_settings = {
+        "cert-file": TLS,
+        "key-file": TLS,
+        "trusted-ca-file": TRUSTED_CA_FILE,
+        "client-cert-auth": True,
+    }
     client = f"https://{address}:{store.port}"
-    peer = peer_url(address)
-    ours: dict[str, Any] = {
+    peer = format_peer_url(address)
+    settings: dict[str, Any] = {
         "name": name,
         "data-dir": DATA,
         "enable-v2": True,
@@ -69,30 +76,32 @@ def config(store: Store, *, name: str, servers: Mapping[str, str], joins: bool =
         "advertise-client-urls": client,
         "listen-peer-urls": peer,
         "initial-advertise-peer-urls": peer,
-        "initial-cluster": ",".join(f"{n}={peer_url(a)}" for n, a in servers.items()),
-        "initial-cluster-state": "existing" if joins else "new",
+        "initial-cluster": ",".join(f"{n}={format_peer_url(a)}" for n, a in servers.items()),
+        "initial-cluster-state": "existing" if joins_existing else "new",
         "initial-cluster-token": "overweave",
-        "client-transport-security": files,
-        "peer-transport-security": files,
+        "client-transport-security": tls_settings,
+        "peer-transport-security": tls_settings,
     }
     # Settings that the overlay needs stay.
-    return json.dumps({**store.options, **ours}, indent=2, sort_keys=True) + "\n"
+    return json.dumps({**store.options, **settings}, indent=2, sort_keys=True) + "\n"
 
 
-def is_config(text: str) -> bool:
-    """Whether a host's configuration file is one that `config` made."""
-    return "initial-cluster" in common.read(text)
+def is_etcd_config(text: str) -> bool:
+    """Whether a host's configuration file is one that `render_config` made."""
+    return "initial-cluster" in common.parse_store_config(text)
 
 
-def servers_of(flags: str) -> tuple[str, ...]:
+def parse_server_addresses(flags: str) -> tuple[str, ...]:
     """The servers' addresses in the flags of an engine's unit."""
     match = re.search(r"--cluster-store=etcd://(\S+)", flags)
     return tuple(peer.rpartition(":")[0] for peer in match[1].split(",")) if match else ()
 
 
-def container(store: Store, config: str) -> dict[str, Any]:
+def build_container_spec(store: Store, config: str) -> dict[str, Any]:
     """The body of ``POST /containers/create`` for a host with that configuration file. The container is not
-    replaced if only the list of servers changes: see `AT_ITS_START`."""
-    lasting = common.without(config, AT_ITS_START)
+    replaced if only the list of servers changes: see `BOOTSTRAP_SETTINGS`."""
+    runtime_settings = common.omit_bootstrap_settings(config, BOOTSTRAP_SETTINGS)
     arguments = [f"--config-file={CONFIG}"]
-    return common.container(store.image, "/usr/local/bin/etcd", arguments, f"{VOLUME}:{DATA}", lasting)
+    return common.build_container_spec(
+        store.image, "/usr/local/bin/etcd", arguments, f"{VOLUME}:{DATA}", runtime_settings
+    )

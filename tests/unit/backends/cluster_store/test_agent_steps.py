@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from overweave.backends.cluster_store.agent_steps import unit
+from overweave.backends.cluster_store.agent_steps import render_consul_unit
 from overweave.core.model import Store
 from overweave.remote.facts.store.service import StoreService
 from overweave.remote.stores import consul
 
-HOST = StoreService("/usr/local/bin/consul")
+SERVICE_FACTS = StoreService("/usr/local/bin/consul")
 
 
-def config(**more):
-    return consul.config(
+def make_config(**more):
+    return consul.render_config(
         Store(run_as="service", **more), address="10.0.0.1", servers=["10.0.0.1", "10.0.0.2"], server=True
     )
 
 
-def test_the_unit_runs_the_hosts_program_before_its_engine_and_lets_it_write_nowhere_else():
-    text, digest = unit(HOST, config())
+def test_unit_runs_sandboxed_consul_before_docker():
+    text, digest = render_consul_unit(SERVICE_FACTS, make_config())
     for line in (
         "Before=docker.service",
         f"Environment=OVERWEAVE_SPEC={digest}",
@@ -33,16 +33,18 @@ def test_the_unit_runs_the_hosts_program_before_its_engine_and_lets_it_write_now
     assert "Requires" not in text, "an engine starts without its store, too"
 
 
-def test_other_settings_and_another_program_are_another_service_and_other_servers_are_not():
-    _, digest = unit(HOST, config())
-    assert unit(HOST, config(options={"log_level": "warn"}))[1] != digest
-    assert unit(StoreService("/usr/bin/consul"), config())[1] != digest
-    more = consul.config(
+def test_unit_digest_depends_on_settings_and_binary_but_not_server_list():
+    _, digest = render_consul_unit(SERVICE_FACTS, make_config())
+    assert render_consul_unit(SERVICE_FACTS, make_config(options={"log_level": "warn"}))[1] != digest
+    assert render_consul_unit(StoreService("/usr/bin/consul"), make_config())[1] != digest
+    more = consul.render_config(
         Store(run_as="service"), address="10.0.0.1", servers=["10.0.0.1", "10.0.0.3"], server=True
     )
-    assert unit(HOST, more)[1] == digest
+    assert render_consul_unit(SERVICE_FACTS, more)[1] == digest
 
 
-def test_the_file_is_the_same_for_both_forms():
+def test_consul_config_is_identical_for_container_and_service():
     settings = {"address": "10.0.0.1", "servers": ["10.0.0.1"], "server": True}
-    assert consul.config(Store(), **settings) == consul.config(Store(run_as="service"), **settings)
+    assert consul.render_config(Store(), **settings) == consul.render_config(
+        Store(run_as="service"), **settings
+    )

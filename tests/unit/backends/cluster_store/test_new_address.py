@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.golden.site import inventory_of
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 
-from overweave.overlay.plan import plan_deployment
+from overweave.overlay.planning.plan import plan_deployment
 from overweave.remote.steps import MoveMember, RestartEngine
 
-ETCD = inventory_of(3, store={"kind": "etcd", "servers": 3})
+ETCD_INVENTORY = inventory_of(3, store={"kind": "etcd", "servers": 3})
 
 
-def test_its_engine_goes_first_and_stays_down_until_the_others_have_forgotten_it():
-    site = deployed(ETCD)
+def test_readdressed_engine_restarts_first_with_former_address_and_peers():
+    site = make_deployed_site(ETCD_INVENTORY)
     site.boxes["host2"].interfaces = {"eth0": [1500, "10.0.0.12/24", "10.0.0.99/24"]}
     site.wanted["hosts"]["host2"]["advertise"] = "10.0.0.99"
     site.wanted = dict(site.wanted)
@@ -27,8 +27,8 @@ def test_its_engine_goes_first_and_stays_down_until_the_others_have_forgotten_it
     assert restarts[0].peers == {"host1": "10.0.0.11", "host3": "10.0.0.13"}
 
 
-def test_etcd_is_told_where_a_server_is_also_after_its_move_was_taken_back():
-    facts = deployed(ETCD).facts()
+def test_stale_etcd_member_address_is_corrected_without_restart():
+    facts = make_deployed_site(ETCD_INVENTORY).facts()
     store = replace(facts.store, members={"host1": "10.0.0.99", "host2": "10.0.0.12"})
     steps = plan_deployment(replace(facts, store=store)).steps
     assert [(s.host, s.via, s.address) for s in steps if isinstance(s, MoveMember)] == [

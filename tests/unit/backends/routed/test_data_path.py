@@ -6,26 +6,26 @@ from dataclasses import replace
 
 import pytest
 from tests.unit.backends.routed.test_slices import SITE
-from tests.unit.networks.trace.sides import end, side
+from tests.unit.networks.trace.sides import make_side, make_trace_end
 
-from overweave.agent.routed_config import DEVICE, Config, Member
+from overweave.agent.model.routed_config import DEVICE, RoutedConfig, RoutedMember
 from overweave.backends.routed.data_path import DATA_PATH
 from overweave.backends.routed.trace import RoutedCarrier
 from overweave.core.errors import Refused
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL
-from overweave.networks.trace.build import network_of, trace_path
+from overweave.networks.trace.build import identify_shared_network, trace_path
 from overweave.networks.trace.facts import RouteTo
-from overweave.networks.trace.model import Kind
+from overweave.networks.trace.model import HopKind
 from overweave.overlay.backend import Backend
 from overweave.overlay.driver.data_path import OVERLAY_DRIVER
 from overweave.overlay.interface.data_path import Transport
 from overweave.overlay.interface.lookup import serves_other_network, with_backend
-from overweave.overlay.network import container_mtu, underlay_mtu
-from overweave.remote.facts.engine import NetworkFact
-from overweave.remote.facts.routed import RoutedFacts
+from overweave.overlay.planning.network import compute_container_mtu, compute_needed_underlay_mtu
+from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.installed.routed import RoutedFacts
 
-MEMBERS = (Member(0, "host1", "10.0.0.1"), Member(1, "host2", "10.0.0.2"))
-CONFIG = Config(SITE.fleet.network.name, "10.211.0.0/16", "", 24, "direct", 8472, 1500, 1, MEMBERS)
+MEMBERS = (RoutedMember(0, "host1", "10.0.0.1"), RoutedMember(1, "host2", "10.0.0.2"))
+CONFIG = RoutedConfig(SITE.fleet.network.name, "10.211.0.0/16", "", 24, "direct", 8472, 1500, 1, MEMBERS)
 HOST = replace(SITE.hosts["host1"], routed=RoutedFacts(True, config=CONFIG))
 
 
@@ -44,7 +44,7 @@ def test_routed_network_is_noticed_beside_another_network():
 def test_mtus_follow_the_data_path_of_the_network(driver, sizes):
     labels = {ROUTED_LABEL: CONFIG.subnet, OVERHEAD_LABEL: "50"}
     network = NetworkFact("id", "name", driver, "local", (), {MTU_OPTION: "1400"}, labels=labels)
-    assert (container_mtu(network), underlay_mtu(network)) == sizes
+    assert (compute_container_mtu(network), compute_needed_underlay_mtu(network)) == sizes
 
 
 def test_proof_takes_the_transport_from_the_first_host_with_settings():
@@ -56,11 +56,11 @@ def test_proof_takes_the_transport_from_the_first_host_with_settings():
 def test_trace_follows_the_direct_route_between_slices():
     carrier = RoutedCarrier(CONFIG._replace(interface="eth0"))
     routes = {"10.211.0.2": RouteTo("eth0", "10.0.0.2", "10.0.0.1")}
-    ends = [end(n, side(n, carrier=carrier, routes=routes)) for n in (1, 2)]
-    network = network_of(*ends)
+    ends = [make_trace_end(n, make_side(n, carrier=carrier, routes=routes)) for n in (1, 2)]
+    network = identify_shared_network(*ends)
     hops = trace_path(*ends, network, known={}).hops
     assert network.driver == "routed"
-    assert [hop.kind for hop in hops[4:-4]] == [Kind.ROUTE, Kind.UNDERLAY, Kind.UNDERLAY]
+    assert [hop.kind for hop in hops[4:-4]] == [HopKind.ROUTE, HopKind.UNDERLAY, HopKind.UNDERLAY]
 
 
 @pytest.mark.parametrize(("flag", "expected"), [(True, OVERLAY_DRIVER), (False, DATA_PATH)])

@@ -1,4 +1,4 @@
-"""Who gets which slice, from nothing but the hosts' settings."""
+"""Tests of how subnet slices are assigned to hosts, based only on the hosts' settings."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from ipaddress import IPv4Network
 import pytest
 from tests.golden.site import Site, inventory_of
 
-from overweave.agent.routed_config import parse_config
+from overweave.agent.model.routed_config import parse_routed_config
 from overweave.backends.routed import preflight
-from overweave.backends.routed.deploy import RoutedPlanner, with_settings
-from overweave.backends.routed.removal import _forget
-from overweave.backends.routed.slices import slice_length
-from overweave.remote.facts.routed import CONFIG, RoutedFacts
+from overweave.backends.routed.deploy import RoutedPlanner, resolve_routed_settings
+from overweave.backends.routed.removal import _plan_member_removal
+from overweave.backends.routed.slices import choose_slice_length
+from overweave.remote.facts.installed.routed import CONFIG, RoutedFacts
 
 SITE = Site(inventory_of(6)).facts()
 
 
-def facts_of(configs, *numbers, subnet="10.211.0.0/16"):
+def make_routed_facts(configs, *numbers, subnet="10.211.0.0/16"):
     names = [f"host{number}" for number in numbers]
     hosts = {
         name: replace(SITE.hosts[name], routed=RoutedFacts(name in configs, config=configs.get(name)))
@@ -26,25 +26,33 @@ def facts_of(configs, *numbers, subnet="10.211.0.0/16"):
     }
     fleet = replace(SITE.fleet, backend="routed", hosts=tuple(map(SITE.fleet.host, names)))
     fleet = replace(fleet, network=replace(fleet.network, subnet=IPv4Network(subnet)))
-    return replace(SITE, fleet=with_settings(fleet, hosts), hosts=hosts)
+    return replace(SITE, fleet=resolve_routed_settings(fleet, hosts), hosts=hosts)
 
 
-def deployed(configs, *numbers, **more):
-    plan = RoutedPlanner(facts_of(configs, *numbers, **more))
-    return configs | {name: parse_config(plan.config(name).text()) for name in plan.slices.numbers}
+def deploy_configs(configs, *numbers, **more):
+    """Return every host's config after a deployment to the hosts with these ``numbers``."""
+    plan = RoutedPlanner(make_routed_facts(configs, *numbers, **more))
+    return configs | {
+        name: parse_routed_config(plan.build_host_config(name).text()) for name in plan.slices.numbers
+    }
 
 
-def without_dead(configs, dead, *numbers, **more):
-    steps = _forget(facts_of(configs, *numbers, **more), configs[dead].own, dead, retire=True)
-    return configs | {step.host: parse_config(step.files[CONFIG]) for step in steps}
+def retire_dead_host(configs, dead, *numbers, **more):
+    steps = _plan_member_removal(
+        make_routed_facts(configs, *numbers, **more), configs[dead].local_member, dead, retire=True
+    )
+    return configs | {step.host: parse_routed_config(step.files[CONFIG]) for step in steps}
 
 
-def slices(configs):
+def get_slices_by_host(configs):
     return {name: str(config.slices(config.number)[0]) for name, config in configs.items()}
 
 
-def found(configs, *numbers, **more):
-    return [(f.severity, f.host, f.seen) for f in preflight.members(facts_of(configs, *numbers, **more))]
+def list_membership_findings(configs, *numbers, **more):
+    return [
+        (f.severity, f.host, f.seen)
+        for f in preflight.check_members(make_routed_facts(configs, *numbers, **more))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -61,46 +69,46 @@ def found(configs, *numbers, **more):
     ],
 )
 def test_slices_leave_room_for_twice_the_hosts(prefix, hosts, length):
-    assert slice_length(IPv4Network(("10.0.0.0", prefix)), hosts) == length
+    assert choose_slice_length(IPv4Network(("10.0.0.0", prefix)), hosts) == length
 
 
-def test_slices_stay_in_any_order_and_with_new_hosts():
-    first = deployed({}, 1, 2, 3)
-    assert slices(first) == {f"host{n}": f"10.211.{n}.0/24" for n in (1, 2, 3)}
-    assert deployed(first, 3, 1, 2) == deployed(first, 2) == first
-    more = deployed(first, 5, 3, 2, 1)
-    assert slices(more) == slices(first) | {"host5": "10.211.4.0/24"}
+def test_slices_are_stable_when_hosts_are_reordered_or_added():
+    first = deploy_configs({}, 1, 2, 3)
+    assert get_slices_by_host(first) == {f"host{n}": f"10.211.{n}.0/24" for n in (1, 2, 3)}
+    assert deploy_configs(first, 3, 1, 2) == deploy_configs(first, 2) == first
+    more = deploy_configs(first, 5, 3, 2, 1)
+    assert get_slices_by_host(more) == get_slices_by_host(first) | {"host5": "10.211.4.0/24"}
     assert {config.serial for config in more.values()} == {2}
 
 
-def test_a_new_machine_at_the_same_address_gets_the_same_slice():
-    first = deployed({}, 1, 2, 3)
-    assert deployed({name: first[name] for name in ("host1", "host3")}, 1, 2, 3) == first
+def test_new_machine_at_same_address_gets_same_slice():
+    first = deploy_configs({}, 1, 2, 3)
+    assert deploy_configs({name: first[name] for name in ("host1", "host3")}, 1, 2, 3) == first
 
 
-def test_no_host_is_added_while_another_is_not_named():
-    assert found(deployed({}, 1, 2, 3), 1, 2, 4) == [
+def test_adding_host_is_refused_while_member_is_omitted():
+    assert list_membership_findings(deploy_configs({}, 1, 2, 3), 1, 2, 4) == [
         ("error", "", "the network changes, and host3 would not learn of that")
     ]
 
 
-def test_a_dead_hosts_slice_is_kept_and_is_its_own_again_when_it_returns():
-    configs = deployed(without_dead(deployed({}, 1, 2, 3), "host2", 1, 3), 1, 3, 4)
-    assert slices(configs)["host4"] == "10.211.4.0/24"
-    back = deployed(configs, 1, 2, 3, 4)
-    assert (slices(back)["host2"], back["host1"].retired) == ("10.211.2.0/24", ())
+def test_dead_host_slice_is_reserved_and_restored_on_return():
+    configs = deploy_configs(retire_dead_host(deploy_configs({}, 1, 2, 3), "host2", 1, 3), 1, 3, 4)
+    assert get_slices_by_host(configs)["host4"] == "10.211.4.0/24"
+    back = deploy_configs(configs, 1, 2, 3, 4)
+    assert (get_slices_by_host(back)["host2"], back["host1"].retired) == ("10.211.2.0/24", ())
 
 
-def test_a_full_range_takes_a_dead_hosts_slice_last_and_refuses_its_return():
+def test_full_subnet_reuses_dead_host_slice_and_refuses_host_return():
     small = {"subnet": "10.211.0.0/26"}
-    full = deployed({}, 1, 2, 3, 4, **small)
-    assert found(full, 1, 2, 3, 4, 5, **small) == [
+    full = deploy_configs({}, 1, 2, 3, 4, **small)
+    assert list_membership_findings(full, 1, 2, 3, 4, 5, **small) == [
         ("error", "host5", "no slice is left for it: 10.211.0.0/26 has 4 of /28")
     ]
-    configs = without_dead(full, "host2", 1, 3, 4, **small)
-    ((severity, _, seen),) = found(configs, 1, 3, 4, 5, **small)
+    configs = retire_dead_host(full, "host2", 1, 3, 4, **small)
+    ((severity, _, seen),) = list_membership_findings(configs, 1, 3, 4, 5, **small)
     assert (severity, "the slice of host2" in seen) == ("warning", True)
-    assert found(deployed(configs, 1, 3, 4, 5, **small), 1, 2, 3, 4, 5, **small) == [
+    assert list_membership_findings(deploy_configs(configs, 1, 3, 4, 5, **small), 1, 2, 3, 4, 5, **small) == [
         ("error", "host2", "its slice 10.211.0.32/28 is that of host5 now")
     ]
 
@@ -108,8 +116,8 @@ def test_a_full_range_takes_a_dead_hosts_slice_last_and_refuses_its_return():
 @pytest.mark.parametrize(
     ("answering", "may_add"), [((2, 3, 4), True), ((1, 2), True), ((3, 4), False), ((1,), False)]
 )
-def test_only_a_majority_adds_a_host_while_others_are_down(answering, may_add):
-    facts = facts_of(deployed({}, 1, 2, 3, 4), *answering, 5)
+def test_adding_host_needs_majority_while_members_are_down(answering, may_add):
+    facts = make_routed_facts(deploy_configs({}, 1, 2, 3, 4), *answering, 5)
     facts = facts.with_fleet(replace(facts.fleet, skip_unreachable=True))
-    assert (list(preflight.members(facts)) == []) is may_add
+    assert (list(preflight.check_members(facts)) == []) is may_add
     assert RoutedPlanner(facts).slices.numbers["host5"] == 5

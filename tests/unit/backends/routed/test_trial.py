@@ -1,4 +1,4 @@
-"""What preflight says of hosts that the lab can't be: old versions, missing modules, and other programs."""
+"""Tests of preflight on hosts that the lab can't provide: old versions, missing modules, other programs."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 from tests.unit.backends.routed.test_policy import with_policy
 from tests.unit.backends.routed.test_slices import SITE
-from tests.unit.overlay.preflight.test_machines import firewall, kernel
+from tests.unit.overlay.preflight.test_machines import machine_with_firewall, machine_with_kernel
 
 from overweave.backends.routed import policy, preflight
-from overweave.backends.routed.trial import Outcome, judge
-from overweave.overlay.preflight.kernel import settings
+from overweave.backends.routed.trial import FilterTrialReport, report_trial_failures
+from overweave.overlay.preflight.kernel import check_kernel_settings
 from overweave.remote.packages import DockerOffer
 
 HOST = SITE.hosts["host1"]
 ROCKY = replace(HOST, package_manager="dnf")
-EXTRA = "`dnf install kernel-modules-extra-$(uname -r)`"
+INSTALL_MODULES_HINT = "`dnf install kernel-modules-extra-$(uname -r)`"
 
 
 @pytest.mark.parametrize(
@@ -28,46 +28,60 @@ EXTRA = "`dnf install kernel-modules-extra-$(uname -r)`"
             "redirect",
             "1.1.1",
             "6.12.0",
-            f"`modprobe -a nft_ct nft_tproxy`; if a module is not found: {EXTRA}",
+            f"`modprobe -a nft_ct nft_tproxy`; if a module is not found: {INSTALL_MODULES_HINT}",
         ),
         ("iptables", "", "6.12.0", "`modprobe iptable_filter`"),
     ],
 )
-def test_a_failed_trial_names_the_version_or_the_package(trial, nft, release, advice):
-    (finding,) = judge(ROCKY, Outcome({trial: "No such file or directory"}, nft, release))
+def test_failed_filter_trial_names_required_version_or_package(trial, nft, release, advice):
+    (finding,) = report_trial_failures(
+        ROCKY, FilterTrialReport({trial: "No such file or directory"}, nft, release)
+    )
     assert (finding.check, finding.severity) == ("kernel.filters", "error")
     assert finding.fix.startswith(advice)
 
 
 @pytest.mark.parametrize("answer", ["nonsense", "[]", '[7,"",""]'])
-def test_a_trial_without_a_sensible_answer_is_only_a_note(answer):
-    outcome = Outcome()
+def test_malformed_filter_trial_result_yields_only_note(answer):
+    outcome = FilterTrialReport()
     outcome.read(["result", answer])
-    assert [finding.severity for finding in judge(HOST, outcome)] == ["note"]
+    assert [finding.severity for finding in report_trial_failures(HOST, outcome)] == ["note"]
 
 
-def test_docker_is_not_installed_on_a_kernel_without_its_modules():
-    facts = replace(SITE, hosts={"host1": ROCKY}, machines={"host1": kernel(lacks_addrtype=True)})
-    assert list(settings(facts)) == []
-    (finding,) = settings(replace(facts, docker_offers={"host1": DockerOffer()}))
+def test_docker_install_is_refused_without_addrtype_module():
+    facts = replace(
+        SITE, hosts={"host1": ROCKY}, machines={"host1": machine_with_kernel(lacks_addrtype=True)}
+    )
+    assert list(check_kernel_settings(facts)) == []
+    (finding,) = check_kernel_settings(replace(facts, docker_offers={"host1": DockerOffer()}))
     assert finding.severity == "error"
-    assert EXTRA in finding.fix
+    assert INSTALL_MODULES_HINT in finding.fix
 
 
-def test_a_policy_is_refused_without_br_netfilter():
-    facts = replace(SITE, machines={"host1": kernel(bridge_filter=False)})
-    assert list(policy.findings(facts)) == []
-    errors = [one.check for one in policy.findings(with_policy(facts)) if one.severity == "error"]
+def test_policy_is_refused_without_br_netfilter():
+    facts = replace(SITE, machines={"host1": machine_with_kernel(bridge_filter=False)})
+    assert list(policy.check_policy_preconditions(facts)) == []
+    errors = [
+        one.check for one in policy.check_policy_preconditions(with_policy(facts)) if one.severity == "error"
+    ]
     assert errors == ["policy.module"]
 
 
 def test_calico_gets_a_warning_only_with_a_policy():
-    facts = replace(SITE, machines={"host1": firewall(":cali-FORWARD - [0:0]\n-A FORWARD -j cali-FORWARD")})
-    assert list(policy.foreign_marks(facts)) == []
-    assert [one.check for one in policy.foreign_marks(with_policy(facts))] == ["policy.marks"]
+    facts = replace(
+        SITE, machines={"host1": machine_with_firewall(":cali-FORWARD - [0:0]\n-A FORWARD -j cali-FORWARD")}
+    )
+    assert list(policy.check_packet_mark_conflicts(facts)) == []
+    assert [one.check for one in policy.check_packet_mark_conflicts(with_policy(facts))] == ["policy.marks"]
 
 
-def test_an_engine_with_the_nftables_backend_needs_ipv6_forwarding():
+def test_nftables_engine_needs_ipv6_forwarding():
     host = replace(HOST, engine=replace(HOST.engine, version="29.0.0", firewall="nftables"))
-    assert [one.seen for one in preflight._ipv6(host, ["no-forwarding"])] == ["IPv6 forwarding is off"]
-    assert list(preflight._ipv6(host, [])) == list(preflight._ipv6(HOST, ["no-forwarding"])) == []
+    assert [one.seen for one in preflight._check_ipv6_settings(host, ["no-forwarding"])] == [
+        "IPv6 forwarding is off"
+    ]
+    assert (
+        list(preflight._check_ipv6_settings(host, []))
+        == list(preflight._check_ipv6_settings(HOST, ["no-forwarding"]))
+        == []
+    )

@@ -1,26 +1,26 @@
-"""A swarm that somebody began on host1 at an IPv6 address."""
+"""Tests of an existing swarm that a user initialized on host1 at an IPv6 address."""
 
 from dataclasses import replace
 from ipaddress import IPv6Interface
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import begun
+from tests.golden.test_plans import init_foreign_swarm
 
-from overweave.backends.swarm.deploy import deployment
-from overweave.backends.swarm.preflight.swarm_nodes import known_by
+from overweave.backends.swarm.deploy import plan_deployment
+from overweave.backends.swarm.preflight.swarm_nodes import check_node_addresses
 from overweave.core.model import MTU_OPTION, Tunnel
-from overweave.overlay.addresses import underlay_addresses
-from overweave.overlay.network import network_spec
-from overweave.overlay.preflight.path_quality import room_for_ipv6
-from overweave.remote.facts.interfaces import Interface
+from overweave.overlay.planning.network import build_network_spec
+from overweave.overlay.preflight.path_quality import check_mtu_fits_ipv6
+from overweave.overlay.underlay.addresses import choose_underlay_addresses
+from overweave.remote.facts.net.interfaces import Interface
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.steps import JoinSwarm
 
 
-def swarm(version="28.5.2", advertise=None):
+def make_ipv6_swarm_facts(version="28.5.2", advertise=None):
     site = Site(inventory_of(2, backend="swarm", store={}))
-    begun(site, "host1")
+    init_foreign_swarm(site, "host1")
     site.boxes["host1"].member |= {"address": "fd00::1", "remotes": ("[fd00::1]:2377",)}
     facts, hosts = site.facts(), {}
     for number, (name, host) in enumerate(facts.hosts.items(), 1):
@@ -32,15 +32,15 @@ def swarm(version="28.5.2", advertise=None):
     return replace(facts, fleet=fleet, hosts=hosts)
 
 
-def test_a_host_joins_at_its_ipv6_address():
-    (step,) = (step for step in deployment(swarm()).steps if isinstance(step, JoinSwarm))
+def test_host_joins_ipv6_swarm_at_ipv6_address():
+    (step,) = (step for step in plan_deployment(make_ipv6_swarm_facts()).steps if isinstance(step, JoinSwarm))
     assert (step.address, step.data_path, step.remotes) == ("fd00::2", "fd00::2", ("[fd00::1]:2377",))
     assert SwarmMembership(remotes=step.remotes).managers == {"fd00::1": 2377}
 
 
-def test_the_overlay_leaves_room_for_the_longer_header_and_ingress_is_named():
-    assert network_spec(swarm())["Options"] == {MTU_OPTION: "1480"}
-    (finding,) = room_for_ipv6(swarm())
+def test_overlay_mtu_allows_for_ipv6_header_and_ingress_mtu_is_reported():
+    assert build_network_spec(make_ipv6_swarm_facts())["Options"] == {MTU_OPTION: "1480"}
+    (finding,) = check_mtu_fits_ipv6(make_ipv6_swarm_facts())
     assert finding.seen.startswith("containers on ingress have the MTU 1450, which is 20 bytes too much")
 
 
@@ -53,10 +53,12 @@ def test_the_overlay_leaves_room_for_the_longer_header_and_ingress_is_named():
     ],
 )
 def test_old_engines_and_mixed_families_are_refused(how, expected):
-    assert [(finding.check, finding.host) for finding in known_by(swarm(**how))] == expected
+    assert [
+        (finding.check, finding.host) for finding in check_node_addresses(make_ipv6_swarm_facts(**how))
+    ] == expected
 
 
-def test_the_tunnel_is_refused():
-    facts = swarm()
-    _, (refusal,) = underlay_addresses(replace(facts, fleet=replace(facts.fleet, tunnel=Tunnel())))
+def test_encrypted_tunnel_is_refused_on_ipv6_swarm():
+    facts = make_ipv6_swarm_facts()
+    _, (refusal,) = choose_underlay_addresses(replace(facts, fleet=replace(facts.fleet, tunnel=Tunnel())))
     assert refusal.message.endswith("the encrypted tunnel supports only IPv4")

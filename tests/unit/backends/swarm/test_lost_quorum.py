@@ -1,4 +1,4 @@
-"""What the runbook does that brings a lost swarm back, on hosts that only answer."""
+"""Tests of the runbook that recovers a swarm from lost quorum, on fake hosts that only answer queries."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
-from tests.unit.sessions import Fleet
+from tests.unit.sessions import FakeSessionFleet
 
-from overweave.backends.swarm.lost_quorum import findings, make_recovery, wanted
-from overweave.core.command import Result
+from overweave.backends.swarm.lost_quorum import check_recovery_preconditions, make_recovery, wanted
+from overweave.core.command import CommandResult
 from overweave.core.errors import ConnectionProblem, EngineError, Refused, UsageError
 from overweave.overlay.gather import gather_facts
 from overweave.remote.facts.swarm.certificate import NodeCertificate
@@ -18,12 +18,12 @@ from overweave.remote.steps import RestartEngine, TakeOverSwarm
 SWARM = {"backend": "swarm", "store": {}}
 
 
-class Stream:
+class FakeStream:
     def close(self):
         pass
 
 
-class Lost(Fleet):
+class LeaderlessFleet(FakeSessionFleet):
     """A swarm whose managers find no leader. ``answering``: addresses at which TCP 2377 is open."""
 
     answering: tuple = ()
@@ -34,7 +34,7 @@ class Lost(Fleet):
         def stream(address, port):
             if (address, port) not in {(a, 2377) for a in self.answering}:
                 raise ConnectionProblem(f"no connection to {address} port {port}")
-            return Stream()
+            return FakeStream()
 
         def nodes():
             raise EngineError("listing the swarm's nodes: The swarm does not have a leader.", status=503)
@@ -50,8 +50,8 @@ class Lost(Fleet):
 
     def asking(self, ask):
         def answer(*queries):
-            if "ENCRYPTED" in queries[0].shell():
-                return (Result(queries[0], 0 if self.locks else 1, "", ""),)
+            if "ENCRYPTED" in queries[0].to_shell_line():
+                return (CommandResult(queries[0], 0 if self.locks else 1, "", ""),)
             return ask(*queries)
 
         return answer
@@ -59,30 +59,30 @@ class Lost(Fleet):
 
 @pytest.fixture
 def fleet():
-    return Lost(3, **SWARM).begin(managers=3)
+    return LeaderlessFleet(3, **SWARM).begin(managers=3)
 
 
-def refused(kind, *given):
-    with pytest.raises(kind) as caught:
-        make_recovery(*given)
+def capture_recovery_error(error_type, *args):
+    with pytest.raises(error_type) as caught:
+        make_recovery(*args)
     return str(caught.value)
 
 
-def test_one_that_is_left_takes_over_and_the_others_are_gone(fleet):
+def test_surviving_manager_takes_over_and_others_are_reported_gone(fleet):
     planned = make_recovery(fleet.session("host1"), "host1")
     assert [type(step) for step in planned.plan.steps][:2] == [TakeOverSwarm, RestartEngine]
     assert planned.gone == ("10.0.0.12", "10.0.0.13")
     assert [finding.check for finding in planned.findings] == ["recover.gone", "recover.gone"]
 
 
-def test_a_swarm_that_locks_its_managers_is_not_forced(fleet):
+def test_recovery_refuses_swarm_with_autolock(fleet):
     fleet.locks = True
-    assert "this swarm has autolock" in refused(Refused, fleet.session("host1"), "host1")
+    assert "this swarm has autolock" in capture_recovery_error(Refused, fleet.session("host1"), "host1")
 
 
-def test_managers_that_answer_and_are_not_named_count(fleet):
+def test_reachable_unlisted_managers_count_towards_quorum(fleet):
     fleet.answering = ("10.0.0.12",)
-    assert refused(Refused, fleet.session("host1"), "host1").startswith(
+    assert capture_recovery_error(Refused, fleet.session("host1"), "host1").startswith(
         "enough managers are alive for a quorum: 2 of 3"
     )
 
@@ -95,7 +95,7 @@ def test_managers_that_answer_and_are_not_named_count(fleet):
     ],
     ids=["restarted manager", "worker"],
 )
-def test_a_host_that_lists_itself_as_a_manager_votes_only_with_such_a_certificate(fleet, manager, seen):
+def test_listed_manager_counts_for_quorum_only_with_manager_certificate(fleet, manager, seen):
     facts = gather_facts(fleet.session("host1", "host3"))
     host, now = facts.hosts["host3"], datetime.now(UTC)
     host = replace(
@@ -103,23 +103,25 @@ def test_a_host_that_lists_itself_as_a_manager_votes_only_with_such_a_certificat
         engine=replace(host.engine, member=replace(host.engine.member, manager=False)),
         node_certificate=NodeCertificate(now, now, now, "node3", manager),
     )
-    found = findings(replace(facts, hosts=facts.hosts | {"host3": host}), "host1", (), locks=False)
+    found = check_recovery_preconditions(
+        replace(facts, hosts=facts.hosts | {"host3": host}), "host1", (), has_autolock=False
+    )
     assert [finding.seen for finding in found] == [seen]
 
 
-def test_behind_a_run_that_was_broken_off_nothing_is_taken_over():
-    fleet = Lost(3, **SWARM).begin()
+def test_resumed_recovery_skips_takeover():
+    fleet = LeaderlessFleet(3, **SWARM).begin()
     fleet.leaderless = False
     planned = make_recovery(fleet.session("host1", "host3"), "host1")
     assert (planned.plan.stages, planned.gone) == ((), ())
 
 
-def test_a_host_that_is_not_there_and_a_swarm_that_is_none(fleet):
-    assert refused(UsageError, fleet.session("host1"), "host9") == (
+def test_recovery_refuses_unknown_host_and_non_swarm_fleet(fleet):
+    assert capture_recovery_error(UsageError, fleet.session("host1"), "host9") == (
         "host9 is not one of the hosts given\n  -> the hosts given are host1"
     )
-    store = Fleet(1, backend="consul")
-    assert refused(Refused, store.session(), "host1") == (
+    store = FakeSessionFleet(1, backend="consul")
+    assert capture_recovery_error(Refused, store.session(), "host1") == (
         "these hosts are not in a swarm, and this task needs one\n  -> their overlay has a store in Consul"
     )
 
@@ -128,7 +130,7 @@ def test_a_host_that_is_not_there_and_a_swarm_that_is_none(fleet):
     ("hosts", "swarm", "marked", "managers"),
     [(2, {}, (), 1), (3, {}, (), 3), (12, {}, (), 5), (3, {"managers": 1}, (), 1), (3, {}, ("host2",), 1)],
 )
-def test_as_many_managers_are_wanted_as_a_new_swarm_would_have(hosts, swarm, marked, managers):
-    fleet = Fleet(hosts, **SWARM, swarm=swarm).session().fleet
+def test_recovery_targets_same_manager_count_as_new_swarm(hosts, swarm, marked, managers):
+    fleet = FakeSessionFleet(hosts, **SWARM, swarm=swarm).session().fleet
     fleet = replace(fleet, hosts=tuple(replace(h, manager=h.name in marked) for h in fleet.hosts))
     assert wanted(fleet).swarm.managers == managers

@@ -1,4 +1,4 @@
-"""Which nodes of a swarm are hosts of a fleet, which were, and which are somebody else's."""
+"""Tests of how swarm nodes are classified: hosts of the fleet, stale records, or foreign nodes."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ from dataclasses import replace
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 
-from overweave.backends.swarm.nodes import foreign_nodes, hosts_by_node, lost_nodes
-from overweave.remote.facts.absent import Absent
+from overweave.backends.swarm.nodes import list_foreign_nodes, list_former_nodes, map_nodes_to_hosts
+from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.swarm.nodes import SwarmFacts, SwarmMembership
 
 
-def facts(*, names=("host1", "host2"), **changes):
-    """Those of two hosts, with another node ``old`` in their swarm that is host2's but for the changes."""
-    site = deployed(inventory_of(2, backend="swarm", store={}))
+def make_facts_with_old_node(*, names=("host1", "host2"), **changes):
+    """Return the facts of two hosts whose swarm has an extra node "old": a copy of host2's with
+    ``changes``."""
+    site = make_deployed_site(inventory_of(2, backend="swarm", store={}))
     for box, name in zip(site.boxes.values(), names, strict=True):
         box.hostname = name
     seen = site.facts()
@@ -39,22 +40,22 @@ def facts(*, names=("host1", "host2"), **changes):
         ({"state": "down", "names": ("ubuntu", "ubuntu")}, True),
     ],
 )
-def test_what_a_host_was_before_is_known_by_its_name_and_address(changes, is_stale):
-    found = facts(**changes)
-    assert [node.id for node in lost_nodes(found)] == ["old"] * is_stale
-    assert [node.id for node in foreign_nodes(found)] == ["old"] * (not is_stale)
+def test_stale_node_is_recognized_by_name_and_address(changes, is_stale):
+    found = make_facts_with_old_node(**changes)
+    assert [node.id for node in list_former_nodes(found)] == (["old"] if is_stale else [])
+    assert [node.id for node in list_foreign_nodes(found)] == ([] if is_stale else ["old"])
 
 
-def test_a_host_that_is_locked_is_the_node_at_its_address():
-    found = facts(address="10.0.0.99", name="elsewhere")
+def test_locked_host_is_matched_to_node_by_address():
+    found = make_facts_with_old_node(address="10.0.0.99", name="elsewhere")
     host = found.hosts["host2"]
     locked = replace(host, engine=replace(host.engine, member=SwarmMembership(state="locked")))
-    assert hosts_by_node(replace(found, hosts={**found.hosts, "host2": locked})) == {
+    assert map_nodes_to_hosts(replace(found, hosts={**found.hosts, "host2": locked})) == {
         "n1": "host1",
         "n2": "host2",
     }
 
 
-def test_a_host_without_an_engine_is_in_no_swarm():
+def test_host_without_engine_has_empty_swarm_membership():
     host = Site(inventory_of(1)).facts().hosts["host1"]
     assert replace(host, engine=Absent("no Docker")).member == SwarmMembership()

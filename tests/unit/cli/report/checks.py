@@ -4,61 +4,69 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.unit.cli.report.fleets import fleet, hostile, names
+from tests.unit.cli.report.fleets import make_fleet_proof, make_host_names, make_hostile_proof
 
-from overweave.agent.records import ACCEPTED, FAILED, LOOKUP, PASSED, REACH, Accept, Endpoint, Result
+from overweave.agent.model.records import ACCEPTED, FAILED, LOOKUP, PASSED, REACH, Accept, Endpoint, Result
 from overweave.core.findings import error, warning
-from overweave.overlay.check.failures import Failure, Subject
-from overweave.overlay.check.probes import Probed
-from overweave.overlay.check.verdict import Accepted, Verdict
+from overweave.overlay.check.failures import Failure, FailureSubject
+from overweave.overlay.check.probes import ProbeOutcome
+from overweave.overlay.check.verdict import AcceptedProblems, CheckVerdict
 
 
-def healthy(count=3, **more):
-    """A web server on each host, which probes the next one."""
-    hosts = names(count)
+def make_healthy_verdict(count=3, **more):
+    """Return a passing verdict in which a web server on each host probes the next host's."""
+    hosts = make_host_names(count)
     results = tuple(
         Result(check, PASSED, "shop", a, "web", a, b, "web", b)
         for check in (REACH, LOOKUP)
         for a, b in zip(hosts, hosts[1:] + hosts[:1], strict=True)
     )
-    probed = Probed(results, tuple(Endpoint(host, host, "web") for host in hosts))
-    return replace(Verdict(hosts, probed, (), (), (), fleet(min(count, 3)), 2.5), **more)
+    probed = ProbeOutcome(results, tuple(Endpoint(host, host, "web") for host in hosts))
+    return replace(CheckVerdict(hosts, probed, (), (), (), make_fleet_proof(min(count, 3)), 2.5), **more)
 
 
-def broken():
-    """Nothing reaches the server on host2, whose name is accepted not to resolve."""
-    well = healthy()
-    lost, unnamed = (result for result in well.probed.results if result.target_host == "host2")
-    others = tuple(result for result in well.probed.results if result.target_host != "host2")
+def make_broken_verdict():
+    """Return a verdict in which the server on host2 is unreachable and its DNS failure is accepted."""
+    passing = make_healthy_verdict()
+    lost, unnamed = (result for result in passing.probed.results if result.target_host == "host2")
+    others = tuple(result for result in passing.probed.results if result.target_host != "host2")
     lost = lost._replace(state=FAILED, problem="no answer from 10.211.0.8:80")
     unnamed = unnamed._replace(state=ACCEPTED, problem="NXDOMAIN")
     cause = error("forwarding.entries", "the FDB entry of web is missing", fix="`fab repair`", host="host1")
-    subject = Subject("to", "host2", "web", "shop")
+    subject = FailureSubject("to", "host2", "web", "shop")
     return replace(
-        well,
-        probed=replace(well.probed, results=(lost, unnamed, *others)),
+        passing,
+        probed=replace(passing.probed, results=(lost, unnamed, *others)),
         failures=(Failure(REACH, subject, (lost,), cause, "it left eth0", ("only on host2: a rule",)),),
-        findings=(cause, *(warning("kernel.arp", "the table is small", host=host) for host in well.hosts)),
-        accepted=(Accepted(Accept("names", reason="legacy"), (), (unnamed,)),),
+        findings=(cause, *(warning("kernel.arp", "the table is small", host=host) for host in passing.hosts)),
+        accepted=(AcceptedProblems(Accept("names", reason="legacy"), (), (unnamed,)),),
     )
 
 
-def all_broken(count):
-    """Each probe is a failure of its own, and each host has an error of its own."""
-    well = healthy(count)
-    results = tuple(result._replace(state=FAILED, problem="lost") for result in well.probed.results)
+def make_all_broken_verdict(count):
+    """Return a verdict with a separate failure for each probe and a separate error for each host."""
+    passing = make_healthy_verdict(count)
+    results = tuple(result._replace(state=FAILED, problem="lost") for result in passing.probed.results)
     return replace(
-        well,
-        probed=replace(well.probed, results=results),
+        passing,
+        probed=replace(passing.probed, results=results),
         failures=tuple(Failure(result.check, None, (result,)) for result in results),
-        findings=tuple(error("engine.down", f"{host} is down", host=host) for host in well.hosts),
+        findings=tuple(error("engine.down", f"{host} is down", host=host) for host in passing.hosts),
     )
 
 
-def hostile_check(word):
-    """Every word that comes from somewhere else is this one."""
+def make_hostile_verdict(word):
+    """Return a verdict in which every externally supplied string is ``word``."""
     result = Result(REACH, FAILED, word, word, word, word, "b", word, word, word)
     finding = error(word, word, matters=word, fix=word, host=word, peer=word)
-    failure = Failure(REACH, Subject("to", word, word, word), (result,), finding, word, (word,))
-    accepted = Accepted(Accept(word, reason=word), (finding,), (result,))
-    return Verdict((word, "b"), Probed((result,)), (failure,), (finding,), (accepted,), hostile(word), 1.0)
+    failure = Failure(REACH, FailureSubject("to", word, word, word), (result,), finding, word, (word,))
+    accepted = AcceptedProblems(Accept(word, reason=word), (finding,), (result,))
+    return CheckVerdict(
+        (word, "b"),
+        ProbeOutcome((result,)),
+        (failure,),
+        (finding,),
+        (accepted,),
+        make_hostile_proof(word),
+        1.0,
+    )

@@ -1,4 +1,4 @@
-"""What can carry an overlay on each host: on a terminal of 80 columns, and to programs."""
+"""Tests of the report on which backends each host supports, as terminal text and as JSON."""
 
 from __future__ import annotations
 
@@ -7,33 +7,33 @@ import io
 import pytest
 from tests.golden.site import Site, inventory_of
 
-from overweave.backends.choice import abilities
+from overweave.backends.choice import assess_backend_support
 from overweave.cli.report import data, text
 from overweave.cli.report.terminal import SafeConsole
 
-NEW = {"version": "26.1.5+dfsg1"}
+NEW_ENGINE = {"version": "26.1.5+dfsg1"}
 DEBIAN_12 = {"version": "20.10.24+dfsg1", "speaks_consul": False}
-OLD = {"version": "1.12.6"}
+OLD_ENGINE = {"version": "1.12.6"}
 
 
-def found(*changes):
-    """Of hosts with these changes."""
+def compute_backend_support(*changes):
+    """Return the backend support of a fleet that has one host for each dict of ``changes``."""
     site = Site(inventory_of(len(changes)))
-    for box, its in zip(site.boxes.values(), changes, strict=True):
-        for key, value in its.items():
+    for box, overrides in zip(site.boxes.values(), changes, strict=True):
+        for key, value in overrides.items():
             assert hasattr(box, key)
             setattr(box, key, value)
-    return abilities(site.fleet, site.facts().hosts)
+    return assess_backend_support(site.fleet, site.facts().hosts)
 
 
-def shown(result, width=100):
+def render_backends(result, width=100):
     file = io.StringIO()
-    SafeConsole(file=file, width=width).print(text.backends(result))
+    SafeConsole(file=file, width=width).print(text.render_backends(result))
     return "".join(f"{line.rstrip()}\n" for line in file.getvalue().splitlines())
 
 
-def test_hosts_that_can_have_all():
-    assert shown(found({}, {})) == (
+def test_table_shows_yes_for_every_supported_backend():
+    assert render_backends(compute_backend_support({}, {})) == (
         "host   engine         consul  etcd  swarm  routed  uses\n"
         "host1  20.10.5+dfsg1  yes     yes   yes    yes     -\n"
         "host2  20.10.5+dfsg1  yes     yes   yes    yes     -\n"
@@ -41,9 +41,11 @@ def test_hosts_that_can_have_all():
     )
 
 
-def test_why_an_engine_can_not_is_told_beside_it():
+def test_table_shows_reason_for_unsupported_backend():
     live = {"live_restore": True}
-    assert shown(found(live, {"member": {"state": "active", "node": "n"}}), 120) == (
+    assert render_backends(
+        compute_backend_support(live, {"member": {"state": "active", "node": "n"}}), 120
+    ) == (
         "host   engine         consul  etcd  swarm                               routed  uses\n"
         "host1  20.10.5+dfsg1  yes     yes   no: live-restore, which forbids it  yes     -\n"
         "host2  20.10.5+dfsg1  yes     yes   yes                                 yes     swarm\n"
@@ -51,25 +53,30 @@ def test_why_an_engine_can_not_is_told_beside_it():
     )
 
 
-def test_a_narrow_terminal_shows_all_of_it():
-    lines = shown(found(DEBIAN_12, {"installed": False}), 80)
+def test_table_fits_80_columns_without_truncation():
+    lines = render_backends(compute_backend_support(DEBIAN_12, {"installed": False}), 80)
     assert "…" not in lines
     assert (lines.count("dockerd"), lines.count("Consul")) == (4, 2)
     assert max(map(len, lines.splitlines())) <= 80
 
 
-def test_where_nothing_fits_all_that_is_told():
-    assert shown(found(NEW, OLD), 160).splitlines()[-1] == "auto: consul, for no backend fits all engines"
+def test_table_says_when_no_backend_fits_all_engines():
+    assert (
+        render_backends(compute_backend_support(NEW_ENGINE, OLD_ENGINE), 160).splitlines()[-1]
+        == "auto: consul, for no backend fits all engines"
+    )
 
 
-def test_what_an_engine_says_can_not_move_the_cursor():
-    seen = shown(found({"version": "26.\x1b[2J" + "1" * 200, "live_restore": True}), 300)
+def test_escape_characters_in_engine_version_are_removed():
+    seen = render_backends(
+        compute_backend_support({"version": "26.\x1b[2J" + "1" * 200, "live_restore": True}), 300
+    )
     assert "\x1b" not in seen
     assert "26. [2J" in seen
 
 
-def test_programs_read_who_can_have_what_and_why_not():
-    result = data.backends(found(NEW, OLD))
+def test_json_lists_unsupported_backends_with_reasons_per_host():
+    result = data.backends_to_json(compute_backend_support(NEW_ENGINE, OLD_ENGINE))
     assert result == {
         "version": 1,
         "kind": "backends",
@@ -102,13 +109,13 @@ def test_programs_read_who_can_have_what_and_why_not():
     ("changes", "fits", "chosen"),
     [
         (({}, {}), True, "consul"),
-        ((NEW, {}), True, "swarm"),
+        ((NEW_ENGINE, {}), True, "swarm"),
         ((DEBIAN_12, {"live_restore": True}), True, "routed"),
         (({"version": "29.0.1"}, {"version": "29.0.1", "firewall": "nftables"}), True, "routed"),
-        ((NEW, OLD), False, "consul"),
+        ((NEW_ENGINE, OLD_ENGINE), False, "consul"),
         (({"installed": False}, {}), False, "consul"),
     ],
 )
-def test_programs_read_whether_it_fits_all_hosts(changes, fits, chosen):
-    result = data.backends(found(*changes))
+def test_json_says_whether_chosen_backend_fits_all_hosts(changes, fits, chosen):
+    result = data.backends_to_json(compute_backend_support(*changes))
     assert (result["fits"], result["chosen"]) == (fits, chosen)

@@ -1,4 +1,4 @@
-"""What doctor and repair say: on a terminal of 80 columns, and to programs."""
+"""Tests of the reports of doctor and repair, as text in 80 columns and as JSON."""
 
 from __future__ import annotations
 
@@ -6,7 +6,13 @@ import io
 import json
 
 from rich.console import Group
-from tests.unit.overlay.doctor.overlay import Overlay, forwarding, neighbour, space, vtep
+from tests.unit.overlay.doctor.overlay import (
+    Overlay,
+    make_fdb_entry,
+    make_neighbour,
+    make_overlay_namespace,
+    vtep,
+)
 
 from overweave.cli.report import data, text
 from overweave.cli.report.terminal import SafeConsole
@@ -17,31 +23,31 @@ from overweave.overlay.doctor.plan import plan_repair
 from overweave.remote.apply.fleet_context import Done
 
 
-def checkup(overlay):
+def make_checkup(overlay):
     return Checkup(overlay.site.fleet.names, tuple(overlay.faults()), 1.25)
 
 
-def shown(renderable):
+def render_text(renderable):
     file = io.StringIO()
     SafeConsole(file=file, width=80).print(renderable)
     return "".join(f"{line.rstrip()}\n" for line in file.getvalue().splitlines())
 
 
-def sick():
+def make_overlay_with_wrong_vtep():
     overlay = Overlay()
-    overlay.change(1, forwarding=(forwarding(2, vtep=vtep(3)), forwarding(3)))
+    overlay.change(1, forwarding=(make_fdb_entry(2, vtep=vtep(3)), make_fdb_entry(3)))
     return overlay
 
 
-def test_of_a_healthy_fleet_it_is_told_what_was_not_tried():
-    assert shown(text.checkup(checkup(Overlay()))) == (
+def test_healthy_report_says_no_packets_were_sent():
+    assert render_text(text.render_checkup(make_checkup(Overlay()))) == (
         "healthy: 3 hosts in 1.2 s: nothing found\n"
         "No packets were sent. Run `fab check` to test from each container.\n"
     )
 
 
-def test_a_finding_says_where_what_why_and_how_to_mend_it():
-    assert shown(text.checkup(checkup(sick()))) == (
+def test_finding_shows_host_problem_impact_and_fix():
+    assert render_text(text.render_checkup(make_checkup(make_overlay_with_wrong_vtep()))) == (
         "NOT healthy: 3 hosts in 1.2 s: 1 error\n"
         "ERROR   host1: the FDB entry for app-host2 on host2 (10.211.0.3 on overweave)\n"
         "            leads to 10.0.0.13, not to 10.0.0.12\n"
@@ -51,12 +57,17 @@ def test_a_finding_says_where_what_why_and_how_to_mend_it():
     )
 
 
-def test_what_differs_by_its_host_alone_is_told_once():
-    def on(host, seen="it has no Perl", **more):
+def test_findings_differing_only_by_host_are_merged():
+    def make_warning(host, seen="it has no Perl", **more):
         return warning("pairs.measured", seen, fix="install it", host=host, **more)
 
-    found = [on("web1"), on("db1", "it is old"), *(on(f"web{n}") for n in (2, 3)), on("web4", peer="web1")]
-    assert shown(Group(*text.findings(found))) == (
+    found = [
+        make_warning("web1"),
+        make_warning("db1", "it is old"),
+        *(make_warning(f"web{n}") for n in (2, 3)),
+        make_warning("web4", peer="web1"),
+    ]
+    assert render_text(Group(*text.findings(found))) == (
         "WARNING web[1-3]: it has no Perl\n"
         "        fix: install it\n"
         "WARNING db1: it is old\n"
@@ -66,16 +77,18 @@ def test_what_differs_by_its_host_alone_is_told_once():
     )
 
 
-def test_hundreds_of_findings_are_cut_short():
+def test_long_findings_list_is_truncated():
     overlay = Overlay()
-    overlay.change(1, neighbours=(*space(1).neighbours, *(neighbour(n) for n in range(10, 50))))
-    lines = shown(text.checkup(checkup(overlay))).splitlines()
+    overlay.change(
+        1, neighbours=(*make_overlay_namespace(1).neighbours, *(make_neighbour(n) for n in range(10, 50)))
+    )
+    lines = render_text(text.render_checkup(make_checkup(overlay))).splitlines()
     assert lines[0] == "healthy: 3 hosts in 1.2 s: 40 notes"
     assert lines[-3] == "… and 10 more; all are in --json"
 
 
-def test_programs_read_findings_with_the_steps_that_would_mend_them():
-    found = data.checkup(checkup(sick()))
+def test_doctor_json_lists_findings_with_repair_steps():
+    found = data.checkup_to_json(make_checkup(make_overlay_with_wrong_vtep()))
     assert json.loads(json.dumps(found)) == found
     assert {key: found[key] for key in ("version", "kind", "healthy", "seconds", "hosts")} == {
         "version": 1,
@@ -92,12 +105,12 @@ def test_programs_read_findings_with_the_steps_that_would_mend_them():
     ]
 
 
-def test_a_repair_tells_what_was_before_what_was_done_and_what_is_left():
-    overlay = sick()
-    before = checkup(overlay)
+def test_repair_json_has_findings_before_stages_and_findings_after():
+    overlay = make_overlay_with_wrong_vtep()
+    before = make_checkup(overlay)
     plan = plan_repair(overlay.live(), before.faults)
     done = Done(steps=list(plan.steps), islands=[("host1", "host2"), ("host3",)])
-    found = data.repair(before, plan, done, checkup(Overlay()), 4.5)
+    found = data.repair_to_json(before, plan, done, make_checkup(Overlay()), 4.5)
     assert json.loads(json.dumps(found)) == found
     assert (found["kind"], found["healthy"], found["changed"], found["seconds"]) == (
         "repair",
@@ -109,5 +122,5 @@ def test_a_repair_tells_what_was_before_what_was_done_and_what_is_left():
     assert [finding["check"] for finding in found["before"]] == ["rows.vtep"]
     assert [stage["title"] for stage in found["stages"]] == ["rows"]
     assert (found["after"], found["error"]) == ([], None)
-    failed = data.repair(before, plan, done, before, 4.5, error=UsageError("x", hint="y"))
+    failed = data.repair_to_json(before, plan, done, before, 4.5, error=UsageError("x", hint="y"))
     assert failed["error"] == "x\n  -> y"

@@ -1,4 +1,4 @@
-"""What --json writes of a proof is what its published schema says."""
+"""Tests that the --json report of a proof matches its published schema."""
 
 from __future__ import annotations
 
@@ -9,11 +9,20 @@ from pathlib import Path
 
 import pytest
 from jsonschema import Draft202012Validator
-from tests.unit.cli.report.fleets import HOSTILE, LEAK, LEAKS, encrypted, fleet, hostile, pair, two_faults
+from tests.unit.cli.report.fleets import (
+    HOSTILE_STRINGS,
+    LEAK_MESSAGE,
+    LEAKED_TRAFFIC,
+    make_encrypted_proof,
+    make_fleet_proof,
+    make_hostile_proof,
+    make_pair,
+    make_two_fault_proof,
+)
 
 from overweave.cli.report import data
 from overweave.core.findings import Finding, Preflight, Severity
-from overweave.overlay.proof.matrix import Matrix, Pair, Verdict
+from overweave.overlay.proof.matrix import Matrix, PairResult, Verdict
 from overweave.overlay.status import HostState, State
 from overweave.remote.steps import Plan, RestartEngine, Stage
 
@@ -21,68 +30,77 @@ REFERENCE = Path(__file__).parents[4] / "docs/reference"
 SCHEMA = json.loads((REFERENCE / "proof.schema.json").read_text())
 
 
-def strict(schema):
-    """The same, where a key that is not told of is an error: for others a new key is none."""
+def forbid_unknown_keys(schema):
+    """Return a copy of the schema that rejects undeclared keys. The published schema allows new keys."""
     if isinstance(schema, list):
-        return [strict(part) for part in schema]
+        return [forbid_unknown_keys(part) for part in schema]
     if not isinstance(schema, dict):
         return schema
-    made = {key: strict(part) for key, part in schema.items()}
-    if isinstance(made.get("properties"), dict) and made.get("type") == "object":
-        made["additionalProperties"] = False
-    return made
+    stricter = {key: forbid_unknown_keys(part) for key, part in schema.items()}
+    if isinstance(stricter.get("properties"), dict) and stricter.get("type") == "object":
+        stricter["additionalProperties"] = False
+    return stricter
 
 
-VALIDATOR = Draft202012Validator(strict(SCHEMA))
+VALIDATOR = Draft202012Validator(forbid_unknown_keys(SCHEMA))
 
 
-def written(result):
-    """Read back as a program would; NaN and the like are no JSON."""
+def round_trip_proof_json(result):
+    """Serialize a proof and parse it again, rejecting NaN and Infinity, which are not valid JSON."""
 
     def refuse(word):
         raise AssertionError(word)
 
-    return json.loads(json.dumps(data.matrix(result)), parse_constant=refuse)
+    return json.loads(json.dumps(data.proof_to_json(result)), parse_constant=refuse)
 
 
-def test_the_schema_is_one():
+def test_proof_schema_is_valid_json_schema():
     Draft202012Validator.check_schema(SCHEMA)
 
 
 @pytest.mark.parametrize(
-    "result", [fleet(2), two_faults(25), fleet(50), encrypted(host2=LEAK), Matrix("n", (), (), {})]
+    "result",
+    [
+        make_fleet_proof(2),
+        make_two_fault_proof(25),
+        make_fleet_proof(50),
+        make_encrypted_proof(host2=LEAKED_TRAFFIC),
+        Matrix("n", (), (), {}),
+    ],
 )
-def test_a_proof_is_what_the_schema_says(result):
-    VALIDATOR.validate(written(result))
+def test_proof_json_matches_schema(result):
+    VALIDATOR.validate(round_trip_proof_json(result))
 
 
-def test_what_was_sent_in_clear_is_told_by_host():
-    told = written(encrypted(host2=LEAK))["clear"]
-    assert (told["encryption"], told["packets"], told["encrypted"]) == ("ESP", 37, 285)
-    assert told["hosts"]["host2"] == {
+def test_cleartext_packets_are_reported_per_host():
+    cleartext = round_trip_proof_json(make_encrypted_proof(host2=LEAKED_TRAFFIC))["clear"]
+    assert (cleartext["encryption"], cleartext["packets"], cleartext["encrypted"]) == ("ESP", 37, 285)
+    assert cleartext["hosts"]["host2"] == {
         "packets": 37,
         "encrypted": 5,
-        "seen": list(LEAK.seen),
-        "wrong": LEAKS,
+        "seen": list(LEAKED_TRAFFIC.seen),
+        "wrong": LEAK_MESSAGE,
     }
-    assert written(fleet(2))["clear"] is None
+    assert round_trip_proof_json(make_fleet_proof(2))["clear"] is None
 
 
-@pytest.mark.parametrize("word", HOSTILE)
-def test_so_is_one_of_odd_words(word):
-    VALIDATOR.validate(written(hostile(word)))
+@pytest.mark.parametrize("word", HOSTILE_STRINGS)
+def test_proof_with_hostile_strings_matches_schema(word):
+    VALIDATOR.validate(round_trip_proof_json(make_hostile_proof(word)))
 
 
-def test_so_is_that_of_a_deployment():
-    VALIDATOR.validate(written(fleet(3)) | {"changed": True, "plan": [{"title": "x", "steps": []}]})
+def test_deployment_proof_matches_schema():
+    VALIDATOR.validate(
+        round_trip_proof_json(make_fleet_proof(3)) | {"changed": True, "plan": [{"title": "x", "steps": []}]}
+    )
 
 
-def test_a_key_that_is_gone_is_seen_and_so_is_one_too_many():
-    good = written(replace(two_faults(25), pairs=fleet(2).pairs))
+def test_strict_schema_rejects_missing_and_renamed_keys():
+    good = round_trip_proof_json(replace(make_two_fault_proof(25), pairs=make_fleet_proof(2).pairs))
     for place in (good, good["pairs"][0], good["pairs"][0]["checks"]["dns"], good["diagnosis"][0]):
         for key in place:
             bad = copy.deepcopy(good)
-            found = {id(p): q for p, q in twins(good, bad)}[id(place)]
+            found = {id(p): q for p, q in walk_in_parallel(good, bad)}[id(place)]
             del found[key]
             assert not VALIDATOR.is_valid(bad), key
             found["new"] = place[key]
@@ -90,16 +108,16 @@ def test_a_key_that_is_gone_is_seen_and_so_is_one_too_many():
     assert Draft202012Validator(SCHEMA).is_valid(good | {"new": 1}), "a new key is no change of version"
 
 
-def twins(one, two):
-    yield one, two
-    if isinstance(one, dict | list):
-        for key in one if isinstance(one, dict) else range(min(len(one), 1)):
-            yield from twins(one[key], two[key])
+def walk_in_parallel(original, duplicate):
+    yield original, duplicate
+    if isinstance(original, dict | list):
+        for key in original if isinstance(original, dict) else range(min(len(original), 1)):
+            yield from walk_in_parallel(original[key], duplicate[key])
 
 
-def test_the_values_of_a_pair():
-    result = two_faults(25)
-    found = {(p["from"], p["to"]): p for p in written(result)["pairs"]}
+def test_pair_json_has_cell_failed_checks_and_measurements():
+    result = make_two_fault_proof(25)
+    found = {(p["from"], p["to"]): p for p in round_trip_proof_json(result)["pairs"]}
     assert len(found) == 600
     assert found["host14", "host19"]["cell"] == "overlay alone fails"
     assert found["host14", "host19"]["failed"] == ["tcp", "mtu"]
@@ -114,8 +132,8 @@ def test_the_values_of_a_pair():
     assert slow["checks"]["icmp"] == {"ok": True, "detail": "41.0 ms", "milliseconds": 41.0, "loss": 0.12}
 
 
-def test_the_values_of_the_whole():
-    found = written(two_faults(25))
+def test_proof_json_has_median_diagnosis_isolation_and_skipped_checks():
+    found = round_trip_proof_json(make_two_fault_proof(25))
     assert (found["version"], found["kind"], found["network"]) == (1, "proof", "overweave")
     assert not found["green"]
     assert found["median"] == pytest.approx(0.26, abs=0.01)
@@ -133,31 +151,33 @@ def test_the_values_of_the_whole():
         "to": "a container of the network other",
         "reached": "",
     }
-    assert written(fleet(50))["left_out"] == {"tcp": 1950, "mtu": 1950}
+    assert round_trip_proof_json(make_fleet_proof(50))["left_out"] == {"tcp": 1950, "mtu": 1950}
 
 
-def test_the_reference_names_every_key_of_every_kind():
+def test_reference_documents_plan_preflight_state_and_audit_keys():
     page = (REFERENCE / "reports.md").read_text()
     state = State((HostState("h", "e", "a", True, 1, "s"),), "s", ((),), ("n",))
     step = RestartEngine("h", "why")
-    for told in (
+    for report in (
         data.plan(Plan((Stage("t", (step,)),))),
-        data.preflight(Preflight(("h",), (Finding("c", Severity.ERROR, "s"),), 1.0)),
-        data.state(state),
-        data.audit([], {}),
+        data.preflight_to_json(Preflight(("h",), (Finding("c", Severity.ERROR, "s"),), 1.0)),
+        data.status_to_json(state),
+        data.audit_to_json([], {}),
     ):
-        row = next(line for line in page.splitlines() if line.startswith(f"| `{told['kind']}` "))
-        assert {key for key in keys(told) if f"`{key}`" not in row} == {"version", "kind"}
+        row = next(line for line in page.splitlines() if line.startswith(f"| `{report['kind']}` "))
+        assert {key for key in collect_nested_keys(report) if f"`{key}`" not in row} == {"version", "kind"}
 
 
-def keys(told):
-    if isinstance(told, dict):
-        return set(told).union(*map(keys, told.values()))
-    return set().union(*map(keys, told)) if isinstance(told, list | tuple) else set()
+def collect_nested_keys(value):
+    if isinstance(value, dict):
+        return set(value).union(*map(collect_nested_keys, value.values()))
+    return set().union(*map(collect_nested_keys, value)) if isinstance(value, list | tuple) else set()
 
 
-def test_what_is_no_number_is_null():
+def test_nan_and_infinity_become_null():
     odd = {"icmp": Verdict(True, "x", float("nan"), float("-inf"))}
-    result = replace(fleet(2), pairs=(Pair("host1", "host2", odd), pair("host2", "host1")))
-    verdict = written(result)["pairs"][0]["checks"]["icmp"]
+    result = replace(
+        make_fleet_proof(2), pairs=(PairResult("host1", "host2", odd), make_pair("host2", "host1"))
+    )
+    verdict = round_trip_proof_json(result)["pairs"][0]["checks"]["icmp"]
     assert (verdict["milliseconds"], verdict["loss"]) == (None, None)

@@ -1,16 +1,16 @@
-"""A plan begins with what somebody has to know before a yes."""
+"""Tests that a printed plan starts with what the user must know before confirming."""
 
 from __future__ import annotations
 
 import contextvars
 import io
 
-from overweave.cli.options import LOUDNESS, Loudness
+from overweave.cli.execution.options import VERBOSITY, Verbosity
 from overweave.cli.report import terminal, text
 from overweave.remote.steps import Plan, RestartEngine, Stage, WriteFile
 
 
-def changed(host):
+def make_file_change(host):
     return WriteFile(host, "a setting is missing", "/etc/x", "new\n", previous="old\n")
 
 
@@ -28,19 +28,19 @@ PLAN = Plan(
 )
 
 
-def shown(plan, loudness=Loudness.PROGRESS):
+def render_plan(plan, loudness=Verbosity.PROGRESS):
     output = io.StringIO()
 
     def show():
-        LOUDNESS.set(loudness)
+        VERBOSITY.set(loudness)
         terminal.SafeConsole(file=output, width=100).print(text.plan(plan, ("h1", "h2")))
 
     contextvars.copy_context().run(show)
     return output.getvalue()
 
 
-def test_its_summary_comes_first_and_files_are_not_shown():
-    assert shown(PLAN) == (
+def test_plan_starts_with_summary_and_hides_file_diffs():
+    assert render_plan(PLAN) == (
         "plan, in this order: settings, engines\n"
         "engines that restart: h1\n"
         "running containers that restart or stop: web on h1\n"
@@ -57,7 +57,7 @@ def test_its_summary_comes_first_and_files_are_not_shown():
     )
 
 
-def test_verbose_shows_what_changes_in_files():
-    told = shown(PLAN, Loudness.VERBOSE)
-    assert "      -old\n      +new\n" in told
-    assert "--verbose" not in told
+def test_verbose_plan_shows_file_diffs():
+    output = render_plan(PLAN, Verbosity.VERBOSE)
+    assert "      -old\n      +new\n" in output
+    assert "--verbose" not in output

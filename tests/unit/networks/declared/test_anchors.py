@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.golden.site import inventory_of, lines
-from tests.golden.test_plans import IN_A_SWARM, deployed
-from tests.unit.networks.declared.world import World
+from tests.golden.site import format_plan_lines, inventory_of
+from tests.golden.test_plans import SWARM_SETTINGS, make_deployed_site
+from tests.unit.networks.declared.world import SimulatedFleet
 
 from overweave.networks.declared.plan import has_declared_networks
 
@@ -14,61 +14,61 @@ MESH = {"driver": "overlay", "subnets": ["10.78.0.0/24"]}
 ONE, TWO = "overweave-anchor-mesh-host1", "overweave-anchor-mesh-host2"
 
 
-def addresses(world):
+def list_anchor_addresses(world):
     return [
         world.containers[host][name].endpoints[0].fixed for host, name in (("host1", ONE), ("host2", TWO))
     ]
 
 
-def applied(network=MESH):
-    world = World({"mesh": network}, overlay=True)
+def make_applied_world(network=MESH):
+    world = SimulatedFleet({"mesh": network}, overlay=True)
     world.apply()
     return world
 
 
-def test_anchors_take_the_highest_addresses_that_nobody_has_or_wants():
+def test_anchors_take_highest_unused_and_unreserved_addresses():
     later = [{"host": "host1", "name": "later", "address": "10.78.0.253"}]
     subnets = [{"subnet": "10.78.0.0/24", "gateway": "10.78.0.254"}]
-    world = applied(MESH | {"subnets": subnets, "containers": later})
-    assert addresses(world) == ["10.78.0.252", "10.78.0.251"]
+    world = make_applied_world(MESH | {"subnets": subnets, "containers": later})
+    assert list_anchor_addresses(world) == ["10.78.0.252", "10.78.0.251"]
 
 
-def test_without_a_listed_subnet_the_engine_chooses():
-    assert addresses(applied({"driver": "overlay"})) == ["", ""]
+def test_engine_chooses_anchor_address_without_declared_subnet():
+    assert list_anchor_addresses(make_applied_world({"driver": "overlay"})) == ["", ""]
 
 
-def test_a_network_of_an_earlier_version_gets_its_anchors():
-    world = applied()
+def test_existing_overlay_gets_missing_anchors():
+    world = make_applied_world()
     for host in world.names:
         world.anchors[host].clear()
         world.containers[host].clear()
     world.run("host2", "app", "mesh", fixed="10.78.0.254")
     assert world.apply()[0] == "-- anchors"
-    assert addresses(world) == ["10.78.0.253", "10.78.0.252"]
+    assert list_anchor_addresses(world) == ["10.78.0.253", "10.78.0.252"]
 
 
 def test_a_stopped_anchor_is_replaced():
-    world = applied()
+    world = make_applied_world()
     world.anchors["host2"][TWO] = replace(world.anchors["host2"][TWO], running=False)
     _, step = world.apply()
     assert step.startswith(f"host2: replace container {TWO}")
 
 
-def test_a_swarm_and_somebody_elses_network_get_none():
-    swarm = World({"mesh": MESH}, site=deployed(inventory_of(2, **IN_A_SWARM)))
+def test_swarm_and_unmanaged_overlays_get_no_anchors():
+    swarm = SimulatedFleet({"mesh": MESH}, site=make_deployed_site(inventory_of(2, **SWARM_SETTINGS)))
     swarm.apply()
     assert swarm.anchors == {"host1": {}, "host2": {}}
     swarm.wanted = {}
     assert swarm.decide().harmed == ()
 
-    theirs = World({"mesh": {"driver": "overlay"}}, overlay=True)
-    for host in theirs.names:
-        theirs.make(host, "mesh", "overlay", Scope="global")
-    assert theirs.plan() == []
+    unmanaged = SimulatedFleet({"mesh": {"driver": "overlay"}}, overlay=True)
+    for host in unmanaged.names:
+        unmanaged.make(host, "mesh", "overlay", Scope="global")
+    assert unmanaged.plan() == []
 
 
-def test_a_replaced_network_gets_new_anchors_and_its_engines_need_a_restart():
-    world = applied()
+def test_replacing_overlay_recreates_anchors_and_needs_engine_restart():
+    world = make_applied_world()
     assert world.decide().harmed == ()
     world.wanted = {"mesh": MESH | {"internal": True}}
     assert world.decide(replace=True).harmed == ("host1", "host2")
@@ -76,20 +76,20 @@ def test_a_replaced_network_gets_new_anchors_and_its_engines_need_a_restart():
     assert stages == ["-- old anchors", "-- old networks", "-- networks", "-- anchors"]
 
 
-def test_a_teardown_removes_anchors_whose_network_went_with_the_store():
-    world = applied()
+def test_teardown_removes_anchors_of_vanished_network():
+    world = make_applied_world()
     for host in world.names:
         world.networks[host].clear()
     assert has_declared_networks(world.facts().hosts["host1"])
-    assert [line.partition(" [")[0] for line in lines(world.removal().plan)] == [
+    assert [line.partition(" [")[0] for line in format_plan_lines(world.removal().plan)] == [
         "-- old anchors",
         f"host1: remove container {ONE}",
         f"host2: remove container {TWO}",
     ]
 
 
-def test_a_network_stays_while_a_host_that_was_not_named_has_its_anchor():
-    world = applied()
+def test_anchor_on_unselected_host_blocks_network_removal():
+    world = make_applied_world()
     world.wanted, world.only = {}, ("host1",)
     assert world.refused() == [
         f"network mesh can't be removed: hosts that were not named have {TWO} on it\n"

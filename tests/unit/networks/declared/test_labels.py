@@ -1,4 +1,4 @@
-"""Labels and options are free text: engines get them as typed, and a network that has them is as wanted."""
+"""Labels and options are free text: engines receive them verbatim, and they cause no false drift."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import json
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.unit.networks.declared.world import World
+from tests.unit.networks.declared.world import SimulatedFleet
 
 from overweave.core.errors import InventoryError
 from overweave.inventory import load
 
 SHOP = {"driver": "bridge", "subnets": ["10.77.0.0/24"]}
-ODD = {
+UNUSUAL_VALUES = {
     "line end": "the shop's network\n",
     "tab": "team\tweb",
     "blanks at the ends": "  web ",
@@ -27,18 +27,18 @@ ODD = {
 }
 
 
-class WithEngine(World):
-    """Networks go through JSON, as to an engine and back."""
+class JsonRoundTripWorld(SimulatedFleet):
+    """A simulated fleet whose networks pass through JSON, as they would to an engine and back."""
 
     def do(self, step, host):
         super().do(step, host)
         self.networks = json.loads(json.dumps(self.networks))
 
 
-@pytest.mark.parametrize("value", ODD.values(), ids=ODD)
-def test_a_network_with_any_label_and_option_is_as_wanted_after_one_run(value):
+@pytest.mark.parametrize("value", UNUSUAL_VALUES.values(), ids=UNUSUAL_VALUES)
+def test_unusual_labels_and_options_converge_in_single_run(value):
     about = {"labels": {"note": value}, "options": {"com.example.note": value}}
-    world = WithEngine({"shop": SHOP | about}, hosts=1)
+    world = JsonRoundTripWorld({"shop": SHOP | about}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP}
     assert len(world.decide().drift[0].differences) == 2, "it would have been noticed"
@@ -50,13 +50,13 @@ TEXT = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0")
 
 
 @given(st.dictionaries(TEXT, TEXT, max_size=3))
-def test_whatever_text_an_inventory_takes_is_compared_as_it_was_sent(labels):
-    world = WithEngine({"shop": SHOP | {"labels": labels}}, hosts=1)
+def test_arbitrary_label_text_causes_no_drift(labels):
+    world = JsonRoundTripWorld({"shop": SHOP | {"labels": labels}}, hosts=1)
     world.apply()
 
 
-def test_a_difference_that_nobody_sees_is_written_out():
-    world = WithEngine({"shop": SHOP | {"labels": {"team": "web"}}}, hosts=1)
+def test_drift_message_quotes_invisible_or_ambiguous_label_values():
+    world = JsonRoundTripWorld({"shop": SHOP | {"labels": {"team": "web"}}}, hosts=1)
     world.apply()
     for value, shown in (("web ", "'web '"), ("web\n", r"'web\n'"), ("", "''"), ("unset", "'unset'")):
         world.wanted = {"shop": SHOP | {"labels": {"team": value}}}
@@ -64,7 +64,7 @@ def test_a_difference_that_nobody_sees_is_written_out():
         assert refused.startswith(f"host1: network shop differs: label team web, wanted {shown}\n")
 
 
-def test_what_is_no_text_is_refused_as_the_name_of_a_label_too():
+def test_label_key_with_surrogate_or_nul_is_refused():
     for key in ("\ud83d", "a\0b"):
         with pytest.raises(InventoryError, match="is no text"):
             load.parse_fleet(
@@ -76,8 +76,8 @@ def test_what_is_no_text_is_refused_as_the_name_of_a_label_too():
     ("typed", "before"),
     [("1.10", "1.1"), ("0125", "85"), ("12:30", "750"), ("true", "True"), ("no", "False")],
 )
-def test_a_network_from_0_1_0_whose_labels_yaml_changed_is_as_wanted(typed, before):
-    world = WithEngine({"shop": SHOP | {"labels": {"note": before}}}, hosts=1)
+def test_yaml_coerced_labels_from_0_1_0_are_not_drift(typed, before):
+    world = JsonRoundTripWorld({"shop": SHOP | {"labels": {"note": before}}}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP | {"labels": {"note": typed}}}
     assert world.decide().drift == ()
@@ -88,8 +88,8 @@ def test_a_network_from_0_1_0_whose_labels_yaml_changed_is_as_wanted(typed, befo
 @pytest.mark.parametrize(
     "value", ["2024-02-30", "[" * 5000, "1 # one", "0b_", "9" * 5000], ids=lambda v: v[:9]
 )
-def test_a_label_that_changes_is_text_whatever_yaml_would_make_of_it(value):
-    world = WithEngine({"shop": SHOP | {"labels": {"note": "1"}}}, hosts=1)
+def test_changed_label_is_drift_however_yaml_would_parse_value(value):
+    world = JsonRoundTripWorld({"shop": SHOP | {"labels": {"note": "1"}}}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP | {"labels": {"note": value}}}
     assert world.decide().drift

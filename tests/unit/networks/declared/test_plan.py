@@ -1,34 +1,35 @@
-"""What is done for the networks of an inventory: made once, connected, and only what is ours removed."""
+"""Plans for declared networks: create them once, connect containers, and remove only managed resources."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 import pytest
-from tests.golden.site import inventory_of, lines
-from tests.golden.test_plans import IN_A_SWARM, deployed
-from tests.unit.networks.declared.world import World
+from tests.golden.site import format_plan_lines, inventory_of
+from tests.golden.test_plans import SWARM_SETTINGS, make_deployed_site
+from tests.unit.networks.declared.world import SimulatedFleet
 
-from overweave.core.declared_networks import LABEL
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 
 LAN = {"driver": "macvlan", "parent": "eth0", "subnets": [{"subnet": "10.0.50.0/24", "slots": 4}]}
 SHOP = {"driver": "bridge", "subnets": ["10.77.0.0/24"]}
 MESH = {"driver": "overlay", "subnets": ["10.78.0.0/16"]}
-NOTE = "/var/lib/overweave/connected.json"
-LISTED = "(the inventory lists it)"
-KNOWN = "(a later run has to know which containers to disconnect)"
+CONNECTED_RECORD_PATH = "/var/lib/overweave/connected.json"
+LISTED_REASON = "(the inventory lists it)"
+RECORD_REASON = "(a later run has to know which containers to disconnect)"
 
 
-def test_local_networks_are_made_on_each_host_and_an_overlay_once():
-    world = World({"lan": LAN, "shop": SHOP, "mesh": MESH}, overlay=True)
+def test_local_networks_are_created_per_host_and_overlay_once():
+    world = SimulatedFleet({"lan": LAN, "shop": SHOP, "mesh": MESH}, overlay=True)
     assert world.apply() == [
         "-- networks",
-        f"host1: create macvlan network lan (10.0.50.0/24, containers in 10.0.50.0/26, parent=eth0) {LISTED}",
+        "host1: create macvlan network lan (10.0.50.0/24, containers in 10.0.50.0/26, "
+        f"parent=eth0) {LISTED_REASON}",
         "host2: create macvlan network lan (10.0.50.0/24, containers in 10.0.50.64/26, parent=eth0) "
-        f"{LISTED}",
-        f"host1: create bridge network shop (10.77.0.0/24) {LISTED}",
-        f"host2: create bridge network shop (10.77.0.0/24) {LISTED}",
-        f"host1: create overlay network mesh (10.78.0.0/16) {LISTED}",
+        f"{LISTED_REASON}",
+        f"host1: create bridge network shop (10.77.0.0/24) {LISTED_REASON}",
+        f"host2: create bridge network shop (10.77.0.0/24) {LISTED_REASON}",
+        f"host1: create overlay network mesh (10.78.0.0/16) {LISTED_REASON}",
         "-- anchors",
         *(
             f"{host}: run container overweave-anchor-mesh-{host} from {world.fleet.images.probe} "
@@ -36,12 +37,12 @@ def test_local_networks_are_made_on_each_host_and_an_overlay_once():
             for host in world.names
         ),
     ]
-    assert world.networks["host1"]["lan"]["Labels"] == {LABEL: "lan"}
+    assert world.networks["host1"]["lan"]["Labels"] == {DECLARED_NETWORK_LABEL: "lan"}
     assert "Attachable" not in world.networks["host1"]["mesh"], "an engine of a cluster store refuses it"
 
 
-def test_a_host_that_is_added_behind_the_others_changes_nobodys_range():
-    world = World({"lan": LAN}, hosts=3)
+def test_appended_host_leaves_other_hosts_ip_ranges_unchanged():
+    world = SimulatedFleet({"lan": LAN}, hosts=3)
     world.only = ("host1", "host2")
     world.apply()
     world.only = None
@@ -52,28 +53,28 @@ def test_a_host_that_is_added_behind_the_others_changes_nobodys_range():
     ]
 
 
-def test_an_overlay_of_a_swarm_is_attachable_and_made_at_a_manager():
-    site = deployed(inventory_of(2, **IN_A_SWARM, swarm={"managers": 1}))
-    world = World({"mesh": MESH | {"encrypted": True}}, site=site)
+def test_swarm_overlay_is_created_attachable_with_encryption_option():
+    site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS, swarm={"managers": 1}))
+    world = SimulatedFleet({"mesh": MESH | {"encrypted": True}}, site=site)
     world.apply()
     its = world.networks["host2"]["mesh"]
     assert (its["Attachable"], its["Options"]) == (True, {"encrypted": ""})
 
 
-def test_without_a_store_or_a_swarm_there_is_no_overlay():
-    assert World({"mesh": MESH}).refused() == [
+def test_overlay_is_refused_without_store_or_swarm():
+    assert SimulatedFleet({"mesh": MESH}).refused() == [
         "no engine here can create the overlay mesh\n"
         "  -> `fab deploy-overlay` gives them a cluster store or a swarm first"
     ]
 
 
-def test_containers_are_connected_and_disconnected_and_those_of_others_stay():
+def test_apply_connects_and_disconnects_only_declared_containers():
     listed = [{"host": "host1", "name": "app", "aliases": ["web"]}, {"host": "host2", "name": "later"}]
-    world = World({"shop": SHOP | {"containers": listed}})
+    world = SimulatedFleet({"shop": SHOP | {"containers": listed}})
     world.run("host1", "app")
     assert world.apply() == [
         "-- note",
-        f"host1: write {NOTE} {KNOWN}",
+        f"host1: write {CONNECTED_RECORD_PATH} {RECORD_REASON}",
         "-- networks",
         "host1: create bridge network shop (10.77.0.0/24) (the inventory lists it)",
         "host2: create bridge network shop (10.77.0.0/24) (the inventory lists it)",
@@ -88,13 +89,13 @@ def test_containers_are_connected_and_disconnected_and_those_of_others_stay():
         "host1: disconnect container app from network shop [destructive] "
         "(the inventory does not list it any more)",
         "-- note of it",
-        f"host1: remove {NOTE} and its folder (no listed container is connected any more)",
+        f"host1: remove {CONNECTED_RECORD_PATH} and its folder (no listed container is connected any more)",
     ]
     assert world.containers["host1"]["theirs"].endpoints, "nobody of ours has connected it"
 
 
-def test_another_container_of_that_name_is_not_the_one_that_was_connected():
-    world = World({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}})
+def test_recreated_container_with_same_name_is_not_disconnected():
+    world = SimulatedFleet({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}})
     world.run("host1", "app")
     world.apply()
     world.run("host1", "filler")
@@ -104,7 +105,7 @@ def test_another_container_of_that_name_is_not_the_one_that_was_connected():
     world.wanted = {"shop": SHOP}
     assert world.apply() == [
         "-- note of it",
-        f"host1: remove {NOTE} and its folder (no listed container is connected any more)",
+        f"host1: remove {CONNECTED_RECORD_PATH} and its folder (no listed container is connected any more)",
     ]
 
 
@@ -115,8 +116,8 @@ def test_another_container_of_that_name_is_not_the_one_that_was_connected():
         ((), "10.77.0.9", {"address": "10.77.0.8"}, "address 10.77.0.9, wanted 10.77.0.8"),
     ],
 )
-def test_a_container_with_other_names_or_another_address_joins_again(aliases, fixed, change, why):
-    world = World({"shop": SHOP})
+def test_changed_aliases_or_address_reconnect_container(aliases, fixed, change, why):
+    world = SimulatedFleet({"shop": SHOP})
     world.apply()
     world.run("host1", "app", "shop", aliases=aliases, fixed=fixed)
     world.wanted = {"shop": SHOP | {"containers": [{"host": "host1", "name": "app", **change}]}}
@@ -125,8 +126,8 @@ def test_a_container_with_other_names_or_another_address_joins_again(aliases, fi
     assert told[-1].startswith("host1: connect container app to network shop")
 
 
-def test_what_a_user_has_given_more_than_was_listed_is_left():
-    world = World({"shop": SHOP})
+def test_undeclared_aliases_and_address_of_container_are_kept():
+    world = SimulatedFleet({"shop": SHOP})
     world.apply()
     world.run("host1", "app", "shop", aliases=("web", "own"), fixed="10.77.0.9")
     world.wanted = {"shop": SHOP | {"containers": [{"host": "host1", "name": "app", "aliases": ["web"]}]}}
@@ -134,8 +135,8 @@ def test_what_a_user_has_given_more_than_was_listed_is_left():
 
 
 @pytest.mark.parametrize("mode", ["host", "none"])
-def test_a_container_without_networks_of_its_own_is_refused(mode):
-    world = World({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}})
+def test_container_in_host_or_none_network_mode_is_refused(mode):
+    world = SimulatedFleet({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}})
     world.run("host1", "app", mode=mode)
     assert world.refused() == [
         f"host1: app can't join shop: it was made with --network {mode}\n"
@@ -143,7 +144,7 @@ def test_a_container_without_networks_of_its_own_is_refused(mode):
     ]
 
 
-OTHERWISE = [
+DRIFT_CASES = [
     ({"mtu": 1400}, "MTU 1500, wanted 1400"),
     ({"internal": True}, "internal no, wanted yes"),
     ({"labels": {"team": "web"}}, "label team unset, wanted web"),
@@ -158,9 +159,9 @@ OTHERWISE = [
 ]
 
 
-@pytest.mark.parametrize(("change", "told"), OTHERWISE, ids=[told for _, told in OTHERWISE])
-def test_a_difference_is_told_by_its_name_and_made_good_when_that_is_asked_for(change, told):
-    world = World({"shop": SHOP}, hosts=1)
+@pytest.mark.parametrize(("change", "told"), DRIFT_CASES, ids=[told for _, told in DRIFT_CASES])
+def test_network_drift_is_named_and_fixed_only_with_replace(change, told):
+    world = SimulatedFleet({"shop": SHOP}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP | change}
     (refused,) = world.refused()
@@ -171,8 +172,10 @@ def test_a_difference_is_told_by_its_name_and_made_good_when_that_is_asked_for(c
     assert len(world.apply(replace=True)) == 4
 
 
-def test_a_replaced_network_gets_its_containers_back():
-    world = World({"shop": SHOP | {"containers": [{"host": "host1", "name": "app", "aliases": ["web"]}]}})
+def test_replacing_network_reconnects_containers():
+    world = SimulatedFleet(
+        {"shop": SHOP | {"containers": [{"host": "host1", "name": "app", "aliases": ["web"]}]}}
+    )
     world.run("host1", "app")
     world.apply()
     world.wanted["shop"] |= {"mtu": 1400}
@@ -191,8 +194,8 @@ def test_a_replaced_network_gets_its_containers_back():
     ]
 
 
-def test_users_containers_that_are_not_listed_keep_a_network_from_being_replaced_and_removed():
-    world = World({"shop": SHOP})
+def test_undeclared_containers_block_network_replacement_and_removal():
+    world = SimulatedFleet({"shop": SHOP})
     world.apply()
     world.run("host1", "theirs", "shop")
     world.run("host1", "old", "shop", running=False)
@@ -207,8 +210,8 @@ def test_users_containers_that_are_not_listed_keep_a_network_from_being_replaced
     assert world.refused() == told
 
 
-def test_a_network_of_somebody_else_is_used_as_it_is_and_never_changed_or_removed():
-    world = World({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}}, hosts=1)
+def test_unmanaged_network_is_used_but_never_changed_or_removed():
+    world = SimulatedFleet({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}}, hosts=1)
     world.make("host1", "shop", IPAM={"Config": [{"Subnet": "10.77.0.0/24", "Gateway": "10.77.0.1"}]})
     world.run("host1", "app")
     assert "host1: connect container app to network shop (the inventory lists it)" in world.apply()
@@ -221,8 +224,8 @@ def test_a_network_of_somebody_else_is_used_as_it_is_and_never_changed_or_remove
     assert not [line for line in world.apply() if "remove network" in line]
 
 
-def test_what_is_not_listed_any_more_is_removed_on_every_host_and_an_overlay_once():
-    world = World({"lan": LAN, "mesh": MESH}, overlay=True)
+def test_networks_dropped_from_inventory_are_removed():
+    world = SimulatedFleet({"lan": LAN, "mesh": MESH}, overlay=True)
     world.apply()
     world.make("host1", "theirs")
     world.wanted = {"lan": LAN | {"hosts": ["host1"]}}
@@ -236,8 +239,8 @@ def test_what_is_not_listed_any_more_is_removed_on_every_host_and_an_overlay_onc
     assert "theirs" in world.networks["host1"]
 
 
-def test_a_shim_comes_and_goes_with_its_network():
-    world = World({"lan": LAN | {"shim": True}}, hosts=1)
+def test_shim_is_installed_and_removed_with_network():
+    world = SimulatedFleet({"lan": LAN | {"shim": True}}, hosts=1)
     told = world.apply()
     assert told[-2:] == [
         "-- shims",
@@ -258,8 +261,8 @@ def test_a_shim_comes_and_goes_with_its_network():
     ]
 
 
-def test_a_shim_is_added_to_a_network_that_is_there_and_taken_from_it():
-    world = World({"lan": LAN}, hosts=1)
+def test_toggling_shim_does_not_replace_network():
+    world = SimulatedFleet({"lan": LAN}, hosts=1)
     world.apply()
     world.run("host1", "theirs", "lan")
     world.wanted = {"lan": LAN | {"shim": True}}
@@ -274,8 +277,8 @@ def test_a_shim_is_added_to_a_network_that_is_there_and_taken_from_it():
     ]
 
 
-def test_a_network_that_keeps_no_address_for_a_shim_is_as_wanted_until_one_is():
-    world = World({"lan": LAN}, hosts=1)
+def test_missing_shim_address_is_drift_only_when_shim_is_declared():
+    world = SimulatedFleet({"lan": LAN}, hosts=1)
     world.apply()
     del world.networks["host1"]["lan"]["IPAM"]["Config"][0]["AuxiliaryAddresses"]
     assert world.plan() == []
@@ -284,29 +287,29 @@ def test_a_network_that_keeps_no_address_for_a_shim_is_as_wanted_until_one_is():
     assert "host1: network lan differs: reserved of 10.0.50.0/24 none, wanted shim 10.0.50.63" in refused
 
 
-def test_a_teardown_takes_away_all_of_it_and_leaves_what_others_have_made():
+def test_teardown_removes_declared_networks_and_keeps_unmanaged():
     listed = [{"host": "host1", "name": "app"}]
-    world = World({"lan": LAN | {"shim": True, "containers": listed}, "mesh": MESH}, overlay=True)
+    world = SimulatedFleet({"lan": LAN | {"shim": True, "containers": listed}, "mesh": MESH}, overlay=True)
     world.run("host1", "app")
     world.apply()
     world.make("host2", "theirs")
     made = world.removal()
-    assert next(iter(lines(made.plan))) == "-- containers off networks"
+    assert next(iter(format_plan_lines(made.plan))) == "-- containers off networks"
     world.carry_out(made.plan)
     assert not world.removal().plan
     assert [list(its) for its in world.networks.values()] == [[], ["theirs"]]
 
 
-def test_a_host_that_leaves_loses_what_is_its_own_and_no_other_host_anything():
+def test_host_removal_deletes_only_that_hosts_managed_local_networks():
     listed = [{"host": "host2", "name": "app"}]
     lan, mesh = (its | {"containers": listed} for its in (LAN | {"shim": True}, MESH))
-    world = World({"lan": lan, "mesh": mesh, "shop": SHOP}, overlay=True)
+    world = SimulatedFleet({"lan": lan, "mesh": mesh, "shop": SHOP}, overlay=True)
     world.run("host2", "app")
     world.apply()
     before = (dict(world.networks["host1"]), world.notes["host1"])
     world.make("host2", "theirs")
     made = world.departing("host2")
-    assert list(lines(made.plan)) == [
+    assert list(format_plan_lines(made.plan)) == [
         "-- containers off networks",
         "host2: disconnect container app from network lan [destructive] (it leaves)",
         "-- old shims",
@@ -315,7 +318,7 @@ def test_a_host_that_leaves_loses_what_is_its_own_and_no_other_host_anything():
         "host2: remove network lan [destructive] (it leaves)",
         "host2: remove network shop [destructive] (it leaves)",
         "-- note of it",
-        f"host2: remove {NOTE} and its folder (no listed container is connected any more)",
+        f"host2: remove {CONNECTED_RECORD_PATH} and its folder (no listed container is connected any more)",
     ]
     world.carry_out(made.plan)
     assert not world.departing("host2").plan
@@ -323,8 +326,8 @@ def test_a_host_that_leaves_loses_what_is_its_own_and_no_other_host_anything():
     assert (world.networks["host1"], world.notes["host1"]) == before
 
 
-def test_a_host_does_not_leave_while_somebodys_container_is_on_what_would_go():
-    world = World({"shop": SHOP})
+def test_undeclared_container_on_local_network_blocks_host_removal():
+    world = SimulatedFleet({"shop": SHOP})
     world.apply()
     world.run("host2", "theirs", "shop")
     (refused,) = world.departing("host2").refused
@@ -336,33 +339,33 @@ def test_a_host_does_not_leave_while_somebodys_container_is_on_what_would_go():
     assert not world.departing("host1").refused
 
 
-def test_an_engine_that_is_down_is_told_before_anything_is_planned():
-    world = World({"shop": SHOP})
+def test_plan_is_refused_when_engine_is_down():
+    world = SimulatedFleet({"shop": SHOP})
     world.site.boxes["host2"].running = False
     assert world.refused() == [
         "host2: its engine is down: the engine does not answer\n  -> `systemctl start docker` there"
     ]
 
 
-def test_two_containers_of_one_name_are_not_on_one_overlay_of_a_cluster_store():
+def test_store_overlay_refuses_duplicate_container_names():
     both = [{"host": host, "name": "app"} for host in ("host1", "host2")]
-    world = World({"mesh": MESH | {"containers": both}}, overlay=True)
+    world = SimulatedFleet({"mesh": MESH | {"containers": both}}, overlay=True)
     assert world.refused() == [
         "app of host1 and app of host2 can't both be on the overlay mesh: with a cluster store, each name "
         "can be there only once\n  -> give one of the containers another name: `docker rename`"
     ]
-    site = deployed(inventory_of(2, **IN_A_SWARM, swarm={"managers": 1}))
-    assert World({"mesh": MESH | {"containers": both}}, site=site).refused() == []
+    site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS, swarm={"managers": 1}))
+    assert SimulatedFleet({"mesh": MESH | {"containers": both}}, site=site).refused() == []
 
 
-def test_a_container_whose_connection_has_failed_is_not_on_the_network():
-    """As the engine leaves one that runs: with the network's name, and no endpoint."""
-    world = World({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}}, hosts=1)
+def test_container_with_failed_connection_counts_as_disconnected():
+    """After a failed connect, a running container has the network's name but no endpoint."""
+    world = SimulatedFleet({"shop": SHOP | {"containers": [{"host": "host1", "name": "app"}]}}, hosts=1)
     world.run("host1", "app")
     world.apply()
-    its = world.containers["host1"]["app"]
-    cut = replace(its, endpoints=tuple(replace(e, id="") for e in its.endpoints))
-    world.containers["host1"]["app"] = cut
+    container = world.containers["host1"]["app"]
+    without_endpoint = replace(container, endpoints=tuple(replace(e, id="") for e in container.endpoints))
+    world.containers["host1"]["app"] = without_endpoint
     assert world.plan() == [
         "-- containers on networks",
         "host1: connect container app to network shop (the inventory lists it)",
@@ -371,9 +374,9 @@ def test_a_container_whose_connection_has_failed_is_not_on_the_network():
     assert not [line for line in world.plan() if "disconnect" in line]
 
 
-def test_an_address_that_a_swarm_has_given_is_not_one_that_was_asked_for():
-    site = deployed(inventory_of(2, **IN_A_SWARM, swarm={"managers": 1}))
-    world = World({"mesh": MESH | {"containers": [{"host": "host2", "name": "app"}]}}, site=site)
+def test_swarm_assigned_address_does_not_cause_reconnect():
+    site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS, swarm={"managers": 1}))
+    world = SimulatedFleet({"mesh": MESH | {"containers": [{"host": "host2", "name": "app"}]}}, site=site)
     world.run("host2", "app")
     world.apply()
     its = world.containers["host2"]["app"]
@@ -382,9 +385,9 @@ def test_an_address_that_a_swarm_has_given_is_not_one_that_was_asked_for():
     assert world.plan() == []
 
 
-def test_an_overlay_that_services_are_on_stays_also_where_no_task_of_them_runs():
-    site = deployed(inventory_of(2, **IN_A_SWARM, swarm={"managers": 1}))
-    world = World({"mesh": MESH}, site=site)
+def test_service_without_running_tasks_blocks_overlay_removal():
+    site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS, swarm={"managers": 1}))
+    world = SimulatedFleet({"mesh": MESH}, site=site)
     world.apply()
     world.wanted = {}
     assert world.refused() == []
@@ -393,16 +396,16 @@ def test_an_overlay_that_services_are_on_stays_also_where_no_task_of_them_runs()
     assert refused.startswith("services are on the overlay mesh: shop\n  -> on a manager, `docker service rm")
 
 
-def test_a_bridge_with_the_name_of_a_wanted_overlay_is_refused_once():
-    world = World({"mesh": MESH}, overlay=True)
+def test_bridge_named_like_declared_overlay_is_refused_once():
+    world = SimulatedFleet({"mesh": MESH}, overlay=True)
     world.make("host1", "mesh")
     (refused,) = world.refused()
     assert refused.startswith("host1: network mesh differs: driver bridge (local), wanted overlay (global)")
     assert len(world.decide().drift) == 1
 
 
-def test_an_overlay_that_cannot_be_removed_is_refused_once_and_not_for_each_host():
-    world = World({"mesh": MESH}, overlay=True)
+def test_blocked_overlay_removal_is_reported_once_for_all_hosts():
+    world = SimulatedFleet({"mesh": MESH}, overlay=True)
     world.apply()
     world.run("host2", "theirs", "mesh")
     world.wanted = {}

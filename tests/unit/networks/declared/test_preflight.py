@@ -1,20 +1,20 @@
-"""What would break a macvlan or an ipvlan network on a host, in the words that are told."""
+"""Preflight findings for conditions that would break a macvlan or ipvlan network, with their wording."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 import pytest
-from tests.unit.networks.declared.world import World
+from tests.unit.networks.declared.world import SimulatedFleet
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 from overweave.core.model import CONSUL, SWARM
 from overweave.networks.declared import parents as parent_facts
-from overweave.networks.declared.parents import Parent, Parents
-from overweave.networks.declared.preflight import findings
+from overweave.networks.declared.parents import ParentFacts, ParentInterface
+from overweave.networks.declared.preflight import check_declared_networks
 
 LAN = {"driver": "macvlan", "parent": "eth0", "subnets": ["10.0.50.0/24"]}
-SHOWN = [
+QUERY_OUTPUTS = [
     '[{"ifname": "lo", "flags": ["UP"], "mtu": 65536},'
     ' {"ifname": "br0", "flags": ["UP"], "mtu": 1500, "linkinfo": {"info_kind": "bridge"}},'
     ' {"ifname": "eth0", "flags": ["BROADCAST"], "mtu": 9000, "master": "br0"},'
@@ -26,49 +26,55 @@ SHOWN = [
 ]
 
 
-class Host:
-    """Tells what a host would."""
+class CannedHost:
+    """A fake host that answers the parent-interface queries with fixed output."""
 
     def ask(self, *queries):
-        return tuple(Result(q, 0, text, "") for q, text in zip(queries, SHOWN, strict=True))
+        return tuple(CommandResult(q, 0, text, "") for q, text in zip(queries, QUERY_OUTPUTS, strict=True))
 
 
-def test_a_host_tells_its_interfaces_and_what_its_kernel_lacks():
-    its = parent_facts.gather_parents(Host())
-    assert its.lacks == dict.fromkeys(("ipvlan", "vlan"), "Error: Unknown device type.")
-    assert its.interfaces["eth0"] == Parent("eth0", False, 9000, bridge="br0")
-    assert its.interfaces["wlan0"].wireless
-    assert its.machine == "vmware"
+def test_parent_facts_list_interfaces_and_missing_kernel_drivers():
+    gathered = parent_facts.gather_parents(CannedHost())
+    assert gathered.lacks == dict.fromkeys(("ipvlan", "vlan"), "Error: Unknown device type.")
+    assert gathered.interfaces["eth0"] == ParentInterface("eth0", False, 9000, bridge="br0")
+    assert gathered.interfaces["wlan0"].wireless
+    assert gathered.machine == "vmware"
 
 
-def seen(world):
+def list_finding_lines(world):
     return [
-        (f.host, f.line) for f in findings(world.facts().with_fleet(world.settled_fleet()), world.parents)
+        (f.host, f.line)
+        for f in check_declared_networks(world.facts().with_fleet(world.settled_fleet()), world.parents)
     ]
 
 
-def test_nothing_is_found_where_all_is_well():
-    assert seen(World({"lan": LAN, "shop": {"driver": "bridge", "subnets": ["10.77.0.0/24"]}})) == []
+def test_preflight_has_no_findings_on_healthy_hosts():
+    assert (
+        list_finding_lines(
+            SimulatedFleet({"lan": LAN, "shop": {"driver": "bridge", "subnets": ["10.77.0.0/24"]}})
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize(
     ("change", "told"),
     [
         (
-            {"interfaces": {"eth1": Parent("eth1", True, 1500)}},
+            {"interfaces": {"eth1": ParentInterface("eth1", True, 1500)}},
             "error: network lan: there is no interface eth0 -> name one of eth1 by `parent` or `parents`",
         ),
         (
-            {"interfaces": {"eth0": Parent("eth0", False, 1500)}},
+            {"interfaces": {"eth0": ParentInterface("eth0", False, 1500)}},
             "error: network lan: eth0 is down -> `ip link set eth0 up` there",
         ),
         (
-            {"interfaces": {"eth0": Parent("eth0", True, 1500, bridge="br0")}},
+            {"interfaces": {"eth0": ParentInterface("eth0", True, 1500, bridge="br0")}},
             "error: network lan: eth0 is a port of the bridge br0, which takes all its frames -> "
             "name br0 as the parent",
         ),
         (
-            {"interfaces": {"eth0": Parent("eth0", True, 1500, wireless=True)}},
+            {"interfaces": {"eth0": ParentInterface("eth0", True, 1500, wireless=True)}},
             "error: network lan: eth0 is wireless, and access points take only frames with its own "
             "MAC -> use `driver: ipvlan`: its containers share the MAC of the parent",
         ),
@@ -85,18 +91,18 @@ def test_nothing_is_found_where_all_is_well():
         ),
     ],
 )
-def test_what_is_wrong_with_a_parent(change, told):
-    world = World({"lan": LAN})
+def test_unsuitable_parent_interface_is_reported_with_fix(change, told):
+    world = SimulatedFleet({"lan": LAN})
     world.parents["host2"] = replace(world.parents["host2"], **change)
-    assert seen(world) == [("host2", told)]
+    assert list_finding_lines(world) == [("host2", told)]
 
 
-def test_a_vlan_needs_what_it_is_on_and_a_kernel_that_can_make_it():
-    world = World({"lan": LAN | {"vlan": 50, "driver": "ipvlan"}}, hosts=1)
+def test_missing_ipvlan_and_vlan_kernel_support_are_both_reported():
+    world = SimulatedFleet({"lan": LAN | {"vlan": 50, "driver": "ipvlan"}}, hosts=1)
     world.parents["host1"] = replace(
         world.parents["host1"], lacks=dict.fromkeys(("ipvlan", "vlan"), "Error: Unknown device type.")
     )
-    assert [told for _, told in seen(world)] == [
+    assert [told for _, told in list_finding_lines(world)] == [
         "error: network lan: its kernel can't create ipvlan interfaces: Error: Unknown device type. -> "
         "`modprobe ipvlan` there, or a kernel that has it",
         "error: network lan: its kernel can't create vlan interfaces: Error: Unknown device type. -> "
@@ -104,10 +110,10 @@ def test_a_vlan_needs_what_it_is_on_and_a_kernel_that_can_make_it():
     ]
 
 
-def test_parents_of_different_sizes_lose_packets():
-    world = World({"lan": LAN})
-    world.parents["host2"] = Parents({"eth0": Parent("eth0", True, 9000)})
-    assert seen(world) == [
+def test_differing_parent_mtus_are_error():
+    world = SimulatedFleet({"lan": LAN})
+    world.parents["host2"] = ParentFacts({"eth0": ParentInterface("eth0", True, 9000)})
+    assert list_finding_lines(world) == [
         (
             "",
             "error: network lan: its parents have different MTUs: eth0 of host1 has 1500, eth0 of host2 has "
@@ -117,10 +123,10 @@ def test_parents_of_different_sizes_lose_packets():
     ]
 
 
-def test_a_parent_that_another_network_is_on():
-    world = World({"lan": LAN}, hosts=1)
+def test_parent_used_by_another_network_is_error():
+    world = SimulatedFleet({"lan": LAN}, hosts=1)
     world.make("host1", "theirs", driver="macvlan", Options={"parent": "eth0"})
-    assert seen(world) == [
+    assert list_finding_lines(world) == [
         (
             "host1",
             "error: network lan: eth0 is the parent of the docker network theirs, and an engine can have "
@@ -130,21 +136,21 @@ def test_a_parent_that_another_network_is_on():
     ]
 
 
-def test_an_address_of_a_host_is_given_to_no_container():
+def test_host_address_inside_container_range_is_error():
     lan = LAN | {"subnets": [{"subnet": "10.0.0.0/24", "slots": 4, "gateway": "10.0.0.254"}]}
-    world = World({"lan": lan})
-    assert seen(world)[0] == (
+    world = SimulatedFleet({"lan": lan})
+    assert list_finding_lines(world)[0] == (
         "host1",
         "error: network lan: 10.0.0.11 of eth0 is in the range 10.0.0.0/26 that host1 gives to containers -> "
         "give a `range` without it, or name it under `reserved`",
     )
     lan["subnets"][0]["range"] = "10.0.0.64/26"
-    assert seen(world) == []
+    assert list_finding_lines(world) == []
 
 
-def test_a_bridge_whose_subnet_is_elsewhere():
-    world = World({"shop": {"driver": "bridge", "subnets": ["10.0.0.0/16"]}}, hosts=1)
-    assert seen(world) == [
+def test_bridge_subnet_overlapping_host_route_is_error():
+    world = SimulatedFleet({"shop": {"driver": "bridge", "subnets": ["10.0.0.0/16"]}}, hosts=1)
+    assert list_finding_lines(world) == [
         (
             "host1",
             "error: network shop: its subnet 10.0.0.0/16 overlaps the route to 10.0.0.0/24 on eth0 -> "
@@ -153,9 +159,9 @@ def test_a_bridge_whose_subnet_is_elsewhere():
     ]
 
 
-def test_a_name_that_no_network_of_a_swarm_can_have():
-    world = World({"shop.db": {"driver": "overlay", "subnets": ["10.77.0.0/24"]}})
+def test_dotted_network_name_is_reported_only_for_swarm():
+    world = SimulatedFleet({"shop.db": {"driver": "overlay", "subnets": ["10.77.0.0/24"]}})
     fleet = world.settled_fleet()
     for backend, names in ((SWARM, ["networks.name"]), (CONSUL, [])):
         facts = world.facts().with_fleet(replace(fleet, backend=backend))
-        assert [finding.check for finding in findings(facts, world.parents)] == names
+        assert [finding.check for finding in check_declared_networks(facts, world.parents)] == names

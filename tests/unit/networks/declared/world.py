@@ -1,22 +1,26 @@
-"""Hosts with networks and containers as plain values: facts come out of them, and plans are carried out."""
+"""An in-memory fleet with networks and containers, which yields facts and executes plans."""
 
 from __future__ import annotations
 
 import json
 from dataclasses import replace
 
-from tests.golden.site import Site, inventory_of, lines
-from tests.golden.test_plans import deployed
+from tests.golden.site import Site, format_plan_lines, inventory_of
+from tests.golden.test_plans import make_deployed_site
 
-from overweave.core.command import Result, query
+from overweave.core.command import CommandResult, query
 from overweave.inventory import hosts_option, load
-from overweave.networks.declared.parents import Parent, Parents
-from overweave.networks.declared.plan import departing, reconcile, removal
-from overweave.remote.facts import declared_networks
-from overweave.remote.facts.containers import ContainerFact, Endpoint
-from overweave.remote.facts.declared_networks import DeclaredState
-from overweave.remote.facts.engine import Container, parse_network
-from overweave.remote.facts.networks import HostNetworks, NetworkEndpoint, NetworkSeen
+from overweave.networks.declared.parents import ParentFacts, ParentInterface
+from overweave.networks.declared.plan import (
+    plan_declared_removal,
+    plan_departing_host_cleanup,
+    reconcile_networks,
+)
+from overweave.remote.facts.docker.containers import ContainerEndpoint, ContainerFact
+from overweave.remote.facts.docker.engine import Container, parse_network
+from overweave.remote.facts.docker.networks import HostNetworks, InspectedNetwork, NetworkEndpoint
+from overweave.remote.facts.installed import declared_networks
+from overweave.remote.facts.installed.declared_networks import DeclaredState
 from overweave.remote.steps import (
     ConnectContainer,
     CreateNetwork,
@@ -31,11 +35,16 @@ from overweave.remote.steps import (
 )
 
 
-class World:
-    """``networks``: raw ones as engines tell them, by host and name; ``containers`` by host and name."""
+class SimulatedFleet:
+    """Simulated hosts on which plans for declared networks run.
+
+    ``networks`` holds raw networks as engines report them. Like ``containers``, it is keyed by host and name.
+    """
 
     def __init__(self, networks, *, hosts=2, overlay=False, site=None):
-        self.site = site or (deployed(inventory_of(hosts)) if overlay else Site(inventory_of(hosts)))
+        self.site = site or (
+            make_deployed_site(inventory_of(hosts)) if overlay else Site(inventory_of(hosts))
+        )
         self.names = list(self.site.boxes)
         self.wanted = networks
         self.networks = {name: {} for name in self.names}
@@ -43,35 +52,40 @@ class World:
         self.anchors = {name: {} for name in self.names}
         self.notes = dict.fromkeys(self.names, DeclaredState())
         self.parents = {
-            name: Parents({"lo": Parent("lo", True, 65536), "eth0": Parent("eth0", True, 1500)})
+            name: ParentFacts(
+                {"lo": ParentInterface("lo", True, 65536), "eth0": ParentInterface("eth0", True, 1500)}
+            )
             for name in self.names
         }
         self.only = None
 
     def run(self, host, name, *networks, mode="bridge", running=True, aliases=(), fixed=""):
-        """A container of a user's, on networks that he has put it on."""
+        """Add a user's container, already connected to ``networks``."""
         id_ = f"{len(self.containers[host]):x}".rjust(12, name[0] if name[0] in "abcdef" else "0") * 5
-        its = ContainerFact(host, name, id_, "app", running, 7 if running else 0, mode, ())
-        self.containers[host][name] = its
+        container = ContainerFact(host, name, id_, "app", running, 7 if running else 0, mode, ())
+        self.containers[host][name] = container
         for network in networks:
             self.plug(host, name, network, aliases, fixed)
 
     def plug(self, host, name, network, aliases=(), fixed=""):
-        its = self.containers[host][name]
-        told = (*aliases, its.id[:12])
+        """Connect a container to a network."""
+        container = self.containers[host][name]
+        all_aliases = (*aliases, container.id[:12])
         id_ = self.networks[host][network]["Id"]
-        endpoint = Endpoint(network, id_, f"e-{name}-{network}", fixed, 24, "", "", told, fixed)
-        assert all(e.network != network for e in its.endpoints), f"{name} is on {network} already"
-        self.containers[host][name] = replace(its, endpoints=(*its.endpoints, endpoint))
+        endpoint = ContainerEndpoint(
+            network, id_, f"e-{name}-{network}", fixed, 24, "", "", all_aliases, fixed
+        )
+        assert all(e.network != network for e in container.endpoints), f"{name} is on {network} already"
+        self.containers[host][name] = replace(container, endpoints=(*container.endpoints, endpoint))
 
-    def make(self, host, name, driver="bridge", **more):
-        """A network of a user's."""
+    def make(self, host, name, driver="bridge", **fields):
+        """Add an unmanaged network, as a user would create it."""
         self.networks[host][name] = {
             "Id": f"{host}-{name}",
             "Name": name,
             "Driver": driver,
             "Scope": "local",
-            **more,
+            **fields,
         }
 
     @property
@@ -83,19 +97,25 @@ class World:
         fleet, facts = self.fleet, self.site.facts()
         hosts = {}
         for name in fleet.names:
-            its = facts.hosts[name]
-            own = tuple(parse_network(raw) for raw in self.networks[name].values())
-            containers = (*its.containers, *self.anchors[name].values())
-            engine = replace(its.engine, networks=(*its.engine.networks, *own), containers=containers)
-            hosts[name] = replace(its, notes=self.notes[name], engine=engine)
+            host_facts = facts.hosts[name]
+            parsed_networks = tuple(parse_network(raw) for raw in self.networks[name].values())
+            containers = (*host_facts.containers, *self.anchors[name].values())
+            engine = replace(
+                host_facts.engine,
+                networks=(*host_facts.engine.networks, *parsed_networks),
+                containers=containers,
+            )
+            hosts[name] = replace(host_facts, notes=self.notes[name], engine=engine)
         return replace(facts, hosts=hosts)
 
     def seen(self):
+        """Return the networks and containers of each selected host."""
         return {
             name: HostNetworks(
                 name,
                 tuple(
-                    NetworkSeen(parse_network(raw), self.plugs(raw)) for raw in self.networks[name].values()
+                    InspectedNetwork(parse_network(raw), self.plugs(raw))
+                    for raw in self.networks[name].values()
                 ),
                 tuple(self.containers[name].values()),
             )
@@ -103,11 +123,12 @@ class World:
         }
 
     def plugs(self, network):
+        """Return the endpoints on a network, across all hosts."""
         return tuple(
-            NetworkEndpoint(e.id, its.name, "", e.fixed, "")
+            NetworkEndpoint(e.id, container.name, "", e.fixed, "")
             for containers in self.containers.values()
-            for its in containers.values()
-            for e in its.endpoints
+            for container in containers.values()
+            for e in container.endpoints
             if e.network_id == network["Id"]
         )
 
@@ -115,35 +136,44 @@ class World:
         return replace(self.site.fleet, networks=self.fleet.networks, hosts=self.fleet.hosts)
 
     def decide(self, *, replace=False):
-        return reconcile(self.facts().with_fleet(self.settled_fleet()), self.seen(), replace_networks=replace)
+        """Reconcile the declared networks with the simulated state, without executing the plan."""
+        return reconcile_networks(
+            self.facts().with_fleet(self.settled_fleet()), self.seen(), replace_networks=replace
+        )
 
     def removal(self):
-        return removal(self.facts().with_fleet(self.settled_fleet()), self.seen())
+        """Plan the teardown of all declared networks."""
+        return plan_declared_removal(self.facts().with_fleet(self.settled_fleet()), self.seen())
 
     def departing(self, name):
-        return departing(self.facts().with_fleet(self.settled_fleet()), self.seen()[name], "it leaves")
+        """Plan the cleanup of a host that leaves the fleet."""
+        return plan_departing_host_cleanup(
+            self.facts().with_fleet(self.settled_fleet()), self.seen()[name], "it leaves"
+        )
 
-    def plan(self, **more):
-        made = self.decide(**more)
-        assert not made.refused, made.refused
-        return list(lines(made.plan))
+    def plan(self, **options):
+        decision = self.decide(**options)
+        assert not decision.refused, decision.refused
+        return list(format_plan_lines(decision.plan))
 
     def refused(self, **more):
+        """Return the messages of the errors that block the plan."""
         return [str(e) for e in self.decide(**more).refused]
 
-    def apply(self, **more):
-        """Carry out what is decided, till nothing is left to do."""
-        made = self.decide(**more)
-        assert not made.refused, made.refused
-        self.carry_out(made.plan)
+    def apply(self, **options):
+        """Execute the plan, assert that nothing is left to do, and return the plan's lines."""
+        decision = self.decide(**options)
+        assert not decision.refused, decision.refused
+        self.carry_out(decision.plan)
         assert self.plan() == []
-        return list(lines(made.plan))
+        return list(format_plan_lines(decision.plan))
 
     def carry_out(self, plan):
         for step in plan.steps:
             self.do(step, step.host)
 
     def do(self, step, host):
+        """Apply a step's effect to the simulated state."""
         match step:
             case CreateNetwork():
                 assert step.name not in self.networks[host], f"{step.name} is on {host} already"
@@ -184,12 +214,12 @@ class World:
                 self._note(host, "")
             case InstallUnit():
                 (text,) = step.files.values()
-                name = declared_networks.network_of(step.unit)
+                name = declared_networks.parse_shim_network_name(step.unit)
                 its = self.notes[host]
                 shims = {**its.shims, name: text}
                 self.notes[host] = replace(its, shims=shims, run=its.run | {name})
             case RemoveUnit():
-                name = declared_networks.network_of(step.unit)
+                name = declared_networks.parse_shim_network_name(step.unit)
                 its = self.notes[host]
                 shims = {n: text for n, text in its.shims.items() if n != name}
                 self.notes[host] = replace(its, shims=shims, run=its.run - {name})
@@ -197,9 +227,12 @@ class World:
                 raise AssertionError(f"nobody knows how to do {step!r}")
 
     def _note(self, host, text):
-        connected = declared_networks.question.parse([_said(text), _said(""), _said("")]).connected
+        """Set the host's record of connected containers to ``text``."""
+        connected = declared_networks.question.parse(
+            [_make_result(text), _make_result(""), _make_result("")]
+        ).connected
         self.notes[host] = replace(self.notes[host], connected=connected, text=text)
 
 
-def _said(text):
-    return Result(query("x"), 0, text, "")
+def _make_result(text):
+    return CommandResult(query("x"), 0, text, "")

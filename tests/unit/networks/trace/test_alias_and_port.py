@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.cli.report.trace_port import alias_lines, port_verdict, port_words
+from overweave.cli.report.trace.trace_port import describe_alias, describe_port_check, format_port_verdict
 from overweave.core.errors import UsageError
-from overweave.networks.trace.find_container import Alias, Backend, in_order
-from overweave.networks.trace.port import Port, PortCheck, parse_port, with_sockets
-from overweave.remote.facts.containers import ContainerFact
+from overweave.networks.trace.find_container import Replica, ResolvedAlias, rank_replicas
+from overweave.networks.trace.port import Port, PortCheck, parse_listening_sockets, parse_port
+from overweave.remote.facts.docker.containers import ContainerFact
 
 CLIENT = ContainerFact("host1", "shop-app-1", "a" * 64, "", running=True, pid=1, mode="", endpoints=())
-NEAR = Backend("host1", "shop-db-1", "overweave", "10.211.0.7", "shop")
-FAR = Backend("host2", "blog-db-1", "overweave", "10.211.0.9", "blog")
+LOCAL_BACKEND = Replica("host1", "shop-db-1", "overweave", "10.211.0.7", "shop")
+REMOTE_BACKEND = Replica("host2", "blog-db-1", "overweave", "10.211.0.9", "blog")
 SOCKETS = """\
 State  Recv-Q Send-Q      Local Address:Port  Peer Address:PortProcess
 LISTEN 0      4096           127.0.0.11:40123      0.0.0.0:*
@@ -24,12 +24,20 @@ LISTEN 0      9            0.0.0.0%eth0:84         0.0.0.0:*
 """
 
 
-def test_the_trace_follows_a_container_that_dns_gives_and_prefers_another_host():
-    both = frozenset({NEAR.address, FAR.address})
-    assert in_order(Alias("db", (NEAR, FAR), both), CLIENT).backends == (FAR, NEAR)
-    alias = in_order(Alias("db", (NEAR, FAR, NEAR), frozenset({NEAR.address})), CLIENT)
-    assert (alias.backends, alias.ok) == ((NEAR, FAR), True)
-    assert list(alias_lines(alias)) == [
+def test_alias_trace_prefers_resolved_container_on_other_host():
+    both = frozenset({LOCAL_BACKEND.address, REMOTE_BACKEND.address})
+    assert rank_replicas(ResolvedAlias("db", (LOCAL_BACKEND, REMOTE_BACKEND), both), CLIENT).backends == (
+        REMOTE_BACKEND,
+        LOCAL_BACKEND,
+    )
+    alias = rank_replicas(
+        ResolvedAlias(
+            "db", (LOCAL_BACKEND, REMOTE_BACKEND, LOCAL_BACKEND), frozenset({LOCAL_BACKEND.address})
+        ),
+        CLIENT,
+    )
+    assert (alias.backends, alias.ok) == ((LOCAL_BACKEND, REMOTE_BACKEND), True)
+    assert list(describe_alias(alias)) == [
         "db leads to 2 containers; the trace follows the first:",
         "  shop-db-1 on host1 (10.211.0.7, project shop)",
         "  blog-db-1 on host2 (10.211.0.9, project blog), which DNS does not give to the client",
@@ -38,22 +46,22 @@ def test_the_trace_follows_a_container_that_dns_gives_and_prefers_another_host()
     ]
 
 
-def test_a_name_that_does_not_resolve_fails_and_one_that_could_not_be_asked_does_not():
-    assert Alias("db", (FAR,), None).ok
-    alias = Alias("db", (FAR,), frozenset())
+def test_alias_fails_on_empty_dns_answer_but_not_on_skipped_query():
+    assert ResolvedAlias("db", (REMOTE_BACKEND,), None).ok
+    alias = ResolvedAlias("db", (REMOTE_BACKEND,), frozenset())
     assert not alias.ok
-    assert list(alias_lines(alias))[-1] == "the client's DNS gives no address for it"
+    assert list(describe_alias(alias))[-1] == "the client's DNS gives no address for it"
 
 
 @pytest.mark.parametrize(
     ("text", "port"), [("80", Port(80)), ("53/UDP", Port(53, "udp")), ("65535/tcp", Port(65535))]
 )
-def test_a_port(text, port):
+def test_parse_port_accepts_number_with_optional_protocol(text, port):
     assert parse_port(text) == port
 
 
 @pytest.mark.parametrize("text", ["0", "65536", "http", "80/sctp", "-1", "80/"])
-def test_what_is_no_port(text):
+def test_parse_port_refuses_invalid_number_or_protocol(text):
     with pytest.raises(UsageError, match="this is no port"):
         parse_port(text)
 
@@ -69,9 +77,11 @@ def test_what_is_no_port(text):
         (5432, "nothing listens (the container listens at 80, 81, 82, 83, 84)"),
     ],
 )
-def test_who_listens(number, said):
-    check = with_sockets(PortCheck(Port(number, "udp"), FAR.address, arrives=True), SOCKETS)
-    assert port_words(check) == f"10.211.0.9, UDP {number}: the packet arrives; {said}"
+def test_port_check_passes_only_with_listener_on_reachable_address(number, said):
+    check = parse_listening_sockets(
+        PortCheck(Port(number, "udp"), REMOTE_BACKEND.address, arrives=True), SOCKETS
+    )
+    assert describe_port_check(check) == f"10.211.0.9, UDP {number}: the packet arrives; {said}"
     assert check.ok == (said == "a program listens")
 
 
@@ -85,8 +95,8 @@ def test_who_listens(number, said):
         ({}, "could not be watched", "could not be checked"),
     ],
 )
-def test_a_program_listens_and_the_connection_fails(seen, said, verdict):
-    check = PortCheck(Port(80), FAR.address, ("*",), **seen)
+def test_port_check_explains_failure_despite_listener(seen, said, verdict):
+    check = PortCheck(Port(80), REMOTE_BACKEND.address, ("*",), **seen)
     assert not check.ok
-    assert said in port_words(check)
-    assert verdict in port_verdict(check)
+    assert said in describe_port_check(check)
+    assert verdict in format_port_verdict(check)

@@ -3,26 +3,26 @@
 from __future__ import annotations
 
 import pytest
-from tests.unit.remote.facts.streams import Place as Host
+from tests.unit.remote.facts.streams import ScriptedStreamHost as Host
 
 from overweave.core.errors import Refused
-from overweave.core.parallel import Cancel
-from overweave.networks.trace.capture import Report, Sight, watch
-from overweave.networks.trace.model import Space
+from overweave.core.parallel import CancelFlag
+from overweave.networks.trace.capture import CapturedPacket, CaptureReport, capture_packets
+from overweave.networks.trace.model import NamespaceRef
 
 TOKEN = "00112233445566aa"
-AT = Space("host1", "own", "", 7)
+HOST_SPACE = NamespaceRef("host1", "own", "", 7)
 
 
-def reported(*lines):
-    report = Report(AT)
+def parse_capture_lines(*lines):
+    report = CaptureReport(HOST_SPACE)
     for line in lines:
         report.read(line.split())
     return report
 
 
-def test_a_plain_packet_and_one_in_vxlan():
-    found = reported(
+def test_capture_report_parses_plain_and_vxlan_packets():
+    found = parse_capture_lines(
         "ready",
         "saw 15 1795289006.930403 request 84 64",
         "saw 2 1795289006.930500 reply 84 63 10.0.0.2 10.0.0.1 256",
@@ -30,8 +30,8 @@ def test_a_plain_packet_and_one_in_vxlan():
     )
     assert found.stages == {"ready", "bye"}
     assert found.sights == [
-        Sight(AT, 15, False, 1795289006.930403, 84, 64),
-        Sight(AT, 2, True, 1795289006.9305, 84, 63, "10.0.0.2 -> 10.0.0.1, VNI 256"),
+        CapturedPacket(HOST_SPACE, 15, False, 1795289006.930403, 84, 64),
+        CapturedPacket(HOST_SPACE, 2, True, 1795289006.9305, 84, 63, "10.0.0.2 -> 10.0.0.1, VNI 256"),
     ]
 
 
@@ -44,46 +44,46 @@ def test_a_plain_packet_and_one_in_vxlan():
         "saw 2 1.000000 request 84 63 more",
     ],
 )
-def test_a_line_that_makes_no_sense_is_as_good_as_none(line):
-    found = reported(line)
+def test_malformed_capture_line_is_ignored(line):
+    found = parse_capture_lines(line)
     assert (found.sights, found.stages, found.failed) == ([], set(), "")
 
 
-def watched(*chunks):
+def run_fake_capture(*chunks):
     host = Host(*chunks)
     sent = []
-    found = watch(
+    found = capture_packets(
         {"host1": host},
-        (AT,),
+        (HOST_SPACE,),
         lambda: sent.append(host.said.sent),
         token=TOKEN,
         port=4789,
         clock=host.clock,
-        cancel=Cancel(),
+        cancel=CancelFlag(),
     )
     assert not host.said.open
     return found, sent, host.said.sent
 
 
-def test_packets_are_sent_when_all_are_ready_and_before_anybody_is_told_to_end():
+def test_probes_are_sent_before_capture_is_stopped():
     saw = f"{TOKEN} saw 1 1.000000 request 84 64\n".encode()
-    found, sent, told = watched(f"{TOKEN} ready\n".encode(), saw, f"{TOKEN} bye\n".encode())
+    found, sent, told = run_fake_capture(f"{TOKEN} ready\n".encode(), saw, f"{TOKEN} bye\n".encode())
     assert (sent, told) == ([b""], b"end\n")
-    assert len(found.seen(AT, 1, reply=False)) == 1
-    assert found.seen(AT, 2, reply=False) == found.seen(AT, 1, reply=True) == ()
+    assert len(found.seen(HOST_SPACE, 1, reply=False)) == 1
+    assert found.seen(HOST_SPACE, 2, reply=False) == found.seen(HOST_SPACE, 1, reply=True) == ()
     assert found.failed == {}
 
 
-def test_a_place_that_can_not_be_watched_is_told_and_the_packets_go():
-    found, sent, _ = watched(f"{TOKEN} failed no packet socket: Operation not permitted\n".encode())
+def test_failed_capture_is_reported_and_probes_are_still_sent():
+    found, sent, _ = run_fake_capture(f"{TOKEN} failed no packet socket: Operation not permitted\n".encode())
     assert sent
-    assert found.failed == {AT: "no packet socket: Operation not permitted"}
-    assert watched()[0].failed == {AT: "the program that watches did not start"}
+    assert found.failed == {HOST_SPACE: "no packet socket: Operation not permitted"}
+    assert run_fake_capture()[0].failed == {HOST_SPACE: "the program that watches did not start"}
 
 
-def test_a_host_without_python_is_refused_before_anything_is_sent():
+def test_capture_refuses_host_without_python():
     with pytest.raises(Refused) as caught:
-        watched(f"{TOKEN} missing python\n".encode())
+        run_fake_capture(f"{TOKEN} missing python\n".encode())
     assert str(caught.value) == (
         "host1: --capture needs Python 3.8 or later, which is missing\n"
         "  -> install python3, or leave --capture out"

@@ -5,33 +5,33 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.networks.trace.echo import NOT_SENT, Count, Echo, EchoReport
+from overweave.networks.trace.echo import NOT_SENT_MESSAGE, EchoCount, EchoReport, EchoResult
 
 
-def parsed(*lines):
+def parse_echo_lines(*lines):
     report = EchoReport()
     for line in lines:
         report.read(line.split())
-    return report.echo(1450)
+    return report.to_result(1450)
 
 
-def test_all_answered():
-    found = parsed("echo small 3 3 0.124 -", "echo full 1 1 0.160 -")
-    assert found == Echo(Count(3, 3, 0.124), Count(1, 1, 0.16), 1450)
+def test_echo_is_complete_when_small_and_full_size_pings_return():
+    found = parse_echo_lines("echo small 3 3 0.124 -", "echo full 1 1 0.160 -")
+    assert found == EchoResult(EchoCount(3, 3, 0.124), EchoCount(1, 1, 0.16), 1450)
     assert found.answered
-    assert found.whole
+    assert found.all_sizes_answered
 
 
-def test_small_ones_alone():
-    found = parsed("echo small 3 3 0.1 -", "echo full 4 0 - EMSGSIZE", "refused 3 4 10.0.0.9 1400")
+def test_echo_reports_mtu_error_when_only_small_pings_return():
+    found = parse_echo_lines("echo small 3 3 0.1 -", "echo full 4 0 - EMSGSIZE", "refused 3 4 10.0.0.9 1400")
     assert found.answered
-    assert not found.whole
+    assert not found.all_sizes_answered
     assert found.full.errno == "EMSGSIZE"
     assert found.refusals == ("10.0.0.9 says: the packet is too large, 1400 bytes at the most",)
 
 
-def test_none_and_who_refused_them():
-    found = parsed(
+def test_unanswered_echo_lists_first_two_distinct_icmp_errors():
+    found = parse_echo_lines(
         "echo small 5 0 - -",
         "echo full 4 0 - -",
         *["refused 3 1 10.0.0.1 0"] * 2,
@@ -47,5 +47,5 @@ def test_none_and_who_refused_them():
 
 
 @given(st.lists(st.text().filter(str.split)))
-def test_without_counts_nothing_was_sent(lines):
-    assert parsed("echo small 3 3 0.1 - and more", *lines).problem == NOT_SENT
+def test_echo_without_valid_counts_is_reported_as_not_sent(lines):
+    assert parse_echo_lines("echo small 3 3 0.1 - and more", *lines).problem == NOT_SENT_MESSAGE

@@ -1,4 +1,4 @@
-"""What an end of a benchmark reports, from lines that nobody vouches for."""
+"""Parsing the untrusted output lines of a benchmark endpoint."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.overlay.bench.answers import DISTINCT, Answers
-from overweave.overlay.bench.measure import busy_between
+from overweave.overlay.bench.answers import MAX_DISTINCT_TIMES, BenchAgentReport
+from overweave.overlay.bench.measure import compute_cpu_load
 
 
-def answers(*lines):
-    made = Answers()
+def parse_answer_lines(*lines):
+    parsed = BenchAgentReport()
     for line in lines:
-        made.read(line.split())
-    return made
+        parsed.read(line.split())
+    return parsed
 
 
-def test_what_a_host_says_of_a_run():
-    said = answers(
+def test_each_kind_of_benchmark_line_is_parsed():
+    parsed = parse_answer_lines(
         "ready 41234",
         "cpu 1 150/1000 100/500 50/500",
         "received 2 0 1000000 500000",
@@ -29,13 +29,13 @@ def test_what_a_host_says_of_a_run():
         "rate 3 1 200000",
         "failed 4 ECONNREFUSED",
     )
-    assert said.port == 41234
-    assert said.received == {2: {0: (1000000, 500000), 1: (2000000, 500000)}}
-    assert said.done == {2}
-    assert said.trips == {3: {12: 5, 1500: 2, 99: 1}}
-    assert said.rates == {3: (1, 200000)}
-    assert said.failed == {4: "ECONNREFUSED"}
-    assert said.cpu == {1: ((150, 1000), (100, 500), (50, 500))}
+    assert parsed.port == 41234
+    assert parsed.received == {2: {0: (1000000, 500000), 1: (2000000, 500000)}}
+    assert parsed.done == {2}
+    assert parsed.trips == {3: {12: 5, 1500: 2, 99: 1}}
+    assert parsed.rates == {3: (1, 200000)}
+    assert parsed.failed == {4: "ECONNREFUSED"}
+    assert parsed.cpu == {1: ((150, 1000), (100, 500), (50, 500))}
 
 
 @pytest.mark.parametrize(
@@ -52,25 +52,27 @@ def test_what_a_host_says_of_a_run():
         "nothing 1",
     ],
 )
-def test_a_line_that_makes_no_sense_is_as_good_as_none(line):
-    assert answers(line) == Answers()
+def test_malformed_benchmark_line_is_ignored(line):
+    assert parse_answer_lines(line) == BenchAgentReport()
 
 
 @given(st.sampled_from(["ready", "done", "failed", "received", "trips", "rate", "cpu"]), st.text())
 def test_no_line_puts_unprintable_text_into_a_report(what, rest):
-    assert all(errno.isprintable() for errno in answers(f"{what} {rest}").failed.values())
+    assert all(errno.isprintable() for errno in parse_answer_lines(f"{what} {rest}").failed.values())
 
 
-def test_round_trips_without_an_end_are_cut():
-    said = answers(*("trips 1 " + " ".join(f"{n * 50 + i}:1" for i in range(50)) for n in range(1000)))
-    assert len(said.trips[1]) == DISTINCT
+def test_round_trip_histogram_size_is_capped():
+    said = parse_answer_lines(
+        *("trips 1 " + " ".join(f"{n * 50 + i}:1" for i in range(50)) for n in range(1000))
+    )
+    assert len(said.trips[1]) == MAX_DISTINCT_TIMES
 
 
-def test_processors_that_went_backwards_or_away_are_no_figure():
-    assert busy_between((), ()) is None
-    assert busy_between(((1, 5),), ()) is None
-    assert busy_between(((1, 5), (1, 5)), ((1, 5), (1, 5))) is None
-    its = busy_between(((0, 0), (0, 0), (0, 0)), ((5, 20), (9, 10), (1, 10)))
+def test_cpu_usage_is_none_or_clamped_for_inconsistent_counters():
+    assert compute_cpu_load((), ()) is None
+    assert compute_cpu_load(((1, 5),), ()) is None
+    assert compute_cpu_load(((1, 5), (1, 5)), ((1, 5), (1, 5))) is None
+    its = compute_cpu_load(((0, 0), (0, 0), (0, 0)), ((5, 20), (9, 10), (1, 10)))
     assert (its.all, its.busiest, its.cores) == (0.25, 0.9, 2)
-    odd = busy_between(((9, 0), (9, 0)), ((0, 10), (99, 10)))
+    odd = compute_cpu_load(((9, 0), (9, 0)), ((0, 10), (99, 10)))
     assert (odd.all, odd.busiest) == (0.0, 1.0)

@@ -9,49 +9,70 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.overlay.bench.figures import OVERLAY, UNDERLAY, Benchmark, Flow, Measured, Plane, middle, trips
+from overweave.overlay.bench.figures import (
+    OVERLAY,
+    UNDERLAY,
+    Benchmark,
+    MeasuredPair,
+    PlaneResults,
+    Throughput,
+    compute_low_median,
+    summarize_round_trips,
+)
 
 
 @given(st.lists(st.integers(0, 10_000_000), min_size=1, max_size=500))
-def test_percentiles_are_those_of_the_sorted_list(micros):
-    its, ordered = trips(Counter(micros), lost=0, seconds=2.0), sorted(micros)
-    for share, told in ((0.5, its.p50), (0.9, its.p90), (0.99, its.p99), (1, its.longest)):
-        assert told == ordered[math.ceil(share * len(ordered)) - 1] / 1000
-    assert its.per_second == len(micros) / 2
+def test_round_trip_percentiles_use_nearest_rank(micros):
+    stats, ordered = summarize_round_trips(Counter(micros), lost=0, seconds=2.0), sorted(micros)
+    for share, reported in ((0.5, stats.p50), (0.9, stats.p90), (0.99, stats.p99), (1, stats.longest)):
+        assert reported == ordered[math.ceil(share * len(ordered)) - 1] / 1000
+    assert stats.per_second == len(micros) / 2
 
 
 @pytest.mark.parametrize(("micros", "seconds"), [({}, 1.0), ({5: 0}, 1.0), ({5: 1}, 0.0)])
-def test_no_round_trips_are_no_figure(micros, seconds):
+def test_statistics_without_round_trips_raise_value_error(micros, seconds):
     with pytest.raises(ValueError, match="no round trips"):
-        trips(micros, lost=3, seconds=seconds)
+        summarize_round_trips(micros, lost=3, seconds=seconds)
 
 
-def measured(over, under):
-    return Measured(
+def make_pair_measurement(overlay_rate, underlay_rate):
+    return MeasuredPair(
         "a",
         "b",
         {
-            OVERLAY: Plane({"one": Flow(over)} if over else {}, {}, {} if over else {"one": "gone"}),
-            UNDERLAY: Plane({"one": Flow(under)}, {"requests": trips({20: 9, 50: 1}, lost=0, seconds=1)}),
+            OVERLAY: PlaneResults(
+                {"one": Throughput(overlay_rate)} if overlay_rate else {},
+                {},
+                {} if overlay_rate else {"one": "gone"},
+            ),
+            UNDERLAY: PlaneResults(
+                {"one": Throughput(underlay_rate)},
+                {"requests": summarize_round_trips({20: 9, 50: 1}, lost=0, seconds=1)},
+            ),
         },
     )
 
 
-def test_a_ratio_needs_both_planes():
-    pair = measured(5e8, 1e9)
+def test_ratio_needs_both_overlay_and_underlay_measurements():
+    pair = make_pair_measurement(5e8, 1e9)
     assert pair.ratio("one") == 0.5
-    assert pair.planes[UNDERLAY].figure("requests") == 10
-    assert pair.planes[UNDERLAY].figure("requests p99") == 0.05
+    assert pair.planes[UNDERLAY].get_figure("requests") == 10
+    assert pair.planes[UNDERLAY].get_figure("requests p99") == 0.05
     assert pair.ratio("requests") is None
     assert pair.ratio("requests p50") is None
-    assert measured(0, 1e9).ratio("one") is None
+    assert make_pair_measurement(0, 1e9).ratio("one") is None
 
 
-def test_the_median_is_that_of_the_ratios():
-    pairs = (measured(1e8, 1e9), measured(9e9, 1e10), measured(8e8, 1e9), measured(0, 1e9))
+def test_median_ratio_uses_per_pair_ratios_and_skips_failed_pairs():
+    pairs = (
+        make_pair_measurement(1e8, 1e9),
+        make_pair_measurement(9e9, 1e10),
+        make_pair_measurement(8e8, 1e9),
+        make_pair_measurement(0, 1e9),
+    )
     result = Benchmark("net", ("a", "b"), pairs, {}, 1.0, 4)
     assert result.median_ratio("one") == 0.8
     assert result.median(OVERLAY, "one") == 8e8
     assert result.failed == pairs[3:]
-    assert middle([]) is None
-    assert middle([None, 3.0, 1.0]) == 1.0
+    assert compute_low_median([]) is None
+    assert compute_low_median([None, 3.0, 1.0]) == 1.0

@@ -6,11 +6,11 @@ from itertools import permutations
 
 import pytest
 
-from overweave.agent.records import FAILED, Endpoint, Hop, Host, Result, Settings
+from overweave.agent.model.records import FAILED, Endpoint, Hop, Host, ProbeSettings, Result
 from overweave.core.findings import error, warning
-from overweave.overlay.check.failures import failures, with_cause
-from overweave.overlay.check.last_hop import describe
-from overweave.overlay.check.probes import RING, neighbours
+from overweave.overlay.check.failures import attach_likely_cause, group_failures
+from overweave.overlay.check.last_hop import describe_last_hop
+from overweave.overlay.check.probes import MAX_PROBED_HOSTS, select_probed_hosts
 
 CONTAINERS = [(host, f"{name}-{host}") for host in "abc" for name in ("web", "db")]
 PROBES = [
@@ -19,9 +19,9 @@ PROBES = [
 ]
 
 
-def blamed(fails, probes=PROBES):
+def group_failed_probes(fails, probes=PROBES):
     failed = [probe._replace(state=FAILED, problem="lost") for probe in probes if fails(probe)]
-    found = failures(failed, [probe for probe in probes if not fails(probe)])
+    found = group_failures(failed, [probe for probe in probes if not fails(probe)])
     assert sorted(result for failure in found for result in failure.results) == sorted(failed)
     return found
 
@@ -38,17 +38,17 @@ def blamed(fails, probes=PROBES):
         (lambda p: p.source_host == p.target_host == "b", ["on b"]),
     ],
 )
-def test_what_is_blamed(fails, places):
-    assert sorted(failure.where for failure in blamed(fails)) == places
+def test_failed_probes_are_grouped_by_common_container_or_host(fails, places):
+    assert sorted(failure.where for failure in group_failed_probes(fails)) == places
 
 
-def test_egress_is_blamed_on_its_sender_and_each_target_is_judged_alone():
+def test_egress_failures_are_grouped_by_sender_per_target():
     probes = [
         Result(check, source_host=host, source=name, target=target, target_host="" if target else "z")
         for host, name in CONTAINERS
         for check, target in (("egress.fleet", ""), ("egress.target", "db:5432"))
     ]
-    (failure,) = blamed(lambda p: p.source_host == "a" and p.target, probes)
+    (failure,) = group_failed_probes(lambda p: p.source_host == "a" and p.target, probes)
     assert (failure.check, failure.where, failure.hosts) == (
         "egress.target",
         "from all containers on a",
@@ -56,8 +56,8 @@ def test_egress_is_blamed_on_its_sender_and_each_target_is_judged_alone():
     )
 
 
-def test_the_cause_is_an_error_of_its_hosts_and_layers_that_names_the_container():
-    (failure,) = blamed(lambda p: p.target == "db-b")
+def test_failure_cause_is_related_error_preferably_naming_container():
+    (failure,) = group_failed_probes(lambda p: p.target == "db-b")
     unrelated = [
         error("resources.disk", "full", host="b"),
         error("rows.forwarding", "no FDB entry for web-c", host="c"),
@@ -67,9 +67,9 @@ def test_the_cause_is_an_error_of_its_hosts_and_layers_that_names_the_container(
         error("vxlan.left", "left", host="b"),
         error("rows.forwarding", "none for db-b", host="a").about("b"),
     )
-    assert with_cause(failure, unrelated).cause is None
-    assert with_cause(failure, [*unrelated, near]).cause == near
-    assert with_cause(failure, [*unrelated, near, named]).cause == named
+    assert attach_likely_cause(failure, unrelated).cause is None
+    assert attach_likely_cause(failure, [*unrelated, near]).cause == near
+    assert attach_likely_cause(failure, [*unrelated, near, named]).cause == named
 
 
 @pytest.mark.parametrize(
@@ -87,14 +87,14 @@ def test_the_cause_is_an_error_of_its_hosts_and_layers_that_names_the_container(
         ),
     ],
 )
-def test_the_last_hop_follows_the_path_and_not_the_clocks(seen, sentence):
+def test_last_hop_is_chosen_by_path_order_not_timestamps(seen, sentence):
     result = Result(source_host="a", source="web-a", target_host="b", target_id="db")
     target = Endpoint("db", "b", "db-b", "/db", "shop", "abcdefghijklmnop")
-    assert describe(result, seen, {"db": target}) == sentence
+    assert describe_last_hop(result, seen, {"db": target}) == sentence
 
 
 def test_a_large_fleet_probes_a_ring_on_each_network():
     hosts = tuple(Host(f"h{n}") for n in range(100))
     networks = {host.name: {"all"} for host in hosts} | {name: {"all", "rare"} for name in ("h95", "h50")}
-    ring = [f"h{n % 100}" for n in range(96, 96 + RING)]
-    assert neighbours(Settings("h95", hosts), networks) == [*ring, "h50"]
+    ring = [f"h{n % 100}" for n in range(96, 96 + MAX_PROBED_HOSTS)]
+    assert select_probed_hosts(ProbeSettings("h95", hosts), networks) == [*ring, "h50"]

@@ -1,4 +1,4 @@
-"""A deployed fleet of three with one app a host on its overlay, as values; tests change what they want."""
+"""In-memory facts of a healthy three-host fleet with one app per host on its overlay, for tests to modify."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import json
 from dataclasses import replace
 from ipaddress import IPv4Network
 
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 
-from overweave.overlay.doctor.checks import faults
-from overweave.remote.facts.attachments import Attachment
+from overweave.overlay.doctor.checks import run_doctor_checks
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import HostLive, Live
-from overweave.remote.facts.namespaces import FdbEntry, Link, Namespace, Neighbour
+from overweave.remote.facts.net.namespaces import FdbEntry, Link, Namespace, Neighbour
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store import records as store_records
 
 NETWORK = "a" * 64
-SPACE = "1-aaaaaaaaaa"
+OVERLAY_NAMESPACE = "1-aaaaaaaaaa"
 HOSTS = ("host1", "host2", "host3")
-EMPTY = address_mask.AddressMask("GlobalDefault/10.211.0.0/16", 65536, 65536, ((0, 2048),))
+EMPTY_ADDRESS_MASK = address_mask.AddressMask("GlobalDefault/10.211.0.0/16", 65536, 65536, ((0, 2048),))
 
 
 def address(number):
@@ -33,82 +33,85 @@ def vtep(number):
     return f"10.0.0.1{number}"
 
 
-def endpoint(number, **changes):
-    its = {
+def make_endpoint_record(number, **changes):
+    record = {
         "name": f"app-host{number}",
         "id": str(number) * 64,
         "ep_iface": {"addr": f"{address(number)}/16", "mac": mac(number)},
         "locator": vtep(number),
     }
-    return json.dumps(its | changes).encode()
+    return json.dumps(record | changes).encode()
 
 
-def mask(*numbers):
-    return address_mask.value_of(address_mask.with_taken(EMPTY, [0, 1, 65535, *numbers]))
+def make_address_mask(*numbers):
+    return address_mask.encode_mask(address_mask.mark_assigned(EMPTY_ADDRESS_MASK, [0, 1, 65535, *numbers]))
 
 
-def tree(held=(2, 3, 4)):
-    """All keys under docker/ as they are in a Consul (captured on 20.10.5, and shortened)."""
+def make_store_tree(held=(2, 3, 4)):
+    """Return all keys under docker/ as Consul holds them (captured on 20.10.5, and shortened)."""
     overlay = {"SubnetIP": "10.211.0.0/16", "GwIP": "10.211.0.1/16", "Vni": 256}
     return {
         "docker/nodes": b"",
         **{f"docker/nodes/{vtep(n)}:2376": f"{vtep(n)}:2376".encode() for n in (1, 2, 3)},
         "docker/network/v1.0/network/": b"",
-        f"{store_records.NETWORKS}{NETWORK}/": b'{"name":"overweave","networkType":"overlay"}',
-        f"{store_records.ENDPOINTS}{NETWORK}/": b"",
-        **{f"{store_records.ENDPOINTS}{NETWORK}/{str(n) * 64}/": endpoint(n) for n in (1, 2, 3)},
-        f"{store_records.OVERLAYS}{NETWORK}/": json.dumps(
+        f"{store_records.NETWORKS_PREFIX}{NETWORK}/": b'{"name":"overweave","networkType":"overlay"}',
+        f"{store_records.ENDPOINTS_PREFIX}{NETWORK}/": b"",
+        **{
+            f"{store_records.ENDPOINTS_PREFIX}{NETWORK}/{str(n) * 64}/": make_endpoint_record(n)
+            for n in (1, 2, 3)
+        },
+        f"{store_records.OVERLAYS_PREFIX}{NETWORK}/": json.dumps(
             {"mtu": 0, "secure": False, "subnets": [overlay]}
         ).encode(),
-        f"{store_records.SUBNETS}10.211.0.0/16/": mask(*held),
+        f"{store_records.SUBNETS_PREFIX}10.211.0.0/16/": make_address_mask(*held),
     }
 
 
-def attachment(number, **changes):
+def make_attachment(number, **changes):
     where = (NETWORK, "overweave", str(number) * 64, address(number), mac(number))
     return replace(Attachment(f"app-host{number}", True, number, *where), **changes)
 
 
-def link(name, kind, **changes):
-    its = Link(name, 1, kind, "", 1450, True, True, "", 0, 0, 0, "", (), 0, 0)
-    return replace(its, **changes)
+def make_link(name, kind, **changes):
+    default = Link(name, 1, kind, "", 1450, True, True, "", 0, 0, 0, "", (), 0, 0)
+    return replace(default, **changes)
 
 
-VXLAN = link("vxlan0", "vxlan", vni=256, port=4789, master="br0")
-VETH = link("veth0", "veth", master="br0")
+VXLAN = make_link("vxlan0", "vxlan", vni=256, port=4789, master="br0")
+VETH = make_link("veth0", "veth", master="br0")
 
 
-def neighbour(number, **changes):
+def make_neighbour(number, **changes):
     return replace(Neighbour(address(number), mac(number), "vxlan0", True), **changes)
 
 
-def forwarding(number, **changes):
+def make_fdb_entry(number, **changes):
     return replace(FdbEntry(mac(number), "vxlan0", vtep(number), True), **changes)
 
 
-def space(number):
-    """The overlay's namespace on a host, with the rows of the others."""
+def make_overlay_namespace(number):
+    """Return a host's overlay namespace, with neighbour and FDB entries for the other hosts' apps."""
     others = [n for n in (1, 2, 3) if n != number]
     return Namespace(
-        SPACE,
+        OVERLAY_NAMESPACE,
         number,
-        (link("br0", "bridge"), VXLAN, VETH),
-        tuple(neighbour(n) for n in others),
-        tuple(forwarding(n) for n in others),
+        (make_link("br0", "bridge"), VXLAN, VETH),
+        tuple(make_neighbour(n) for n in others),
+        tuple(make_fdb_entry(n) for n in others),
         (),
     )
 
 
 class Overlay:
-    """Changes of the parts before `live` puts them together."""
+    """The modifiable parts of a healthy cluster-store overlay, which `live` assembles into doctor's facts."""
 
     def __init__(self, site=None):
-        self.site = site or deployed()
+        self.site = site or make_deployed_site()
         self.site.shared["overweave"] = ("overlay", "global", ["10.211.0.0/16"], {})
-        self.tree = tree()
-        self.attachments = {n: (attachment(n),) for n in (1, 2, 3)}
-        self.spaces = {n: {SPACE: space(n)} for n in (1, 2, 3)}
-        self.hosts = {n: Namespace("host", 100 + n, (link("eth0", ""),), (), (), ()) for n in (1, 2, 3)}
+        self.tree = make_store_tree()
+        self.attachments = {n: (make_attachment(n),) for n in (1, 2, 3)}
+        self.spaces = {n: {OVERLAY_NAMESPACE: make_overlay_namespace(n)} for n in (1, 2, 3)}
+        self.hosts = {n: Namespace("host", 100 + n, (make_link("eth0", ""),), (), (), ()) for n in (1, 2, 3)}
         self.named = {n: {} for n in (1, 2, 3)}
         self.journals = dict.fromkeys((1, 2, 3), "")
         self.inspected = dict.fromkeys((1, 2, 3), frozenset())
@@ -136,17 +139,18 @@ class Overlay:
         return Live(facts, hosts, records, {n: its for n, its in self.chosen.items() if n in named})
 
     def faults(self):
-        return faults(self.live().with_fleet(self.site.fleet))
+        return run_doctor_checks(self.live().with_fleet(self.site.fleet))
 
     def told(self):
-        """Check, host, and what was seen."""
+        """Return the check name, host and symptom of each fault."""
         return [(f.finding.check, f.finding.host, f.finding.seen) for f in self.faults()]
 
     def change(self, number, **changes):
-        self.spaces[number][SPACE] = replace(self.spaces[number][SPACE], **changes)
+        """Replace fields of the overlay namespace on the host with this number."""
+        self.spaces[number][OVERLAY_NAMESPACE] = replace(self.spaces[number][OVERLAY_NAMESPACE], **changes)
 
     def forget(self, name):
-        """A host is in the inventory no more, as after `-H` of the others."""
+        """Drop a host from the inventory, as when `-H` selects only the others."""
         hosts = {n: its for n, its in self.site.wanted["hosts"].items() if n != name}
         self.site.wanted = self.site.wanted | {"hosts": hosts}
 

@@ -1,31 +1,35 @@
-"""One name in several Compose projects."""
+"""Doctor's warning about a DNS name that several Compose projects use."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.unit.overlay.doctor.overlay import Overlay, attachment
+from tests.unit.overlay.doctor.overlay import Overlay, make_attachment
 
 from overweave.core.findings import Severity
-from overweave.overlay.doctor.checks import faults
-from overweave.remote.facts.attachments import parse_attachments
+from overweave.overlay.doctor.checks import run_doctor_checks
+from overweave.remote.facts.docker.attachments import parse_attachments
 
 
-def of(number, project, service, **changes):
+def make_compose_attachment(number, project, service, **changes):
     name = f"{project}-{service}-{number}"
-    return attachment(number, container=name, project=project, service=service, **changes)
+    return make_attachment(number, container=name, project=project, service=service, **changes)
 
 
-def found(*attachments, aliases=None):
-    """``attachments`` are those of host1, host2 and host3."""
+def find_alias_conflicts(*attachments, aliases=None):
+    """Return the alias findings, given the attachments of host1, host2 and host3."""
     overlay = Overlay()
     overlay.attachments |= dict(enumerate(attachments, 1))
     live = replace(overlay.live(), aliases=aliases or {})
-    return [fault.finding for fault in faults(live) if fault.finding.check == "endpoints.aliases"]
+    return [fault.finding for fault in run_doctor_checks(live) if fault.finding.check == "endpoints.aliases"]
 
 
-def test_one_service_in_two_projects_is_a_warning_with_each_container():
-    (finding,) = found((of(1, "shop", "db"),), (of(2, "blog", "db"),), (of(3, "shop", "db"),))
+def test_service_name_shared_by_two_projects_warns_and_lists_containers():
+    (finding,) = find_alias_conflicts(
+        (make_compose_attachment(1, "shop", "db"),),
+        (make_compose_attachment(2, "blog", "db"),),
+        (make_compose_attachment(3, "shop", "db"),),
+    )
     assert finding.severity is Severity.WARNING
     assert finding.seen == (
         "the name db has several owners for containers on overweave (project blog: blog-db-2 on host2; "
@@ -33,33 +37,51 @@ def test_one_service_in_two_projects_is_a_warning_with_each_container():
     )
 
 
-def test_replicas_one_project_on_several_hosts_and_stopped_containers_are_none():
-    assert found((of(1, "shop", "db"),), (of(2, "shop", "db"),), (of(3, "blog", "db", running=False),)) == []
+def test_replicas_and_stopped_containers_cause_no_alias_conflict():
+    assert (
+        find_alias_conflicts(
+            (make_compose_attachment(1, "shop", "db"),),
+            (make_compose_attachment(2, "shop", "db"),),
+            (make_compose_attachment(3, "blog", "db", running=False),),
+        )
+        == []
+    )
 
 
-def test_aliases_count_in_any_case_and_a_container_of_compose_run_has_none():
-    both = ((of(1, "shop", "pg"),), (of(2, "blog", "db"),))
-    assert len(found(*both, aliases={"1" * 64: frozenset({"pg", "DB"})})) == 1
-    assert found((of(1, "shop", "db"),), both[1], aliases={"1" * 64: frozenset()}) == []
+def test_alias_conflicts_ignore_case_and_compose_run_containers():
+    both = ((make_compose_attachment(1, "shop", "pg"),), (make_compose_attachment(2, "blog", "db"),))
+    assert len(find_alias_conflicts(*both, aliases={"1" * 64: frozenset({"pg", "DB"})})) == 1
+    assert (
+        find_alias_conflicts(
+            (make_compose_attachment(1, "shop", "db"),), both[1], aliases={"1" * 64: frozenset()}
+        )
+        == []
+    )
 
 
-def test_a_container_outside_of_compose_with_the_name_of_a_service():
-    (finding,) = found((attachment(1, container="db"),), (of(2, "blog", "db"),))
+def test_plain_container_named_like_compose_service_is_conflict():
+    (finding,) = find_alias_conflicts(
+        (make_attachment(1, container="db"),), (make_compose_attachment(2, "blog", "db"),)
+    )
     assert "outside of Compose: db on host1; project blog" in finding.seen
 
 
-def test_a_name_on_the_overlay_hides_a_private_one_and_private_ones_do_not_meet():
+def test_private_network_name_conflicts_only_with_overlay_name():
     def private(number, project):
         own = {"network": project * 8, "network_name": f"{project}_default", "endpoint": f"{project}-db"}
-        app = of(number, project, f"{project}-app")
-        return app, replace(app, **own | {"endpoint": f"{project}-app"}), of(number, project, "db", **own)
+        app = make_compose_attachment(number, project, f"{project}-app")
+        return (
+            app,
+            replace(app, **own | {"endpoint": f"{project}-app"}),
+            make_compose_attachment(number, project, "db", **own),
+        )
 
-    assert found(private(1, "shop"), private(2, "blog")) == []
-    (finding,) = found(private(1, "shop"), (of(2, "blog", "db"),))
+    assert find_alias_conflicts(private(1, "shop"), private(2, "blog")) == []
+    (finding,) = find_alias_conflicts(private(1, "shop"), (make_compose_attachment(2, "blog", "db"),))
     assert "shop-db-1 on host1" in finding.seen
 
 
-def test_project_and_service_come_from_the_labels():
+def test_compose_project_and_service_are_parsed_from_labels():
     labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": "db"}
     listed = [
         {"Names": ["/x"], "Labels": its, "NetworkSettings": {"Networks": {"n": {}}}} for its in (labels, None)

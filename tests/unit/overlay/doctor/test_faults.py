@@ -1,4 +1,4 @@
-"""Each fault by itself: what is told of it, and what would mend it. A healthy fleet is blamed for nothing."""
+"""Doctor's finding and remedy for each single fault. A healthy fleet has no findings."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from ipaddress import IPv4Address
 
 import pytest
 from tests.golden.site import inventory_of
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 from tests.unit.overlay.doctor.overlay import (
     NETWORK,
-    SPACE,
+    OVERLAY_NAMESPACE,
     VETH,
     VXLAN,
     Overlay,
     address,
-    attachment,
-    endpoint,
-    forwarding,
-    link,
     mac,
-    mask,
-    neighbour,
-    space,
+    make_address_mask,
+    make_attachment,
+    make_endpoint_record,
+    make_fdb_entry,
+    make_link,
+    make_neighbour,
+    make_overlay_namespace,
     vtep,
 )
 
-from overweave.backends.cluster_store.doctor.records import VALUE_LIMIT
-from overweave.overlay.doctor.places import doubtful
-from overweave.remote.facts.namespaces import Namespace
+from overweave.backends.cluster_store.doctor.records import MAX_VALUE_BYTES
+from overweave.overlay.doctor.places import list_containers_to_inspect
+from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.backups import parse_name
+from overweave.remote.facts.store.backups import parse_backup_name
 from overweave.remote.steps import (
     DisconnectEndpoint,
     FdbRepair,
@@ -44,11 +44,11 @@ from overweave.remote.steps import (
     RestartEngine,
 )
 
-SAVED = "20261122T052555Z-index121-consul1.8.7.snap"
+BACKUP_FILE_NAME = "20261122T052555Z-index121-consul1.8.7.snap"
 
 
-def saved_before(**span):
-    return parse_name(SAVED).made + timedelta(**span)
+def time_after_backup(**span):
+    return parse_backup_name(BACKUP_FILE_NAME).made + timedelta(**span)
 
 
 @pytest.fixture
@@ -57,11 +57,10 @@ def overlay():
 
 
 def endpoint_key(id_):
-    return f"{store_records.ENDPOINTS}{NETWORK}/{id_}/"
+    return f"{store_records.ENDPOINTS_PREFIX}{NETWORK}/{id_}/"
 
 
-def only(overlay):
-    """The only fault that there is."""
+def get_only_fault(overlay):
     (fault,) = overlay.faults()
     return fault
 
@@ -77,15 +76,18 @@ def test_a_healthy_fleet_has_no_fault(overlay):
         ({"boot_enabled": False}, "overweave-boot.service is not enabled"),
     ],
 )
-def test_a_boot_unit_that_gave_up_or_is_not_there_is_told(overlay, changes, seen):
+def test_failed_or_disabled_boot_unit_is_warning(overlay, changes, seen):
     for key, value in changes.items():
         setattr(overlay.site.boxes["host2"], key, value)
     assert overlay.told() == [("boot.unit", "host2", seen)]
-    assert only(overlay).finding.severity == "warning"
+    assert get_only_fault(overlay).finding.severity == "warning"
 
 
-def test_backups_that_are_as_they_should_be_are_no_fault(overlay):
-    overlay.site.boxes["host1"].backup |= {"newest": parse_name(SAVED), "now": saved_before(hours=47)}
+def test_recent_backup_and_non_server_hosts_cause_no_backup_finding(overlay):
+    overlay.site.boxes["host1"].backup |= {
+        "newest": parse_backup_name(BACKUP_FILE_NAME),
+        "now": time_after_backup(hours=47),
+    }
     assert overlay.told() == []
     overlay.site.boxes["host2"].backup = {"runs": False, "failed": True}
     assert overlay.told() == [], "it has no server of the store"
@@ -95,89 +97,94 @@ def test_backups_that_are_as_they_should_be_are_no_fault(overlay):
     ("backup", "seen"),
     [
         ({"runs": False}, "overweave-backup.timer is not enabled, or does not run"),
-        ({"failed": True, "newest": parse_name(SAVED)}, "the last backup of the store failed"),
+        (
+            {"failed": True, "newest": parse_backup_name(BACKUP_FILE_NAME)},
+            "the last backup of the store failed",
+        ),
         ({"ended": True, "folder": "/b"}, "backups of the store were made, but none is in /b"),
         (
-            {"newest": parse_name(SAVED), "now": saved_before(hours=49)},
+            {"newest": parse_backup_name(BACKUP_FILE_NAME), "now": time_after_backup(hours=49)},
             "the newest backup of the store is 2 days old, and one is due every 24 h",
         ),
     ],
 )
-def test_backups_that_are_not_made_are_told(overlay, backup, seen):
+def test_missing_failed_or_overdue_backups_are_warning(overlay, backup, seen):
     overlay.site.boxes["host1"].backup |= backup
     assert overlay.told() == [("store.backups", "host1", seen)]
-    assert only(overlay).finding.severity == "warning"
+    assert get_only_fault(overlay).finding.severity == "warning"
 
 
-def test_backups_that_nobody_wants_are_not_missed(overlay):
+def test_backups_disabled_in_inventory_cause_no_finding(overlay):
     overlay.site.wanted["store"] = overlay.site.wanted["store"] | {"backup": {"every": "never"}}
     overlay.site.boxes["host1"].backup = {"runs": False}
     assert overlay.told() == []
 
 
-def test_rows_that_an_engine_has_not_needed_yet_are_no_fault(overlay):
+def test_empty_neighbour_and_fdb_tables_are_no_fault(overlay):
     overlay.change(1, neighbours=(), forwarding=())
     assert overlay.told() == []
 
 
-def test_rows_of_an_engine_to_its_own_containers_are_no_fault(overlay):
-    its = space(1)
-    overlay.change(1, neighbours=(*its.neighbours, neighbour(1)), forwarding=(*its.forwarding, forwarding(1)))
+def test_fdb_entries_for_local_containers_are_no_fault(overlay):
+    its = make_overlay_namespace(1)
+    overlay.change(
+        1, neighbours=(*its.neighbours, make_neighbour(1)), forwarding=(*its.forwarding, make_fdb_entry(1))
+    )
     assert overlay.told() == []
 
 
-def test_rows_that_are_the_kernels_own_are_no_fault(overlay):
-    its = space(1)
+def test_kernel_created_neighbour_and_fdb_entries_are_no_fault(overlay):
+    its = make_overlay_namespace(1)
     overlay.change(
         1,
-        neighbours=(*its.neighbours, neighbour(8, permanent=False), neighbour(9, device="br0")),
+        neighbours=(*its.neighbours, make_neighbour(8, permanent=False), make_neighbour(9, device="br0")),
         forwarding=(
             *its.forwarding,
-            forwarding(8, permanent=False),
-            forwarding(9, vtep=""),
-            forwarding(9, device="br0"),
-            forwarding(9, mac="00:00:00:00:00:00"),
+            make_fdb_entry(8, permanent=False),
+            make_fdb_entry(9, vtep=""),
+            make_fdb_entry(9, device="br0"),
+            make_fdb_entry(9, mac="00:00:00:00:00:00"),
         ),
     )
     assert overlay.told() == []
 
 
-ROW2 = (FdbRepair(address(2), mac(2), vtep(2)),)
+HOST2_FDB_REPAIR = (FdbRepair(address(2), mac(2), vtep(2)),)
 
 
 @pytest.mark.parametrize(
     ("changes", "check", "seen", "mends"),
     [
         (
-            {"forwarding": (forwarding(3),)},
+            {"forwarding": (make_fdb_entry(3),)},
             "rows.forwarding",
             "no FDB entry for app-host2 on host2 (10.211.0.3 on overweave)",
-            (ROW2, (), ()),
+            (HOST2_FDB_REPAIR, (), ()),
         ),
         (
-            {"forwarding": (forwarding(2, permanent=False), forwarding(3))},
+            {"forwarding": (make_fdb_entry(2, permanent=False), make_fdb_entry(3))},
             "rows.forwarding",
             "the FDB entry for app-host2 on host2 (10.211.0.3 on overweave) is only a temporary one",
-            (ROW2, (), ()),
+            (HOST2_FDB_REPAIR, (), ()),
         ),
         (
-            {"forwarding": (forwarding(2, vtep=vtep(3)), forwarding(3))},
+            {"forwarding": (make_fdb_entry(2, vtep=vtep(3)), make_fdb_entry(3))},
             "rows.vtep",
             "the FDB entry for app-host2 on host2 (10.211.0.3 on overweave) leads to 10.0.0.13, not to "
             "10.0.0.12",
-            (ROW2, (), ((mac(2), vtep(3)),)),
+            (HOST2_FDB_REPAIR, (), ((mac(2), vtep(3)),)),
         ),
         (
-            {"neighbours": (neighbour(2, mac=mac(3)), neighbour(3))},
+            {"neighbours": (make_neighbour(2, mac=mac(3)), make_neighbour(3))},
             "rows.mac",
             "the neighbour entry for app-host2 on host2 (10.211.0.3 on overweave) has the MAC "
             "02:42:0a:d3:00:04, not 02:42:0a:d3:00:03",
-            (ROW2, (), ()),
+            (HOST2_FDB_REPAIR, (), ()),
         ),
         (
             {
-                "neighbours": (*space(1).neighbours, neighbour(1)),
-                "forwarding": (*space(1).forwarding, forwarding(1, vtep=vtep(3))),
+                "neighbours": (*make_overlay_namespace(1).neighbours, make_neighbour(1)),
+                "forwarding": (*make_overlay_namespace(1).forwarding, make_fdb_entry(1, vtep=vtep(3))),
             },
             "rows.vtep",
             "an FDB entry for app-host1 on this host itself (10.211.0.2 on overweave) leads to 10.0.0.13",
@@ -185,62 +192,72 @@ ROW2 = (FdbRepair(address(2), mac(2), vtep(2)),)
         ),
     ],
 )
-def test_a_row_that_misleads_is_told_with_the_row_that_it_should_be(overlay, changes, check, seen, mends):
+def test_wrong_fdb_or_neighbour_entry_is_error_with_repair_step(overlay, changes, check, seen, mends):
     overlay.change(1, **changes)
-    fault = only(overlay)
-    its = fault.finding
-    assert (its.check, its.host, its.seen) == (check, "host1", seen)
-    assert its.severity == "error"
-    assert fault.remedies == (RepairFdb("host1", seen, "overweave", SPACE, "vxlan0", *mends),)
+    fault = get_only_fault(overlay)
+    finding = fault.finding
+    assert (finding.check, finding.host, finding.seen) == (check, "host1", seen)
+    assert finding.severity == "error"
+    assert fault.remedies == (RepairFdb("host1", seen, "overweave", OVERLAY_NAMESPACE, "vxlan0", *mends),)
 
 
 @pytest.mark.parametrize(
     ("changes", "seen"),
     [
         (
-            {"neighbours": (*space(1).neighbours, neighbour(8))},
+            {"neighbours": (*make_overlay_namespace(1).neighbours, make_neighbour(8))},
             "a neighbour entry for 10.211.0.9 on overweave, which no container has",
         ),
         (
-            {"forwarding": (*space(1).forwarding, forwarding(8, vtep=vtep(3)))},
+            {"forwarding": (*make_overlay_namespace(1).forwarding, make_fdb_entry(8, vtep=vtep(3)))},
             "an FDB entry for 02:42:0a:d3:00:09 to 10.0.0.13 on overweave, which no container has",
         ),
         (
             {
-                "neighbours": (*space(1).neighbours, neighbour(8)),
-                "forwarding": (*space(1).forwarding, forwarding(8, vtep=vtep(3))),
+                "neighbours": (*make_overlay_namespace(1).neighbours, make_neighbour(8)),
+                "forwarding": (*make_overlay_namespace(1).forwarding, make_fdb_entry(8, vtep=vtep(3))),
             },
             "neighbour and FDB entries for 10.211.0.9 to 10.0.0.13 on overweave, which no container has",
         ),
     ],
 )
-def test_rows_of_a_container_that_is_gone_are_told_and_left_to_the_engine(overlay, changes, seen):
+def test_fdb_and_neighbour_entries_of_removed_container_are_only_noted(overlay, changes, seen):
     overlay.change(1, **changes)
-    fault = only(overlay)
-    its = fault.finding
-    assert (its.check, its.severity, its.host, its.seen) == ("rows.stale", "note", "host1", seen)
+    fault = get_only_fault(overlay)
+    finding = fault.finding
+    assert (finding.check, finding.severity, finding.host, finding.seen) == (
+        "rows.stale",
+        "note",
+        "host1",
+        seen,
+    )
     assert (
-        its.matters
+        finding.matters
         == "a container that gets this address on another host is unreachable from this one (moby#52661)"
     )
-    assert its.fix == (
+    assert finding.fix == (
         "leave it: the engine keeps track of it, and `fab repair` fixes it once a container has the address"
     )
     assert fault.remedies == ()
 
 
-def test_two_wrong_ways_for_one_mac_are_both_taken_back(overlay):
-    rows = (forwarding(2), forwarding(2, vtep=vtep(3)), forwarding(2, vtep="10.0.0.99"), forwarding(3))
+def test_repair_drops_every_wrong_fdb_entry_for_mac(overlay):
+    rows = (
+        make_fdb_entry(2),
+        make_fdb_entry(2, vtep=vtep(3)),
+        make_fdb_entry(2, vtep="10.0.0.99"),
+        make_fdb_entry(3),
+    )
     overlay.change(1, forwarding=rows)
-    (step,) = only(overlay).remedies
+    (step,) = get_only_fault(overlay).remedies
     assert step.drop_forwarding == ((mac(2), vtep(3)), (mac(2), "10.0.0.99"))
 
 
-def test_a_split_gossip_is_one_fault_that_brings_the_rows_with_it(overlay):
+def test_gossip_split_is_single_fault_fixed_by_join_and_fdb_writes(overlay):
     overlay.site.islands = [["host1", "host2"], ["host3"]]
-    overlay.change(1, neighbours=(neighbour(2),), forwarding=(forwarding(2),))
+    overlay.change(1, neighbours=(make_neighbour(2),), forwarding=(make_fdb_entry(2),))
     overlay.change(3, neighbours=(), forwarding=())
-    fault = only(overlay)
+    fault = get_only_fault(overlay)
     assert fault.finding.seen == "the gossip is split: host1, host2 | host3"
     join, at1, at3 = fault.remedies
     assert isinstance(join, JoinGossip)
@@ -249,20 +266,20 @@ def test_a_split_gossip_is_one_fault_that_brings_the_rows_with_it(overlay):
     assert (at3.host, [row.vtep for row in at3.write]) == ("host3", [vtep(1), vtep(2)])
 
 
-def test_an_engine_that_is_not_seen_one_way_is_told_by_name(overlay):
+def test_asymmetric_gossip_view_is_reported_with_host_names(overlay):
     live = overlay.live()
     views = dict(live.facts.views)
     kept = tuple(m for m in views["host2"].members if m.address != IPv4Address(vtep(3)))
     views["host2"] = replace(views["host2"], members=kept)
-    from overweave.overlay.doctor.checks import faults
+    from overweave.overlay.doctor.checks import run_doctor_checks
 
-    (fault,) = faults(replace(live, facts=replace(live.facts, views=views)))
+    (fault,) = run_doctor_checks(replace(live, facts=replace(live.facts, views=views)))
     assert fault.finding.seen == "not all engines see each other: host2 does not see host3" or (
         fault.finding.seen == "the gossip is split: host1, host2 | host3"
     )
 
 
-def test_an_engine_that_an_upgrade_broke_is_not_sent_into_a_deployment(overlay):
+def test_engine_broken_by_upgrade_suggests_downgrade_not_deploy(overlay):
     """The deployment would refuse it."""
     for version, fix in (("20.10.5", "`fab deploy-overlay` fixes this"), ("26.1.5", "install Docker 20.10")):
         overlay.site.boxes["host3"].running, overlay.site.boxes["host3"].version = False, version
@@ -270,7 +287,7 @@ def test_an_engine_that_an_upgrade_broke_is_not_sent_into_a_deployment(overlay):
         assert fault.finding.fix.startswith(fix)
 
 
-def test_an_engine_that_does_not_start_is_told_once_with_the_reason_of_its_journal(overlay):
+def test_engine_start_failure_is_reported_once_with_journal_reason(overlay):
     overlay.site.boxes["host3"].running = False
     overlay.journals[3] = (
         "unable to configure the Docker daemon with file /etc/docker/daemon.json: the following directives "
@@ -311,15 +328,13 @@ def test_an_engine_that_does_not_start_is_told_once_with_the_reason_of_its_journ
         ),
     ],
 )
-def test_an_engine_that_is_not_well_is_restarted_only_where_that_helps(
-    overlay, change, check, seen, restarts
-):
+def test_unhealthy_engine_is_restarted_only_if_useful_and_store_is_up(overlay, change, check, seen, restarts):
     for key, value in change.items():
         setattr(overlay.site.boxes["host3"], key, value)
     fault = next(f for f in overlay.faults() if f.finding.check == check)
     assert (fault.finding.host, fault.finding.severity) == ("host3", "error")
     assert fault.finding.seen.startswith(seen)
-    assert [type(step) for step in fault.remedies] == [RestartEngine] * restarts
+    assert [type(step) for step in fault.remedies] == ([RestartEngine] if restarts else [])
     overlay.site.leader = False
     for fault in overlay.faults():
         assert fault.remedies == (), "without the store no engine is restarted"
@@ -327,7 +342,7 @@ def test_an_engine_that_is_not_well_is_restarted_only_where_that_helps(
             assert fault.finding.fix == "fix the store first: without it `fab repair` restarts no engine"
 
 
-def test_an_engine_that_the_inventory_does_not_name_is_told_and_its_endpoints_are_not_judged(overlay):
+def test_engine_outside_inventory_is_reported_and_endpoints_skipped(overlay):
     overlay.forget("host3")
     assert overlay.told() == [
         (
@@ -339,7 +354,7 @@ def test_an_engine_that_the_inventory_does_not_name_is_told_and_its_endpoints_ar
     ]
 
 
-def test_endpoints_of_a_host_that_nobody_knows_are_stale_and_its_rows_stay_while_they_are_there(overlay):
+def test_endpoint_of_vanished_host_is_stale_and_needs_gone_option(overlay):
     overlay.forget("host3")
     overlay.site.boxes["host3"].registered = overlay.site.boxes["host3"].gossips = False
     (stale,) = overlay.faults()
@@ -357,8 +372,8 @@ def test_endpoints_of_a_host_that_nobody_knows_are_stale_and_its_rows_stay_while
     assert [check for check, *_ in overlay.told()] == ["rows.stale", "rows.stale"]
 
 
-def test_an_endpoint_that_its_engine_does_not_have_is_stale(overlay):
-    overlay.attachments[3] = (attachment(3, running=False, endpoint="", address="", mac=""),)
+def test_store_endpoint_without_container_is_stale(overlay):
+    overlay.attachments[3] = (make_attachment(3, running=False, endpoint="", address="", mac=""),)
     overlay.spaces[3] = {}
     overlay.site.boxes["host1"].containers["app-host3"] = ["x", False, {}]
     stale = overlay.faults()[0]
@@ -368,29 +383,29 @@ def test_an_endpoint_that_its_engine_does_not_have_is_stale(overlay):
     )
 
 
-def test_an_endpoint_that_its_engine_has_and_does_not_list_yet_is_not_stale(overlay):
-    overlay.attachments[3] = (attachment(3, running=False, endpoint="", address="", mac=""),)
-    overlay.tree[endpoint_key("3" * 64)] = endpoint(3, name="before")
+def test_unlisted_endpoint_confirmed_by_inspect_is_not_stale(overlay):
+    overlay.attachments[3] = (make_attachment(3, running=False, endpoint="", address="", mac=""),)
+    overlay.tree[endpoint_key("3" * 64)] = make_endpoint_record(3, name="before")
     overlay.spaces[3] = {}
-    assert doubtful(overlay.live()) == {"host3": {"app-host3", "before"}}
+    assert list_containers_to_inspect(overlay.live()) == {"host3": {"app-host3", "before"}}
     overlay.inspected[3] = frozenset({"3" * 64})
     assert overlay.told() == []
-    assert doubtful(overlay.live()) == {}
+    assert list_containers_to_inspect(overlay.live()) == {}
 
 
-def test_an_engine_is_not_asked_for_names_that_no_container_can_have(overlay):
-    overlay.tree[endpoint_key("9" * 64)] = endpoint(9, name="../info", locator=vtep(1))
-    assert doubtful(overlay.live()) == {"host1": set()}
+def test_invalid_container_name_from_store_is_not_inspected(overlay):
+    overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="../info", locator=vtep(1))
+    assert list_containers_to_inspect(overlay.live()) == {"host1": set()}
 
 
-def advertises(overlay, number, flag):
+def set_advertise_flag(overlay, number, flag):
     box = overlay.site.boxes[f"host{number}"]
     box.arguments = [a for a in box.arguments if not a.startswith("--cluster-advertise=")] + flag
 
 
-def test_containers_are_where_their_running_engine_says_whatever_a_deployment_would_choose(overlay):
+def test_advertise_address_differing_from_inventory_only_warns(overlay):
     overlay.chosen["host3"] = "192.168.7.13"
-    fault = only(overlay)
+    fault = get_only_fault(overlay)
     assert (fault.finding.check, fault.finding.host, fault.finding.severity) == (
         "engines.advertise",
         "host3",
@@ -405,17 +420,17 @@ def test_containers_are_where_their_running_engine_says_whatever_a_deployment_wo
     assert fault.remedies == ()
 
 
-def test_an_engine_that_advertises_an_interface_is_at_its_address(overlay):
-    advertises(overlay, 3, ["--cluster-advertise=eth7:2376"])
+def test_advertised_interface_name_resolves_to_vtep_address(overlay):
+    set_advertise_flag(overlay, 3, ["--cluster-advertise=eth7:2376"])
     overlay.site.boxes["host3"].interfaces["eth7"] = [1500, f"{vtep(3)}/24"]
     assert overlay.live().vteps["host3"] == vtep(3)
     assert overlay.told() == []
 
 
 @pytest.mark.parametrize("flag", [[], ["--cluster-advertise=eth7:2376"], ["--cluster-advertise=x"]])
-def test_containers_of_an_engine_that_does_not_tell_its_address_are_not_judged(overlay, flag):
-    advertises(overlay, 3, flag)
-    overlay.change(1, forwarding=(forwarding(2), forwarding(3, vtep=vtep(2))))
+def test_endpoints_of_engine_with_unknown_vtep_are_not_checked(overlay, flag):
+    set_advertise_flag(overlay, 3, flag)
+    overlay.change(1, forwarding=(make_fdb_entry(2), make_fdb_entry(3, vtep=vtep(2))))
     overlay.attachments[3] = ()
     assert "host3" not in overlay.live().vteps
     assert overlay.told() == [
@@ -424,21 +439,21 @@ def test_containers_of_an_engine_that_does_not_tell_its_address_are_not_judged(o
 
 
 @pytest.mark.parametrize("known_by", ["its interfaces", "what a deployment would choose"])
-def test_endpoints_of_a_host_whose_engine_is_down_are_not_those_of_a_host_that_is_gone(overlay, known_by):
+def test_endpoints_of_stopped_engine_are_not_stale(overlay, known_by):
     box = overlay.site.boxes["host3"]
     box.running = box.registered = box.gossips = False
     overlay.attachments[3] = None
     if known_by == "its interfaces":
         del overlay.chosen["host3"]
-        eth0 = link("eth0", "", addresses=(f"{vtep(3)}/24",))
+        eth0 = make_link("eth0", "", addresses=(f"{vtep(3)}/24",))
         overlay.hosts[3] = replace(overlay.hosts[3], links=(eth0,))
     assert {told[0] for told in overlay.told()} == {"engines.running", "endpoints.unseen"}
 
 
 @pytest.mark.parametrize("stopped", [True, False])
-def test_where_the_stores_agent_is_gone_it_is_told_and_its_engine_is_not_restarted(stopped):
+def test_missing_consul_agent_is_reported_without_engine_restart(stopped):
     wanted = inventory_of(3)
-    overlay = Overlay(deployed(wanted | {"store": wanted["store"] | {"servers": 3}}))
+    overlay = Overlay(make_deployed_site(wanted | {"store": wanted["store"] | {"servers": 3}}))
     assert overlay.told() == []
     box = overlay.site.boxes["host3"]
     if stopped:
@@ -446,7 +461,7 @@ def test_where_the_stores_agent_is_gone_it_is_told_and_its_engine_is_not_restart
     else:
         del box.containers["consul"]
     for box.registered in (True, False):
-        fault = only(overlay)
+        fault = get_only_fault(overlay)
         assert (fault.finding.check, fault.finding.host, fault.remedies) == ("store.servers", "host3", ())
         assert fault.finding.line == (
             "error: its part of Consul does not run: the store soon forgets its engine, and no container "
@@ -456,23 +471,23 @@ def test_where_the_stores_agent_is_gone_it_is_told_and_its_engine_is_not_restart
     assert [told[:2] for told in overlay.told()] == [("store.servers", "host3"), ("nodes.missing", "host2")]
 
 
-def test_an_engine_is_registered_at_the_address_that_it_advertises(overlay):
+def test_store_registration_is_checked_at_advertised_address(overlay):
     overlay.site.boxes["host3"].registered = False
     overlay.chosen["host3"] = "192.168.7.13"
     assert ("nodes.missing", "host3", "10.0.0.13 is not registered in the store") in overlay.told()
 
 
-def test_rows_to_an_engine_that_was_not_asked_are_left(overlay):
+def test_fdb_entries_pointing_to_unqueried_engine_are_not_stale(overlay):
     overlay.forget("host3")
     overlay.site.boxes["host3"].gossips = False
-    its = space(1)
+    its = make_overlay_namespace(1)
     overlay.change(
         1,
-        neighbours=(*its.neighbours, neighbour(8)),
-        forwarding=(*its.forwarding, forwarding(8, vtep=vtep(3))),
+        neighbours=(*its.neighbours, make_neighbour(8)),
+        forwarding=(*its.forwarding, make_fdb_entry(8, vtep=vtep(3))),
     )
     assert not [told for told in overlay.told() if told[0].startswith("rows")]
-    overlay.change(1, forwarding=(*its.forwarding, forwarding(8, vtep=vtep(2))))
+    overlay.change(1, forwarding=(*its.forwarding, make_fdb_entry(8, vtep=vtep(2))))
     assert [told for told in overlay.told() if told[0].startswith("rows")] == [
         (
             "rows.stale",
@@ -483,42 +498,42 @@ def test_rows_to_an_engine_that_was_not_asked_are_left(overlay):
 
 
 @pytest.mark.parametrize("value", [b"{", b"", b"[]"])
-def test_an_endpoint_whose_record_makes_no_sense_is_not_missing(overlay, value):
+def test_unreadable_endpoint_record_is_not_reported_as_missing(overlay, value):
     overlay.tree[endpoint_key("2" * 64)] = value
-    fault = only(overlay)
+    fault = get_only_fault(overlay)
     assert (fault.finding.check, fault.finding.severity, fault.remedies) == ("store.values", "warning", ())
     assert fault.finding.seen.endswith(f"{'2' * 64} can't be read, and was not checked") or (
         fault.finding.seen.endswith(f"{'2' * 64}/ can't be read, and was not checked")
     )
 
 
-def test_of_two_containers_with_one_mac_no_row_is_changed(overlay):
-    overlay.attachments[3] = (attachment(3, mac=mac(2)),)
+def test_duplicate_mac_is_reported_without_fdb_repair(overlay):
+    overlay.attachments[3] = (make_attachment(3, mac=mac(2)),)
     for n in (1, 2):
         overlay.change(
             n,
-            neighbours=(neighbour(1), neighbour(2), neighbour(3, mac=mac(2))),
-            forwarding=(forwarding(1), forwarding(2), forwarding(2, vtep=vtep(3))),
+            neighbours=(make_neighbour(1), make_neighbour(2), make_neighbour(3, mac=mac(2))),
+            forwarding=(make_fdb_entry(1), make_fdb_entry(2), make_fdb_entry(2, vtep=vtep(3))),
         )
-    fault = only(overlay)
+    fault = get_only_fault(overlay)
     assert (fault.finding.check, fault.remedies) == ("endpoints.mac", ())
     assert fault.finding.seen == (
         "02:42:0a:d3:00:03 on overweave is the MAC of app-host2 on host2 and app-host3 on host3"
     )
 
 
-def test_each_subnet_of_a_network_has_a_device_of_its_own(overlay):
+def test_fdb_entries_are_checked_on_each_subnets_vxlan_device(overlay):
     subnets = [
         {"SubnetIP": "10.212.0.0/16", "GwIP": "10.212.0.1/16", "Vni": 300},
         {"SubnetIP": "10.211.0.0/16", "GwIP": "10.211.0.1/16", "Vni": 256},
     ]
-    overlay.tree[f"{store_records.OVERLAYS}{NETWORK}/"] = json.dumps({"subnets": subnets}).encode()
-    other = link("vxlan1", "vxlan", vni=300, port=4789, master="br1")
-    stray = forwarding(8, device="vxlan1", mac="02:42:0a:d4:00:09")
+    overlay.tree[f"{store_records.OVERLAYS_PREFIX}{NETWORK}/"] = json.dumps({"subnets": subnets}).encode()
+    other = make_link("vxlan1", "vxlan", vni=300, port=4789, master="br1")
+    stray = make_fdb_entry(8, device="vxlan1", mac="02:42:0a:d4:00:09")
     for n in (1, 2, 3):
-        its = space(n)
-        overlay.change(n, links=(link("br1", "bridge"), other, *its.links))
-    overlay.change(1, forwarding=(forwarding(3), stray))
+        its = make_overlay_namespace(n)
+        overlay.change(n, links=(make_link("br1", "bridge"), other, *its.links))
+    overlay.change(1, forwarding=(make_fdb_entry(3), stray))
     forwarding_row, stale = overlay.faults()
     assert (forwarding_row.finding.check, forwarding_row.remedies[0].device) == ("rows.forwarding", "vxlan0")
     assert (stale.finding.check, stale.finding.seen) == (
@@ -527,31 +542,33 @@ def test_each_subnet_of_a_network_has_a_device_of_its_own(overlay):
     )
 
 
-def test_rows_that_are_not_there_are_a_note_and_are_written(overlay):
-    """One packet may bring them, or never: that depends on what another engine knows."""
-    overlay.change(1, neighbours=(), forwarding=(forwarding(3, permanent=False),))
-    fault = only(overlay)
-    its = fault.finding
-    assert (its.check, its.severity, its.host) == ("rows.neighbour", "note", "host1")
-    assert its.seen == "no neighbour entry yet on overweave for app-host2 on host2 (10.211.0.3) and 1 more"
-    assert its.matters == (
+def test_missing_neighbour_entries_are_noted_and_repaired(overlay):
+    """Whether the first packet creates the entries depends on what another engine knows."""
+    overlay.change(1, neighbours=(), forwarding=(make_fdb_entry(3, permanent=False),))
+    fault = get_only_fault(overlay)
+    finding = fault.finding
+    assert (finding.check, finding.severity, finding.host) == ("rows.neighbour", "note", "host1")
+    assert (
+        finding.seen == "no neighbour entry yet on overweave for app-host2 on host2 (10.211.0.3) and 1 more"
+    )
+    assert finding.matters == (
         "its engine asks the others at the first packet, and one that was late in the gossip does not answer"
     )
     (step,) = fault.remedies
     assert step.write == (FdbRepair(address(2), mac(2), vtep(2)), FdbRepair(address(3), mac(3), vtep(3)))
 
 
-def test_forwarding_rows_that_were_not_read_are_not_judged(overlay):
+def test_empty_fdb_counts_as_unread_unless_device_is_down(overlay):
     overlay.change(1, forwarding=())
     assert overlay.told() == []
-    overlay.change(1, links=tuple(replace(its, up=False) for its in space(1).links))
+    overlay.change(1, links=tuple(replace(its, up=False) for its in make_overlay_namespace(1).links))
     assert {told[0] for told in overlay.told()} == {"vxlan.down", "rows.forwarding"}
 
 
-def test_a_vxlan_device_that_is_down_is_told_with_the_command(overlay):
-    """The kernel takes its neighbour rows with it."""
-    overlay.change(1, links=(link("br0", "bridge"), replace(VXLAN, up=False), VETH), neighbours=())
-    fault = only(overlay)
+def test_down_vxlan_device_is_reported_with_link_up_command(overlay):
+    """The kernel drops a device's neighbour entries when the device goes down."""
+    overlay.change(1, links=(make_link("br0", "bridge"), replace(VXLAN, up=False), VETH), neighbours=())
+    fault = get_only_fault(overlay)
     its = fault.finding
     assert (its.check, its.host, its.seen) == (
         "vxlan.down",
@@ -559,13 +576,13 @@ def test_a_vxlan_device_that_is_down_is_told_with_the_command(overlay):
         "vxlan device vxlan0 of overweave is down",
     )
     assert its.fix == (
-        f"`nsenter --net=/var/run/docker/netns/{SPACE} ip link set vxlan0 up` on the host; "
+        f"`nsenter --net=/var/run/docker/netns/{OVERLAY_NAMESPACE} ip link set vxlan0 up` on the host; "
         "then `fab repair` restores its neighbour entries"
     )
 
 
-def test_an_engine_out_of_the_gossip_whose_address_is_gone_is_not_healthy(overlay):
-    advertises(overlay, 3, ["--cluster-advertise=eth7:2376"])
+def test_engine_without_gossip_or_advertised_address_is_reported(overlay):
+    set_advertise_flag(overlay, 3, ["--cluster-advertise=eth7:2376"])
     overlay.site.boxes["host3"].gossips = False
     fault = next(f for f in overlay.faults() if f.finding.check == "gossip.silent")
     assert (fault.finding.host, fault.remedies) == ("host3", ())
@@ -578,7 +595,7 @@ def test_an_engine_out_of_the_gossip_whose_address_is_gone_is_not_healthy(overla
     )
 
 
-def test_networks_whose_record_was_lost_are_told(overlay):
+def test_network_in_use_but_missing_from_store_is_reported(overlay):
     overlay.tree = {key: value for key, value in overlay.tree.items() if key.startswith("docker/nodes")}
     assert overlay.told() == [
         (
@@ -590,13 +607,17 @@ def test_networks_whose_record_was_lost_are_told(overlay):
     ]
 
 
-def test_a_namespace_of_a_later_epoch_has_less_of_the_id(overlay):
-    overlay.spaces[1] = {"10-aaaaaaaaa": replace(space(1), name="10-aaaaaaaaa", forwarding=(forwarding(3),))}
+def test_namespace_with_two_digit_epoch_is_matched_to_network(overlay):
+    overlay.spaces[1] = {
+        "10-aaaaaaaaa": replace(
+            make_overlay_namespace(1), name="10-aaaaaaaaa", forwarding=(make_fdb_entry(3),)
+        )
+    }
     assert [told[0] for told in overlay.told()] == ["rows.forwarding"]
 
 
-def test_a_stale_endpoint_that_shares_its_name_has_no_remedy(overlay):
-    overlay.tree[endpoint_key("9" * 64)] = endpoint(9, name="app-host1", locator=vtep(2))
+def test_stale_endpoint_with_duplicate_name_has_no_remedy(overlay):
+    overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="app-host1", locator=vtep(2))
     fault = next(f for f in overlay.faults() if f.finding.check == "endpoints.stale")
     assert fault.remedies == ()
     assert fault.finding.fix == (
@@ -605,24 +626,24 @@ def test_a_stale_endpoint_that_shares_its_name_has_no_remedy(overlay):
     )
 
 
-def test_a_stale_endpoint_of_no_host_is_left_alone(overlay):
-    overlay.tree[endpoint_key("9" * 64)] = endpoint(9, name="gone", locator="")
+def test_stale_endpoint_without_host_has_no_remedy(overlay):
+    overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="gone", locator="")
     (fault,) = overlay.faults()
     assert (fault.finding.check, fault.remedies) == ("endpoints.stale", ())
     assert fault.finding.fix == "its record names no host, so it is left alone: find out who made it"
 
 
-def test_a_stale_endpoint_whose_name_every_engine_has_is_told_what_it_takes(overlay):
+def test_stale_endpoint_name_used_on_all_engines_suggests_rename(overlay):
     for n in (1, 2, 3):
         overlay.site.boxes[f"host{n}"].containers["gone"] = ["x", False, {}]
-    overlay.tree[endpoint_key("9" * 64)] = endpoint(9, name="gone", locator=vtep(1))
+    overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="gone", locator=vtep(1))
     (fault,) = overlay.faults()
     assert fault.finding.fix == (
         "`fab repair` needs a running engine that has no container gone: rename or remove that"
     )
 
 
-def test_endpoints_of_a_host_whose_engine_does_not_answer_are_not_judged(overlay):
+def test_endpoints_of_unresponsive_engine_are_not_checked(overlay):
     overlay.attachments[3] = None
     assert [told for told in overlay.told() if told[0].startswith("endpoints")] == [
         ("endpoints.unseen", "", "1 endpoint of host3 not checked: its engine was not asked")
@@ -630,44 +651,46 @@ def test_endpoints_of_a_host_whose_engine_does_not_answer_are_not_judged(overlay
     assert not [told for told in overlay.told() if told[0].startswith("rows")]
 
 
-def test_a_container_that_the_store_does_not_know_is_told(overlay):
+def test_container_missing_from_store_is_reported_and_reconnected(overlay):
     del overlay.tree[endpoint_key("2" * 64)]
-    fault = only(overlay)
+    fault = get_only_fault(overlay)
     assert fault.finding.seen == (
         "the store has no endpoint of container app-host2 (10.211.0.3 on overweave)"
     )
     assert [type(step) for step in fault.remedies] == [RejoinNetwork]
 
 
-def twins(overlay, **changes):
-    """The app of host3 has the address of host2's."""
-    overlay.attachments[3] = (attachment(3, address=address(2), mac=mac(2), **changes),)
-    overlay.tree[endpoint_key("3" * 64)] = endpoint(3, ep_iface={"addr": f"{address(2)}/16", "mac": mac(2)})
-    overlay.tree[f"{store_records.SUBNETS}10.211.0.0/16/"] = mask(2, 3)
+def add_duplicate_address(overlay, **changes):
+    """Give host3's app the address of host2's app."""
+    overlay.attachments[3] = (make_attachment(3, address=address(2), mac=mac(2), **changes),)
+    overlay.tree[endpoint_key("3" * 64)] = make_endpoint_record(
+        3, ep_iface={"addr": f"{address(2)}/16", "mac": mac(2)}
+    )
+    overlay.tree[f"{store_records.SUBNETS_PREFIX}10.211.0.0/16/"] = make_address_mask(2, 3)
     for n in (1, 2, 3):
         overlay.change(
             n,
-            neighbours=tuple(r for r in space(n).neighbours if r.address != address(3)),
-            forwarding=tuple(r for r in space(n).forwarding if r.mac != mac(3)),
+            neighbours=tuple(r for r in make_overlay_namespace(n).neighbours if r.address != address(3)),
+            forwarding=tuple(r for r in make_overlay_namespace(n).forwarding if r.mac != mac(3)),
         )
 
 
-def test_of_two_containers_with_one_address_the_older_one_keeps_it(overlay):
-    twins(overlay)
-    fault = only(overlay)
+def test_older_container_keeps_duplicate_address(overlay):
+    add_duplicate_address(overlay)
+    fault = get_only_fault(overlay)
     assert fault.finding.seen == (
         "10.211.0.3 on overweave is the address of app-host2 on host2 and app-host3 on host3"
     )
     assert [(s.host, s.container) for s in fault.remedies] == [("host3", "app-host3")]
 
 
-def test_one_that_was_given_its_address_by_its_user_keeps_it(overlay):
-    twins(overlay, fixed=True)
-    assert [(s.host, s.container) for s in only(overlay).remedies] == [("host2", "app-host2")]
+def test_container_with_static_ip_keeps_duplicate_address(overlay):
+    add_duplicate_address(overlay, fixed=True)
+    assert [(s.host, s.container) for s in get_only_fault(overlay).remedies] == [("host2", "app-host2")]
 
 
-def test_a_container_with_the_gateways_address_gets_another(overlay):
-    overlay.attachments[3] = (attachment(3, address="10.211.0.1"),)
+def test_container_holding_gateway_address_is_reconnected(overlay):
+    overlay.attachments[3] = (make_attachment(3, address="10.211.0.1"),)
     faults = [f for f in overlay.faults() if f.finding.check == "endpoints.gateway"]
     assert [f.finding.seen for f in faults] == [
         "container app-host3 has the address of the gateway of overweave, 10.211.0.1"
@@ -675,14 +698,14 @@ def test_a_container_with_the_gateways_address_gets_another(overlay):
     assert [type(step) for step in faults[0].remedies] == [RejoinNetwork]
 
 
-def test_replicas_with_one_name_are_no_finding(overlay):
-    overlay.attachments[3] = (attachment(3, container="app-host2"),)
+def test_same_container_name_on_two_hosts_is_no_fault(overlay):
+    overlay.attachments[3] = (make_attachment(3, container="app-host2"),)
     assert overlay.told() == []
 
 
-def test_addresses_in_use_that_the_store_would_give_away_are_held(overlay):
-    overlay.tree[f"{store_records.SUBNETS}10.211.0.0/16/"] = mask(2)
-    fault = only(overlay)
+def test_used_addresses_marked_free_in_store_are_reserved(overlay):
+    overlay.tree[f"{store_records.SUBNETS_PREFIX}10.211.0.0/16/"] = make_address_mask(2)
+    fault = get_only_fault(overlay)
     assert fault.finding.seen == (
         "the store marks 10.211.0.3, 10.211.0.4 of 10.211.0.0/16 as free, but containers use them"
     )
@@ -691,22 +714,22 @@ def test_addresses_in_use_that_the_store_would_give_away_are_held(overlay):
     assert step.addresses == ("10.211.0.3", "10.211.0.4")
 
 
-LEFT = link("vx-000100-aaaaa", "vxlan", vni=256, port=4789)
+LEFTOVER_VXLAN = make_link("vx-000100-aaaaa", "vxlan", vni=256, port=4789)
 
 
 @pytest.mark.parametrize(
     ("left", "found"),
     [
-        (LEFT, [("vx-000100-aaaaa", True)]),
-        (replace(LEFT, master="br7"), [("vx-000100-aaaaa", False)]),
-        (replace(LEFT, addresses=("10.9.9.9/24",)), [("vx-000100-aaaaa", False)]),
-        (replace(LEFT, vni=300), []),
-        (replace(LEFT, port=8472), []),
-        (link("eth1", ""), []),
+        (LEFTOVER_VXLAN, [("vx-000100-aaaaa", True)]),
+        (replace(LEFTOVER_VXLAN, master="br7"), [("vx-000100-aaaaa", False)]),
+        (replace(LEFTOVER_VXLAN, addresses=("10.9.9.9/24",)), [("vx-000100-aaaaa", False)]),
+        (replace(LEFTOVER_VXLAN, vni=300), []),
+        (replace(LEFTOVER_VXLAN, port=8472), []),
+        (make_link("eth1", ""), []),
     ],
 )
 @pytest.mark.parametrize("path", ["", "/run/netns/old"])
-def test_a_vxlan_device_of_ours_in_another_namespace_was_left(overlay, path, left, found):
+def test_leftover_vxlan_device_is_reported_and_removed_if_unused(overlay, path, left, found):
     its = Namespace(path or "host", 500, (left,), (), (), ())
     if path:
         overlay.named[2][path] = its
@@ -720,9 +743,9 @@ def test_a_vxlan_device_of_ours_in_another_namespace_was_left(overlay, path, lef
 
 
 @pytest.mark.parametrize("name", ["vxlan7", "vx-left", "vx-0001-aaaaa", "my-vx-000100-aaaaa"])
-def test_a_device_that_no_engine_names_so_is_told_and_left_alone(overlay, name):
-    overlay.hosts[2] = Namespace("host", 500, (replace(LEFT, name=name),), (), (), ())
-    fault = only(overlay)
+def test_conflicting_foreign_vxlan_device_is_reported_but_not_removed(overlay, name):
+    overlay.hosts[2] = Namespace("host", 500, (replace(LEFTOVER_VXLAN, name=name),), (), (), ())
+    fault = get_only_fault(overlay)
     assert fault.remedies == ()
     assert fault.finding.fix == (
         f"give {name} another VNI or port in the program that made it. "
@@ -730,18 +753,18 @@ def test_a_device_that_no_engine_names_so_is_told_and_left_alone(overlay, name):
     )
     overlay.hosts[2] = replace(overlay.hosts[1], inode=501)
     path = "/run/netns/blue"
-    overlay.named[2][path] = Namespace(path, 500, (replace(LEFT, name=name),), (), (), ())
-    fault = only(overlay)
+    overlay.named[2][path] = Namespace(path, 500, (replace(LEFTOVER_VXLAN, name=name),), (), (), ())
+    fault = get_only_fault(overlay)
     assert fault.remedies == ()
     assert fault.finding.fix.endswith(f"needs the device: `nsenter --net={path} ip link del {name}`")
 
 
-def test_a_named_namespace_that_is_dockers_own_is_not_looked_at_twice(overlay):
-    overlay.named[2]["/run/netns/docker"] = replace(space(2), name="/run/netns/docker")
+def test_named_alias_of_docker_namespace_is_not_leftover(overlay):
+    overlay.named[2]["/run/netns/docker"] = replace(make_overlay_namespace(2), name="/run/netns/docker")
     assert overlay.told() == []
 
 
-OTHER = Namespace("7-bbbbbbbbbb", 600, (link("br0", "bridge"), VXLAN), (), (), ())
+OTHER = Namespace("7-bbbbbbbbbb", 600, (make_link("br0", "bridge"), VXLAN), (), (), ())
 
 
 @pytest.mark.parametrize(
@@ -762,7 +785,7 @@ OTHER = Namespace("7-bbbbbbbbbb", 600, (link("br0", "bridge"), VXLAN), (), (), (
         ),
     ],
 )
-def test_a_namespace_without_containers_was_left(overlay, name, links, seen, step):
+def test_obsolete_namespace_without_containers_is_leftover(overlay, name, links, seen, step):
     overlay.site.shared = {}
     overlay.spaces[2][name] = Namespace(name, 600, links, (), (), ())
     faults = overlay.faults()
@@ -770,35 +793,40 @@ def test_a_namespace_without_containers_was_left(overlay, name, links, seen, ste
     assert [type(s) for f in faults for s in f.remedies] == ([step] if step else [])
 
 
-def test_a_half_made_namespace_needs_its_engine_restarted(overlay):
+def test_incomplete_overlay_namespace_needs_engine_restart(overlay):
     overlay.attachments[2] = ()
     del overlay.tree[endpoint_key("2" * 64)]
-    overlay.spaces[2] = {SPACE: replace(space(2), links=(link("br0", "bridge"),))}
+    overlay.spaces[2] = {
+        OVERLAY_NAMESPACE: replace(make_overlay_namespace(2), links=(make_link("br0", "bridge"),))
+    }
     fault = next(f for f in overlay.faults() if f.finding.check == "vxlan.namespace")
-    assert fault.finding.seen == f"namespace {SPACE} of network overweave is incomplete, and has no container"
+    assert (
+        fault.finding.seen
+        == f"namespace {OVERLAY_NAMESPACE} of network overweave is incomplete, and has no container"
+    )
     assert [type(step) for step in fault.remedies] == [RestartEngine]
 
 
-def test_what_fills_up_is_a_warning(overlay):
-    overlay.tree[f"{store_records.SUBNETS}10.211.0.0/16/"] = mask(*range(2, 53_000))
-    key = f"{store_records.NETWORKS}{'b' * 64}/"
-    overlay.tree[key] = b'{"name":"lan","networkType":"bridge"}'.ljust(VALUE_LIMIT // 2 + 1)
+def test_nearly_full_subnet_and_large_store_value_are_reported(overlay):
+    overlay.tree[f"{store_records.SUBNETS_PREFIX}10.211.0.0/16/"] = make_address_mask(*range(2, 53_000))
+    key = f"{store_records.NETWORKS_PREFIX}{'b' * 64}/"
+    overlay.tree[key] = b'{"name":"lan","networkType":"bridge"}'.ljust(MAX_VALUE_BYTES // 2 + 1)
     assert overlay.told() == [
         ("addresses.use", "", "53001 of 65536 addresses of 10.211.0.0/16 are in use"),
         ("store.values", "", f"the value of {key} has 262145 bytes, of 524288 that the store takes"),
     ]
 
 
-def test_values_that_make_no_sense_are_told(overlay):
+def test_unreadable_store_value_is_reported(overlay):
     overlay.tree[endpoint_key("9" * 64)] = b"{"
     ((check, _, seen),) = overlay.told()
     assert check == "store.values"
     assert seen.endswith("9/ can't be read, and was not checked")
 
 
-def test_what_a_journal_says_is_a_note(overlay):
+def test_known_engine_journal_error_is_reported_as_note(overlay):
     overlay.journals[2] = "error creating vxlan interface: file exists\ndial tcp 1.1.1.1:1: i/o timeout"
-    fault = only(overlay)
+    fault = get_only_fault(overlay)
     assert (fault.finding.severity, fault.finding.seen) == (
         "note",
         "the engine has logged since its start: another vxlan device had the VNI and port of a network "
@@ -806,13 +834,13 @@ def test_what_a_journal_says_is_a_note(overlay):
     )
 
 
-def test_a_store_without_a_leader_is_told_and_nothing_is_judged_by_it(overlay):
+def test_leaderless_store_is_reported_and_dependent_checks_skipped(overlay):
     overlay.site.leader = False
-    overlay.change(1, neighbours=(neighbour(8),))
+    overlay.change(1, neighbours=(make_neighbour(8),))
     assert overlay.told() == [("store.leader", "", "the store has no leader")]
 
 
-def test_a_store_on_none_of_the_hosts_is_told(overlay):
+def test_missing_store_suggests_deployment(overlay):
     overlay.site.boxes["host1"].containers = {}
     (fault,) = overlay.faults()
     assert (fault.finding.check, fault.finding.seen) == (
@@ -822,8 +850,8 @@ def test_a_store_on_none_of_the_hosts_is_told(overlay):
     assert fault.finding.fix == "`fab deploy-overlay` fixes this"
 
 
-def test_a_store_on_another_host_is_named(overlay):
-    """As with -H of some hosts: to deploy would not be the remedy."""
+def test_fix_names_store_running_on_unselected_host(overlay):
+    """When -H selects only some hosts, deploying would be the wrong remedy."""
     overlay.forget("host1")
     fault = next(f for f in overlay.faults() if f.finding.check == "store.leader")
     assert fault.finding.fix == (

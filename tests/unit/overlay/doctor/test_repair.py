@@ -1,4 +1,4 @@
-"""In which order a repair does, asks and looks: by values, without hosts."""
+"""The order in which repair inspects, asks for confirmation and acts, tested without hosts."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from overweave.overlay.doctor.fault import Checkup
 from overweave.overlay.doctor.repair import repair_in_rounds
 from overweave.remote.steps import Plan, RejoinNetwork, RepairFdb, Stage, make_plan
 
-ROWS = Stage("rows", (RepairFdb("host1", "rows", "n", "1-a", "vxlan0"),))
-MORE_ROWS = Stage("rows", (RepairFdb("host2", "rows", "n", "1-a", "vxlan0"),))
-WEB = Stage("new addresses", (RejoinNetwork("host1", "why", "web", "n", "n"),))
-DB = Stage("new addresses", (RejoinNetwork("host1", "why", "db", "n", "n"),))
-NO = UsageError("not confirmed: no")
+FDB_STAGE = Stage("rows", (RepairFdb("host1", "rows", "n", "1-a", "vxlan0"),))
+SECOND_FDB_STAGE = Stage("rows", (RepairFdb("host2", "rows", "n", "1-a", "vxlan0"),))
+REJOIN_WEB = Stage("new addresses", (RejoinNetwork("host1", "why", "web", "n", "n"),))
+REJOIN_DB = Stage("new addresses", (RejoinNetwork("host1", "why", "db", "n", "n"),))
+DECLINED = UsageError("not confirmed: no")
 
 
-class Network:
-    """What each look finds to do, in their order. ``said`` is what somebody heard and did."""
+class ScriptedRepair:
+    """A repair whose successive inspections find the given stages. ``said`` logs every callback."""
 
     def __init__(self, *looks, answer=True, errors=()):
         self.looks, self.answer, self.said = list(looks), answer, []
@@ -57,95 +57,108 @@ class Network:
         return result
 
 
-def test_a_healthy_network_is_looked_at_once():
-    network = Network([])
+def test_repair_inspects_healthy_network_once_and_does_nothing():
+    network = ScriptedRepair([])
     result = network.repair()
     assert (network.said, result.plan, result.done.steps) == (["look"], Plan(), [])
 
 
-def test_what_needs_no_question_is_done_before_one_is_put_and_told_after_a_no():
-    network = Network([ROWS, WEB], [WEB], answer=NO)
+def test_safe_steps_run_before_prompt_and_are_reported_if_declined():
+    network = ScriptedRepair([FDB_STAGE, REJOIN_WEB], [REJOIN_WEB], answer=DECLINED)
     result = network.repair()
     assert network.said == ["look", "show host1 web", "do host1", "look", "ask web"]
-    assert (result.refused, result.plan, result.done.steps) == (NO, Plan((ROWS,)), list(ROWS.steps))
+    assert (result.refused, result.plan, result.done.steps) == (
+        DECLINED,
+        Plan((FDB_STAGE,)),
+        list(FDB_STAGE.steps),
+    )
 
 
-def test_after_an_answer_the_same_plan_is_done_after_another_look():
-    network = Network([WEB], [WEB], [])
+def test_confirmed_plan_runs_after_reinspection():
+    network = ScriptedRepair([REJOIN_WEB], [REJOIN_WEB], [])
     result = network.repair()
     assert network.said == ["look", "show web", "ask web", "look", "do web", "look"]
-    assert (result.refused, result.plan) == (None, Plan((WEB,)))
+    assert (result.refused, result.plan) == (None, Plan((REJOIN_WEB,)))
 
 
-def test_after_an_answer_another_plan_is_shown_and_asked_for():
-    network = Network([WEB], [DB], [DB], [])
+def test_plan_changed_during_prompt_needs_new_confirmation():
+    network = ScriptedRepair([REJOIN_WEB], [REJOIN_DB], [REJOIN_DB], [])
     result = network.repair()
     assert network.said == [
         *("look", "show web", "ask web"),
         *("look", "show db", "ask db", "look", "do db", "look"),
     ]
-    assert result.plan == Plan((DB,))
+    assert result.plan == Plan((REJOIN_DB,))
 
 
-def test_after_an_answer_nothing_is_done_where_nothing_is_wrong_any_more():
-    network = Network([WEB], [])
+def test_repair_does_nothing_if_fault_clears_during_prompt():
+    network = ScriptedRepair([REJOIN_WEB], [])
     assert network.repair().done.steps == []
 
 
-def test_where_nobody_had_to_answer_it_is_done_at_once():
-    network = Network([WEB], [], answer=False)
+def test_plan_runs_without_reinspection_when_no_prompt_was_needed():
+    network = ScriptedRepair([REJOIN_WEB], [], answer=False)
     network.repair()
     assert network.said == ["look", "show web", "ask web", "do web", "look"]
 
 
-def test_the_plan_of_a_repair_has_what_all_rounds_did():
-    network = Network([ROWS, WEB], [WEB], [MORE_ROWS], [], answer=False)
-    assert network.repair().plan == Plan((ROWS, WEB, MORE_ROWS))
+def test_repair_result_includes_stages_of_all_rounds():
+    network = ScriptedRepair([FDB_STAGE, REJOIN_WEB], [REJOIN_WEB], [SECOND_FDB_STAGE], [], answer=False)
+    assert network.repair().plan == Plan((FDB_STAGE, REJOIN_WEB, SECOND_FDB_STAGE))
 
 
-def test_what_did_not_help_is_not_done_again_and_the_rest_is_asked_for():
-    network = Network([ROWS, WEB], [ROWS, WEB], [ROWS], [ROWS], answer=False)
+def test_ineffective_safe_step_is_retried_only_after_disruptive_steps():
+    network = ScriptedRepair(
+        [FDB_STAGE, REJOIN_WEB], [FDB_STAGE, REJOIN_WEB], [FDB_STAGE], [FDB_STAGE], answer=False
+    )
     result = network.repair()
     assert network.said[2:] == [
         *("do host1", "look", "ask web", "do web", "look"),
         *("show host1", "do host1", "look"),
     ]
-    assert result.plan == Plan((ROWS, WEB, ROWS))
+    assert result.plan == Plan((FDB_STAGE, REJOIN_WEB, FDB_STAGE))
 
 
 FAILED = EngineError("it went wrong", status=500)
 
 
-def test_what_nobody_notices_may_fail_and_the_rest_is_asked_for_and_done():
+def test_repair_continues_to_disruptive_steps_after_safe_step_fails():
     """An engine with stuck threads fails at more than one thing, and its restart mends that."""
-    network = Network([ROWS, WEB], [ROWS, WEB], [WEB], [], errors=[FAILED])
+    network = ScriptedRepair(
+        [FDB_STAGE, REJOIN_WEB], [FDB_STAGE, REJOIN_WEB], [REJOIN_WEB], [], errors=[FAILED]
+    )
     result = network.repair()
     assert network.said == [
         *("look", "show host1 web", "do host1"),
         *("look", "ask web", "look", "do web", "look"),
     ]
-    assert (result.failed, result.done.steps) == (FAILED, [*ROWS.steps, *WEB.steps])
+    assert (result.failed, result.done.steps) == (FAILED, [*FDB_STAGE.steps, *REJOIN_WEB.steps])
 
 
-def test_an_error_of_what_stops_something_ends_it_with_what_was_done_and_another_look():
-    network = Network([WEB], [WEB], [WEB], errors=[FAILED])
+def test_failed_disruptive_step_ends_repair_after_final_inspection():
+    network = ScriptedRepair([REJOIN_WEB], [REJOIN_WEB], [REJOIN_WEB], errors=[FAILED])
     result = network.repair()
     assert network.said == ["look", "show web", "ask web", "look", "do web", "look"]
-    assert (result.failed, result.plan, result.done.steps) == (FAILED, Plan((WEB,)), list(WEB.steps))
+    assert (result.failed, result.plan, result.done.steps) == (
+        FAILED,
+        Plan((REJOIN_WEB,)),
+        list(REJOIN_WEB.steps),
+    )
     assert (result.before.seconds, result.after.seconds) == (2.0, 0.0)
 
 
 @pytest.mark.parametrize("look", [FAILED, KeyboardInterrupt()])
-def test_where_even_the_look_fails_it_is_as_it_was_seen_last(look):
-    network = Network([ROWS], look)
-    network.looks += [KeyboardInterrupt()] * (look is FAILED)
+def test_repair_reports_last_known_state_when_inspection_fails(look):
+    network = ScriptedRepair([FDB_STAGE], look)
+    if look is FAILED:
+        network.looks.append(KeyboardInterrupt())
     result = network.repair()
-    assert result.done.steps == list(ROWS.steps)
+    assert result.done.steps == list(FDB_STAGE.steps)
     assert result.after == result.before
     assert isinstance(result.failed, Interrupted), "Ctrl-C in the last look is one, too"
 
 
-def test_after_ctrl_c_nobody_looks_again():
-    network = Network([ROWS, WEB], errors=[Interrupted("interrupted")])
+def test_interrupted_repair_skips_final_inspection():
+    network = ScriptedRepair([FDB_STAGE, REJOIN_WEB], errors=[Interrupted("interrupted")])
     assert isinstance(network.repair().failed, Interrupted)
     assert network.said == ["look", "show host1 web", "do host1"]

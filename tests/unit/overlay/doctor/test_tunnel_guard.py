@@ -1,16 +1,17 @@
-"""What doctor says of a tunnel's guard, of rules in its way and of a relay, and what repair does then."""
+"""Doctor's findings and repairs for a tunnel's guard, for routing rules that bypass the tunnel, and for
+relays."""
 
 from __future__ import annotations
 
 import pytest
-from tests.unit.overlay.tunnel.test_move import change, moved
+from tests.unit.overlay.tunnel.test_move import make_moved_site, update_tunnel
 
 from overweave.core.findings import Severity
-from overweave.overlay.doctor.tunnel import interfaces
-from overweave.overlay.tunnel.phases import install
+from overweave.overlay.doctor.tunnel import check_tunnel_interfaces
+from overweave.overlay.tunnel.phases import plan_tunnel_install
+from overweave.remote.facts.installed.tunnel import CONFIG, GUARD, GUARD_UNIT_FILE
+from overweave.remote.facts.installed.tunnel_detour import parse_tunnel_bypass
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.tunnel import CONFIG, GUARD, GUARD_UNIT_FILE
-from overweave.remote.facts.tunnel_detour import parse_detour
 
 LOCAL, OURS = "0:\tfrom all lookup local", "4789:\tfrom all iif overweave0 lookup 4789 "
 MAIN = "32766:\tfrom all lookup main"
@@ -22,45 +23,49 @@ WG_QUICK = (
 )
 
 
-def detour(way, *rules):
-    return parse_detour("\n".join((way, LOCAL, *rules, MAIN)))
+def make_detour(route_line, *rules):
+    return parse_tunnel_bypass("\n".join((route_line, LOCAL, *rules, MAIN)))
 
 
-def fault_with(**changed):
-    """The one fault of a fleet whose host2 is changed so, and the hosts whose tunnel a deployment renews."""
-    site = moved()
-    change(site, "host2", **changed)
-    (fault,) = interfaces(Live(site.facts(), {}, None), None)
+def diagnose_changed_host2(**changed):
+    """Change host2's tunnel, and return the only fault and the hosts whose tunnel a deployment renews."""
+    site = make_moved_site()
+    update_tunnel(site, "host2", **changed)
+    (fault,) = check_tunnel_interfaces(Live(site.facts(), {}, None), None)
     assert fault.finding.host == "host2"
-    return fault, [step.host for step in install(site.facts()).steps]
+    return fault, [step.host for step in plan_tunnel_install(site.facts()).steps]
 
 
 @pytest.mark.parametrize(
     ("found", "seen"),
     [
         (
-            detour(BY_MAIN, *WG_QUICK, OURS),
+            make_detour(BY_MAIN, *WG_QUICK, OURS),
             "the rule `4787: from all lookup main suppress_prefixlength 0` of",
         ),
-        (detour(BY_52, *WG_QUICK, OURS), "the rule `4788: not from all fwmark 0xca6c lookup 52` of"),
+        (make_detour(BY_52, *WG_QUICK, OURS), "the rule `4788: not from all fwmark 0xca6c lookup 52` of"),
         (
-            detour("way RTNETLINK answers: Permission denied", *WG_QUICK, "4788:\tfrom all prohibit", OURS),
+            make_detour(
+                "way RTNETLINK answers: Permission denied", *WG_QUICK, "4788:\tfrom all prohibit", OURS
+            ),
             "the rule `4788: from all prohibit` of",
         ),
-        (detour(BY_MAIN, OURS), "are gone (10.0.0.11 dev eth0 src 10.0.0.12)"),
-        (detour(BY_MAIN), "are gone"),
-        (detour("way ", WG_QUICK[0], OURS), "the rule `4787: "),
+        (make_detour(BY_MAIN, OURS), "are gone (10.0.0.11 dev eth0 src 10.0.0.12)"),
+        (make_detour(BY_MAIN), "are gone"),
+        (make_detour("way ", WG_QUICK[0], OURS), "the rule `4787: "),
     ],
 )
-def test_the_rule_in_the_way_is_named_and_repair_goes_before_it(found, seen):
-    fault, renewed = fault_with(detour=found)
+def test_ip_rule_bypassing_tunnel_is_named_and_repair_is_planned(found, seen):
+    fault, renewed = diagnose_changed_host2(detour=found)
     assert (fault.finding.check, fault.finding.severity) == ("tunnel.routes", Severity.ERROR)
     assert seen in fault.finding.seen
     assert [step.host for step in fault.remedies] == renewed == ["host2"]
 
 
-def test_repair_does_not_try_to_go_before_a_rule_that_nothing_can_precede():
-    fault, renewed = fault_with(detour=detour(BY_MAIN, "1:\tfrom all iif a;b [detached] lookup main", OURS))
+def test_ip_rule_at_priority_1_gets_manual_fix_only():
+    fault, renewed = diagnose_changed_host2(
+        detour=make_detour(BY_MAIN, "1:\tfrom all iif a;b [detached] lookup main", OURS)
+    )
     assert fault.finding.fix.startswith("`ip rule delete priority 1 from all iif 'a;b' lookup main`")
     assert (fault.remedies, renewed) == ((), [])
 
@@ -75,17 +80,17 @@ def test_repair_does_not_try_to_go_before_a_rule_that_nothing_can_precede():
         ({"stops_relaying": ("net.ipv4.ip_forward is 0",)}, "but net.ipv4.ip_forward is 0", Severity.ERROR),
     ],
 )
-def test_what_is_missing_is_named_and_written_again(changed, seen, severity):
-    fault, renewed = fault_with(**changed)
+def test_missing_guard_part_or_forwarding_is_reported_and_restored(changed, seen, severity):
+    fault, renewed = diagnose_changed_host2(**changed)
     assert seen in fault.finding.seen
     assert fault.finding.severity is severity
     assert [step.host for step in fault.remedies] == renewed == ["host2"]
 
 
-def test_files_of_an_earlier_version_are_replaced_and_the_settings_stay():
-    files = moved().boxes["host2"].tunnel.files
+def test_outdated_guard_files_are_replaced_keeping_tunnel_config():
+    files = make_moved_site().boxes["host2"].tunnel.files
     earlier = {path: text for path, text in files.items() if path != GUARD_UNIT_FILE} | {GUARD: "# earlier"}
-    fault, renewed = fault_with(files=earlier, unguarded=("boot",))
+    fault, renewed = diagnose_changed_host2(files=earlier, unguarded=("boot",))
     assert "of an earlier version" in fault.finding.seen
     (step,) = fault.remedies
     assert (step.files, step.files[CONFIG], renewed) == (files, earlier[CONFIG], ["host2"])

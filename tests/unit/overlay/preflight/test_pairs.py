@@ -1,4 +1,4 @@
-"""One thing is wrong between the hosts, and exactly that is found."""
+"""Preflight's checks between hosts: each single problem gives exactly the matching finding."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from itertools import permutations
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import deployed
-from tests.unit.overlay.preflight.test_machines import CLEAN, tables
+from tests.golden.test_plans import make_deployed_site
+from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE, make_iptables_tables
 
 from overweave.backends.cluster_store.preflight import ports
 from overweave.core.findings import Severity
@@ -16,23 +16,23 @@ from overweave.core.model import SPEC_LABEL, Tunnel
 from overweave.overlay.preflight import checks as everything
 from overweave.overlay.preflight import firewall, needed_ports, path_quality, paths
 from overweave.remote.agent import NO_PYTHON
-from overweave.remote.facts.between.paths import HostEnd, PairFacts, Path, Pings
-from overweave.remote.facts.between.report import Port, Taken
-from overweave.remote.facts.firewall import Firewall
-from overweave.remote.facts.kernel import Kernel
+from overweave.remote.facts.between.paths import HostEnd, MeasuredPath, PairFacts, Pings
+from overweave.remote.facts.between.report import Port, TakenPort
+from overweave.remote.facts.net.firewall import Firewall
+from overweave.remote.facts.system.kernel import Kernel
 from overweave.remote.firewall.rules import Tool
 
-GOSSIP = (Port("tcp", 7946), Port("udp", 7946))
-STORE = Port("tcp", 8501)
-SPARE = Port("tcp", 8300)
-GOOD = Pings(10, 10, 1500, 0.2)
-INSIDE = Pings(10, 10, 1450, 0.3)
+GOSSIP_PORTS = (Port("tcp", 7946), Port("udp", 7946))
+STORE_PORT = Port("tcp", 8501)
+STORE_PEER_PORT = Port("tcp", 8300)
+GOOD_UNDERLAY_PINGS = Pings(10, 10, 1500, 0.2)
+GOOD_VXLAN_PINGS = Pings(10, 10, 1450, 0.3)
 MODULES = {module.__name__ for module in (needed_ports, paths, path_quality)}
-CHECKS = [ports.of_another_store, *(check for check in everything.CHECKS if check.__module__ in MODULES)]
+CHECKS = [ports.check_foreign_store, *(check for check in everything.CHECKS if check.__module__ in MODULES)]
 
 
-class Wire:
-    """Hosts whose paths are all fine, until one is broken."""
+class SimulatedPaths:
+    """Measurements between hosts, all healthy until a test breaks one."""
 
     def __init__(self, count=3, mtu=1500):
         self.site = Site(inventory_of(count))
@@ -41,8 +41,12 @@ class Wire:
         self.mtu = mtu
         self.machines = {}
         self.paths = {
-            (a, b): Path(
-                dict.fromkeys((*GOSSIP, *((STORE, SPARE) if b == "host1" else ())), "ok"), GOOD, INSIDE
+            (a, b): MeasuredPath(
+                dict.fromkeys(
+                    (*GOSSIP_PORTS, *((STORE_PORT, STORE_PEER_PORT) if b == "host1" else ())), "ok"
+                ),
+                GOOD_UNDERLAY_PINGS,
+                GOOD_VXLAN_PINGS,
             )
             for a, b in permutations(hosts, 2)
         }
@@ -68,41 +72,41 @@ class Wire:
         return finding
 
 
-NOTHING = Pings(30, 0, 0)
+LOST_PINGS = Pings(30, 0, 0)
 
 
 @pytest.fixture
 def wire():
-    return Wire()
+    return SimulatedPaths()
 
 
-def brief(finding):
+def summarize_finding(finding):
     return finding.severity, finding.check, finding.host, finding.peer
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 25])
-def test_paths_that_are_fine_are_no_finding(count):
-    assert Wire(count).found() == []
+def test_healthy_paths_give_no_findings(count):
+    assert SimulatedPaths(count).found() == []
 
 
-def test_pings_that_bypass_a_tunnel_do_not_count_for_its_path(wire):
-    wire.change(("host1", "host2"), ports=dict.fromkeys(GOSSIP, "silent"), vxlan=NOTHING)
+def test_underlay_pings_do_not_mask_dead_tunnel_path(wire):
+    wire.change(("host1", "host2"), ports=dict.fromkeys(GOSSIP_PORTS, "silent"), vxlan=LOST_PINGS)
     moved = replace(wire.facts.fleet, tunnel=Tunnel(keeping=frozenset(wire.ends)))
-    (finding,) = paths.paths(wire.facts.with_fleet(moved))
+    (finding,) = paths.check_path_reachability(wire.facts.with_fleet(moved))
     assert (finding.check, finding.host, finding.peer) == ("pairs.path", "host1", "host2")
     assert "echo" not in finding.seen
     assert finding.fix.startswith("let UDP 51820 pass")
 
 
-def test_what_was_not_looked_at_is_no_finding():
+def test_unmeasured_paths_give_no_findings():
     site = Site()
     assert [f for check in CHECKS for f in check(site.facts())] == []
 
 
-def test_vxlan_one_way(wire):
-    wire.change(("host2", "host1"), vxlan=NOTHING)
+def test_vxlan_blocked_in_single_direction_is_error_naming_direction(wire):
+    wire.change(("host2", "host1"), vxlan=LOST_PINGS)
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "host1")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "host1")
     assert finding.seen == ("UDP 4789: VXLAN frames do not arrive; one way: from host1 to host2 it is fine")
     assert finding.matters == "names resolve and nothing answers (moby#33416, moby#29979, swarmkit#1434)"
     assert finding.fix == (
@@ -111,73 +115,73 @@ def test_vxlan_one_way(wire):
     )
 
 
-def test_another_port_of_a_swarm_is_told_as_that_one():
-    wire = Wire()
+def test_path_findings_name_custom_vxlan_port():
+    wire = SimulatedPaths()
     wanted = inventory_of(3, backend="swarm", store={}, swarm={"port": 4790})
     wire.site = Site(wanted)
-    wire.change(("host2", "host1"), vxlan=NOTHING)
+    wire.change(("host2", "host1"), vxlan=LOST_PINGS)
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "host1")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "host1")
     assert finding.seen.startswith("UDP 4790: VXLAN frames do not arrive")
     assert "open UDP 4790" in finding.fix
-    wire = Wire()
+    wire = SimulatedPaths()
     wire.site = Site(wanted)
     wire.ends["host2"] = replace(wire.ends["host2"], no_vxlan="up: RTNETLINK answers: Address already in use")
     assert wire.only().seen.startswith("UDP 4790 is taken by something other than a VXLAN device")
     assert "sport = :4790`" in wire.only().fix
-    wire = Wire()
+    wire = SimulatedPaths()
     wire.site = Site(wanted)
     for d in wire.paths:
-        wire.paths[d] = Path(dict.fromkeys(wire.paths[d].ports, "silent"), NOTHING, NOTHING)
+        wire.paths[d] = MeasuredPath(dict.fromkeys(wire.paths[d].ports, "silent"), LOST_PINGS, LOST_PINGS)
     assert wire.only().fix.endswith("let firewalls pass UDP 4790, TCP and UDP 7946")
 
 
-def test_a_rule_that_drops_another_port_of_a_swarm_is_told():
-    wire = Wire()
+def test_rule_dropping_custom_vxlan_port_is_reported():
+    wire = SimulatedPaths()
     wire.site = Site(inventory_of(3, backend="swarm", store={}, swarm={"port": 4790}))
-    dropping = tables("-A INPUT -p udp --dport 4790 -j DROP")
-    wire.machines["host2"] = replace(CLEAN, firewall=Firewall(Tool.IPTABLES_NFT, dropping))
-    (rule,) = firewall.rules(replace(wire.facts, pairs=None))
+    dropping = make_iptables_tables("-A INPUT -p udp --dport 4790 -j DROP")
+    wire.machines["host2"] = replace(HEALTHY_MACHINE, firewall=Firewall(Tool.IPTABLES_NFT, dropping))
+    (rule,) = firewall.check_firewall_rules(replace(wire.facts, pairs=None))
     assert rule.seen.endswith("drops udp 4790 from host1, host3")
     assert rule.matters.startswith("names would resolve and nothing would answer")
-    (seen,) = firewall.rules(wire.facts)
+    (seen,) = firewall.check_firewall_rules(wire.facts)
     assert seen.severity is Severity.NOTE, "its frames were seen to arrive"
 
 
-def test_vxlan_both_ways_is_told_of_both_directions(wire):
+def test_vxlan_blocked_both_ways_gives_finding_per_direction(wire):
     for d in (("host2", "host1"), ("host1", "host2")):
-        wire.change(d, vxlan=NOTHING)
+        wire.change(d, vxlan=LOST_PINGS)
     found = wire.found()
-    assert [brief(f) for f in found] == [
+    assert [summarize_finding(f) for f in found] == [
         (Severity.ERROR, "pairs.vxlan", "host1", "host2"),
         (Severity.ERROR, "pairs.vxlan", "host2", "host1"),
     ]
     assert all(f.seen == "UDP 4789: VXLAN frames do not arrive" for f in found)
 
 
-def test_vxlan_of_one_host_is_told_once(wire):
+def test_vxlan_blocked_to_all_peers_gives_single_host_finding(wire):
     for d in wire.paths:
         if "host2" in d:
-            wire.change(d, vxlan=NOTHING)
+            wire.change(d, vxlan=LOST_PINGS)
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.vxlan", "host2", "")
     assert finding.seen == (
         "UDP 4789: VXLAN frames do not arrive: from it and to it, with all of its peers (host1 and host3)"
     )
     assert finding.fix.startswith("open UDP 4789 for host2: ")
 
 
-def test_vxlan_of_no_host_is_told_once():
-    wire = Wire(25)
+def test_vxlan_blocked_fleet_wide_gives_single_finding():
+    wire = SimulatedPaths(25)
     for d in wire.paths:
-        wire.change(d, vxlan=NOTHING)
+        wire.change(d, vxlan=LOST_PINGS)
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.vxlan", "", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.vxlan", "", "")
     assert "in 600 directions: host1 -> host2, " in finding.seen
     assert finding.seen.endswith(" and 595 more")
 
 
-@pytest.mark.parametrize("port", [*GOSSIP, STORE])
+@pytest.mark.parametrize("port", [*GOSSIP_PORTS, STORE_PORT])
 @pytest.mark.parametrize(
     ("how", "seen", "fix"),
     [
@@ -193,71 +197,73 @@ def test_vxlan_of_no_host_is_told_once():
         ),
     ],
 )
-def test_a_port_that_is_closed(wire, port, how, seen, fix):
+def test_closed_port_is_error_describing_failure_mode(wire, port, how, seen, fix):
     wire.close(port, ("host2", "host1"), how=how)
     finding = wire.only()
-    assert brief(finding) == (
+    assert summarize_finding(finding) == (
         Severity.ERROR,
         f"pairs.{port.protocol}-{port.number}",
         "host2",
         "host1",
     )
-    back = "" if port == STORE else "; one way: from host1 to host2 it is fine"
+    back = "" if port == STORE_PORT else "; one way: from host1 to host2 it is fine"
     assert finding.seen == f"{port}: {seen}{back}"
     assert finding.fix.endswith(fix)
     assert finding.matters
 
 
-def test_the_stores_port_that_nobody_reaches_is_told_once(wire):
-    wire.close(STORE, ("host2", "host1"), ("host3", "host1"))
+def test_store_port_unreachable_from_all_peers_gives_single_finding(wire):
+    wire.close(STORE_PORT, ("host2", "host1"), ("host3", "host1"))
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.tcp-8501", "host1", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.tcp-8501", "host1", "")
     assert "to it, from all of its peers (host2 and host3)" in finding.seen
 
 
-def test_what_one_server_does_not_need_is_a_note(wire):
-    wire.close(SPARE, ("host2", "host1"), ("host3", "host1"))
+def test_closed_store_peer_port_is_only_note_with_single_server(wire):
+    wire.close(STORE_PEER_PORT, ("host2", "host1"), ("host3", "host1"))
     finding = wire.only()
-    assert brief(finding) == (Severity.NOTE, "pairs.store-peers", "", "")
+    assert summarize_finding(finding) == (Severity.NOTE, "pairs.store-peers", "", "")
     assert finding.seen == "TCP 8300 closed: host2 -> host1 and host3 -> host1"
 
 
-def test_a_direction_where_nothing_arrives_is_told_once(wire):
-    """And its way back has no connections for want of answers, which is no second cause."""
-    dead = Path(dict.fromkeys((*GOSSIP, STORE, SPARE), "silent"), NOTHING, NOTHING)
+def test_fully_blocked_direction_gives_single_path_finding(wire):
+    """Connections in the reverse direction fail for lack of replies, which is not a second cause."""
+    dead = MeasuredPath(
+        dict.fromkeys((*GOSSIP_PORTS, STORE_PORT, STORE_PEER_PORT), "silent"), LOST_PINGS, LOST_PINGS
+    )
     wire.paths["host2", "host1"] = dead
-    wire.close(GOSSIP[0], ("host1", "host2"))
+    wire.close(GOSSIP_PORTS[0], ("host1", "host2"))
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.path", "host2", "host1")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.path", "host2", "host1")
     assert "10.0.0.11" in finding.fix
     assert "`advertise:`" in finding.fix
     assert "moby#17248" in finding.matters
 
 
-def test_a_host_whose_address_nobody_reaches_is_told_once(wire):
+def test_unreachable_host_gives_single_path_finding(wire):
     for d in list(wire.paths):
         if "host3" in d:
-            wire.paths[d] = Path(dict.fromkeys(wire.paths[d].ports, "silent"), NOTHING, NOTHING)
+            wire.paths[d] = MeasuredPath(dict.fromkeys(wire.paths[d].ports, "silent"), LOST_PINGS, LOST_PINGS)
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.path", "host3", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.path", "host3", "")
 
 
-def test_echo_requests_that_are_filtered_are_a_note_and_sizes_come_from_vxlan(wire):
+def test_filtered_icmp_is_note_and_mtu_comes_from_vxlan_probes(wire):
     for d in wire.paths:
-        wire.change(d, underlay=NOTHING)
+        wire.change(d, underlay=LOST_PINGS)
     finding = wire.only()
-    assert brief(finding) == (Severity.NOTE, "pairs.icmp", "", "")
+    assert summarize_finding(finding) == (Severity.NOTE, "pairs.icmp", "", "")
     assert "between any hosts" in finding.seen
     wire.change(("host1", "host2"), vxlan=Pings(10, 10, 1350, 0.2))
     mtu, _ = wire.found()
-    assert brief(mtu) == (Severity.ERROR, "pairs.mtu", "host1", "host2")
+    assert summarize_finding(mtu) == (Severity.ERROR, "pairs.mtu", "host1", "host2")
     assert "--mtu 1400" in mtu.fix
 
 
-def test_an_mtu_that_is_too_big_for_a_path(wire):
+def test_mtu_above_path_mtu_is_error(wire):
     wire.change(("host1", "host2"), underlay=Pings(10, 10, 1400, 0.2), vxlan=Pings(10, 10, 1350, 0.2))
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.mtu", "host1", "host2")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.mtu", "host1", "host2")
     assert finding.seen == (
         "packets of 1500 bytes do not arrive, or only in fragments, those up to 1400 pass whole"
     )
@@ -265,50 +271,50 @@ def test_an_mtu_that_is_too_big_for_a_path(wire):
     assert "moby#24906" in finding.matters
 
 
-def test_packets_that_are_cut_up_on_the_way_are_a_warning(wire):
+def test_fragmentation_on_path_is_warning(wire):
     for d in wire.paths:
         if d[1] == "host2":
             wire.change(d, underlay=Pings(10, 10, 1420, 0.2))
     finding = wire.only()
-    assert brief(finding) == (Severity.WARNING, "pairs.mtu", "host2", "")
+    assert summarize_finding(finding) == (Severity.WARNING, "pairs.mtu", "host2", "")
 
 
 def test_an_mtu_that_fits_a_small_path_is_no_finding():
-    wire = Wire(mtu=1400)
+    wire = SimulatedPaths(mtu=1400)
     for d in wire.paths:
         wire.change(d, underlay=Pings(10, 10, 1400, 0.2), vxlan=Pings(10, 10, 1350, 0.2))
     assert wire.found() == []
 
 
-def test_a_full_packet_lost_among_others_says_nothing_about_sizes(wire):
+def test_full_size_packet_lost_on_lossy_path_is_not_mtu_problem(wire):
     wire.change(("host1", "host2"), underlay=Pings(30, 20, 1492, 0.2))
     assert wire.only().check == "pairs.loss"
 
 
-def test_loss_is_a_warning(wire):
+def test_packet_loss_between_hosts_is_warning(wire):
     wire.change(("host1", "host2"), underlay=Pings(30, 27, 1500, 0.2))
     finding = wire.only()
-    assert brief(finding) == (Severity.WARNING, "pairs.loss", "host1", "host2")
+    assert summarize_finding(finding) == (Severity.WARNING, "pairs.loss", "host1", "host2")
     assert finding.seen == "packets get lost, up to 3 of 30"
 
 
-def test_echoes_that_a_firewall_limits_are_no_loss_and_hide_no_size(wire):
+def test_rate_limited_icmp_is_not_loss_and_hides_no_mtu_problem(wire):
     wire.change(("host1", "host2"), underlay=Pings(30, 7, 84, 0.2))
     assert wire.found() == []
     wire.change(("host1", "host2"), vxlan=Pings(10, 10, 1350, 0.2))
     assert wire.only().check == "pairs.mtu"
 
 
-def test_a_single_packet_is_no_loss(wire):
+def test_single_lost_packet_is_not_reported(wire):
     wire.change(("host1", "host2"), underlay=Pings(30, 29, 1500, 0.2))
     assert wire.found() == []
 
 
 def test_a_long_round_trip_is_a_note(wire):
     for d in (("host1", "host2"), ("host2", "host1")):
-        wire.change(d, underlay=replace(GOOD, milliseconds=180.0))
+        wire.change(d, underlay=replace(GOOD_UNDERLAY_PINGS, milliseconds=180.0))
     finding = wire.only()
-    assert brief(finding) == (Severity.NOTE, "pairs.round-trip", "host1", "host2")
+    assert summarize_finding(finding) == (Severity.NOTE, "pairs.round-trip", "host1", "host2")
     assert finding.seen == "a round trip takes 180 ms, and more than 100 ms in 1 more"
 
 
@@ -322,31 +328,31 @@ def test_a_long_round_trip_is_a_note(wire):
         ("device: RTNETLINK answers: Operation not permitted", "pairs.measured", Severity.WARNING),
     ],
 )
-def test_a_kernel_without_vxlan(wire, why, check, severity):
+def test_vxlan_probe_setup_failure_is_classified_by_reason(wire, why, check, severity):
     wire.ends["host2"] = replace(wire.ends["host2"], no_vxlan=why)
     for d in wire.paths:
         if "host2" in d:
             wire.change(d, vxlan=None)
     finding = wire.only()
-    assert brief(finding) == (severity, check, "host2", "")
+    assert summarize_finding(finding) == (severity, check, "host2", "")
     assert why in finding.seen
 
 
-def test_a_kernel_without_vxlan_is_told_once(wire):
+def test_pair_checks_do_not_repeat_missing_kernel_vxlan_support(wire):
     why = "RTNETLINK answers: Operation not supported"
     wire.ends["host2"] = replace(wire.ends["host2"], no_vxlan=f"device: {why}")
     kernel = Kernel({"bridge": "", "veth": "", "vxlan": why}, True, 1024, True, ())
-    wire.machines["host2"] = replace(CLEAN, kernel=kernel)
+    wire.machines["host2"] = replace(HEALTHY_MACHINE, kernel=kernel)
     assert [f for f in wire.found() if f.check.startswith("pairs.")] == []
 
 
-def test_what_a_rule_drops_is_told_with_the_rule(wire):
-    dropping = tables("-A INPUT -p udp --dport 4789 -j DROP")
-    wire.machines["host2"] = replace(CLEAN, firewall=Firewall(Tool.IPTABLES_NFT, dropping))
+def test_pair_checks_omit_failures_explained_by_firewall_rule(wire):
+    dropping = make_iptables_tables("-A INPUT -p udp --dport 4789 -j DROP")
+    wire.machines["host2"] = replace(HEALTHY_MACHINE, firewall=Firewall(Tool.IPTABLES_NFT, dropping))
     for other in ("host1", "host3"):
-        wire.change((other, "host2"), vxlan=NOTHING)
+        wire.change((other, "host2"), vxlan=LOST_PINGS)
     assert [f.check for f in wire.found()] == []
-    wire.change(("host2", "host3"), vxlan=NOTHING)
+    wire.change(("host2", "host3"), vxlan=LOST_PINGS)
     assert [(f.check, f.host, f.peer) for f in wire.found()] == [("pairs.vxlan", "host2", "host3")]
 
 
@@ -354,66 +360,73 @@ def test_a_host_that_was_not_measured_is_a_warning(wire):
     wire.ends["host2"] = replace(wire.ends["host2"], lost=NO_PYTHON)
     wire.paths = {d: path for d, path in wire.paths.items() if "host2" not in d}
     finding = wire.only()
-    assert brief(finding) == (Severity.WARNING, "pairs.measured", "host2", "")
+    assert summarize_finding(finding) == (Severity.WARNING, "pairs.measured", "host2", "")
     assert "python3" in finding.fix
 
 
-def taken(port, process, pid=12, address="10.0.0.11", errno="EADDRINUSE"):
-    return Taken(port, address, errno, process, pid)
+def make_taken_port(port, process, pid=12, address="10.0.0.11", errno="EADDRINUSE"):
+    return TakenPort(port, address, errno, process, pid)
 
 
-def test_an_engine_that_still_listens_for_a_swarm_it_has_left_is_restarted(wire):
+def test_gossip_listener_left_from_former_swarm_suggests_engine_restart(wire):
     """It does not answer a ping, since that swarm's gossip was encrypted. No firewall is to blame."""
-    wire.ends["host2"] = replace(wire.ends["host2"], taken=tuple(taken(port, "dockerd") for port in GOSSIP))
-    wire.close(GOSSIP[1], ("host1", "host2"), ("host3", "host2"))
+    wire.ends["host2"] = replace(
+        wire.ends["host2"], taken=tuple(make_taken_port(port, "dockerd") for port in GOSSIP_PORTS)
+    )
+    wire.close(GOSSIP_PORTS[1], ("host1", "host2"), ("host3", "host2"))
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "pairs.udp-7946", "host2", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "pairs.udp-7946", "host2", "")
     assert finding.seen == "UDP 7946: its engine still listens there for a swarm that it has left"
     assert finding.fix == "`systemctl restart docker`"
-    wire.close(GOSSIP[1], ("host1", "host3"))
+    wire.close(GOSSIP_PORTS[1], ("host1", "host3"))
     assert [f.fix.partition(":")[0] for f in wire.found()] == [
         "`systemctl restart docker`",
         "open UDP 7946 from 10.0.0.11 to 10.0.0.13",
     ]
 
 
-def test_an_engine_in_the_overlay_that_does_not_answer_is_behind_a_firewall(wire):
-    wire.site = deployed()
-    wire.ends["host2"] = replace(wire.ends["host2"], taken=tuple(taken(port, "dockerd") for port in GOSSIP))
-    wire.close(GOSSIP[1], ("host1", "host2"), ("host3", "host2"))
+def test_silent_gossip_port_of_deployed_engine_is_blamed_on_firewall(wire):
+    wire.site = make_deployed_site()
+    wire.ends["host2"] = replace(
+        wire.ends["host2"], taken=tuple(make_taken_port(port, "dockerd") for port in GOSSIP_PORTS)
+    )
+    wire.close(GOSSIP_PORTS[1], ("host1", "host2"), ("host3", "host2"))
     assert wire.only().fix.startswith("open UDP 7946")
 
 
-@pytest.mark.parametrize("port", GOSSIP)
-def test_the_gossips_port_may_be_the_engines(wire, port):
-    wire.ends["host1"] = replace(wire.ends["host1"], taken=(taken(port, "dockerd"),))
+@pytest.mark.parametrize("port", GOSSIP_PORTS)
+def test_gossip_port_held_by_dockerd_is_no_conflict(wire, port):
+    wire.ends["host1"] = replace(wire.ends["host1"], taken=(make_taken_port(port, "dockerd"),))
     assert wire.found() == []
 
 
 @pytest.mark.parametrize(
     ("port", "process", "who"),
     [
-        (GOSSIP[0], "serf", "taken by serf (pid 12)"),
-        (GOSSIP[1], "consul", "taken by consul (pid 12)"),
-        (STORE, "python3", "taken by python3 (pid 12)"),
-        (SPARE, "", "taken by something that has no process"),
+        (GOSSIP_PORTS[0], "serf", "taken by serf (pid 12)"),
+        (GOSSIP_PORTS[1], "consul", "taken by consul (pid 12)"),
+        (STORE_PORT, "python3", "taken by python3 (pid 12)"),
+        (STORE_PEER_PORT, "", "taken by something that has no process"),
         (Port("udp", 8600), "dnsmasq", "taken by dnsmasq (pid 12)"),
     ],
 )
-def test_a_port_that_somebody_else_has(wire, port, process, who):
-    wire.ends["host1"] = replace(wire.ends["host1"], taken=(taken(port, process),))
+def test_port_held_by_other_process_is_error_naming_process(wire, port, process, who):
+    wire.ends["host1"] = replace(wire.ends["host1"], taken=(make_taken_port(port, process),))
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "ports.taken", "host1", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "ports.taken", "host1", "")
     assert who in finding.seen
     assert finding.fix
 
 
-def test_the_companys_own_consul_is_one_finding_and_is_not_to_be_stopped(wire):
-    its = [taken(port, "consul") for port in (STORE, SPARE, Port("udp", 8301), Port("udp", 8600))]
+def test_foreign_consul_gives_single_finding_suggesting_external_store(wire):
+    its = [
+        make_taken_port(port, "consul")
+        for port in (STORE_PORT, STORE_PEER_PORT, Port("udp", 8301), Port("udp", 8600))
+    ]
     for name in ("host1", "host3"):
         wire.ends[name] = replace(wire.ends[name], taken=tuple(its))
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "ports.taken", "", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "ports.taken", "", "")
     assert finding.seen == (
         "a Consul that Overweave did not start runs on host1 and host3, on ports that the store needs: TCP "
         "8300, TCP 8501, UDP 8301 and UDP 8600"
@@ -423,34 +436,40 @@ def test_the_companys_own_consul_is_one_finding_and_is_not_to_be_stopped(wire):
         "in the inventory. If not, use another backend: `--backend swarm` or `--backend etcd`"
     )
     wire.site.boxes["host1"].containers["consul"] = ["consul:1.8.7", True, {SPEC_LABEL: "x"}]
-    assert brief(wire.only()) == (Severity.ERROR, "ports.taken", "host3", "")
+    assert summarize_finding(wire.only()) == (Severity.ERROR, "ports.taken", "host3", "")
 
 
-def test_an_etcd_of_somebody_else_is_one_finding(wire):
+def test_foreign_etcd_gives_single_finding_suggesting_other_backend(wire):
     wire.site = Site(inventory_of(3, backend="etcd", store={}))
     wire.ends["host1"] = replace(
-        wire.ends["host1"], taken=(taken(Port("tcp", 2379), "etcd"), taken(Port("tcp", 2380), "etcd"))
+        wire.ends["host1"],
+        taken=(make_taken_port(Port("tcp", 2379), "etcd"), make_taken_port(Port("tcp", 2380), "etcd")),
     )
     finding = wire.only()
-    assert brief(finding) == (Severity.ERROR, "ports.taken", "host1", "")
+    assert summarize_finding(finding) == (Severity.ERROR, "ports.taken", "host1", "")
     assert finding.seen == (
         "an etcd that Overweave did not start runs here, on ports that the store needs: TCP 2379 and TCP 2380"
     )
     assert finding.fix == "leave it running, and use another backend: `--backend swarm` or `--backend consul`"
 
 
-def test_a_port_on_two_addresses_is_told_once(wire):
-    its = (taken(STORE, "nginx"), taken(STORE, "nginx", address="127.0.0.1"))
+def test_port_taken_on_two_addresses_is_reported_once(wire):
+    its = (make_taken_port(STORE_PORT, "nginx"), make_taken_port(STORE_PORT, "nginx", address="127.0.0.1"))
     wire.ends["host1"] = replace(wire.ends["host1"], taken=its)
     assert wire.only().check == "ports.taken"
 
 
-def test_the_stores_port_may_be_the_stores(wire):
-    wire.ends["host1"] = replace(wire.ends["host1"], taken=(taken(STORE, "consul"), taken(SPARE, "consul")))
+def test_store_ports_held_by_managed_consul_are_no_conflict(wire):
+    wire.ends["host1"] = replace(
+        wire.ends["host1"],
+        taken=(make_taken_port(STORE_PORT, "consul"), make_taken_port(STORE_PEER_PORT, "consul")),
+    )
     wire.site.boxes["host1"].containers["consul"] = ["consul:1.8.7", True, {SPEC_LABEL: "x"}]
     assert wire.found() == []
 
 
-def test_an_address_that_is_not_the_hosts_is_said(wire):
-    wire.ends["host1"] = replace(wire.ends["host1"], taken=(taken(GOSSIP[0], "", errno="EADDRNOTAVAIL"),))
+def test_bind_failure_on_non_local_address_is_reported(wire):
+    wire.ends["host1"] = replace(
+        wire.ends["host1"], taken=(make_taken_port(GOSSIP_PORTS[0], "", errno="EADDRNOTAVAIL"),)
+    )
     assert "can't be opened (EADDRNOTAVAIL)" in wire.only().seen

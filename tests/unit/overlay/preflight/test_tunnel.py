@@ -6,37 +6,37 @@ from dataclasses import replace
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 
-from overweave.backends.swarm.preflight.swarm_nodes import known_by
+from overweave.backends.swarm.preflight.swarm_nodes import check_node_addresses
 from overweave.overlay.preflight import tunnel
 from overweave.remote.facts.between.paths import HostEnd, PairFacts
-from overweave.remote.facts.between.report import Port, Taken
-from overweave.remote.facts.fleet import Survey
-from overweave.remote.facts.tunnel import INTERFACE, Tools, TunnelFacts
+from overweave.remote.facts.between.report import Port, TakenPort
+from overweave.remote.facts.fleet import TunnelSurvey
+from overweave.remote.facts.installed.tunnel import INTERFACE, TunnelFacts, WireGuardSupport
 
-from .test_machines import CLEAN
+from .test_machines import HEALTHY_MACHINE
 
-ALL = {("host1", "host2"): "10.0.0.12:51820", ("host2", "host1"): "10.0.0.11:51820"}
+ALL_PAIRS_REACHED = {("host1", "host2"): "10.0.0.12:51820", ("host2", "host1"): "10.0.0.11:51820"}
 
 
-def found(check, survey=None, *, tools=None, taken=None, wanted=None, manager="apt-get"):
+def run_tunnel_check(check, survey=None, *, tools=None, taken=None, wanted=None, manager="apt-get"):
     site = Site(inventory_of(2, underlay=wanted or "wireguard"))
     site.boxes["host1"].package_manager = manager
     if tools is not None:
         site.boxes["host1"].tunnel = TunnelFacts(tools)
     pairs = PairFacts(1500, {"host1": HostEnd("10.0.0.11", (taken,) if taken else ())})
-    facts = replace(site.facts(), survey=survey or Survey(ALL), pairs=pairs)
+    facts = replace(site.facts(), survey=survey or TunnelSurvey(ALL_PAIRS_REACHED), pairs=pairs)
     return [f"{f.where}: {f.seen} -> {f.fix}" for f in check(facts)]
 
 
 @pytest.mark.parametrize(
     ("tools", "seen"),
     [
-        (Tools(nft=True, wg=True, kernel=True), []),
-        (Tools(nft=True, device=True), []),
+        (WireGuardSupport(nft=True, wg=True, kernel=True), []),
+        (WireGuardSupport(nft=True, device=True), []),
         (
-            Tools(nft=True, wg=True),
+            WireGuardSupport(nft=True, wg=True),
             [
                 "host1: its kernel has no WireGuard, and no /dev/net/tun for the program that does the same "
                 "-> `modprobe wireguard`, which Linux has since 5.6; if there is no such module, install "
@@ -44,7 +44,7 @@ def found(check, survey=None, *, tools=None, taken=None, wanted=None, manager="a
             ],
         ),
         (
-            Tools(nft=True, kernel=True),
+            WireGuardSupport(nft=True, kernel=True),
             [
                 "host1: wireguard-tools can't be installed: there is none of apt-get, dnf, yum, zypper, "
                 "pacman -> install it yourself, then try again"
@@ -52,25 +52,36 @@ def found(check, survey=None, *, tools=None, taken=None, wanted=None, manager="a
         ),
     ],
 )
-def test_a_host_needs_wireguard_or_a_way_to_get_it(tools, seen):
-    assert found(tunnel.tools, tools=tools, manager="apt-get" if tools.device else "") == seen
+def test_tunnel_requires_wireguard_installed_or_installable(tools, seen):
+    assert (
+        run_tunnel_check(
+            tunnel.check_wireguard_available, tools=tools, manager="apt-get" if tools.device else ""
+        )
+        == seen
+    )
 
 
 @pytest.mark.parametrize("program", [False, True])
-def test_a_module_that_does_not_load_is_refused_unless_a_program_replaces_it(program):
+def test_unloadable_wireguard_module_is_refused_without_userspace_fallback(program):
     site = Site(inventory_of(2, underlay="wireguard"))
     site.boxes["host1"].tunnel = TunnelFacts(
-        Tools(wg=True, kernel=True, program=program, device=True, nft=True)
+        WireGuardSupport(wg=True, kernel=True, program=program, device=True, nft=True)
     )
-    facts = replace(site.facts(), machines={"host1": replace(CLEAN, no_wireguard="Unknown device type.")})
+    facts = replace(
+        site.facts(), machines={"host1": replace(HEALTHY_MACHINE, no_wireguard="Unknown device type.")}
+    )
     seen = "its kernel has WireGuard, and refuses to use it: Unknown device type."
-    assert [finding.seen for finding in tunnel.tools(facts)] == ([] if program else [seen])
+    assert [finding.seen for finding in tunnel.check_wireguard_available(facts)] == (
+        [] if program else [seen]
+    )
 
 
-def test_a_package_manager_that_fails_is_quoted():
-    survey = Survey(ALL, uninstallable={"host1": "E: Unable to locate package wireguard-tools"})
-    tools = Tools(nft=True, kernel=True)
-    assert found(tunnel.tools, survey, tools=tools) == [
+def test_finding_quotes_package_manager_error():
+    survey = TunnelSurvey(
+        ALL_PAIRS_REACHED, uninstallable={"host1": "E: Unable to locate package wireguard-tools"}
+    )
+    tools = WireGuardSupport(nft=True, kernel=True)
+    assert run_tunnel_check(tunnel.check_wireguard_available, survey, tools=tools) == [
         "host1: wireguard-tools can't be installed: E: Unable to locate package wireguard-tools "
         "-> see `apt-get install wireguard-tools` on the host"
     ]
@@ -84,52 +95,64 @@ def test_a_package_manager_that_fails_is_quoted():
     ],
 )
 def test_the_remedy_for_missing_packages_fits_the_system(release, manager, fix):
-    survey = Survey(ALL, uninstallable={"host1": "no such package"})
-    tools = Tools(nft=True, device=True, release=release)
-    (finding,) = found(tunnel.tools, survey, tools=tools, manager=manager)
+    survey = TunnelSurvey(ALL_PAIRS_REACHED, uninstallable={"host1": "no such package"})
+    tools = WireGuardSupport(nft=True, device=True, release=release)
+    (finding,) = run_tunnel_check(tunnel.check_wireguard_available, survey, tools=tools, manager=manager)
     assert finding.endswith(fix)
 
 
 @pytest.mark.parametrize(
     ("process", "who"), [("openvpn", "openvpn (pid 7)"), ("", "another tunnel of the kernel")]
 )
-def test_a_taken_port_is_told_with_another_one(process, who):
-    taken = Taken(Port("udp", 51820), "10.0.0.11", "EADDRINUSE", process, 7)
-    assert found(tunnel.port, taken=taken) == [
+def test_taken_tunnel_port_is_reported_with_alternative(process, who):
+    taken = TakenPort(Port("udp", 51820), "10.0.0.11", "EADDRINUSE", process, 7)
+    assert run_tunnel_check(tunnel.check_tunnel_port_free, taken=taken) == [
         f"host1: UDP 51820 is taken by {who} -> choose another port for the tunnel in the inventory, as in "
         "`underlay: {port: 51821}`"
     ]
-    assert found(tunnel.port, taken=replace(taken, port=Port("udp", 7946))) == []
+    assert run_tunnel_check(tunnel.check_tunnel_port_free, taken=replace(taken, port=Port("udp", 7946))) == []
 
 
-def test_the_port_of_a_tunnel_that_runs_is_its_own():
-    facts = deployed(inventory_of(2, underlay="wireguard")).facts()
-    taken = Taken(Port("udp", 51820), "10.0.0.11", "EADDRINUSE", "", 0)
+def test_port_held_by_running_tunnel_is_no_conflict():
+    facts = make_deployed_site(inventory_of(2, underlay="wireguard")).facts()
+    taken = TakenPort(Port("udp", 51820), "10.0.0.11", "EADDRINUSE", "", 0)
     pairs = PairFacts(1500, {"host1": HostEnd("10.0.0.11", (taken,))})
-    assert list(tunnel.port(replace(facts, survey=Survey(ALL), pairs=pairs))) == []
+    assert (
+        list(
+            tunnel.check_tunnel_port_free(replace(facts, survey=TunnelSurvey(ALL_PAIRS_REACHED), pairs=pairs))
+        )
+        == []
+    )
 
 
-def test_an_endpoint_that_no_name_server_knows():
-    assert found(tunnel.endpoints, Survey(ALL, unresolved={"host2": ("offce.test",)})) == [
+def test_unresolvable_tunnel_endpoint_is_reported():
+    assert run_tunnel_check(
+        tunnel.check_endpoints_resolve, TunnelSurvey(ALL_PAIRS_REACHED, unresolved={"host2": ("offce.test",)})
+    ) == [
         "host2: it finds no address for offce.test -> correct it, or see `getent hosts offce.test` on the "
         "host"
     ]
 
 
-def test_a_pair_without_any_way():
-    assert found(tunnel.reachability, Survey({})) == [
+def test_host_pair_is_reported_only_if_unreachable_in_both_directions():
+    assert run_tunnel_check(tunnel.check_tunnel_reachability, TunnelSurvey({})) == [
         ": UDP 51820 passes in neither direction between host1 and host2 -> let firewalls pass UDP 51820 to "
         "host1 (10.0.0.11); if a router forwards a port to a host, name it in the inventory: "
         "`endpoint: HOST:PORT`"
     ]
-    assert found(tunnel.reachability) == []
-    assert found(tunnel.reachability, Survey({("host2", "host1"): "10.0.0.11:51820"})) == []
+    assert run_tunnel_check(tunnel.check_tunnel_reachability) == []
+    assert (
+        run_tunnel_check(
+            tunnel.check_tunnel_reachability, TunnelSurvey({("host2", "host1"): "10.0.0.11:51820"})
+        )
+        == []
+    )
 
 
-def test_a_cloned_host():
-    site = deployed(inventory_of(2, underlay="wireguard"))
+def test_duplicate_tunnel_key_is_reported_as_cloned_host():
+    site = make_deployed_site(inventory_of(2, underlay="wireguard"))
     site.boxes["host2"].tunnel = site.boxes["host1"].tunnel
-    (finding,) = tunnel.clones(site.facts())
+    (finding,) = tunnel.check_unique_tunnel_keys(site.facts())
     assert (finding.host, finding.seen) == ("host2", "it has the key of host1, as if it was cloned")
 
 
@@ -141,22 +164,22 @@ def test_a_cloned_host():
         ("10.0.0.0/23", ["covers 10.0.0.0/24: eth0 of host1 is in 10.0.0.0/24"]),
     ],
 )
-def test_the_range_of_the_inventory_must_be_free(subnet, seen):
-    lines = found(tunnel.range_, wanted={"subnet": subnet})
+def test_tunnel_subnet_overlapping_overlay_or_underlay_is_reported(subnet, seen):
+    lines = run_tunnel_check(tunnel.check_tunnel_subnet, wanted={"subnet": subnet})
     assert [line.partition(f"{subnet} ")[2].partition(" ->")[0] for line in lines] == seen
 
 
-def test_the_range_of_a_tunnel_stays():
-    site = deployed(inventory_of(2, underlay="wireguard"))
+def test_changing_subnet_of_existing_tunnel_is_reported():
+    site = make_deployed_site(inventory_of(2, underlay="wireguard"))
     site.wanted = site.wanted | {"underlay": {"subnet": "10.9.0.0/24"}}
-    (finding,) = tunnel.range_(site.facts())
+    (finding,) = tunnel.check_tunnel_subnet(site.facts())
     assert finding.seen == "its tunnel has the range 10.255.255.0/24, and the inventory wants 10.9.0.0/24"
 
 
-def test_a_swarm_gets_its_address_back_with_the_tunnel():
-    """Nobody is told to give it to a network card, where it would leave in clear."""
-    site = deployed(inventory_of(3, underlay="wireguard", backend="swarm", store={}))
+def test_swarm_address_on_down_tunnel_is_not_reported_missing():
+    """The usual hint would put the address on a NIC, where packets would leave unencrypted."""
+    site = make_deployed_site(inventory_of(3, underlay="wireguard", backend="swarm", store={}))
     box = site.boxes["host2"]
     box.tunnel = replace(box.tunnel, running=None, active=False)
     del box.interfaces[INTERFACE]
-    assert list(known_by(site.facts())) == []
+    assert list(check_node_addresses(site.facts())) == []

@@ -1,4 +1,4 @@
-"""What one end of a proof tells, from lines that nobody vouches for."""
+"""Parsing the untrusted output lines of a proof's agent."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from overweave.overlay.proof.agents import AgentReport
 from overweave.overlay.proof.matrix import Verdict
 
 
-def report(*lines):
-    made = AgentReport()
+def parse_agent_lines(*lines):
+    parsed = AgentReport()
     for line in lines:
-        made.read(line.split())
-    return made
+        parsed.read(line.split())
+    return parsed
 
 
-def verdict(line, check, peer=1):
-    return report(line).verdict(check, peer, address="10.0.0.2", mtu=1450)
+def parse_line_verdict(line, check, peer=1):
+    return parse_agent_lines(line).get_verdict(check, peer, address="10.0.0.2", mtu=1450)
 
 
-def test_what_a_host_says_from_ready_to_bye():
-    said = report(
+def test_agent_report_records_ports_stages_and_results():
+    said = parse_agent_lines(
         "ready 40001 40002",
         "connect 1 0.125",
         "dns 1 10.0.0.2",
@@ -83,17 +83,17 @@ def test_what_a_host_says_from_ready_to_bye():
         ("tcp 1 ECONNRESET", Verdict(False, "reset")),
     ],
 )
-def test_a_line_is_a_verdict_of_its_check_and_of_its_peer_alone(line, expected):
+def test_result_line_gives_verdict_only_for_matching_check_and_peer(line, expected):
     check = line.split()[0]
-    assert verdict(line, check) == expected
-    assert verdict(line, check, peer=2) is None
-    assert verdict(line, "tcp" if check != "tcp" else "dns") is None
+    assert parse_line_verdict(line, check) == expected
+    assert parse_line_verdict(line, check, peer=2) is None
+    assert parse_line_verdict(line, "tcp" if check != "tcp" else "dns") is None
 
 
-def test_why_a_host_can_not_take_part():
-    assert report("failed EADDRNOTAVAIL").failed == "EADDRNOTAVAIL"
-    assert report("failed").failed == "it gave no reason"
-    why = report("failed \x1b[31mboom\x07 " + "x" * 9000).failed
+def test_agent_failure_reason_is_sanitized_and_truncated():
+    assert parse_agent_lines("failed EADDRNOTAVAIL").failed == "EADDRNOTAVAIL"
+    assert parse_agent_lines("failed").failed == "it gave no reason"
+    why = parse_agent_lines("failed \x1b[31mboom\x07 " + "x" * 9000).failed
     assert why.isprintable()
     assert len(why) == 100
 
@@ -130,8 +130,8 @@ def test_why_a_host_can_not_take_part():
         "vxlan 1 ok",
     ],
 )
-def test_a_line_that_makes_no_sense_is_as_good_as_none(line):
-    assert report(line) == AgentReport()
+def test_malformed_agent_line_is_ignored(line):
+    assert parse_agent_lines(line) == AgentReport()
 
 
 WORDS = st.sampled_from(
@@ -144,11 +144,11 @@ WORDS = st.sampled_from(
 
 
 @given(st.lists(st.lists(WORDS | st.text(min_size=1), min_size=1)))
-def test_any_words_are_a_report_and_all_that_it_shows_is_safe(lines):
+def test_arbitrary_agent_output_yields_printable_bounded_report(lines):
     made = AgentReport()
     for words in lines:
         made.read(words)
-    verdicts = [made.verdict(check, peer, address="10.0.0.2", mtu=1450) for check, peer in made.results]
+    verdicts = [made.get_verdict(check, peer, address="10.0.0.2", mtu=1450) for check, peer in made.results]
     shown = [made.failed, *(v.detail for v in verdicts)]
     assert all(text.isprintable() and text.isascii() and len(text) <= 100 for text in shown[1:])
     assert shown[0].isprintable()

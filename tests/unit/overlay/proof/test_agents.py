@@ -1,4 +1,4 @@
-"""The conversation with the programs in the containers, over streams that say what a program would."""
+"""The protocol between a proof and its agents in the containers, over scripted streams."""
 
 from __future__ import annotations
 
@@ -7,21 +7,21 @@ from tests.contract.fakes import FakeClock
 
 from overweave.core.errors import ConnectionProblem, Interrupted
 from overweave.core.model import Access, Host
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.overlay.proof.agents import (
     BYE_SECONDS,
     HEAVY_SECONDS,
     LIGHT_SECONDS,
-    LIMIT,
+    MAX_OUTPUT_BYTES,
     READY_SECONDS,
     ProbeEndpoint,
-    lifetime,
+    compute_agent_lifetime,
     run_checks,
 )
 from overweave.overlay.proof.matrix import Verdict
 
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu")
-WELL = {
+PASSING_LINES = {
     "light": [
         "dns {n} {address}",
         "icmp {n} 5 5 0.250 -",
@@ -31,13 +31,15 @@ WELL = {
     "heavy": ["tcp {n} ok"],
     "end": ["came {n} 3"],
 }
-DONE = {"light": "light-done", "heavy": "heavy-done", "end": "bye"}
-NOTHING = object()
+STAGE_END_LINES = {"light": "light-done", "heavy": "heavy-done", "end": "bye"}
+NO_OUTPUT = object()
 
 
-class Program:
-    """A stream to a program for which all is well. ``fate``: what it says instead at a point: lines, bytes,
-    an exception that is raised, or ``NOTHING``."""
+class FakeAgentStream:
+    """A stream to an agent whose checks all pass.
+
+    ``fate`` maps a stage to what comes instead: lines, bytes, an exception to raise, or `NO_OUTPUT`.
+    """
 
     def __init__(self, words, clock, fate):
         self.seconds_to_live, _, self.token, self.number, self.address, *self.rest = words
@@ -47,7 +49,7 @@ class Program:
 
     def _say(self, when, lines):
         said = self.fate.get(when, lines)
-        if said is NOTHING:
+        if said is NO_OUTPUT:
             return
         if isinstance(said, list):
             said = "".join(f"{self.token} {line}\n" for line in said).encode()
@@ -60,14 +62,14 @@ class Program:
             what, *words = line.split()
             if what == "peer":
                 self.peers[words[0]] = words
-            elif what in DONE:
+            elif what in STAGE_END_LINES:
                 lines = [
                     form.format(n=n, address=peer[1])
-                    for form in WELL[what]
+                    for form in PASSING_LINES[what]
                     for n, peer in self.peers.items()
                     if what == "end" or form.split()[0] in peer[5:]
                 ]
-                self._say(what, [*lines, DONE[what]])
+                self._say(what, [*lines, STAGE_END_LINES[what]])
 
     def settimeout(self, seconds):
         self.seconds = seconds
@@ -87,8 +89,8 @@ class Program:
         self.open = False
 
 
-class Container:
-    """A host whose program has a ``fate``."""
+class FakeAgentHost:
+    """A host whose agent deviates at the stages given in ``fate``."""
 
     def __init__(self, name, address, **fate):
         self.host = Host(name, Access(address))
@@ -100,7 +102,7 @@ class Container:
         if "start" in self.fate:
             raise self.fate["start"]
         self.namespace, _, *words = command.words[4:]
-        self.program = Program(words, self.clock, self.fate)
+        self.program = FakeAgentStream(words, self.clock, self.fate)
         return self.program
 
 
@@ -114,34 +116,35 @@ class SharedClock:
         return sum(c.clock.now for c in self.containers)
 
 
-def fleet(**fates):
+def make_agent_hosts(**fates):
     return {
-        name: Container(name, f"10.211.0.{n}", **fates.get(name, {})) for n, name in enumerate("abc", start=1)
+        name: FakeAgentHost(name, f"10.211.0.{n}", **fates.get(name, {}))
+        for n, name in enumerate("abc", start=1)
     }
 
 
-def run(there, checks=CHECKS, cancel=None, avoid=None, timeout=3.0):
+def run_agent_checks(hosts, checks=CHECKS, cancel=None, avoid=None, timeout=3.0):
     endpoints = {
         name: ProbeEndpoint(name, f"probe-{name}", c.host.access.address, 100 + n)
-        for n, (name, c) in enumerate(there.items())
+        for n, (name, c) in enumerate(hosts.items())
     }
-    wanted = {(a, b): checks for a in there for b in there if a != b}
+    wanted = {(a, b): checks for a in hosts for b in hosts if a != b}
     try:
         return run_checks(
-            there,
+            hosts,
             endpoints,
             wanted,
             mtu=1450,
             timeout=timeout,
             avoid=avoid or {},
-            clock=SharedClock(list(there.values())),
-            cancel=cancel or Cancel(),
+            clock=SharedClock(list(hosts.values())),
+            cancel=cancel or CancelFlag(),
         )
     finally:
-        assert not any(c.program.open for c in there.values() if c.program)
+        assert not any(c.program.open for c in hosts.values() if c.program)
 
 
-def good(address):
+def make_passing_verdicts(address):
     return {
         "dns": Verdict(True, address),
         "icmp": Verdict(True, "0.25 ms", 0.25, 0.0),
@@ -152,14 +155,14 @@ def good(address):
     }
 
 
-def test_everybody_is_introduced_then_light_then_heavy_then_the_end():
-    there = fleet()
-    answers = run(there, avoid={"x on green": "10.9.9.9", "the host a": "10.0.0.1"})
+def test_agents_receive_peers_then_light_heavy_and_end_commands():
+    hosts = make_agent_hosts()
+    answers = run_agent_checks(hosts, avoid={"x on green": "10.9.9.9", "the host a": "10.0.0.1"})
     assert (answers.lost, answers.no_python) == ({}, frozenset())
     assert answers.verdicts == {
-        (a, b): good(there[b].host.access.address) for a in "abc" for b in "abc" if a != b
+        (a, b): make_passing_verdicts(hosts[b].host.access.address) for a in "abc" for b in "abc" if a != b
     }
-    assert there["a"].program.told == [
+    assert hosts["a"].program.told == [
         "peer 1 10.211.0.2 probe-b 40001 40002 dns icmp udp connect tcp mtu",
         "peer 2 10.211.0.3 probe-c 40001 40002 dns icmp udp connect tcp mtu",
         "avoid 0 10.9.9.9",
@@ -168,31 +171,31 @@ def test_everybody_is_introduced_then_light_then_heavy_then_the_end():
         "heavy",
         "end",
     ]
-    program = there["b"].program
+    program = hosts["b"].program
     assert (program.number, program.address) == ("1", "10.211.0.2")
-    assert (program.rest, program.seconds_to_live) == (["1450", "3.0"], str(lifetime(3.0, 3)))
-    assert len({c.program.token for c in there.values()}) == 1
-    assert [c.namespace for c in there.values()] == [f"/proc/{n}/ns/net" for n in (100, 101, 102)]
+    assert (program.rest, program.seconds_to_live) == (["1450", "3.0"], str(compute_agent_lifetime(3.0, 3)))
+    assert len({c.program.token for c in hosts.values()}) == 1
+    assert [c.namespace for c in hosts.values()] == [f"/proc/{n}/ns/net" for n in (100, 101, 102)]
 
 
-def test_tokens_differ_from_run_to_run():
-    first, second = fleet(), fleet()
-    run(first)
-    run(second)
+def test_agent_token_is_unique_per_run():
+    first, second = make_agent_hosts(), make_agent_hosts()
+    run_agent_checks(first)
+    run_agent_checks(second)
     assert first["a"].program.token != second["a"].program.token
 
 
-def test_without_streams_there_is_no_heavy_stage_and_only_what_was_asked_for_is_answered():
-    there = fleet()
-    answers = run(there, checks=("icmp", "udp"))
+def test_icmp_and_udp_only_run_skips_heavy_stage_and_other_checks():
+    there = make_agent_hosts()
+    answers = run_agent_checks(there, checks=("icmp", "udp"))
     assert there["a"].program.told[-2:] == ["light", "end"]
     assert {tuple(v) for v in answers.verdicts.values()} == {("icmp", "udp")}
 
 
-def test_a_program_lives_longer_than_all_its_stages_may_take():
+def test_agent_lifetime_exceeds_sum_of_stage_timeouts():
     for timeout in (0.1, 3.0, 60.0):
         longest = READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * timeout
-        assert lifetime(timeout, 3) > longest
+        assert compute_agent_lifetime(timeout, 3) > longest
 
 
 EARLY, LATE = "its checks ended early", "its checks did not end in time"
@@ -201,9 +204,9 @@ EARLY, LATE = "its checks ended early", "its checks did not end in time"
 @pytest.mark.parametrize(
     ("fate", "why", "no_python"),
     [
-        ({"ready": NOTHING}, LATE, False),
+        ({"ready": NO_OUTPUT}, LATE, False),
         ({"ready": b""}, EARLY, False),
-        ({"ready": b"x" * (LIMIT + 1)}, EARLY, False),
+        ({"ready": b"x" * (MAX_OUTPUT_BYTES + 1)}, EARLY, False),
         ({"ready": ["missing python"]}, "", True),
         ({"ready": ["failed EADDRNOTAVAIL"]}, "the checks can't be made: EADDRNOTAVAIL", False),
         ({"ready": OSError("Socket is closed")}, "the measurement broke off: Socket is closed", False),
@@ -211,67 +214,69 @@ EARLY, LATE = "its checks ended early", "its checks did not end in time"
     ],
     ids=["silent", "ended", "endless", "no python", "failed", "broken off", "not started"],
 )
-def test_a_host_that_never_gets_ready_does_not_keep_the_others_from_it(fate, why, no_python):
-    there = fleet(b=fate)
-    answers = run(there)
+def test_agent_that_never_gets_ready_does_not_block_other_pairs(fate, why, no_python):
+    hosts = make_agent_hosts(b=fate)
+    answers = run_agent_checks(hosts)
     assert answers.lost == ({} if no_python else {"b": why})
     assert answers.no_python == (frozenset("b") if no_python else frozenset())
     found = answers.verdicts
-    assert {pair: its for pair, its in found.items() if its} == {
-        ("a", "c"): good("10.211.0.3"),
-        ("c", "a"): good("10.211.0.1"),
+    assert {pair: pair_verdicts for pair, pair_verdicts in found.items() if pair_verdicts} == {
+        ("a", "c"): make_passing_verdicts("10.211.0.3"),
+        ("c", "a"): make_passing_verdicts("10.211.0.1"),
     }
-    assert [line for line in there["a"].program.told if "10.211.0.2" in line] == []
+    assert [line for line in hosts["a"].program.told if "10.211.0.2" in line] == []
 
 
 @pytest.mark.parametrize(
     ("fate", "why"),
     [
         ({"light": b""}, EARLY),
-        ({"light": NOTHING}, LATE),
+        ({"light": NO_OUTPUT}, LATE),
         ({"light": OSError("timed out")}, "the measurement broke off: timed out"),
         ({"heavy": b""}, EARLY),
-        ({"end": NOTHING}, LATE),
+        ({"end": NO_OUTPUT}, LATE),
     ],
     ids=["ends in light", "hangs in light", "broken off", "ends in heavy", "hangs at the end"],
 )
-def test_a_host_that_is_lost_on_the_way_has_no_word_of_what_came(fate, why):
-    answers = run(fleet(b=fate))
+def test_agent_lost_mid_run_leaves_inbound_udp_unmeasured(fate, why):
+    answers = run_agent_checks(make_agent_hosts(b=fate))
     assert answers.lost == {"b": why}
     found = answers.verdicts
-    assert found["a", "c"] == good("10.211.0.3")
+    assert found["a", "c"] == make_passing_verdicts("10.211.0.3")
     assert "udp" not in found["a", "b"], "nobody counted them"
     assert ("udp" in found["b", "a"]) is ("light" not in fate)
     assert found["a", "b"]["tcp"].ok, "what the other end told is told"
 
 
-def test_datagrams_that_nobody_saw_are_told_by_who_should_have():
-    there = fleet(c={"end": ["came 0 1", "came 7 3", "came 999999 3", "bye"]})
-    found = run(there).verdicts
+def test_udp_verdict_comes_from_receivers_datagram_count():
+    there = make_agent_hosts(c={"end": ["came 0 1", "came 7 3", "came 999999 3", "bye"]})
+    found = run_agent_checks(there).verdicts
     assert found["a", "c"]["udp"] == Verdict(True, "1 of 3 datagrams arrived")
     assert found["b", "c"]["udp"] == Verdict(False, "none of 3 datagrams arrived")
     assert found["c", "a"]["udp"].ok
 
 
-def test_lines_for_peers_that_do_not_exist_and_of_other_runs_change_nothing():
+def test_agent_lines_with_unknown_peer_or_wrong_token_are_ignored():
     fate = {"light": ["dns 7 10.0.0.1", "reached 7", "reached 0", "light-done"]}
-    answers = run(fleet(a=fate, b={"ready": b"0123456789abcdef ready 1 1\n"}), avoid={"x": "10.9.9.9"})
+    answers = run_agent_checks(
+        make_agent_hosts(a=fate, b={"ready": b"0123456789abcdef ready 1 1\n"}), avoid={"x": "10.9.9.9"}
+    )
     assert answers.reached == {"a": ("x",), "b": (), "c": ()}
     assert "dns" not in answers.verdicts["a", "c"]
     assert answers.lost == {"b": LATE}
 
 
-def test_ctrl_c_ends_it_and_closes_every_stream():
-    cancel = Cancel()
-    there = fleet(c={"light": lambda: cancel.set() or b"noise\n"})
+def test_ctrl_c_aborts_checks_and_closes_all_agent_streams():
+    cancel = CancelFlag()
+    there = make_agent_hosts(c={"light": lambda: cancel.set() or b"noise\n"})
     with pytest.raises(Interrupted):
-        run(there, cancel=cancel)
+        run_agent_checks(there, cancel=cancel)
     assert all(c.program for c in there.values())
 
 
-def test_a_bug_closes_every_stream_too():
+def test_unexpected_exception_closes_all_agent_streams():
     def broken():
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        run(fleet(c={"heavy": broken}))
+        run_agent_checks(make_agent_hosts(c={"heavy": broken}))

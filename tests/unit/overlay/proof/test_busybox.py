@@ -1,4 +1,4 @@
-"""The script in real shells against stub programs, and the parser of what hosts answer."""
+"""The busybox probe script, run in real shells against stub programs, and the parser of its output."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.command import Result
-from overweave.core.parallel import Cancel
+from overweave.core.command import CommandResult
+from overweave.core.parallel import CancelFlag
 from overweave.overlay.proof.agents import ProbeEndpoint
 from overweave.overlay.proof.busybox import (
     BUSYBOX_CHECKS,
-    CLIENT,
-    client_arguments,
+    CLIENT_SCRIPT,
+    build_client_arguments,
     parse_verdicts,
     run_checks,
 )
@@ -78,14 +78,14 @@ STUBS = {
     """,
 }
 PEERS = {"p-a": "10.211.0.3", "p-b": "10.211.0.33"}
-ALL = " ".join(PEERS.values())
+ALL_PEER_ADDRESSES = " ".join(PEERS.values())
 SHELLS = {
     os.path.realpath(path): shell for shell in ("bash", "dash", "sh") if (path := shutil.which(shell))
 }.values()
 
 
-class Box:
-    """A place with the programs above, where a script can run in a shell of choice."""
+class StubShell:
+    """A folder of stub programs in which a script runs under a chosen shell."""
 
     def __init__(self, shell, folder):
         self.shell, self.folder, self.scratch = shell, folder, folder / "tmp"
@@ -102,9 +102,9 @@ class Box:
             "CUTS": str(folder / "cuts"),
             "AWK": shutil.which("awk"),
             "DNS": " ".join(f"{n}={a}" for n, a in PEERS.items()),
-            "ALIVE": ALL,
-            "BIG": ALL,
-            "TCP": ALL,
+            "ALIVE": ALL_PEER_ADDRESSES,
+            "BIG": ALL_PEER_ADDRESSES,
+            "TCP": ALL_PEER_ADDRESSES,
         }
 
     def run(self, script, *arguments, **finds):
@@ -123,15 +123,17 @@ class Box:
         return done.stdout
 
     def check(self, peers=PEERS, **finds):
-        return parse_verdicts(self.run(CLIENT, *client_arguments(20070, 1450, peers.items()), **finds))
+        return parse_verdicts(
+            self.run(CLIENT_SCRIPT, *build_client_arguments(20070, 1450, peers.items()), **finds)
+        )
 
 
 @pytest.fixture(params=SHELLS)
 def box(request, tmp_path):
-    return Box(request.param, tmp_path)
+    return StubShell(request.param, tmp_path)
 
 
-def green(name):
+def make_passing_verdicts(name):
     return {
         "dns": Verdict(True, PEERS[name]),
         "icmp": Verdict(True, "0.939 ms", 0.939),
@@ -140,7 +142,7 @@ def green(name):
     }
 
 
-DEAD = {
+FAILED_VERDICTS = {
     "dns": Verdict(False, "no answer"),
     "icmp": Verdict(False, "no reply to 3 pings"),
     "mtu": Verdict(False, "no reply to a packet of 1450 bytes"),
@@ -154,7 +156,7 @@ DEAD = {
         ({}, []),
         (
             {"DNS": "p-b=10.211.0.33", "ALIVE": "10.211.0.33", "BIG": "10.211.0.33", "TCP": "10.211.0.33"},
-            [*DEAD],
+            [*FAILED_VERDICTS],
         ),
         ({"BIG": "10.211.0.33"}, ["mtu"]),
         ({"TCP": "10.211.0.33"}, ["tcp"]),
@@ -163,40 +165,40 @@ DEAD = {
     ],
     ids=["green", "dead", "mtu only", "tcp only", "tcp comes back in part", "dns only"],
 )
-def test_what_is_wrong_with_one_peer_is_red_and_nothing_else(box, finds, red):
+def test_busybox_script_fails_only_broken_checks_of_broken_peer(box, finds, red):
     assert box.check(**finds) == {
-        "p-a": green("p-a") | {check: DEAD[check] for check in red},
-        "p-b": green("p-b"),
+        "p-a": make_passing_verdicts("p-a") | {check: FAILED_VERDICTS[check] for check in red},
+        "p-b": make_passing_verdicts("p-b"),
     }
 
 
-def test_the_short_answer_of_an_old_nslookup_is_read_too(box):
-    assert box.check(OLD_NSLOOKUP="1") == {name: green(name) for name in PEERS}
+def test_old_nslookup_output_format_is_understood(box):
+    assert box.check(OLD_NSLOOKUP="1") == {name: make_passing_verdicts(name) for name in PEERS}
 
 
-def test_a_name_that_resolves_to_another_address_is_red_and_says_which(box):
+def test_dns_check_fails_and_shows_wrong_address(box):
     found = box.check(DNS="p-a=10.211.0.99 p-b=10.211.0.33")
     assert found["p-a"]["dns"] == Verdict(False, "10.211.0.99")
 
 
-def test_a_lost_ping_is_tried_again_but_not_for_ever(box):
+def test_unanswered_ping_is_sent_three_times(box):
     box.check(ALIVE="10.211.0.33")
     assert (box.folder / "pings").read_text().splitlines().count("10.211.0.3 56") == 3
 
 
 @pytest.mark.parametrize("answers", ["10.211.0.3", "late:10.211.0.3"])
 @pytest.mark.parametrize(("cut", "ok"), [("", True), ("10.211.0.3", False)])
-def test_a_full_size_packet_counts_only_as_a_whole(box, answers, cut, ok):
+def test_mtu_check_fails_when_packet_is_fragmented(box, answers, cut, ok):
     found = box.check(BIG=f"{answers} 10.211.0.33", CUT=cut)
     assert found["p-a"]["mtu"].ok is ok
     assert found["p-b"]["mtu"].ok, "fragments to another one are not its own"
 
 
-def test_without_peers_there_is_nothing_to_say(box):
+def test_busybox_script_gives_no_verdicts_without_peers(box):
     assert box.check(peers={}) == {}
 
 
-def test_25_peers_at_once(box):
+def test_busybox_script_checks_all_peers_of_25_host_fleet(box):
     peers = {f"p{n}": f"10.211.0.{n}" for n in range(2, 26)}
     reached = " ".join(peers.values())
     found = box.check(
@@ -221,7 +223,7 @@ def test_25_peers_at_once(box):
         ("n dns red " + "x" * 999, {"n": {"dns": Verdict(False, "x" * 98 + " …")}}),
     ],
 )
-def test_lines_that_are_verdicts_and_lines_that_are_noise(line, expected):
+def test_verdict_parser_reads_valid_lines_and_ignores_noise(line, expected):
     assert parse_verdicts(f"{line}\n") == expected
 
 
@@ -230,7 +232,7 @@ def test_lines_that_are_verdicts_and_lines_that_are_noise(line, expected):
         st.one_of(st.text(), st.lists(st.sampled_from(["n", "dns", "icmp", "ok", "red", "1.5 ms", "٣ ms"])))
     )
 )
-def test_hostile_text_is_verdicts_that_are_safe_to_show(lines):
+def test_arbitrary_output_yields_printable_bounded_verdicts(lines):
     text = "\n".join(line if isinstance(line, str) else " ".join(line) for line in lines)
     for verdicts in parse_verdicts(text).values():
         for check, verdict in verdicts.items():
@@ -239,7 +241,7 @@ def test_hostile_text_is_verdicts_that_are_safe_to_show(lines):
             assert len(verdict.detail) <= 100
 
 
-class Docker:
+class FakeBusyboxHost:
     """A host whose probe answers each check with ``says``, a verdict and a detail, and some noise."""
 
     def __init__(self, name, says="ok x"):
@@ -248,20 +250,22 @@ class Docker:
 
     def do(self, change):
         container, client, *arguments = change.words[4:]
-        assert (container, client) == (f"probe-{self.name}", CLIENT)
+        assert (container, client) == (f"probe-{self.name}", CLIENT_SCRIPT)
         assert arguments[:3] == ["20070", "1048576", "1450"]
         self.asked = list(zip(arguments[3::2], arguments[4::2], strict=True))
         lines = [f"{name} {check} {self.says}" for name, _ in self.asked for check in BUSYBOX_CHECKS]
-        return Result(change, 0, "\n".join(["sh: noise", "probe-z dns ok 1", *lines]), "")
+        return CommandResult(change, 0, "\n".join(["sh: noise", "probe-z dns ok 1", *lines]), "")
 
 
-def test_one_exec_a_host_begins_with_the_host_after_it_and_leaves_out_what_is_not_wanted():
-    hosts = {name: Docker(name) for name in "abc"}
-    stands = {n: ProbeEndpoint(n, f"probe-{n}", f"10.211.0.{i}", 1) for i, n in enumerate(hosts, start=1)}
+def test_each_host_probes_only_requested_peers_in_ring_order():
+    hosts = {name: FakeBusyboxHost(name) for name in "abc"}
+    endpoints = {n: ProbeEndpoint(n, f"probe-{n}", f"10.211.0.{i}", 1) for i, n in enumerate(hosts, start=1)}
     wanted = {(a, b): ("dns", "tcp", "udp") for a in "abc" for b in "abc" if a != b}
     del wanted["c", "b"]
-    containers = {name: endpoint.name for name, endpoint in stands.items()}
-    found = run_checks(hosts, stands, wanted, containers=containers, port=20070, mtu=1450, cancel=Cancel())
+    containers = {name: endpoint.name for name, endpoint in endpoints.items()}
+    found = run_checks(
+        hosts, endpoints, wanted, containers=containers, port=20070, mtu=1450, cancel=CancelFlag()
+    )
     assert hosts["a"].asked == [("probe-b", "10.211.0.2"), ("probe-c", "10.211.0.3")]
     assert hosts["b"].asked == [("probe-c", "10.211.0.3"), ("probe-a", "10.211.0.1")]
     assert hosts["c"].asked == [("probe-a", "10.211.0.1")]
@@ -269,5 +273,5 @@ def test_one_exec_a_host_begins_with_the_host_after_it_and_leaves_out_what_is_no
     assert found == {pair: {"dns": good, "tcp": good} for pair in wanted}
 
 
-def test_a_name_that_is_unknown_at_first_is_asked_for_again(box):
+def test_failed_dns_lookup_is_retried(box):
     assert box.check(NEW_NAME="p-a")["p-a"]["dns"] == Verdict(True, PEERS["p-a"])

@@ -5,14 +5,18 @@ from __future__ import annotations
 import pytest
 
 from overweave.core.errors import UsageError
-from overweave.overlay.proof.choice import NAMES, OVERLAY_ONLY, Choice, choose
-from overweave.overlay.proof.matrix import CHECKS, UNDERLAY
+from overweave.overlay.proof.choice import ALL_CHECK_NAMES, OVERLAY_ONLY, Choice, select_checks
+from overweave.overlay.proof.matrix import OVERLAY_CHECKS, UNDERLAY_CHECKS
 
 
-def test_everything_without_a_word():
-    assert choose() == Choice()
-    assert (choose().overlay, choose().underlay, choose().isolation) == (CHECKS, UNDERLAY, True)
-    assert choose().whole
+def test_all_checks_are_selected_by_default():
+    assert select_checks() == Choice()
+    assert (select_checks().overlay, select_checks().underlay, select_checks().isolation) == (
+        OVERLAY_CHECKS,
+        UNDERLAY_CHECKS,
+        True,
+    )
+    assert select_checks().whole
     assert OVERLAY_ONLY.whole
     assert (OVERLAY_ONLY.underlay, OVERLAY_ONLY.isolation, OVERLAY_ONLY.clear) == ((), False, True)
 
@@ -24,26 +28,28 @@ def test_everything_without_a_word():
         ("icmp", "", ("icmp",), ("icmp",), False),
         ("^tcp$", "", ("tcp",), (), False),
         ("tcp", "", ("tcp",), ("tcp-7946",), False),
-        ("", "^underlay|isolation", CHECKS, (), False),
+        ("", "^underlay|isolation", OVERLAY_CHECKS, (), False),
         ("", "tcp|mtu", ("dns", "icmp", "udp", "connect", "vxlan"), ("icmp", "udp-4789", "udp-7946"), True),
         ("dns|isol", "nothing", ("dns",), (), True),
     ],
 )
-def test_names_are_searched_for(check, exclude, overlay, underlay, isolation):
-    made = choose(check, exclude)
+def test_check_and_exclude_patterns_select_checks_by_regex_search(
+    check, exclude, overlay, underlay, isolation
+):
+    made = select_checks(check, exclude)
     assert (made.overlay, made.underlay, made.isolation) == (overlay, underlay, isolation)
-    assert made.whole is (overlay == CHECKS)
+    assert made.whole is (overlay == OVERLAY_CHECKS)
 
 
-def test_packets_in_clear_are_looked_for_where_there_are_packets():
-    assert (choose("clear").overlay, choose("clear").clear) == (("icmp",), True)
-    assert not choose("", "clear").clear
-    assert not choose("", "clear").whole
-    assert not choose("", "icmp|udp|connect|tcp|mtu|vxlan").clear
+def test_cleartext_check_runs_only_with_check_that_sends_packets():
+    assert (select_checks("clear").overlay, select_checks("clear").clear) == (("icmp",), True)
+    assert not select_checks("", "clear").clear
+    assert not select_checks("", "clear").whole
+    assert not select_checks("", "icmp|udp|connect|tcp|mtu|vxlan").clear
 
 
-def test_the_rest_is_kept():
-    made = choose("dns", timeout=0.1, repeat=1000, fresh=True)
+def test_check_selection_keeps_timeout_repeat_and_fresh_options():
+    made = select_checks("dns", timeout=0.1, repeat=1000, fresh=True)
     assert (made.timeout, made.repeat, made.fresh) == (0.1, 1000, True)
 
 
@@ -67,11 +73,11 @@ def test_the_rest_is_kept():
         ),
         (
             {"check": "underlay"},
-            f"--check and --exclude leave no check of the overlay\n  -> checks: {', '.join(NAMES)}",
+            f"--check and --exclude leave no check of the overlay\n  -> checks: {', '.join(ALL_CHECK_NAMES)}",
         ),
         (
             {"exclude": "."},
-            f"--check and --exclude leave no check of the overlay\n  -> checks: {', '.join(NAMES)}",
+            f"--check and --exclude leave no check of the overlay\n  -> checks: {', '.join(ALL_CHECK_NAMES)}",
         ),
         ({"timeout": 0}, "--timeout 0 is not between 0.1 and 60 s\n  -> as in --timeout 3"),
         ({"timeout": float("nan")}, "--timeout nan is not between 0.1 and 60 s\n  -> as in --timeout 3"),
@@ -80,7 +86,7 @@ def test_the_rest_is_kept():
         ({"repeat": 1001}, "--repeat 1001 is not between 1 and 1000\n  -> as in --repeat 5"),
     ],
 )
-def test_a_choice_that_makes_no_sense_is_refused(given, message):
+def test_invalid_check_pattern_timeout_or_repeat_is_refused(given, message):
     with pytest.raises(UsageError) as caught:
-        choose(**given)
+        select_checks(**given)
     assert str(caught.value) == message

@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.overlay.proof.diagnose import causes
-from overweave.overlay.proof.matrix import CHECKS, UNDERLAY
+from overweave.overlay.proof.diagnose import diagnose_causes
+from overweave.overlay.proof.matrix import OVERLAY_CHECKS, UNDERLAY_CHECKS
 from overweave.overlay.proof.rules import RULES
-from overweave.overlay.proof.signs import Context
+from overweave.overlay.proof.signs import DiagnosisContext
 
-from .test_matrix import matrix, pair
+from .test_matrix import make_proof_matrix, make_proof_pair
 
 VTEPS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3", "d": "10.0.0.4"}
-DEAD = ("icmp", "udp", "connect", "tcp", "mtu")
-ALL = tuple(c for c in CHECKS if c != "vxlan")
+PACKET_CHECKS = ("icmp", "udp", "connect", "tcp", "mtu")
+CHECKS_WITHOUT_VXLAN = tuple(c for c in OVERLAY_CHECKS if c != "vxlan")
 GOSSIP_CLOSED = (
     "their engines don't see each other: the gossip's port is closed (moby#25836, moby#35807): "
     "open TCP and UDP 7946 between 10.0.0.1 and 10.0.0.2, then `fab repair`"
@@ -26,63 +26,63 @@ UNEXPLAINED = "red, and no rule explains it: `fab doctor` and `fab trace` show m
 PATTERNS = [
     (
         "silent-host",
-        {"missing": ALL},
+        {"missing": CHECKS_WITHOUT_VXLAN},
         {},
         "some checks could not be made there: no answer: see `journalctl -u docker` there, then prove again",
     ),
     (
         "silent-host",
-        {"red": DEAD},
+        {"red": PACKET_CHECKS},
         {"lost": {"b": "its checks ended early"}},
         "some checks could not be made there: its checks ended early: "
         "see `journalctl -u docker` there, then prove again",
     ),
     (
         "underlay-dead",
-        {"red": DEAD, "under": UNDERLAY},
+        {"red": PACKET_CHECKS, "under": UNDERLAY_CHECKS},
         {"unseen": {"a": ("b",)}},
         "nothing passes on the underlay either: "
         "check cable, switch, route and firewall between 10.0.0.1 and 10.0.0.2",
     ),
     (
         "vxlan-port",
-        {"red": DEAD, "under": ("udp-4789",)},
+        {"red": PACKET_CHECKS, "under": ("udp-4789",)},
         {"fdb": {("a", "b"): "10.0.0.2"}},
         "VXLAN packets don't arrive on the underlay, others do (moby#29979, moby#33416): "
         "open UDP 4789 from 10.0.0.1 to 10.0.0.2; if `fab preflight` names no rule, the cause is unknown",
     ),
     (
         "vxlan-port",
-        {"red": DEAD, "under": ("udp-4789",)},
+        {"red": PACKET_CHECKS, "under": ("udp-4789",)},
         {"vxlan": 4790},
         "VXLAN packets don't arrive on the underlay, others do (moby#29979, moby#33416): "
         "open UDP 4790 from 10.0.0.1 to 10.0.0.2; if `fab preflight` names no rule, the cause is unknown",
     ),
-    ("gossip-port", {"red": DEAD, "under": ("tcp-7946",)}, {"unseen": {"a": ("b",)}}, GOSSIP_CLOSED),
-    ("gossip-port", {"red": DEAD, "under": ("udp-7946",)}, {"unseen": {"b": ("a",)}}, GOSSIP_CLOSED),
+    ("gossip-port", {"red": PACKET_CHECKS, "under": ("tcp-7946",)}, {"unseen": {"a": ("b",)}}, GOSSIP_CLOSED),
+    ("gossip-port", {"red": PACKET_CHECKS, "under": ("udp-7946",)}, {"unseen": {"b": ("a",)}}, GOSSIP_CLOSED),
     (
         "gossip-split",
-        {"red": DEAD, "under": ()},
+        {"red": PACKET_CHECKS, "under": ()},
         {"unseen": {"a": ("b",)}, "fdb": {("a", "b"): ""}},
         "the gossip is split: their engines don't see each other (moby#35807, libnetwork#962): "
         "`fab repair` fixes it without a restart",
     ),
     (
         "device-down",
-        {"red": DEAD, "under": ()},
+        {"red": PACKET_CHECKS, "under": ()},
         {"down": frozenset({"b"}), "fdb": {("a", "b"): "10.0.0.2"}},
         "the vxlan device in the overlay's namespace is down: `fab trace` shows it and the command that "
         "brings it up",
     ),
     (
         "row-wrong",
-        {"red": (*DEAD, "vxlan"), "under": ()},
+        {"red": (*PACKET_CHECKS, "vxlan"), "under": ()},
         {"fdb": {("a", "b"): "10.0.0.3"}},
         "the FDB entry points to another host (moby#52661): `fab repair` writes the right one",
     ),
     (
         "row-missing",
-        {"red": (*DEAD, "vxlan"), "under": ()},
+        {"red": (*PACKET_CHECKS, "vxlan"), "under": ()},
         {"fdb": {("a", "b"): ""}},
         "the FDB entry is missing (moby#35807, moby#52661): "
         "`fab repair` writes it; if names are missing too, `fab doctor` checks the gossip",
@@ -96,21 +96,21 @@ PATTERNS = [
     ),
     (
         "row-missing",
-        {"red": DEAD, "under": ()},
+        {"red": PACKET_CHECKS, "under": ()},
         {"fdb": {("a", "b"): "10.0.0.2"}, "unknown": frozenset({("a", "b")})},
         "the neighbour entry is missing, and the engine finds nobody who knows the address (moby#35807): "
         "`fab repair` writes it",
     ),
     (
         "vxlan-swallowed",
-        {"red": DEAD, "under": ()},
+        {"red": PACKET_CHECKS, "under": ()},
         {"fdb": {("a", "b"): "10.0.0.2"}},
         "the FDB entries are right, other VXLAN packets arrive, these don't: the cause is unknown: "
         "`fab trace` shows the hop that drops them",
     ),
     (
         "vxlan-lost",
-        {"red": DEAD},
+        {"red": PACKET_CHECKS},
         {"fdb": {("a", "b"): "10.0.0.2"}},
         "the FDB entries are right and packets don't arrive (moby#29979, moby#33416): "
         "open UDP 4789 from 10.0.0.1 to 10.0.0.2; if `fab preflight` names no rule, the cause is unknown",
@@ -192,13 +192,13 @@ PATTERNS = [
 ]
 
 
-def of(pairs, **context):
+def diagnose_pairs(pairs, **context):
     hosts = sorted({p.source for p in pairs} | {p.target for p in pairs})
-    return causes(matrix(*pairs, hosts=hosts), Context(VTEPS, **context))
+    return diagnose_causes(make_proof_matrix(*pairs, hosts=hosts), DiagnosisContext(VTEPS, **context))
 
 
-def mirrored(context):
-    """What is known of a -> b known of b -> a, too."""
+def mirror_context(context):
+    """Return the context with its facts about a -> b also applied to b -> a."""
     other = {"a": "b", "b": "a"}
     rows = {
         (other[a], other[b]): VTEPS["a"] if row == VTEPS["b"] else row
@@ -213,52 +213,70 @@ def mirrored(context):
 
 
 @pytest.mark.parametrize(("rule", "shown", "known", "told"), PATTERNS)
-def test_one_pattern_one_cause(rule, shown, known, told):
-    back = pair("b", "a", wanted=shown.get("wanted", CHECKS))
+def test_each_verdict_pattern_yields_single_expected_cause(rule, shown, known, told):
+    back = make_proof_pair("b", "a", wanted=shown.get("wanted", OVERLAY_CHECKS))
     # Where it is of a host, both directions are in it.
     if known.get("lost"):
-        back = pair("b", "a", red=DEAD)
-    (cause,) = of([pair("a", "b", **shown), back], **known)
+        back = make_proof_pair("b", "a", red=PACKET_CHECKS)
+    (cause,) = diagnose_pairs([make_proof_pair("a", "b", **shown), back], **known)
     where = "a <-> b" if known.get("lost") else "a -> b"
     assert (cause.rule, cause.summary) == (rule, f"{where}: {told}")
-    (cause,) = of([pair("a", "b", **shown), pair("b", "a", **shown)], **mirrored(known))
+    (cause,) = diagnose_pairs(
+        [make_proof_pair("a", "b", **shown), make_proof_pair("b", "a", **shown)], **mirror_context(known)
+    )
     assert (cause.rule, cause.summary) == (rule, f"a <-> b: {told}")
     assert cause.pairs == (("a", "b"), ("b", "a"))
 
 
-@pytest.mark.parametrize("under", [("udp-4789",), UNDERLAY])
-def test_in_a_tunnel_nobody_is_told_to_open_the_ports_of_the_overlay(under):
-    (cause,) = of([pair("a", "b", red=DEAD, under=under), pair("b", "a")], tunnel=51820)
+@pytest.mark.parametrize("under", [("udp-4789",), UNDERLAY_CHECKS])
+def test_fix_names_tunnel_port_instead_of_overlay_ports(under):
+    (cause,) = diagnose_pairs(
+        [make_proof_pair("a", "b", red=PACKET_CHECKS, under=under), make_proof_pair("b", "a")], tunnel=51820
+    )
     assert cause.summary == (
         "a -> b: packets don't arrive through the tunnel: let UDP 51820 pass from a to b: see the firewalls "
         "and routers between them"
     )
 
 
-def test_entries_that_the_other_direction_lacks_follow_from_the_tunnel():
-    pairs = [pair("a", "b", red=DEAD, under=("udp-4789",)), pair("b", "a", red=DEAD, under=())]
-    assert [cause.rule for cause in of(pairs, tunnel=51820, fdb={("b", "a"): ""})] == ["tunnel-path"]
+def test_blocked_tunnel_explains_missing_reverse_fdb_entry():
+    pairs = [
+        make_proof_pair("a", "b", red=PACKET_CHECKS, under=("udp-4789",)),
+        make_proof_pair("b", "a", red=PACKET_CHECKS, under=()),
+    ]
+    assert [cause.rule for cause in diagnose_pairs(pairs, tunnel=51820, fdb={("b", "a"): ""})] == [
+        "tunnel-path"
+    ]
 
 
-def test_every_rule_has_a_pattern():
+def test_every_diagnosis_rule_has_test_pattern():
     assert {"tunnel-path", *(rule for rule, *_ in PATTERNS)} == {rule.name for rule in RULES}
     assert [rule.name for rule in RULES if rule.warns] == ["loss"]
 
 
 def test_a_green_matrix_has_no_cause():
-    assert of([pair("a", "b"), pair("b", "a")]) == ()
-    assert of([pair("a", "b", under=UNDERLAY), pair("b", "a")], unseen={"a": ("b",)}) == ()
+    assert diagnose_pairs([make_proof_pair("a", "b"), make_proof_pair("b", "a")]) == ()
+    assert (
+        diagnose_pairs(
+            [make_proof_pair("a", "b", under=UNDERLAY_CHECKS), make_proof_pair("b", "a")],
+            unseen={"a": ("b",)},
+        )
+        == ()
+    )
 
 
-def test_where_answers_alone_are_missing_the_other_direction_is_blamed():
+def test_lost_replies_are_blamed_on_reverse_direction():
     answers = ("icmp", "connect", "tcp", "mtu")
-    found = of([pair("a", "b", red=DEAD), pair("b", "a", red=answers)], fdb={("a", "b"): ""})
+    found = diagnose_pairs(
+        [make_proof_pair("a", "b", red=PACKET_CHECKS), make_proof_pair("b", "a", red=answers)],
+        fdb={("a", "b"): ""},
+    )
     assert [(c.rule, c.where) for c in found] == [("row-missing", "a -> b")]
 
 
-def fleet(hosts, ill, red=DEAD):
-    """All pairs of hosts, of which some are ill."""
-    return [pair(a, b, red=red if ill(a, b) else ()) for a in hosts for b in hosts if a != b]
+def make_all_pairs(hosts, is_broken, red=PACKET_CHECKS):
+    """Return all directed pairs. Those for which ``is_broken`` is true fail the checks in ``red``."""
+    return [make_proof_pair(a, b, red=red if is_broken(a, b) else ()) for a in hosts for b in hosts if a != b]
 
 
 @pytest.mark.parametrize(
@@ -280,20 +298,20 @@ def fleet(hosts, ill, red=DEAD):
         ("abcd", lambda a, b: a in "ab" and b in "cd", ["a -> c", "a -> d", "b -> c", "b -> d"]),
     ],
 )
-def test_pairs_are_told_by_the_widest_place_that_they_fill(hosts, red, places):
-    pairs = fleet(hosts, red)
-    found = of(pairs, fdb={(p.source, p.target): "" for p in pairs})
+def test_failed_pairs_are_grouped_by_widest_matching_scope(hosts, red, places):
+    pairs = make_all_pairs(hosts, red)
+    found = diagnose_pairs(pairs, fdb={(p.source, p.target): "" for p in pairs})
     assert [c.where for c in found] == places
     assert {c.rule for c in found} == {"row-missing"}
     blamed = [pair for c in found for pair in c.pairs]
     assert sorted(blamed) == [(p.source, p.target) for p in sorted(pairs, key=str) if red(p.source, p.target)]
 
 
-def test_the_ends_of_a_place_are_in_its_words():
+def test_fix_names_source_and_target_of_failure_scope():
     def fix(red):
-        pairs = fleet("abc", red)
+        pairs = make_all_pairs("abc", red)
         rows = {(p.source, p.target): VTEPS[p.target] for p in pairs}
-        (cause,) = of(pairs, fdb=rows)
+        (cause,) = diagnose_pairs(pairs, fdb=rows)
         return cause.fix.partition(";")[0]
 
     assert fix(lambda a, b: True) == "open UDP 4789 from any host to any other"
@@ -303,62 +321,72 @@ def test_the_ends_of_a_place_are_in_its_words():
     assert fix(lambda a, b: (a, b) == ("b", "c")) == "open UDP 4789 from 10.0.0.2 to 10.0.0.3"
 
 
-def test_the_smallest_of_the_largest_packets_is_told_and_a_host_without_an_address_by_its_name():
-    pairs = fleet("abc", lambda a, b: b == "b", red=("mtu",))
-    (cause,) = of(pairs, largest={("a", "b"): 1420, ("c", "b"): 1400, ("a", "c"): 1300})
+def test_cause_gives_lowest_path_mtu_and_host_name_when_vtep_unknown():
+    pairs = make_all_pairs("abc", lambda a, b: b == "b", red=("mtu",))
+    (cause,) = diagnose_pairs(pairs, largest={("a", "b"): 1420, ("c", "b"): 1400, ("a", "c"): 1300})
     assert "the underlay carries 1400 bytes at most" in cause.seen
-    context = Context({"b": "10.0.0.2"}, fdb={("a", "b"): "10.0.0.2"})
-    found = causes(matrix(pair("a", "b", red=DEAD)), context)
+    context = DiagnosisContext({"b": "10.0.0.2"}, fdb={("a", "b"): "10.0.0.2"})
+    found = diagnose_causes(make_proof_matrix(make_proof_pair("a", "b", red=PACKET_CHECKS)), context)
     assert "from a to 10.0.0.2" in found[0].fix
 
 
-def test_the_inventorys_network_is_no_remedy_for_the_mtu_of_another():
-    (cause,) = of(fleet("ab", lambda a, b: True, red=("mtu",)), largest={("a", "b"): 1280}, foreign=True)
+def test_mtu_fix_for_unmanaged_network_suggests_driver_option():
+    (cause,) = diagnose_pairs(
+        make_all_pairs("ab", lambda a, b: True, red=("mtu",)), largest={("a", "b"): 1280}, foreign=True
+    )
     assert cause.fix.startswith("recreate this network with `-o com.docker.network.driver.mtu=1280`")
 
 
-def test_a_fault_of_two_kinds_is_two_causes():
-    pairs = [pair("a", "b", red=DEAD), pair("b", "a", red=("mtu",))]
-    found = of(pairs, fdb={("a", "b"): ""})
+def test_different_faults_per_direction_give_two_causes():
+    pairs = [make_proof_pair("a", "b", red=PACKET_CHECKS), make_proof_pair("b", "a", red=("mtu",))]
+    found = diagnose_pairs(pairs, fdb={("a", "b"): ""})
     assert [(c.rule, c.where) for c in found] == [("row-missing", "a -> b"), ("mtu", "b -> a")]
 
 
-def test_braces_in_what_a_host_tells_stay_what_they_are():
-    (cause,) = of([pair("a", "b", red=DEAD)], lost={"b": "{a} %s {0}"})
+def test_format_placeholders_in_host_message_are_kept_verbatim():
+    (cause,) = diagnose_pairs([make_proof_pair("a", "b", red=PACKET_CHECKS)], lost={"b": "{a} %s {0}"})
     assert "{a} %s {0}" in cause.seen
 
 
-def test_two_directions_that_excuse_each_other_are_unexplained():
+def test_directions_blaming_each_other_are_reported_unexplained():
     """VXLAN of one does not arrive on the underlay, while the overlay's packets do, but not the other way."""
     chosen = ("dns", "udp")
-    odd = pair("a", "b", red=("dns",), under=("udp-4789",), wanted=chosen)
-    (cause,) = of([odd, pair("b", "a", red=("udp",), wanted=chosen)])
+    odd = make_proof_pair("a", "b", red=("dns",), under=("udp-4789",), wanted=chosen)
+    (cause,) = diagnose_pairs([odd, make_proof_pair("b", "a", red=("udp",), wanted=chosen)])
     assert (cause.rule, cause.where) == ("unexplained", "a <-> b")
 
 
 HOSTS = st.sampled_from(["ab", "abc", "abcd"])
-CHOSEN = st.sets(st.sampled_from(CHECKS), min_size=1).map(lambda s: tuple(c for c in CHECKS if c in s))
-SOME = st.sets(st.sampled_from(CHECKS)).map(tuple)
-UNDER = st.none() | st.sets(st.sampled_from(UNDERLAY)).map(tuple)
+CHOSEN = st.sets(st.sampled_from(OVERLAY_CHECKS), min_size=1).map(
+    lambda s: tuple(c for c in OVERLAY_CHECKS if c in s)
+)
+CHECK_SUBSETS = st.sets(st.sampled_from(OVERLAY_CHECKS)).map(tuple)
+UNDERLAY_FAILURES = st.none() | st.sets(st.sampled_from(UNDERLAY_CHECKS)).map(tuple)
 
 
 @given(st.data())
-def test_whatever_is_red_has_a_cause_or_its_other_direction_has_one(data):
+def test_every_failed_pair_has_cause_in_either_direction(data):
     hosts, wanted = data.draw(HOSTS), data.draw(CHOSEN)
     ends = [(a, b) for a in hosts for b in hosts if a != b]
     pairs = [
-        pair(*e, red=data.draw(SOME), missing=data.draw(SOME), under=data.draw(UNDER), wanted=wanted)
+        make_proof_pair(
+            *e,
+            red=data.draw(CHECK_SUBSETS),
+            missing=data.draw(CHECK_SUBSETS),
+            under=data.draw(UNDERLAY_FAILURES),
+            wanted=wanted,
+        )
         for e in ends
     ]
-    whole = matrix(*pairs, hosts=hosts)
+    whole = make_proof_matrix(*pairs, hosts=hosts)
     address = st.sampled_from([*VTEPS.values(), "", "10.9.9.9"])
-    context = Context(
+    context = DiagnosisContext(
         VTEPS,
         fdb=data.draw(st.dictionaries(st.sampled_from(ends), address)),
         unseen=data.draw(st.dictionaries(st.sampled_from(hosts), st.sets(st.sampled_from(hosts)).map(tuple))),
         lost=data.draw(st.dictionaries(st.sampled_from(hosts), st.just("x"), max_size=1)),
     )
-    found = causes(whole, context)
+    found = diagnose_causes(whole, context)
     named = [pair for cause in found for pair in cause.pairs]
     red = {(p.source, p.target) for p in whole.red}
     assert len(named) == len(set(named)), "nothing is blamed twice"

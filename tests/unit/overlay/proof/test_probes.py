@@ -1,26 +1,32 @@
-"""Containers for one proof: started everywhere, removed whatever happens; and those that stand already."""
+"""Temporary probe containers, which are always removed after a proof, and existing containers as
+endpoints."""
 
 from __future__ import annotations
 
 import contextlib
 
 import pytest
-from tests.contract.fakes import FakeEngine, saved_image
+from tests.contract.fakes import FakeEngine, write_saved_image
 
 from overweave.core.errors import EngineError, Interrupted, OverweaveError
-from overweave.core.model import PROBE_LABEL, Archive
-from overweave.core.parallel import Cancel
+from overweave.core.model import PROBE_LABEL, ImageArchive
+from overweave.core.parallel import CancelFlag
 from overweave.overlay.proof.agents import ProbeEndpoint
-from overweave.overlay.proof.probes import LIFETIME, find_endpoint, probe_spec, running_probes
+from overweave.overlay.proof.probes import (
+    PROBE_LIFETIME_SECONDS,
+    build_probe_spec,
+    find_endpoint,
+    run_probe_containers,
+)
 
 IMAGE = "busybox:1.36"
 NETWORK = {"Name": "blue", "Driver": "overlay", "IPAM": {"Config": []}, "Options": {}}
 
 
-class Cancelled(FakeEngine):
+class CancellableEngine(FakeEngine):
     """An engine whose calls end when the run is cancelled, as calls over ssh do."""
 
-    cancel = Cancel()
+    cancel = CancelFlag()
 
     def end_container(self, name):
         self.cancel.check()
@@ -36,18 +42,20 @@ class Host:
 def hosts(tmp_path):
     made = {}
     for number, name in enumerate(("a", "b", "2001:db8::1")):
-        engine = Cancelled(name, subnet=f"10.211.{number}")
-        engine.load_image(IMAGE, Archive(saved_image(tmp_path / f"{number}.tar", IMAGE)), lambda *_: None)
+        engine = CancellableEngine(name, subnet=f"10.211.{number}")
+        engine.load_image(
+            IMAGE, ImageArchive(write_saved_image(tmp_path / f"{number}.tar", IMAGE)), lambda *_: None
+        )
         engine.create_network(NETWORK)
         made[name] = Host(engine)
     return made
 
 
 @contextlib.contextmanager
-def start(hosts, cancel=None):
+def start_probes(hosts, cancel=None):
     modes = dict.fromkeys(hosts, "blue")
-    with running_probes(
-        hosts, modes, images=dict.fromkeys(hosts, IMAGE), port=20070, cancel=cancel or Cancel()
+    with run_probe_containers(
+        hosts, modes, images=dict.fromkeys(hosts, IMAGE), port=20070, cancel=cancel or CancelFlag()
     ) as names:
         yield {host: find_endpoint(hosts[host].engine, host, name, "blue") for host, name in names.items()}
 
@@ -57,88 +65,99 @@ def interrupt(cancel):
     cancel.check()
 
 
-def there(hosts):
+def list_container_names(hosts):
     return [c["Names"][0] for h in hosts.values() for c in h.engine.containers()]
 
 
-def test_a_probe_on_every_host_for_the_length_of_a_block(hosts):
-    with start(hosts) as stands:
-        assert list(stands) == list(hosts)
-        assert [s.address for s in stands.values()] == ["10.211.0.2", "10.211.1.2", "10.211.2.2"]
-        assert all(s.pid > 0 for s in stands.values())
-        assert sorted(there(hosts)) == sorted(f"/{s.name}" for s in stands.values())
-        assert not any(":" in s.name for s in stands.values()), "IPv6 has colons, names in DNS have none"
-        names = {s.name for s in stands.values()}
-    assert there(hosts) == []
-    with start(hosts) as again:
+def test_probe_containers_run_on_every_host_until_context_exits(hosts):
+    with start_probes(hosts) as endpoints:
+        assert list(endpoints) == list(hosts)
+        assert [s.address for s in endpoints.values()] == ["10.211.0.2", "10.211.1.2", "10.211.2.2"]
+        assert all(s.pid > 0 for s in endpoints.values())
+        assert sorted(list_container_names(hosts)) == sorted(f"/{s.name}" for s in endpoints.values())
+        assert not any(":" in s.name for s in endpoints.values()), "IPv6 has colons, names in DNS have none"
+        names = {s.name for s in endpoints.values()}
+    assert list_container_names(hosts) == []
+    with start_probes(hosts) as again:
         assert names.isdisjoint(s.name for s in again.values())
 
 
-def test_one_that_does_not_start_is_an_error_and_those_that_did_are_removed(hosts):
+def test_failed_probe_start_raises_and_removes_started_probes(hosts):
     hosts["b"].engine.remove_network("blue")
     with (
         pytest.raises(
             EngineError, match=r"^b: starting container overweave-probe-[0-9a-f]{8}-b: network blue "
         ),
-        start(hosts),
+        start_probes(hosts),
     ):
         raise AssertionError("it did start")
-    assert there(hosts) == []
+    assert list_container_names(hosts) == []
 
 
-def test_they_are_removed_after_an_error_and_after_ctrl_c(hosts):
-    with pytest.raises(ZeroDivisionError), start(hosts):
+def test_probes_are_removed_after_exception_or_ctrl_c(hosts):
+    with pytest.raises(ZeroDivisionError), start_probes(hosts):
         raise ZeroDivisionError
-    assert there(hosts) == []
-    cancel = Cancel()
+    assert list_container_names(hosts) == []
+    cancel = CancelFlag()
     for host in hosts.values():
         host.engine.cancel = cancel
-    with pytest.raises(Interrupted), start(hosts, cancel):
+    with pytest.raises(Interrupted), start_probes(hosts, cancel):
         interrupt(cancel)
-    assert there(hosts) == []
+    assert list_container_names(hosts) == []
     with pytest.raises(Interrupted):
         cancel.check()
 
 
-def test_a_server_beside_a_container_that_stands_takes_no_address(hosts):
-    with start(hosts) as stands:
-        before, beside = there(hosts), {host: f"container:{s.name}" for host, s in stands.items()}
-        with running_probes(hosts, beside, images=dict.fromkeys(hosts, IMAGE), port=20071, cancel=Cancel()):
-            (new,) = set(there({"a": hosts["a"]})) - set(before)
+def test_probe_sharing_container_namespace_takes_no_address(hosts):
+    with start_probes(hosts) as endpoints:
+        before, beside = (
+            list_container_names(hosts),
+            {host: f"container:{s.name}" for host, s in endpoints.items()},
+        )
+        with run_probe_containers(
+            hosts, beside, images=dict.fromkeys(hosts, IMAGE), port=20071, cancel=CancelFlag()
+        ):
+            (new,) = set(list_container_names({"a": hosts["a"]})) - set(before)
             found = hosts["a"].engine.container(new[1:])
             assert found["State"]["Running"]
             assert found["NetworkSettings"]["Networks"] == {}
-        assert there(hosts) == before
-    gone = running_probes(hosts, beside, images=dict.fromkeys(hosts, IMAGE), port=20071, cancel=Cancel())
+        assert list_container_names(hosts) == before
+    gone = run_probe_containers(
+        hosts, beside, images=dict.fromkeys(hosts, IMAGE), port=20071, cancel=CancelFlag()
+    )
     with pytest.raises(OverweaveError, match=r"a: starting container overweave-probe-[0-9a-f]{8}-a: No such"):
         gone.__enter__()
-    assert there(hosts) == [], "what was made and could not be started is removed, too"
+    assert list_container_names(hosts) == [], "what was made and could not be started is removed, too"
 
 
-def test_a_probe_removes_itself_and_ends_by_itself():
-    made = probe_spec(IMAGE, "blue", "0123abcd", 20070)
+def test_probe_spec_has_auto_remove_and_limited_lifetime():
+    made = build_probe_spec(IMAGE, "blue", "0123abcd", 20070)
     assert made["HostConfig"]["AutoRemove"]
     assert made["HostConfig"]["NetworkMode"] == "blue"
     assert made["Labels"] == {PROBE_LABEL: "0123abcd"}
-    assert made["Entrypoint"] + made["Cmd"] == ["sh", "-c", f"nc -ll -p 20070 -e cat & exec sleep {LIFETIME}"]
-    plain = probe_spec(IMAGE, "blue", "0123abcd", 0)
-    assert plain["Entrypoint"] + plain["Cmd"] == ["sleep", str(LIFETIME)]
+    assert made["Entrypoint"] + made["Cmd"] == [
+        "sh",
+        "-c",
+        f"nc -ll -p 20070 -e cat & exec sleep {PROBE_LIFETIME_SECONDS}",
+    ]
+    plain = build_probe_spec(IMAGE, "blue", "0123abcd", 0)
+    assert plain["Entrypoint"] + plain["Cmd"] == ["sleep", str(PROBE_LIFETIME_SECONDS)]
 
 
-class Told:
-    """An engine that tells this of any container."""
+class CannedEngine:
+    """A fake engine that gives the same inspect response for any container."""
 
     def __init__(self, found):
         self.container = lambda name: found
 
 
-def inspected(address="10.211.0.2", pid=1234, network="blue"):
+def make_inspect_response(address="10.211.0.2", pid=1234, network="blue"):
     networks = {network: {"IPAddress": address, "MacAddress": "02:42:0a:d3:00:02"}}
     return {"State": {"Pid": pid}, "NetworkSettings": {"Networks": networks}}
 
 
-def test_a_container_that_stands_on_the_network():
-    assert find_endpoint(Told(inspected()), "a", "anchor_1.x-y", "blue") == ProbeEndpoint(
+def test_find_endpoint_returns_address_pid_and_mac_of_container():
+    assert find_endpoint(CannedEngine(make_inspect_response()), "a", "anchor_1.x-y", "blue") == ProbeEndpoint(
         "a", "anchor_1.x-y", "10.211.0.2", 1234, "02:42:0a:d3:00:02"
     )
 
@@ -146,34 +165,34 @@ def test_a_container_that_stands_on_the_network():
 @pytest.mark.parametrize(
     "found",
     [
-        inspected(pid=0),
-        inspected(pid=-1),
-        inspected(pid="1234"),
-        inspected(pid=True),
-        inspected(pid=None),
-        inspected(address=""),
-        inspected(address=None),
-        inspected(address="10.211.0.2\nend"),
-        inspected(address="fd00::2"),
-        inspected(address=["10.211.0.2"]),
-        inspected(address=167772162),
-        inspected(network="green"),
-        {"State": ["Pid"], "NetworkSettings": inspected()["NetworkSettings"]},
+        make_inspect_response(pid=0),
+        make_inspect_response(pid=-1),
+        make_inspect_response(pid="1234"),
+        make_inspect_response(pid=True),
+        make_inspect_response(pid=None),
+        make_inspect_response(address=""),
+        make_inspect_response(address=None),
+        make_inspect_response(address="10.211.0.2\nend"),
+        make_inspect_response(address="fd00::2"),
+        make_inspect_response(address=["10.211.0.2"]),
+        make_inspect_response(address=167772162),
+        make_inspect_response(network="green"),
+        {"State": ["Pid"], "NetworkSettings": make_inspect_response()["NetworkSettings"]},
         {"State": {"Pid": 1}, "NetworkSettings": "blue"},
         {"State": {"Pid": 1}, "NetworkSettings": {"Networks": ["blue"]}},
         {},
     ],
 )
-def test_one_that_is_not_on_it_or_of_which_the_engine_lies_is_an_error(found):
+def test_find_endpoint_refuses_stopped_detached_or_malformed_container(found):
     with pytest.raises(OverweaveError) as caught:
-        find_endpoint(Told(found), "a", "anchor", "blue")
+        find_endpoint(CannedEngine(found), "a", "anchor", "blue")
     assert str(caught.value) == (
         "a: anchor has no address on blue, or does not run\n  -> see `docker ps -a` there, then prove again"
     )
 
 
 @pytest.mark.parametrize("name", ["", "a b", "x\nend", "-x", "é"])
-def test_a_name_that_docker_would_not_give_is_told_to_nobody(name):
+def test_find_endpoint_refuses_invalid_container_name(name):
     with pytest.raises(OverweaveError) as caught:
-        find_endpoint(Told(inspected()), "a", name, "blue")
+        find_endpoint(CannedEngine(make_inspect_response()), "a", name, "blue")
     assert str(caught.value) == f"a: {name!r} is not a container's name\n  -> see `docker ps` there"

@@ -5,33 +5,41 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, saved_image
+from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, write_saved_image
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refused
-from overweave.core.model import PROBE_LABEL, Access, Archive, Host
-from overweave.core.names import container_name
-from overweave.core.parallel import Cancel
-from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice, choose
-from overweave.overlay.proof.diagnose import causes
-from overweave.overlay.proof.matrix import CHECKS, HEAVY, RING, Evidence, Isolation, Traffic, Verdict
-from overweave.overlay.proof.pairs import left_out, prove, wanted_checks
-from overweave.overlay.proof.place import Place
-from overweave.overlay.proof.watch import Encryption
+from overweave.core.model import PROBE_LABEL, Access, Host, ImageArchive
+from overweave.core.names import make_container_name
+from overweave.core.parallel import CancelFlag
+from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice, select_checks
+from overweave.overlay.proof.cleartext_capture import ExpectedEncryption
+from overweave.overlay.proof.diagnose import diagnose_causes
+from overweave.overlay.proof.matrix import (
+    HEAVY_CHECKS,
+    OVERLAY_CHECKS,
+    RING_PEER_COUNT,
+    EncryptionTraffic,
+    IsolationResult,
+    Verdict,
+    VxlanEvidence,
+)
+from overweave.overlay.proof.pairs import assign_checks_to_pairs, count_skipped_pairs, prove
+from overweave.overlay.proof.proof_target import ProofTarget
 
 IMAGE, MTU = "busybox:1.36", 1450
 NETWORK = {"Name": "blue", "Driver": "overlay", "IPAM": {"Config": []}, "Options": {}}
 NAMES = ("a", "b", "c:1")
 VTEPS = {name: f"10.0.0.{n}" for n, name in enumerate(NAMES, start=1)}
 AVOID = {"x on green": "10.9.9.9", "y on green": "10.9.9.8"}
-OK = {
+PASSING_LINES = {
     "dns": "dns {n} {address}",
     "icmp": "icmp {n} 5 5 0.250 -",
     "connect": "connect {n} 0.125",
     "tcp": "tcp {n} ok",
     "mtu": "mtu {n} 1",
 }
-RED = {
+FAILING_LINES = {
     "dns": "dns {n} no answer",
     "icmp": "icmp {n} 25 0 - -",
     "connect": "connect {n} ETIMEDOUT",
@@ -40,8 +48,9 @@ RED = {
 }
 
 
-class Program:
-    """A stream to a program in a container on ``host``, which is lost ``at`` a stage if that is said."""
+class FakeAgentStream:
+    """A stream to the agent in a container on ``host``. It ends at the stage that ``host.lost`` names, if
+    any."""
 
     def __init__(self, host, words):
         self.host, (self.token, self.number, address, mtu, *_) = host, words
@@ -72,7 +81,7 @@ class Program:
             target = next(h for h in self.host.fleet.hosts.values() if h.stands_at(address))
             for check in checks:
                 if check in which:
-                    form = RED if (target.name, check) in self.host.red else OK
+                    form = FAILING_LINES if (target.name, check) in self.host.red else PASSING_LINES
                     yield form[check].format(n=n, address=address)
 
     def light(self):
@@ -101,8 +110,8 @@ class Program:
         self.open = False
 
 
-class Watch(Program):
-    """A stream to the program that watches the card of ``host``."""
+class FakeCaptureStream(FakeAgentStream):
+    """A stream to the program that captures packets on the interface of ``host``."""
 
     def __init__(self, host, words):
         self.host, (self.token, self.port, self.vnis, *_, self.others) = host, words
@@ -118,7 +127,7 @@ class Watch(Program):
 class CancelledEngine(FakeEngine):
     """An engine whose calls end when the run is cancelled, as calls over ssh do."""
 
-    cancel = Cancel()
+    cancel = CancelFlag()
 
     def end_container(self, name):
         self.cancel.check()
@@ -126,7 +135,10 @@ class CancelledEngine(FakeEngine):
 
 
 class ProofHost(FakeHost):
-    """Finds everything well but for ``red``: (target, check) pairs; ``row`` is where all its rows lead."""
+    """A fake host whose checks pass, except the (target, check) pairs in ``red``.
+
+    ``row``, if set, is the VTEP that all its FDB entries point to.
+    """
 
     def __init__(self, name, number, folder, fleet):
         engine = CancelledEngine(name, subnet=f"10.211.{number}")
@@ -135,11 +147,12 @@ class ProofHost(FakeHost):
         self.red, self.reaches, self.python, self.row, self.sent, self.lost = set(), set(), True, None, 50, ""
         self.fate, self.looks, self.programs, self.namespace = (lambda: None), 0, [], True
         self.sends = (0, 40)
-        archive = Archive(saved_image(folder / "x.tar", IMAGE))
+        archive = ImageArchive(write_saved_image(folder / "x.tar", IMAGE))
         self.engine.load_image(IMAGE, archive, lambda done, size: None)
         self.engine.create_network(NETWORK)
 
     def stands_at(self, address):
+        """Return whether the address is in this host's container subnet."""
         return address.startswith(f"{self.engine._subnet}.")
 
     def serves(self, name, port):
@@ -150,7 +163,7 @@ class ProofHost(FakeHost):
         return any(f"nc -ll -p {port} -e cat &" in " ".join(spec.get("Cmd", ())) for spec in [own, *beside])
 
     def start(self, command):
-        kind = Program if command.words[4] else Watch
+        kind = FakeAgentStream if command.words[4] else FakeCaptureStream
         self.programs.append(kind(self, command.words[8:]))
         return self.programs[-1]
 
@@ -160,7 +173,7 @@ class ProofHost(FakeHost):
         assert wanted == f"*-{self.fleet.id[:6]}*"
         self.looks += 1
         if not self.namespace:
-            return (Result(query, 0, "", ""),)
+            return (CommandResult(query, 0, "", ""),)
         link = {
             "ifname": "vxlan0",
             "flags": ["UP", "LOWER_UP"],
@@ -175,10 +188,10 @@ class ProofHost(FakeHost):
                 neighbours.append({"dst": address, "lladdr": f"02:{address}", "state": ["PERMANENT"]})
                 rows.append({"mac": f"02:{address}", "dst": self.row or VTEPS[peer.name], "ifname": "vxlan0"})
         parts = [f"1-{self.fleet.id[:10]} 42", *(json.dumps(part) for part in ([link], neighbours, rows, []))]
-        return (Result(query, 0, "".join(f"{part}\n{mark}\n" for part in parts), ""),)
+        return (CommandResult(query, 0, "".join(f"{part}\n{mark}\n" for part in parts), ""),)
 
     def do(self, change):
-        """The checks with a container's own tools."""
+        """Simulate the checks made with a container's busybox tools."""
         container, _, port, _, mtu, *peers = change.words[4:]
         assert self.engine.container(container)["State"]["Running"]
         assert int(mtu) == MTU
@@ -189,10 +202,10 @@ class ProofHost(FakeHost):
             for check in ("dns", "icmp", "tcp", "mtu"):
                 verdict = "red" if (target.name, check) in self.red else "ok"
                 lines.append(f"{name} {check} {verdict} x")
-        return Result(change, 0, "\n".join(lines), "")
+        return CommandResult(change, 0, "\n".join(lines), "")
 
 
-class Fleet:
+class FakeProofFleet:
     def __init__(self, folder):
         self.clock, self.hosts, self.numbers, self.said = FakeClock(), {}, {}, []
         for number, name in enumerate(NAMES):
@@ -201,17 +214,17 @@ class Fleet:
         self.stands = {}
 
     def stand(self, *names):
-        """Containers on the network that are there for good."""
+        """Start a permanent anchor container on the network on each named host."""
         for name in names:
             engine = self.hosts[name].engine
             spec = {"Image": IMAGE, "HostConfig": {"NetworkMode": "blue"}}
-            its = container_name("anchor", name)
-            engine.create_container(its, spec)
-            engine.start_container(its)
-            self.stands[name] = its
+            anchor_name = make_container_name("anchor", name)
+            engine.create_container(anchor_name, spec)
+            engine.start_container(anchor_name)
+            self.stands[name] = anchor_name
 
     def prove(self, choice=OVERLAY_ONLY, cancel=None, avoid=AVOID, encryption=None):
-        place = Place(
+        place = ProofTarget(
             "blue",
             self.id,
             MTU,
@@ -227,7 +240,7 @@ class Fleet:
             place,
             choice,
             clock=self.clock,
-            cancel=cancel or Cancel(),
+            cancel=cancel or CancelFlag(),
             progress=lambda host, text: self.said.append(text),
         )
 
@@ -240,24 +253,24 @@ class Fleet:
         ]
 
     def made(self):
-        """Whether a container was made on some host, besides those that stand."""
+        """Return whether a temporary probe container was created on any host."""
         calls = [call for h in self.hosts.values() for call in h.engine.calls]
         return any("creating container overweave-probe" in call for call in calls)
 
 
 @pytest.fixture
 def fleet(tmp_path):
-    made = Fleet(tmp_path)
+    made = FakeProofFleet(tmp_path)
     yield made
     assert made.left_over() == []
     assert not any(program.open for host in made.hosts.values() for program in host.programs)
 
 
-def red(matrix):
+def map_failed_checks(matrix):
     return {(p.source, p.target): p.failed for p in matrix.red}
 
 
-def test_it_is_made_between_the_containers_that_stand_on_the_network(fleet):
+def test_proof_uses_existing_anchors_without_creating_probes(fleet):
     fleet.stand(*NAMES)
     seen = fleet.prove()
     matrix = seen.matrix
@@ -265,17 +278,22 @@ def test_it_is_made_between_the_containers_that_stand_on_the_network(fleet):
     assert not fleet.made()
     assert (matrix.network, matrix.hosts, len(matrix.pairs)) == ("blue", NAMES, 6)
     assert matrix.between == "containers that stand on the network"
-    assert (matrix.checks, matrix.left_out, matrix.isolation, seen.context.lost) == (CHECKS, {}, (), {})
+    assert (matrix.checks, matrix.left_out, matrix.isolation, seen.context.lost) == (
+        OVERLAY_CHECKS,
+        {},
+        (),
+        {},
+    )
     assert matrix.pair("a", "b").checks["vxlan"] == Verdict(True, "VNI 256 to 10.0.0.2")
-    assert matrix.evidence == {name: Evidence(256, at, 50, 0) for name, at in VTEPS.items()}
+    assert matrix.evidence == {name: VxlanEvidence(256, at, 50, 0) for name, at in VTEPS.items()}
     assert seen.context.fdb == {(a, b): VTEPS[b] for a in NAMES for b in NAMES if a != b}
     assert fleet.said == ["proof: 6 directed pairs"]
 
 
 @pytest.mark.parametrize("why", ["a host has none", "new ones were asked for", "nobody has any"])
-def test_probes_are_made_for_it_where_none_stand_or_new_ones_are_wanted(fleet, why):
+def test_probes_are_created_when_anchor_is_missing_or_fresh_is_set(fleet, why):
     fleet.stand(*{"a host has none": NAMES[:2], "new ones were asked for": NAMES}.get(why, ()))
-    matrix = fleet.prove(choose(fresh=why == "new ones were asked for")).matrix
+    matrix = fleet.prove(select_checks(fresh=why == "new ones were asked for")).matrix
     assert matrix.green
     assert fleet.made()
     assert matrix.between == "containers made for this proof"
@@ -283,17 +301,17 @@ def test_probes_are_made_for_it_where_none_stand_or_new_ones_are_wanted(fleet, w
 
 
 @pytest.mark.parametrize("check", ["dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan"])
-def test_a_red_check_is_red_in_its_pair_and_nowhere_else_and_has_a_cause(fleet, check):
+def test_failed_check_fails_only_affected_pair_and_gets_cause(fleet, check):
     fleet.stand(*NAMES)
     fleet.hosts["b"].red = {("c:1", check)}
     seen = fleet.prove()
-    assert red(seen.matrix) == {("b", "c:1"): (check,)}
-    assert [cause.pairs for cause in causes(seen.matrix, seen.context)] == [(("b", "c:1"),)]
+    assert map_failed_checks(seen.matrix) == {("b", "c:1"): (check,)}
+    assert [cause.pairs for cause in diagnose_causes(seen.matrix, seen.context)] == [(("b", "c:1"),)]
 
 
-def test_a_missing_row_and_a_row_to_another_host_are_red_and_say_so(fleet):
+def test_missing_or_wrong_fdb_entry_fails_vxlan_check(fleet):
     fleet.stand(*NAMES)
-    fleet.hosts["a"].red = {("b", check) for check in CHECKS}
+    fleet.hosts["a"].red = {("b", check) for check in OVERLAY_CHECKS}
     fleet.hosts["b"].row = "10.0.0.99"
     seen = fleet.prove()
     checks = {(p.source, p.target): p.checks["vxlan"] for p in seen.matrix.pairs}
@@ -301,70 +319,70 @@ def test_a_missing_row_and_a_row_to_another_host_are_red_and_say_so(fleet):
     assert checks["b", "a"] == Verdict(False, "VNI 256 to 10.0.0.99")
     assert checks["a", "c:1"].ok
     assert (seen.context.fdb["a", "b"], seen.context.fdb["b", "a"]) == ("", "10.0.0.99")
-    found = {(c.rule, c.where) for c in causes(seen.matrix, seen.context)}
+    found = {(c.rule, c.where) for c in diagnose_causes(seen.matrix, seen.context)}
     assert found == {("row-missing", "a -> b"), ("other-address", "from b")}
 
 
-def test_packets_that_took_another_way_are_no_proof(fleet):
+def test_proof_fails_when_packets_bypass_vxlan_device(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["a"].sent = 0
     matrix = fleet.prove().matrix
-    assert red(matrix) == dict.fromkeys([("a", "b"), ("a", "c:1")], ("vxlan",))
+    assert map_failed_checks(matrix) == dict.fromkeys([("a", "b"), ("a", "c:1")], ("vxlan",))
     assert matrix.pair("a", "b").checks["vxlan"].detail == "no packet went through the vxlan device"
-    assert choose("^(vxlan|dns)$").overlay == ("dns", "icmp", "vxlan"), "something has to send packets"
+    assert select_checks("^(vxlan|dns)$").overlay == ("dns", "icmp", "vxlan"), "something has to send packets"
 
 
-def test_a_host_without_the_networks_namespace_has_no_rows(fleet):
+def test_host_without_overlay_namespace_fails_vxlan_check(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["a"].namespace = False
     seen = fleet.prove()
-    assert red(seen.matrix) == dict.fromkeys([("a", "b"), ("a", "c:1")], ("vxlan",))
+    assert map_failed_checks(seen.matrix) == dict.fromkeys([("a", "b"), ("a", "c:1")], ("vxlan",))
     assert not [pair for pair in seen.context.fdb if pair[0] == "a"]
-    assert seen.matrix.evidence["a"] == Evidence(0, "10.0.0.1", 0, 0)
+    assert seen.matrix.evidence["a"] == VxlanEvidence(0, "10.0.0.1", 0, 0)
 
 
 @pytest.mark.parametrize("at", ["start", "light", "heavy", "end"])
-def test_a_host_that_is_lost_is_red_both_ways_and_named(fleet, at):
+def test_host_lost_during_proof_fails_own_pairs_with_single_cause(fleet, at):
     fleet.stand(*NAMES)
     fleet.hosts["b"].lost = at
     seen = fleet.prove()
     assert seen.context.lost == {"b": "its checks ended early"}
-    assert all("b" in pair for pair in red(seen.matrix))
-    assert {("a", "b"), ("c:1", "b")} <= red(seen.matrix).keys()
-    (cause,) = causes(seen.matrix, seen.context)
+    assert all("b" in pair for pair in map_failed_checks(seen.matrix))
+    assert {("a", "b"), ("c:1", "b")} <= map_failed_checks(seen.matrix).keys()
+    (cause,) = diagnose_causes(seen.matrix, seen.context)
     assert cause.rule == "silent-host"
     assert cause.seen == "some checks could not be made there: its checks ended early"
 
 
-def test_only_the_chosen_checks_are_made(fleet):
+def test_proof_runs_only_selected_checks(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["a"].red = {("b", "tcp"), ("b", "dns")}
-    matrix = fleet.prove(choose("dns|icmp")).matrix
+    matrix = fleet.prove(select_checks("dns|icmp")).matrix
     assert matrix.checks == ("dns", "icmp")
-    assert red(matrix) == {("a", "b"): ("dns",)}
+    assert map_failed_checks(matrix) == {("a", "b"): ("dns",)}
     assert {tuple(p.checks) for p in matrix.pairs} == {("dns", "icmp")}
 
 
-def test_what_must_not_be_reached_and_is_makes_it_red(fleet):
+def test_isolation_breach_fails_proof(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].reaches = {"10.9.9.8"}
     matrix = fleet.prove(Choice()).matrix
     assert [p for p in matrix.pairs if not p.green] == []
     assert not matrix.green
     assert len(matrix.isolation) == 6
-    assert [i for i in matrix.isolation if i.reached] == [Isolation("b", "y on green", "y on green")]
+    assert [i for i in matrix.isolation if i.reached] == [IsolationResult("b", "y on green", "y on green")]
     assert fleet.prove(OVERLAY_ONLY).matrix.isolation == ()
 
 
-ESP = Encryption({name: (address,) for name, address in VTEPS.items()})
+ESP = ExpectedEncryption({name: (address,) for name, address in VTEPS.items()})
 
 
 def test_an_encrypted_overlay_is_green_if_only_encrypted_packets_leave_each_host(fleet):
     fleet.stand(*NAMES)
     matrix = fleet.prove(encryption=ESP).matrix
     assert (matrix.green, matrix.encryption) == (True, "ESP")
-    assert matrix.traffic == dict.fromkeys(NAMES, Traffic(0, 40))
-    (watch,) = [program for program in fleet.hosts["a"].programs if isinstance(program, Watch)]
+    assert matrix.traffic == dict.fromkeys(NAMES, EncryptionTraffic(0, 40))
+    (watch,) = [program for program in fleet.hosts["a"].programs if isinstance(program, FakeCaptureStream)]
     assert (watch.port, watch.vnis) == ("4789", "256")
     assert fleet.prove().matrix.traffic == {}, "nobody says that it is encrypted"
 
@@ -376,7 +394,7 @@ def test_an_encrypted_overlay_is_green_if_only_encrypted_packets_leave_each_host
         ((0, 0), "no encrypted packet left it: nothing is proven"),
     ],
 )
-def test_a_packet_in_clear_makes_it_red_and_so_does_no_packet_at_all(fleet, sends, wrong):
+def test_encrypted_proof_fails_on_cleartext_or_no_traffic(fleet, sends, wrong):
     fleet.stand(*NAMES)
     fleet.hosts["b"].sends = sends
     seen = fleet.prove(encryption=ESP)
@@ -386,15 +404,15 @@ def test_a_packet_in_clear_makes_it_red_and_so_does_no_packet_at_all(fleet, send
         "b": wrong,
         "c:1": "",
     }
-    found = causes(seen.matrix, seen.context)
+    found = diagnose_causes(seen.matrix, seen.context)
     assert [(c.rule, c.where) for c in found] == ([("clear", "b")] if sends[0] else [])
 
 
-def test_what_a_host_reached_before_it_was_lost_is_not_forgotten(fleet):
+def test_isolation_breach_is_kept_when_host_is_lost_later(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].reaches, fleet.hosts["b"].lost = {"10.9.9.8"}, "heavy"
     tried = fleet.prove(Choice()).matrix.isolation
-    assert [i for i in tried if i.source == "b"] == [Isolation("b", "y on green", "y on green")]
+    assert [i for i in tried if i.source == "b"] == [IsolationResult("b", "y on green", "y on green")]
 
 
 def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
@@ -403,11 +421,11 @@ def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
     fleet.hosts["a"].red = {("c:1", "udp"), ("b", "tcp")}
     seen = fleet.prove(Choice(), encryption=ESP)
     matrix = seen.matrix
-    assert red(matrix) == {("a", "c:1"): ("udp",), ("a", "b"): ("tcp",)}
-    assert matrix.checks == CHECKS
+    assert map_failed_checks(matrix) == {("a", "c:1"): ("udp",), ("a", "b"): ("tcp",)}
+    assert matrix.checks == OVERLAY_CHECKS
     for pair in matrix.pairs:
         with_b = "b" in (pair.source, pair.target)
-        assert pair.wanted == (("dns", "icmp", "tcp", "mtu", "vxlan") if with_b else CHECKS)
+        assert pair.wanted == (("dns", "icmp", "tcp", "mtu", "vxlan") if with_b else OVERLAY_CHECKS)
     assert matrix.impossible == ("udp", "connect", "isolation", "clear")
     assert {tried.source for tried in matrix.isolation} == matrix.traffic.keys() == {"a", "c:1"}
     assert (matrix.left_out, matrix.without_perl) == ({}, ("b",))
@@ -417,11 +435,11 @@ def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
     assert seen.context.fdb["a", "b"] == VTEPS["b"]
 
 
-def test_without_python_and_without_a_check_that_is_left_nothing_is_green(fleet):
+def test_proof_is_refused_when_all_selected_checks_need_missing_python(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].python = fleet.hosts["a"].python = False
     with pytest.raises(Refused) as caught:
-        fleet.prove(choose("^(udp|connect)$"))
+        fleet.prove(select_checks("^(udp|connect)$"))
     assert str(caught.value) == (
         "the chosen checks need Python 3.8 or later, which is missing on a, b\n"
         "  -> install it there, or choose from dns, icmp, tcp, mtu, vxlan"
@@ -436,7 +454,7 @@ def test_a_probe_that_does_not_start_is_an_error(fleet):
         fleet.prove()
 
 
-def test_a_container_that_stopped_meanwhile_is_an_error_with_its_host(fleet):
+def test_stopped_anchor_raises_error_naming_host(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].engine.restart()
     fleet.hosts["b"].engine.hang_up()
@@ -444,7 +462,7 @@ def test_a_container_that_stopped_meanwhile_is_an_error_with_its_host(fleet):
         fleet.prove()
 
 
-def test_probes_are_removed_also_after_checks_that_fail_and_after_ctrl_c(fleet):
+def test_proof_removes_probes_after_exception_or_ctrl_c(fleet):
     def fail():
         raise RuntimeError("broken")
 
@@ -452,7 +470,7 @@ def test_probes_are_removed_also_after_checks_that_fail_and_after_ctrl_c(fleet):
     with pytest.raises(RuntimeError, match="broken"):
         fleet.prove()
     assert fleet.left_over() == []
-    cancel = Cancel()
+    cancel = CancelFlag()
 
     def interrupt():
         cancel.set()
@@ -466,21 +484,21 @@ def test_probes_are_removed_also_after_checks_that_fail_and_after_ctrl_c(fleet):
     assert fleet.made()
 
 
-def test_a_large_fleet_makes_heavy_checks_in_a_ring_and_says_what_it_left_out():
+def test_large_fleet_limits_heavy_checks_to_ring_neighbours():
     hosts = tuple(f"h{n}" for n in range(40))
-    wanted = wanted_checks(hosts, OVERLAY_ONLY)
+    wanted = assign_checks_to_pairs(hosts, OVERLAY_ONLY)
     assert len(wanted) == 40 * 39
-    for check in CHECKS:
+    for check in OVERLAY_CHECKS:
         made = sum(check in checks for checks in wanted.values())
-        assert made == (40 * RING if check in HEAVY else 40 * 39)
-    assert wanted["h0", "h10"] == CHECKS
-    assert wanted["h0", "h11"] == tuple(c for c in CHECKS if c not in HEAVY)
-    assert set(wanted_checks(hosts[:32], OVERLAY_ONLY).values()) == {CHECKS}
+        assert made == (40 * RING_PEER_COUNT if check in HEAVY_CHECKS else 40 * 39)
+    assert wanted["h0", "h10"] == OVERLAY_CHECKS
+    assert wanted["h0", "h11"] == tuple(c for c in OVERLAY_CHECKS if c not in HEAVY_CHECKS)
+    assert set(assign_checks_to_pairs(hosts[:32], OVERLAY_ONLY).values()) == {OVERLAY_CHECKS}
 
 
-def test_the_report_counts_what_a_large_fleet_left_out():
+def test_report_counts_checks_skipped_in_large_fleet():
     hosts = tuple(f"h{n}" for n in range(33))
-    wanted = wanted_checks(hosts, OVERLAY_ONLY)
-    assert left_out(wanted, OVERLAY_ONLY) == {"tcp": 33 * 22, "mtu": 33 * 22}
-    dns = choose("dns")
-    assert left_out(wanted_checks(hosts, dns), dns) == {}
+    wanted = assign_checks_to_pairs(hosts, OVERLAY_ONLY)
+    assert count_skipped_pairs(wanted, OVERLAY_ONLY) == {"tcp": 33 * 22, "mtu": 33 * 22}
+    dns = select_checks("dns")
+    assert count_skipped_pairs(assign_checks_to_pairs(hosts, dns), dns) == {}

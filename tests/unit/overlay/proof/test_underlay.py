@@ -1,4 +1,4 @@
-"""What was measured between hosts, as verdicts."""
+"""Turning underlay measurements between hosts into verdicts."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.overlay.proof.matrix import UNDERLAY, Verdict
-from overweave.overlay.proof.underlay import largest, verdicts
-from overweave.remote.facts.between.paths import PairFacts, Path, Pings
+from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Verdict
+from overweave.overlay.proof.underlay import find_narrow_path_mtus, judge_underlay
+from overweave.remote.facts.between.paths import MeasuredPath, PairFacts, Pings
 from overweave.remote.facts.between.report import Port
 
 TCP, UDP = Port("tcp", 7946), Port("udp", 7946)
 PING = Pings(10, 10, 1500, 0.25)
 FRAMES = Pings(10, 10, 1450, 0.3)
 PORTS = {TCP: "ok", UDP: "ok"}
-GOOD = {
+PASSING_VERDICTS = {
     "icmp": Verdict(True, "0.25 ms", 0.25, 0.0),
     "mtu": Verdict(True, "1500"),
     "udp-4789": Verdict(True, "10 of 10 frames, 1450 of 1450 bytes"),
@@ -24,28 +24,29 @@ GOOD = {
 }
 
 
-def test_frames_to_another_port_say_so():
-    path = Path(PORTS, PING, FRAMES)
-    for frames, told in (
+def test_vxlan_verdict_names_nondefault_port():
+    path = MeasuredPath(PORTS, PING, FRAMES)
+    for frames, expected in (
         (FRAMES, Verdict(True, "10 of 10 frames at UDP 4790, 1450 of 1450 bytes")),
         (Pings(10, 0, 0), Verdict(False, "no VXLAN frame arrived at UDP 4790")),
     ):
         facts = PairFacts(1500, {}, {("a", "b"): replace(path, vxlan=frames)}, 4790)
-        assert verdicts(facts, ("udp-4789",))["a", "b"] == {"udp-4789": told}
+        assert judge_underlay(facts, ("udp-4789",))["a", "b"] == {"udp-4789": expected}
 
 
-def of(wanted=UNDERLAY, **path):
+def judge_path(wanted=UNDERLAY_CHECKS, **path):
+    """Return the verdicts for a healthy path from a to b, with the fields in ``path`` overridden."""
     facts = PairFacts(
-        1500, {}, {("a", "b"): Path(**({"ports": PORTS, "underlay": PING, "vxlan": FRAMES} | path))}
+        1500, {}, {("a", "b"): MeasuredPath(**({"ports": PORTS, "underlay": PING, "vxlan": FRAMES} | path))}
     )
-    return verdicts(facts, wanted)["a", "b"]
+    return judge_underlay(facts, wanted)["a", "b"]
 
 
-def test_all_is_well():
-    assert of() == GOOD
-    assert tuple(of()) == UNDERLAY
-    assert of(("mtu",)) == {"mtu": GOOD["mtu"]}
-    assert of(()) == {}
+def test_healthy_path_passes_all_requested_checks():
+    assert judge_path() == PASSING_VERDICTS
+    assert tuple(judge_path()) == UNDERLAY_CHECKS
+    assert judge_path(("mtu",)) == {"mtu": PASSING_VERDICTS["mtu"]}
+    assert judge_path(()) == {}
 
 
 @pytest.mark.parametrize(
@@ -76,38 +77,40 @@ def test_all_is_well():
         ),
     ],
 )
-def test_what_is_not_well_is_red_and_nothing_else(path, changed):
-    assert of(**path) == GOOD | changed
+def test_degraded_measurement_changes_only_related_verdicts(path, changed):
+    assert judge_path(**path) == PASSING_VERDICTS | changed
 
 
-def test_where_nothing_passes_all_is_red():
-    nothing = of(
+def test_fully_blocked_path_fails_every_check():
+    blocked = judge_path(
         underlay=Pings(30, 0, 0, None, "EPERM"), vxlan=Pings(10, 0, 0), ports={TCP: "silent", UDP: "silent"}
     )
-    assert [check for check, its in nothing.items() if its.ok] == []
-    assert nothing["icmp"] == Verdict(False, "EPERM", None, 1.0)
-    assert of(underlay=Pings(30, 0, 0), vxlan=None)["icmp"].detail == "none of 30 pings arrived"
-    assert of(underlay=Pings(0, 0, 0), vxlan=None)["icmp"].loss == 1.0
+    assert [check for check, verdict in blocked.items() if verdict.ok] == []
+    assert blocked["icmp"] == Verdict(False, "EPERM", None, 1.0)
+    assert judge_path(underlay=Pings(30, 0, 0), vxlan=None)["icmp"].detail == "none of 30 pings arrived"
+    assert judge_path(underlay=Pings(0, 0, 0), vxlan=None)["icmp"].loss == 1.0
 
 
-def test_a_filter_for_pings_says_nothing_of_a_way_that_carries_vxlan():
-    found = of(underlay=Pings(30, 0, 0, None, "EPERM"))
-    assert found == {check: its for check, its in GOOD.items() if check != "icmp"}
-    small = of(underlay=Pings(30, 0, 0), vxlan=Pings(10, 10, 1300))
+def test_filtered_icmp_is_ignored_when_vxlan_passes():
+    found = judge_path(underlay=Pings(30, 0, 0, None, "EPERM"))
+    assert found == {check: verdict for check, verdict in PASSING_VERDICTS.items() if check != "icmp"}
+    small = judge_path(underlay=Pings(30, 0, 0), vxlan=Pings(10, 10, 1300))
     assert small["mtu"] == Verdict(False, "1350 bytes pass, 1500 don't")
 
 
-def test_what_was_not_measured_has_no_verdict():
-    assert of(ports={}, underlay=None, vxlan=None) == {}
-    assert of(ports={TCP: "ok"}, vxlan=Pings(0, 0, 0)) == {c: GOOD[c] for c in ("icmp", "mtu", "tcp-7946")}
-    assert verdicts(PairFacts(1500), UNDERLAY) == {}
-
-
-def test_the_largest_packet_is_told_where_it_is_not_enough():
-    paths = {
-        ("a", "b"): Path(underlay=Pings(10, 10, 1420)),
-        ("b", "a"): Path(underlay=PING),
-        ("a", "c"): Path(underlay=Pings(10, 0, 0)),
-        ("c", "a"): Path(),
+def test_unmeasured_checks_have_no_verdict():
+    assert judge_path(ports={}, underlay=None, vxlan=None) == {}
+    assert judge_path(ports={TCP: "ok"}, vxlan=Pings(0, 0, 0)) == {
+        c: PASSING_VERDICTS[c] for c in ("icmp", "mtu", "tcp-7946")
     }
-    assert largest(PairFacts(1500, {}, paths)) == {("a", "b"): 1420}
+    assert judge_underlay(PairFacts(1500), UNDERLAY_CHECKS) == {}
+
+
+def test_largest_packet_is_reported_only_for_paths_below_mtu():
+    paths = {
+        ("a", "b"): MeasuredPath(underlay=Pings(10, 10, 1420)),
+        ("b", "a"): MeasuredPath(underlay=PING),
+        ("a", "c"): MeasuredPath(underlay=Pings(10, 0, 0)),
+        ("c", "a"): MeasuredPath(),
+    }
+    assert find_narrow_path_mtus(PairFacts(1500, {}, paths)) == {("a", "b"): 1420}

@@ -1,4 +1,4 @@
-"""Tests who knows whom in a tunnel, who begins, and through whom hosts go that don't reach each other."""
+"""Tests each host's tunnel peers, which side initiates, and the relays for hosts without a direct path."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from dataclasses import replace
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.golden.test_plans import deployed
+from tests.golden.test_plans import make_deployed_site
 
 from overweave.core.errors import Refused
-from overweave.overlay.plan import plan_deployment
-from overweave.overlay.tunnel.connections import connections, lost_address
-from overweave.overlay.tunnel.phases import forget, leave
-from overweave.remote.facts.fleet import Survey
+from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.tunnel.connections import find_lost_host_address, plan_tunnel_topology
+from overweave.overlay.tunnel.phases import plan_host_leaving_tunnel, plan_tunnel_peer_removal
+from overweave.remote.facts.fleet import TunnelSurvey
 from overweave.remote.steps import ConnectTunnel, InstallTunnel
 
-WANTED = {"underlay": "wireguard"}
+WIREGUARD_SETTINGS = {"underlay": "wireguard"}
 
 
-def site_of(count, **more):
-    return Site(inventory_of(count, **WANTED, **more))
+def make_tunnel_site(count, **more):
+    return Site(inventory_of(count, **WIREGUARD_SETTINGS, **more))
 
 
-def connected(site, *unreached):
-    """The connections if packets don't reach some hosts, or don't pass between some pairs."""
+def compute_peerings(site, *unreached):
+    """Return the connections if the hosts or directed pairs in ``unreached`` get no packets."""
     names = site.fleet.names
     reached = {
         (a, b): f"at-{b}:51820"
@@ -31,40 +31,45 @@ def connected(site, *unreached):
         for b in names
         if a != b and b not in unreached and (a, b) not in unreached
     }
-    return connections(replace(site.facts(), survey=Survey(reached)))
+    return plan_tunnel_topology(replace(site.facts(), survey=TunnelSurvey(reached)))
 
 
-def known(result):
-    """Who knows whom: "!" if it begins, "?" if it does not know where the other is, "+" for each relayed."""
+def format_peers(result):
+    """Format each host's peers. "!": the host initiates; "?": no known endpoint; "+": per relayed address."""
     return {
         host: " ".join(
-            f"{e.host}{'!' * e.begins}{'?' * (not e.endpoint)}{'+' * (len(e.allowed) - 1)}" for e in entries
+            f"{e.host}{'!' if e.begins else ''}{'' if e.endpoint else '?'}{'+' * (len(e.allowed) - 1)}"
+            for e in entries
         )
         for host, entries in result.entries.items()
     }
 
 
-def test_of_each_pair_the_first_host_begins():
-    assert known(connected(site_of(3))) == {
+def test_first_host_of_each_pair_initiates_tunnel():
+    assert format_peers(compute_peerings(make_tunnel_site(3))) == {
         "host1": "host2! host3!",
         "host2": "host1 host3!",
         "host3": "host1 host2",
     }
 
 
-def test_a_host_that_nobody_reaches_begins_by_itself():
-    result = connected(site_of(3), "host1")
-    assert known(result) == {"host1": "host2! host3!", "host2": "host1? host3!", "host3": "host1? host2"}
-    assert known(connected(site_of(3), "host3")) == {
+def test_unreachable_host_initiates_tunnel_to_all_peers():
+    result = compute_peerings(make_tunnel_site(3), "host1")
+    assert format_peers(result) == {
+        "host1": "host2! host3!",
+        "host2": "host1? host3!",
+        "host3": "host1? host2",
+    }
+    assert format_peers(compute_peerings(make_tunnel_site(3), "host3")) == {
         "host1": "host2! host3?",
         "host2": "host1 host3?",
         "host3": "host1! host2!",
     }
 
 
-def test_two_hosts_that_nobody_reaches_go_through_one_that_both_reach():
-    result = connected(site_of(4), "host3", "host4")
-    assert known(result) == {
+def test_two_unreachable_hosts_connect_through_common_relay():
+    result = compute_peerings(make_tunnel_site(4), "host3", "host4")
+    assert format_peers(result) == {
         "host1": "host2! host3? host4?",
         "host2": "host1 host3? host4?",
         "host3": "host1!+ host2!",
@@ -76,42 +81,42 @@ def test_two_hosts_that_nobody_reaches_go_through_one_that_both_reach():
     assert through.allowed == ("10.255.255.1", "10.255.255.4")
 
 
-def test_as_few_hosts_as_possible_pass_on_packets():
-    """host1 does not know host5, so host2 is the one that all others reach."""
+def test_relay_count_is_minimized():
+    """host1 has no path to host5, so host2 is the only host that all others reach."""
     pairs = (("host1", "host5"), ("host5", "host1"))
-    result = connected(site_of(5), "host3", "host4", "host5", *pairs)
+    result = compute_peerings(make_tunnel_site(5), "host3", "host4", "host5", *pairs)
     assert set(result.relayed.values()) == {"host2"}
     assert result.cut_off == ()
 
 
-def test_pairs_without_anybody_in_between_are_cut_off():
-    result = connected(site_of(2), "host1", "host2")
+def test_pair_without_direct_path_or_relay_is_cut_off():
+    result = compute_peerings(make_tunnel_site(2), "host1", "host2")
     assert result.cut_off == (("host1", "host2"),)
-    assert known(result) == {"host1": "", "host2": ""}
+    assert format_peers(result) == {"host1": "", "host2": ""}
 
 
-def carry_out(site, *unreached):
-    """Deploy where some hosts are behind routers. Returns the plan, which leaves nothing to do."""
+def deploy_behind_nat(site, *unreached):
+    """Deploy with the ``unreached`` hosts behind routers, assert convergence, and return the plan."""
     names = site.fleet.names
     reached = {(a, b): f"{site.boxes[b].address}:51820" for a in names for b in names if b not in unreached}
-    plan = plan_deployment(replace(site.facts(), survey=Survey(reached)))
+    plan = plan_deployment(replace(site.facts(), survey=TunnelSurvey(reached)))
     site.carry_out(plan)
     assert not plan_deployment(site.facts())
     return plan
 
 
-def test_the_plan_says_who_goes_through_whom_and_the_relay_passes_on():
-    site = site_of(3)
-    plan = carry_out(site, "host2", "host3")
+def test_plan_names_relayed_pairs_and_enables_forwarding_on_relay():
+    site = make_tunnel_site(3)
+    plan = deploy_behind_nat(site, "host2", "host3")
     (connect,) = [step for step in plan.steps if isinstance(step, ConnectTunnel)]
     assert str(connect) == "connect the tunnels of 3 hosts; host2 and host3 go through host1"
     assert {n for n, box in site.boxes.items() if box.tunnel.settings.relays} == {"host1"}
     # Another look does not know who reaches whom, and leaves it as it is.
-    assert known(connections(site.facts()))["host2"] == "host1!+"
+    assert format_peers(plan_tunnel_topology(site.facts()))["host2"] == "host1!+"
 
 
-def test_a_host_with_another_address_is_told_to_the_others():
-    site = deployed(inventory_of(3, **WANTED))
+def test_changed_host_address_updates_endpoint_on_peers():
+    site = make_deployed_site(inventory_of(3, **WIREGUARD_SETTINGS))
     site.boxes["host2"].interfaces |= {"eth0": [1500, "10.0.0.99/24"]}
     site.boxes["host2"].reached_at = "10.0.0.99"
     (step,) = plan_deployment(site.facts()).steps
@@ -119,8 +124,8 @@ def test_a_host_with_another_address_is_told_to_the_others():
     assert {e.endpoint for e in step.entries["host1"]} == {"10.0.0.99:51820", "10.0.0.13:51820"}
 
 
-def test_an_endpoint_of_the_inventory_is_told_to_the_others():
-    site = deployed(inventory_of(2, **WANTED))
+def test_inventory_endpoint_is_configured_on_peers():
+    site = make_deployed_site(inventory_of(2, **WIREGUARD_SETTINGS))
     hosts = site.wanted["hosts"]
     site.wanted = site.wanted | {"hosts": hosts | {"host2": hosts["host2"] | {"endpoint": "office.test:99"}}}
     site.boxes["host1"].tunnel = replace(
@@ -131,57 +136,60 @@ def test_an_endpoint_of_the_inventory_is_told_to_the_others():
     assert [e.endpoint for e in step.entries["host1"]] == ["office.test:99"]
 
 
-def test_a_part_of_the_hosts_leaves_the_others_in_the_tunnel():
-    site = deployed(inventory_of(3, **WANTED))
+def test_run_on_host_subset_keeps_other_tunnel_peers():
+    site = make_deployed_site(inventory_of(3, **WIREGUARD_SETTINGS))
     hosts = site.wanted["hosts"]
     site.wanted = site.wanted | {"hosts": {name: hosts[name] for name in ("host1", "host2")}}
-    assert known(connections(site.facts())) == {"host1": "host2! host3!", "host2": "host1 host3!"}
+    assert format_peers(plan_tunnel_topology(site.facts())) == {
+        "host1": "host2! host3!",
+        "host2": "host1 host3!",
+    }
 
 
-def test_a_reinstalled_host_is_known_by_its_new_key():
-    site = deployed(inventory_of(3, **WANTED))
+def test_reinstalled_host_gets_tunnel_and_peers_drop_old_key():
+    site = make_deployed_site(inventory_of(3, **WIREGUARD_SETTINGS))
     site.boxes["host3"].tunnel = Site(site.wanted).boxes["host3"].tunnel
     steps = [s for s in plan_deployment(site.facts()).steps if isinstance(s, InstallTunnel | ConnectTunnel)]
     assert [type(step) for step in steps] == [InstallTunnel, ConnectTunnel]
     assert [(e.host, e.key) for e in steps[1].entries["host1"]] == [("host2", "key of host2"), ("host3", "")]
 
 
-def test_the_others_forget_a_host_that_leaves():
-    site = deployed(inventory_of(3, **WANTED))
-    steps = leave(site.facts(), "host3", "10.255.255.3").steps
+def test_leaving_host_is_removed_from_peer_lists():
+    site = make_deployed_site(inventory_of(3, **WIREGUARD_SETTINGS))
+    steps = plan_host_leaving_tunnel(site.facts(), "host3", "10.255.255.3").steps
     assert [str(step) for step in steps] == ["connect the tunnels of 2 hosts", "remove the encrypted tunnel"]
-    assert known(steps[0]) == {"host1": "host2!", "host2": "host1"}
-    assert not forget(site.facts(), "10.255.255.9")
+    assert format_peers(steps[0]) == {"host1": "host2!", "host2": "host1"}
+    assert not plan_tunnel_peer_removal(site.facts(), "10.255.255.9")
 
 
-def test_a_host_through_which_others_go_can_not_leave():
-    site = site_of(3)
-    carry_out(site, "host2", "host3")
+def test_removing_only_possible_relay_is_refused():
+    site = make_tunnel_site(3)
+    deploy_behind_nat(site, "host2", "host3")
     with pytest.raises(Refused, match=r"^host2 reaches host3 only through host1\n"):
-        leave(site.facts(), "host1", "10.255.255.1")
+        plan_host_leaving_tunnel(site.facts(), "host1", "10.255.255.1")
 
 
-def test_another_host_passes_on_what_a_leaving_one_did():
-    site = site_of(4)
-    carry_out(site, "host3", "host4")
-    relay, connect, _ = leave(site.facts(), "host1", "10.255.255.1").steps
+def test_other_host_takes_over_from_leaving_relay():
+    site = make_tunnel_site(4)
+    deploy_behind_nat(site, "host3", "host4")
+    relay, connect, _ = plan_host_leaving_tunnel(site.facts(), "host1", "10.255.255.1").steps
     assert (relay.host, "relays=yes" in "".join(relay.files.values())) == ("host2", True)
     assert str(connect) == "connect the tunnels of 3 hosts; host3 and host4 go through host2"
-    assert known(connect) == {"host2": "host3? host4?", "host3": "host2!+", "host4": "host2!+"}
+    assert format_peers(connect) == {"host2": "host3? host4?", "host3": "host2!+", "host4": "host2!+"}
 
 
-def test_nobody_passes_on_packets_for_a_host_that_has_left():
-    site = site_of(3)
-    carry_out(site, "host2", "host3")
-    relay, connect, _ = leave(site.facts(), "host3", "10.255.255.3").steps
+def test_relay_stops_forwarding_after_relayed_host_leaves():
+    site = make_tunnel_site(3)
+    deploy_behind_nat(site, "host2", "host3")
+    relay, connect, _ = plan_host_leaving_tunnel(site.facts(), "host3", "10.255.255.3").steps
     assert (relay.host, "relays=yes" in "".join(relay.files.values())) == ("host1", False)
-    assert known(connect) == {"host1": "host2?", "host2": "host1!"}
+    assert format_peers(connect) == {"host1": "host2?", "host2": "host1!"}
 
 
 @pytest.mark.parametrize("called", ["host3", "10.0.0.13", "10.255.255.3"])
-def test_a_dead_host_is_found_by_whatever_the_others_know_of_it(called):
-    site = deployed(inventory_of(3, **WANTED))
-    assert lost_address(site.facts(), {called}) == ""
+def test_dead_host_is_found_by_name_endpoint_or_tunnel_address(called):
+    site = make_deployed_site(inventory_of(3, **WIREGUARD_SETTINGS))
+    assert find_lost_host_address(site.facts(), {called}) == ""
     hosts = site.wanted["hosts"]
     site.wanted = site.wanted | {"hosts": {name: hosts[name] for name in ("host1", "host2")}}
-    assert lost_address(site.facts(), {called}) == "10.255.255.3"
+    assert find_lost_host_address(site.facts(), {called}) == "10.255.255.3"

@@ -11,88 +11,97 @@ from hypothesis import strategies as st
 from tests.golden.site import Site, inventory_of
 
 from overweave.core.findings import Severity
-from overweave.overlay.plan import plan_deployment
-from overweave.overlay.preflight.tunnel_move import split_packets
-from overweave.overlay.tunnel.connections import connected, connections, has_moved, keeping_known
-from overweave.remote.facts.between.path_mtu import SMALLEST, Bottleneck, search
-from overweave.remote.facts.fleet import Survey
+from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.preflight.tunnel_move import check_tunnel_fragmentation
+from overweave.overlay.tunnel.connections import (
+    find_valid_peer_entries,
+    has_endpoint_moved,
+    plan_tunnel_topology,
+    prefer_recorded_endpoints,
+)
+from overweave.remote.facts.between.path_mtu import MIN_IPV4_MTU, Bottleneck, search_narrowest_path
+from overweave.remote.facts.fleet import TunnelSurvey
 from overweave.remote.steps import InstallTunnel
 
-OUTER = {"host1": "172.20.0.1:51820", "host2": "100.64.0.2:51820", "host3": "172.20.0.3:4000"}
-REACHED = {(a, b): OUTER[b] for a in OUTER for b in OUTER if a != b}
+OUTER_ENDPOINTS = {"host1": "172.20.0.1:51820", "host2": "100.64.0.2:51820", "host3": "172.20.0.3:4000"}
+ENDPOINTS_BY_PAIR = {(a, b): OUTER_ENDPOINTS[b] for a in OUTER_ENDPOINTS for b in OUTER_ENDPOINTS if a != b}
 
 
-def forwarded(reached=REACHED, mtu=1500, bottleneck=None, **wanted):
+def deploy_forwarded_site(reached=ENDPOINTS_BY_PAIR, mtu=1500, bottleneck=None, **wanted):
     site = Site(inventory_of(3, underlay="wireguard", **wanted))
     for box in site.boxes.values():
         box.interfaces["eth0"][0] = mtu
-    site.carry_out(plan_deployment(replace(site.facts(), survey=Survey(reached), bottleneck=bottleneck)))
+    site.carry_out(
+        plan_deployment(replace(site.facts(), survey=TunnelSurvey(reached), bottleneck=bottleneck))
+    )
     return site
 
 
-def change(site, name, **tunnel):
+def update_tunnel(site, name, **tunnel):
     site.boxes[name].tunnel = replace(site.boxes[name].tunnel, **tunnel)
 
 
-def endpoints(facts):
-    entries = connections(facts).entries
-    return {(name, e.host): e.endpoint for name, its in entries.items() for e in its if e.endpoint}
+def get_peer_endpoints(facts):
+    entries = plan_tunnel_topology(facts).entries
+    return {(name, e.host): e.endpoint for name, peers in entries.items() for e in peers if e.endpoint}
 
 
-def test_a_private_endpoint_with_a_handshake_needs_no_survey():
-    facts = forwarded().facts()
-    assert connected(facts)
+def test_private_endpoint_with_handshake_needs_no_survey():
+    facts = deploy_forwarded_site().facts()
+    assert find_valid_peer_entries(facts)
     assert not plan_deployment(facts)
 
 
-def test_without_a_handshake_it_needs_a_survey_and_is_kept_until_then():
-    site = forwarded()
-    change(site, "host1", now=500)
-    assert connected(site.facts()) is None
-    assert endpoints(site.facts()) == REACHED
+def test_endpoint_without_recent_handshake_is_kept_until_survey():
+    site = deploy_forwarded_site()
+    update_tunnel(site, "host1", now=500)
+    assert find_valid_peer_entries(site.facts()) is None
+    assert get_peer_endpoints(site.facts()) == ENDPOINTS_BY_PAIR
 
 
-def test_a_plan_without_a_survey_keeps_endpoints_and_relays_while_one_tunnel_is_down():
-    reached = {pair: at for pair, at in REACHED.items() if pair[1] == "host1"}
-    site = forwarded(reached)
-    change(site, "host2", running=None, active=False)
-    assert endpoints(site.facts()) == reached
-    assert connections(site.facts()).relayed == {("host2", "host3"): "host1"}
+def test_endpoints_and_relays_are_kept_while_tunnel_is_down():
+    reached = {pair: endpoint for pair, endpoint in ENDPOINTS_BY_PAIR.items() if pair[1] == "host1"}
+    site = deploy_forwarded_site(reached)
+    update_tunnel(site, "host2", running=None, active=False)
+    assert get_peer_endpoints(site.facts()) == reached
+    assert plan_tunnel_topology(site.facts()).relayed == {("host2", "host3"): "host1"}
 
 
-def test_a_host_that_could_not_be_measured_keeps_its_endpoints():
-    guess = dict.fromkeys(REACHED, "10.0.0.99:51820")
-    kept = keeping_known(forwarded().facts(), guess, {"host3"})
-    assert kept == {pair: REACHED[pair] if "host3" in pair else guess[pair] for pair in REACHED}
+def test_unmeasured_host_keeps_known_endpoints():
+    guess = dict.fromkeys(ENDPOINTS_BY_PAIR, "10.0.0.99:51820")
+    kept = prefer_recorded_endpoints(deploy_forwarded_site().facts(), guess, {"host3"})
+    assert kept == {
+        pair: ENDPOINTS_BY_PAIR[pair] if "host3" in pair else guess[pair] for pair in ENDPOINTS_BY_PAIR
+    }
 
 
-def test_the_inventory_and_a_new_port_count_more_than_a_handshake():
-    site = forwarded()
+def test_changed_endpoint_or_port_needs_survey_despite_handshake():
+    site = deploy_forwarded_site()
     site.wanted["hosts"]["host2"] |= {"endpoint": "office.test:99"}
-    assert connected(site.facts()) is None
-    assert endpoints(site.facts())["host1", "host2"] == "office.test:99"
-    site = forwarded()
+    assert find_valid_peer_entries(site.facts()) is None
+    assert get_peer_endpoints(site.facts())["host1", "host2"] == "office.test:99"
+    site = deploy_forwarded_site()
     site.wanted |= {"underlay": {"kind": "wireguard", "port": 51900}}
-    assert connected(site.facts()) is None
+    assert find_valid_peer_entries(site.facts()) is None
 
 
-def test_a_router_may_forward_one_address_and_send_from_another():
-    site = forwarded()
+def test_endpoint_at_ssh_address_is_kept_despite_other_nat_source():
+    site = deploy_forwarded_site()
     site.boxes["host1"].reached_at = "172.20.0.1"
-    assert not has_moved(site.facts().hosts["host1"], OUTER["host1"], "172.20.0.200:1024")
-    assert has_moved(site.facts().hosts["host2"], OUTER["host2"], "172.20.0.200:1024")
+    assert not has_endpoint_moved(site.facts().hosts["host1"], OUTER_ENDPOINTS["host1"], "172.20.0.200:1024")
+    assert has_endpoint_moved(site.facts().hosts["host2"], OUTER_ENDPOINTS["host2"], "172.20.0.200:1024")
 
 
-def test_a_new_tunnel_gets_the_mtu_of_the_narrowest_path():
+def test_new_tunnel_mtu_fits_narrowest_path():
     narrow = Bottleneck(1500, "host1", "host3")
-    site = forwarded(mtu=9001, bottleneck=narrow)
+    site = deploy_forwarded_site(mtu=9001, bottleneck=narrow)
     assert {box.tunnel.settings.mtu for box in site.boxes.values()} == {1420}
-    assert list(split_packets(replace(site.facts(), bottleneck=narrow))) == []
+    assert list(check_tunnel_fragmentation(replace(site.facts(), bottleneck=narrow))) == []
 
 
-def test_a_tunnel_that_is_too_wide_already_is_a_warning_and_stays_as_it_is():
-    facts = replace(forwarded(mtu=9001).facts(), bottleneck=Bottleneck(1500, "host1", "host3"))
-    (finding,) = split_packets(facts)
+def test_oversized_mtu_of_existing_tunnel_warns_without_change():
+    facts = replace(deploy_forwarded_site(mtu=9001).facts(), bottleneck=Bottleneck(1500, "host1", "host3"))
+    (finding,) = check_tunnel_fragmentation(facts)
     assert finding.severity is Severity.WARNING
     assert finding.seen == (
         "the tunnel has the MTU 8921, and 1420 fit into one packet on the path from host1 to host3 (MTU 1500)"
@@ -103,20 +112,20 @@ def test_a_tunnel_that_is_too_wide_already_is_a_warning_and_stays_as_it_is():
 
 
 @pytest.mark.parametrize(("mtu", "fits"), [(1492, True), (1480, True), (1479, False)])
-def test_the_room_that_a_tunnel_leaves_for_ipv6_is_no_reason_to_warn(mtu, fits):
-    facts = replace(forwarded().facts(), bottleneck=Bottleneck(mtu, "host1", "host3"))
-    assert (list(split_packets(facts)) == []) == fits
+def test_no_fragmentation_warning_within_ipv6_headroom(mtu, fits):
+    facts = replace(deploy_forwarded_site().facts(), bottleneck=Bottleneck(mtu, "host1", "host3"))
+    assert (list(check_tunnel_fragmentation(facts)) == []) == fits
 
 
-def test_the_plan_says_which_tunnels_run_in_user_space():
+def test_plan_marks_userspace_tunnels():
     site = Site(inventory_of(2, underlay="wireguard"))
-    change(site, "host2", tools=replace(site.boxes["host2"].tunnel.tools, kernel=False, program=True))
+    update_tunnel(site, "host2", tools=replace(site.boxes["host2"].tunnel.tools, kernel=False, program=True))
     steps = [step for step in plan_deployment(site.facts()).steps if isinstance(step, InstallTunnel)]
     assert [step.host for step in steps if "user space" in step.why] == ["host2"]
 
 
-def paths(mtus, lose_first=False):
-    """A probe of paths with these MTUs; 0 carries nothing."""
+def make_mtu_probe(mtus, lose_first=False):
+    """Return a fake probe for paths with these MTUs. A path with MTU 0 drops every packet."""
     largest, rounds = dict.fromkeys(mtus, 0), []
 
     def probe(pairs, sizes):
@@ -129,10 +138,10 @@ def paths(mtus, lose_first=False):
     return probe
 
 
-@given(st.lists(st.just(0) | st.integers(SMALLEST, 9001), max_size=5), st.booleans())
-def test_the_search_finds_the_smallest_mtu_to_the_byte(sizes, lose_first):
+@given(st.lists(st.just(0) | st.integers(MIN_IPV4_MTU, 9001), max_size=5), st.booleans())
+def test_path_mtu_search_finds_exact_minimum(sizes, lose_first):
     mtus = {("a", f"b{number}"): size for number, size in enumerate(sizes)}
-    found = search(list(mtus), 9001, paths(mtus, lose_first))
+    found = search_narrowest_path(list(mtus), 9001, make_mtu_probe(mtus, lose_first))
     smallest = min(filter(None, sizes), default=9001)
     assert (found.mtu if found else 9001) == smallest
     assert found is None or mtus[found.source, found.target] == smallest

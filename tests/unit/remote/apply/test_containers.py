@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from tests.contract.fakes import FakeEngine, FakeStore
 from tests.unit.remote.test_apply import (
-    BY_HAND,
-    ENDPOINT,
+    DISCONNECT_STEP,
     ENDPOINT_KEY,
+    MANUAL_RECONNECT_HINT,
     NETWORK,
     REJOIN,
-    Hosts,
-    Rejoins,
-    error_of,
+    FakeFleet,
+    FlakyConnectEngine,
+    capture_error,
 )
 
 from overweave.core.errors import EngineError, Interrupted
@@ -28,20 +28,23 @@ from overweave.remote.steps import (
     StartContainers,
     StopContainers,
 )
-from overweave.remote.steps.containers import NO_PROGRAM
+from overweave.remote.steps.containers import MISSING_PROGRAM_ERROR
 from overweave.remote.steps.context import RETRY_SECONDS
 
-SEE = "\n  -> see `journalctl -u docker` on the host"
-RUN = RunContainer("a", "why", "web", {"Image": "x:1", "HostConfig": {"NetworkMode": "n"}})
+JOURNAL_HINT = "\n  -> see `journalctl -u docker` on the host"
+RUN_WEB = RunContainer("a", "why", "web", {"Image": "x:1", "HostConfig": {"NetworkMode": "n"}})
 
 
 @pytest.fixture
 def hosts(tmp_path):
-    return Hosts(tmp_path)
+    return FakeFleet(tmp_path)
 
 
-class Fails(FakeEngine):
-    """Does not start containers: says ``status`` each time, but not more often than ``times``."""
+class FailingStartEngine(FakeEngine):
+    """An engine whose first ``times`` container starts fail with ``status``.
+
+    With ``leaves``, each failure leaves an endpoint behind.
+    """
 
     def __init__(self, status, times=1000, leaves=False):
         super().__init__("a", registry=["x:1"])
@@ -56,106 +59,122 @@ class Fails(FakeEngine):
         super().start_container(name)
 
 
-def with_network(hosts, engine):
+def prepare_engine(hosts, engine):
+    """Give host a this engine, with the network and the image, and return the engine."""
     hosts["a"].engine = engine
     hosts.do(CreateNetwork("a", "why", "n", NETWORK), ProvideImage("a", "why", "x:1"))
     return engine
 
 
 @pytest.mark.parametrize("leaves", [False, True])
-def test_a_container_that_never_starts_leaves_nothing_and_is_the_engines_own_error(hosts, leaves):
-    engine = with_network(hosts, Fails(500, leaves=leaves))
-    assert error_of(lambda: hosts.do(RUN), EngineError) == "a: starting container web: no" + SEE
+def test_persistent_start_failure_cleans_up_and_raises_engine_error(hosts, leaves):
+    engine = prepare_engine(hosts, FailingStartEngine(500, leaves=leaves))
+    assert (
+        capture_error(lambda: hosts.do(RUN_WEB), EngineError)
+        == "a: starting container web: no" + JOURNAL_HINT
+    )
     assert (engine.containers(), engine.left_behind) == ([], set())
     assert RETRY_SECONDS <= hosts.clock.now - hosts.clock.started < RETRY_SECONDS + 1
 
 
-def test_a_container_that_starts_at_a_later_try_runs(hosts):
-    engine = with_network(hosts, Fails(500, times=3, leaves=True))
-    hosts.do(RUN)
+def test_container_start_is_retried_until_success(hosts):
+    engine = prepare_engine(hosts, FailingStartEngine(500, times=3, leaves=True))
+    hosts.do(RUN_WEB)
     assert engine.container("web")["State"]["Running"]
     assert len(hosts.clock.pauses) == 3
 
 
-def test_a_start_that_took_long_to_fail_is_tried_twice_more(hosts):
+def test_slow_start_failure_is_retried_twice(hosts):
     """An engine of a swarm waits 20 s for a manager to attach a container, and its gossip may hang for 30."""
 
-    class Slow(Fails):
+    class Slow(FailingStartEngine):
         def start_container(self, name):
             hosts.clock.now += 20
             super().start_container(name)
 
-    engine = with_network(hosts, Slow(500, times=2))
-    hosts.do(RUN)
+    engine = prepare_engine(hosts, Slow(500, times=2))
+    hosts.do(RUN_WEB)
     assert engine.container("web")["State"]["Running"]
-    engine = with_network(hosts, Slow(500))
-    assert error_of(lambda: hosts.do(RUN), EngineError) == "a: starting container web: no" + SEE
+    engine = prepare_engine(hosts, Slow(500))
+    assert (
+        capture_error(lambda: hosts.do(RUN_WEB), EngineError)
+        == "a: starting container web: no" + JOURNAL_HINT
+    )
     assert engine.times == 997
 
 
-def test_what_only_its_user_can_mend_is_not_tried_again(hosts):
-    """As a forbidden option: status 403, and no name that is taken."""
-    with_network(hosts, Fails(403))
-    assert error_of(lambda: hosts.do(RUN), EngineError) == "a: starting container web: no" + SEE
+def test_forbidden_container_start_is_not_retried(hosts):
+    """A status 403 without a name conflict, as for a forbidden option, needs a fix by the user."""
+    prepare_engine(hosts, FailingStartEngine(403))
+    assert (
+        capture_error(lambda: hosts.do(RUN_WEB), EngineError)
+        == "a: starting container web: no" + JOURNAL_HINT
+    )
     assert hosts.clock.pauses == []
     assert hosts["a"].engine.containers() == []
 
 
-def test_an_image_without_its_program_is_to_be_replaced(hosts):
+def test_image_without_executable_fails_with_rmi_hint(hosts):
     class Empty(FakeEngine):
         def start_container(self, name):
-            raise EngineError(f'exec: "sh": {NO_PROGRAM} in $PATH', status=400, host="a")
+            raise EngineError(f'exec: "sh": {MISSING_PROGRAM_ERROR} in $PATH', status=400, host="a")
 
-    with_network(hosts, Empty("a", registry=["x:1"]))
-    assert error_of(lambda: hosts.do(RUN), EngineError) == (
+    prepare_engine(hosts, Empty("a", registry=["x:1"]))
+    assert capture_error(lambda: hosts.do(RUN_WEB), EngineError) == (
         'a: exec: "sh": executable file not found in $PATH\n  -> the image lacks that program. '
         "`docker rmi x:1` on the host removes it, and the next run brings it again"
     )
     assert hosts["a"].engine.containers() == []
 
 
-def test_an_endpoint_of_an_engine_that_can_not_tell_its_containers_is_left_alone(hosts):
+def test_endpoint_is_kept_when_container_inspect_fails(hosts):
     class Broken(FakeEngine):
         def container(self, name):
             raise EngineError(f"inspecting container {name}: it gave up", status=500, host="a")
 
     hosts["a"].engine = Broken("a")
     hosts.store.put(ENDPOINT_KEY, b"{}")
-    assert error_of(lambda: hosts.do(ENDPOINT), EngineError) == "a: inspecting container db: it gave up" + SEE
+    assert (
+        capture_error(lambda: hosts.do(DISCONNECT_STEP), EngineError)
+        == "a: inspecting container db: it gave up" + JOURNAL_HINT
+    )
     assert hosts["a"].engine.calls == []
 
 
-def test_a_container_of_an_engine_that_can_not_tell_it_stays_where_it_is(hosts):
-    class Broken(Rejoins):
+def test_rejoin_keeps_container_connected_when_inspect_fails(hosts):
+    class Broken(FlakyConnectEngine):
         def container(self, name):
             raise EngineError(f"inspecting container {name}: it gave up", status=500, host="a")
 
     hosts["a"].engine = Broken()
-    assert error_of(lambda: hosts.do(REJOIN), EngineError) == "a: inspecting container web: it gave up" + SEE
+    assert (
+        capture_error(lambda: hosts.do(REJOIN), EngineError)
+        == "a: inspecting container web: it gave up" + JOURNAL_HINT
+    )
     assert (hosts["a"].engine.on, hosts["a"].engine.settings) == (True, [])
 
 
-def test_a_run_that_is_interrupted_while_an_address_is_held_puts_the_container_back(hosts):
+def test_interrupted_rejoin_reconnects_container(hosts):
     class Slow(FakeStore):
         def get(self, key):
             raise Interrupted("interrupted")
 
-    hosts["a"].engine, hosts.store = Rejoins(), Slow()
+    hosts["a"].engine, hosts.store = FlakyConnectEngine(), Slow()
     keep = HoldAddresses("a", "why", "k", "10.9.0.0/24", ("10.9.0.7",))
     rejoin = RejoinNetwork("a", "why", "web", "n", "n", keep)
-    assert error_of(lambda: hosts.do(rejoin), Interrupted) == "a: interrupted"
+    assert capture_error(lambda: hosts.do(rejoin), Interrupted) == "a: interrupted"
     assert hosts["a"].engine.on
 
 
-SECOND = [
+ALREADY_ATTACHED_ERRORS = [
     (403, "endpoint with name web already exists in network n"),
     (409, "web is already attached to network n"),
 ]
 
 
-@pytest.mark.parametrize(("status", "words"), SECOND)
-def test_a_container_that_was_connected_by_a_call_that_failed_is_on_the_network(hosts, status, words):
-    class Late(Rejoins):
+@pytest.mark.parametrize(("status", "words"), ALREADY_ATTACHED_ERRORS)
+def test_rejoin_succeeds_when_failed_connect_took_effect(hosts, status, words):
+    class Late(FlakyConnectEngine):
         """Connects it, says that it did not, and at the next call that it has."""
 
         def connect(self, network, container, settings):
@@ -169,29 +188,34 @@ def test_a_container_that_was_connected_by_a_call_that_failed_is_on_the_network(
     assert len(hosts["a"].engine.settings) == 2
 
 
-@pytest.mark.parametrize(("status", "words"), SECOND)
-def test_a_container_whose_name_another_has_there_is_not_on_the_network(hosts, status, words):
-    class Taken(Rejoins):
+@pytest.mark.parametrize(("status", "words"), ALREADY_ATTACHED_ERRORS)
+def test_rejoin_fails_when_other_endpoint_holds_container_name(hosts, status, words):
+    class Taken(FlakyConnectEngine):
         def connect(self, network, container, settings):
             raise EngineError(words, status=status)
 
     hosts["a"].engine = Taken()
-    assert error_of(lambda: hosts.do(REJOIN)) == f"a: web is disconnected from n: {words}\n  -> {BY_HAND}"
+    assert (
+        capture_error(lambda: hosts.do(REJOIN))
+        == f"a: web is disconnected from n: {words}\n  -> {MANUAL_RECONNECT_HINT}"
+    )
 
 
-def test_a_container_that_is_forbidden_to_join_is_told_with_the_way_back(hosts):
-    class Forbidden(Rejoins):
+def test_forbidden_rejoin_fails_with_manual_reconnect_hint(hosts):
+    class Forbidden(FlakyConnectEngine):
         def connect(self, network, container, settings):
             raise EngineError("no such option", status=403)
 
     hosts["a"].engine = Forbidden()
     assert (
-        error_of(lambda: hosts.do(REJOIN)) == f"a: web is disconnected from n: no such option\n  -> {BY_HAND}"
+        capture_error(lambda: hosts.do(REJOIN))
+        == f"a: web is disconnected from n: no such option\n  -> {MANUAL_RECONNECT_HINT}"
     )
 
 
-class Connects(FakeEngine):
-    """Remembers with what a container was connected, and does not know a network for some ``tries``."""
+class ConnectRecordingEngine(FakeEngine):
+    """An engine that records the settings of each connect, and lacks the network for the first ``tries``
+    calls."""
 
     def __init__(self, tries=0):
         super().__init__("a", registry=["x:1"])
@@ -205,33 +229,36 @@ class Connects(FakeEngine):
         super().connect(network, container, settings)
 
 
-def test_a_container_is_connected_with_its_names_and_its_address(hosts):
-    engine = with_network(hosts, Connects())
+def test_connect_passes_aliases_and_fixed_address(hosts):
+    engine = prepare_engine(hosts, ConnectRecordingEngine())
     engine.create_container("web", {"Image": "x:1"})
     hosts.do(ConnectContainer("a", "why", "web", "n", ("app",), "10.0.0.9"))
     assert engine.settings == [{"Aliases": ["app"], "IPAMConfig": {"IPv4Address": "10.0.0.9"}}]
     assert "n" in engine.container("web")["NetworkSettings"]["Networks"]
 
 
-def test_a_container_that_a_broken_off_run_has_connected_is_no_error(hosts):
-    engine = with_network(hosts, Connects())
+def test_connect_container_is_idempotent(hosts):
+    engine = prepare_engine(hosts, ConnectRecordingEngine())
     engine.create_container("web", {"Image": "x:1"})
     for _ in range(2):
         hosts.do(ConnectContainer("a", "why", "web", "n"))
     assert engine.settings == [{}, {}]
 
 
-def test_an_overlay_that_another_engine_has_just_made_is_waited_for(hosts):
-    engine = with_network(hosts, Connects(tries=3))
+def test_connect_retries_until_new_overlay_appears(hosts):
+    engine = prepare_engine(hosts, ConnectRecordingEngine(tries=3))
     engine.create_container("web", {"Image": "x:1"})
     hosts.do(ConnectContainer("a", "why", "web", "n"))
     assert len(hosts.clock.pauses) == 3
     engine.tries = 1000
     gone = ConnectContainer("a", "why", "web", "n")
-    assert error_of(lambda: hosts.do(gone), EngineError) == "a: connecting: network n not found" + SEE
+    assert (
+        capture_error(lambda: hosts.do(gone), EngineError)
+        == "a: connecting: network n not found" + JOURNAL_HINT
+    )
 
 
-def test_a_network_that_a_swarm_still_counts_as_used_goes_a_little_later(hosts):
+def test_network_removal_retries_while_in_use_by_swarm_task(hosts):
     class Counts(FakeEngine):
         tries = 2
 
@@ -241,35 +268,36 @@ def test_a_network_that_a_swarm_still_counts_as_used_goes_a_little_later(hosts):
                 raise EngineError("removing: network 1 is in use by task 2", status=400, host="a")
             super().remove_network(name)
 
-    with_network(hosts, Counts("a", registry=["x:1"]))
+    prepare_engine(hosts, Counts("a", registry=["x:1"]))
     hosts.do(RemoveNetwork("a", "why", "n"))
     assert len(hosts.clock.pauses) == 2
 
 
-def networks_of(engine, name):
+def get_container_networks(engine, name):
     return set(engine.container(name)["NetworkSettings"]["Networks"])
 
 
-def test_containers_stop_change_their_networks_and_start_and_one_that_is_gone_is_no_error(hosts):
-    engine = with_network(hosts, FakeEngine("a", registry=["x:1"]))
-    hosts.do(RUN)
+def test_stop_rewire_and_start_skip_missing_container(hosts):
+    engine = prepare_engine(hosts, FakeEngine("a", registry=["x:1"]))
+    hosts.do(RUN_WEB)
     rewired = RewireContainer("a", "why", "web", ("n",), {"n": {"Aliases": ["w"]}, "m": {}})
     gone = RewireContainer("a", "why", "gone", ("n",), {"n": {}})
     hosts.do(StopContainers("a", "why", ("gone", "web")))
     assert not engine.container("web")["State"]["Running"]
     hosts.do(gone, rewired)
-    assert networks_of(engine, "web") == {"n", "m"}
+    assert get_container_networks(engine, "web") == {"n", "m"}
     hosts.do(StartContainers("a", "why", ("web", "gone")))
     assert engine.container("web")["State"]["Running"]
 
 
-def test_a_container_that_runs_again_by_its_policy_is_stopped_before_it_changes_networks(hosts):
-    """And one that was broken off between two networks is only put on what it lacks."""
-    engine = with_network(hosts, FakeEngine("a", registry=["x:1"]))
-    hosts.do(RUN)
+def test_rewire_stops_running_container_and_is_idempotent(hosts):
+    """A restart policy may have started the container. After an interruption, it joins only missing
+    networks."""
+    engine = prepare_engine(hosts, FakeEngine("a", registry=["x:1"]))
+    hosts.do(RUN_WEB)
     for _ in range(2):
         hosts.do(RewireContainer("a", "why", "web", (), {"m": {}}))
-        assert (engine.container("web")["State"]["Running"], networks_of(engine, "web")) == (
+        assert (engine.container("web")["State"]["Running"], get_container_networks(engine, "web")) == (
             False,
             {"n", "m"},
         )

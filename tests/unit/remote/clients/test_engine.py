@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.hostile.test_answers import Server, reply
+from tests.hostile.test_answers import FakeHttpServer, make_http_response
 
 from overweave.core.errors import EngineError, UsageError
 from overweave.core.model import Access, Host
@@ -14,8 +14,8 @@ from overweave.remote.clients.engine import EngineApi
 HOST = Host("web1", Access("10.0.0.1"))
 
 
-class Engine:
-    """Answers like an engine with this version of the API, and keeps what it was asked."""
+class EngineResponder:
+    """A responder that answers like an engine with the given API version, and records the requests."""
 
     def __init__(self, version="1.41"):
         self._version = version
@@ -24,9 +24,9 @@ class Engine:
     def __call__(self, line):
         method, path, _ = line.split()
         if path in ("/_ping", "/version"):
-            return [reply(json.dumps({"ApiVersion": self._version}).encode())]
+            return [make_http_response(json.dumps({"ApiVersion": self._version}).encode())]
         self.asked.append(f"{method} {path.partition('/containers')[2]}")
-        return [reply(b"{}")]
+        return [make_http_response(b"{}")]
 
 
 @pytest.mark.parametrize(
@@ -37,15 +37,15 @@ class Engine:
         ("1.30", ["POST /probe/kill", "POST /probe/wait?condition=removed"]),
     ],
 )
-def test_a_container_is_ended_as_its_engine_can(version, asked):
+def test_end_container_uses_forced_delete_before_api_1_30(version, asked):
     """Before 17.06, an engine can't be asked to wait until a container is gone."""
-    engine = Engine(version)
-    EngineApi(Server(engine), HOST).end_container("probe")
+    engine = EngineResponder(version)
+    EngineApi(FakeHttpServer(engine), HOST).end_container("probe")
     assert engine.asked == asked
 
 
-def test_an_engine_whose_ping_tells_its_version_is_not_asked_again():
-    server = Server(lambda line: [reply(b"{}", "200 OK\r\nApi-Version: 1.51")])
+def test_api_version_in_ping_header_avoids_version_request():
+    server = FakeHttpServer(lambda line: [make_http_response(b"{}", "200 OK\r\nApi-Version: 1.51")])
     EngineApi(server, HOST).info()
     assert server.requests == ["GET /_ping HTTP/1.1", "GET /v1.51/info HTTP/1.1"]
 
@@ -57,9 +57,9 @@ def docker_config(tmp_path, monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:docker-credential-nowhere not installed")
-def test_a_missing_program_for_credentials_is_named(docker_config):
+def test_pull_error_names_missing_credential_helper(docker_config):
     docker_config.write_text('{"credsStore": "nowhere"}')
-    engine = EngineApi(Server(Engine()), HOST)
+    engine = EngineApi(FakeHttpServer(EngineResponder()), HOST)
     assert engine.info() == {}
     with pytest.raises(UsageError) as caught:
         engine.pull_image("busybox:1.36")
@@ -69,12 +69,12 @@ def test_a_missing_program_for_credentials_is_named(docker_config):
     )
 
 
-def test_settings_of_docker_that_make_no_sense_are_no_silence_of_an_engine(docker_config):
+def test_invalid_docker_config_raises_usage_error(docker_config):
     docker_config.write_text('{"auths": {"reg.example.org": "secret"}}')
     with pytest.raises(UsageError, match="json: Invalid configuration for registry reg"):
-        EngineApi(Server(Engine()), HOST).info()
+        EngineApi(FakeHttpServer(EngineResponder()), HOST).info()
 
 
-def test_what_the_sdk_itself_refuses_is_told_in_its_words():
+def test_unsupported_api_version_reports_sdk_message():
     with pytest.raises(EngineError, match=r"API versions below 1\.24 are no longer supported"):
-        EngineApi(Server(Engine("1.20")), HOST).info()
+        EngineApi(FakeHttpServer(EngineResponder("1.20")), HOST).info()

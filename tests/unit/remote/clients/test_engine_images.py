@@ -1,5 +1,4 @@
-"""Tests how images get into an engine, against one that answers as moby does: it reports errors in the body,
-after the status 200."""
+"""Tests pulling and loading images on a fake engine that, like moby, reports errors in the body of a 200."""
 
 from __future__ import annotations
 
@@ -17,26 +16,29 @@ from dataclasses import dataclass, field
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from tests.contract.oci import COMMON, layers_for, layout, tar_of
+from tests.contract.oci import COMMON_LAYER, make_layers, make_tar, write_oci_layout
 
 from overweave.core.errors import EngineError, UsageError
-from overweave.core.model import Access, Archive, Host
+from overweave.core.model import Access, Host, ImageArchive
 from overweave.remote.clients.engine import EngineApi
-from overweave.remote.clients.image_archive import architectures
+from overweave.remote.clients.image_archive import list_archive_architectures
 
-HEX = "3a" * 32
-FULL = "write /var/lib/docker/tmp/GetImageBlob1: no space left on device"
+DIGEST_HEX = "3a" * 32
+DISK_FULL_ERROR = "write /var/lib/docker/tmp/GetImageBlob1: no space left on device"
 
 
 @dataclass
-class State:
-    """``images`` are those that the engine lists. ``registry``: what it can pull, as (repository, tag or
-    digest). ``fails`` is the error with which a pull, a load or an import ends. ``deprecated``: it is also
-    in the field that API 1.48 has deprecated."""
+class ImageServerState:
+    """The state of the fake engine.
+
+    ``images`` are the listed images. ``registry`` holds what can be pulled, as (repository, tag or digest).
+    ``fails`` is the error that ends a pull, a load or an import. With ``deprecated``, the error also appears
+    in the field that API 1.48 deprecated.
+    """
 
     images: list[dict] = field(default_factory=list)
     registry: set[tuple[str, str]] = field(
-        default_factory=lambda: {("busybox", v) for v in ("1.36", "latest", f"sha256:{HEX}")}
+        default_factory=lambda: {("busybox", v) for v in ("1.36", "latest", f"sha256:{DIGEST_HEX}")}
     )
     fails: str = ""
     deprecated: bool = True
@@ -44,9 +46,9 @@ class State:
     asked: list[str] = field(default_factory=list)
 
 
-class Engine(http.server.BaseHTTPRequestHandler):
+class ImageApiHandler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    state: State
+    state: ImageServerState
 
     def log_message(self, *words):
         pass
@@ -106,12 +108,14 @@ class Engine(http.server.BaseHTTPRequestHandler):
 
     def list(self, **names):
         if not self.state.fails:
-            self.state.images.append({"Id": f"sha256:{HEX}", "RepoTags": None, "RepoDigests": None} | names)
+            self.state.images.append(
+                {"Id": f"sha256:{DIGEST_HEX}", "RepoTags": None, "RepoDigests": None} | names
+            )
 
 
 @pytest.fixture
 def server():
-    return State()
+    return ImageServerState()
 
 
 @pytest.fixture
@@ -121,7 +125,7 @@ def engine(server):
 
         def serve():
             with far, suppress(ConnectionError):
-                type("One", (Engine,), {"state": server})(far, ("", 0), None)
+                type("One", (ImageApiHandler,), {"state": server})(far, ("", 0), None)
 
         threading.Thread(target=serve, daemon=True).start()
         return near
@@ -131,25 +135,25 @@ def engine(server):
     client.hang_up()
 
 
-def load(engine, image, archive):
+def load_archive(engine, image, archive):
     progress = []
     engine.load_image(image, archive, lambda done, size: progress.append((done, size)))
     assert progress[-1][0] == progress[-1][1]
 
 
-def test_the_engine_says_for_which_architectures_a_registry_has_an_image(engine):
+def test_registry_lookup_returns_image_architectures(engine):
     assert engine.find_in_registry("docker.io/library/busybox:1.36") == {"amd64", "arm64"}
 
 
 @pytest.mark.parametrize("deprecated", [True, False])
-def test_a_pull_that_fails_after_it_began_is_an_error(engine, server, deprecated):
-    server.fails, server.deprecated = FULL, deprecated
+def test_error_in_pull_stream_raises_engine_error(engine, server, deprecated):
+    server.fails, server.deprecated = DISK_FULL_ERROR, deprecated
     with pytest.raises(EngineError) as caught:
         engine.pull_image("busybox:1.36")
-    assert caught.value.message == f"pulling image busybox:1.36: {FULL}"
+    assert caught.value.message == f"pulling image busybox:1.36: {DISK_FULL_ERROR}"
 
 
-def test_a_pull_that_brings_nothing_is_an_error(engine, server):
+def test_pull_fails_if_image_is_not_listed_afterwards(engine, server):
     server.registry = set()
     with pytest.raises(EngineError) as caught:
         engine.pull_image("busybox:1.36")
@@ -164,94 +168,92 @@ def test_a_pull_that_brings_nothing_is_an_error(engine, server):
         "busybox",
         "busybox:1.36",
         "docker.io/library/busybox:1.36",
-        f"busybox@sha256:{HEX}",
-        f"docker.io/busybox:1.36@sha256:{HEX}",
+        f"busybox@sha256:{DIGEST_HEX}",
+        f"docker.io/busybox:1.36@sha256:{DIGEST_HEX}",
     ],
 )
-def test_an_image_is_pulled_by_any_of_its_names(engine, image):
+def test_pull_accepts_short_qualified_and_digest_references(engine, image):
     engine.pull_image(image)
 
 
-def tar(path, files):
-    path.write_bytes(tar_of(files))
-    return Archive(path)
+def write_archive(path, files):
+    path.write_bytes(make_tar(files))
+    return ImageArchive(path)
 
 
 @pytest.mark.parametrize("listed", ["busybox:1.36", "docker.io/library/busybox:1.36"])
 @pytest.mark.parametrize("image", ["busybox:1.36", "docker.io/library/busybox:1.36"])
-def test_an_archive_may_call_its_image_by_any_name(engine, tmp_path, listed, image):
+def test_archive_load_matches_short_and_qualified_image_names(engine, tmp_path, listed, image):
     manifest = json.dumps([{"Config": "c", "RepoTags": [listed], "Layers": []}]).encode()
-    load(engine, image, tar(tmp_path / "x.tar", {"c": b"{}", "manifest.json": manifest}))
+    load_archive(engine, image, write_archive(tmp_path / "x.tar", {"c": b"{}", "manifest.json": manifest}))
 
 
-def test_a_root_file_system_becomes_an_image_by_any_of_its_names(engine, server, tmp_path):
-    archive = tar(tmp_path / "x.tar", {"./bin/sh": b"#"})
-    load(engine, "docker.io/library/busybox", archive)
-    server.fails = FULL
+def test_rootfs_archive_is_imported_and_import_errors_are_raised(engine, server, tmp_path):
+    archive = write_archive(tmp_path / "x.tar", {"./bin/sh": b"#"})
+    load_archive(engine, "docker.io/library/busybox", archive)
+    server.fails = DISK_FULL_ERROR
     with pytest.raises(EngineError) as caught:
-        load(engine, "busybox", archive)
-    assert caught.value.message == f"loading image busybox: {FULL}"
+        load_archive(engine, "busybox", archive)
+    assert caught.value.message == f"loading image busybox: {DISK_FULL_ERROR}"
 
 
 @pytest.mark.parametrize("name", ["", "1.36", "busybox:1.36", "docker.io/library/busybox:1.36"])
 @pytest.mark.parametrize("platforms", [["arm64"], ["amd64", "arm64"]])
-def test_an_oci_layout_is_loaded_in_the_form_that_every_engine_reads(
-    engine, server, tmp_path, name, platforms
-):
-    load(engine, "busybox:1.36", layout(tmp_path / "x.tar", *platforms, name=name))
+def test_oci_layout_is_converted_to_docker_save_format(engine, server, tmp_path, name, platforms):
+    load_archive(engine, "busybox:1.36", write_oci_layout(tmp_path / "x.tar", *platforms, name=name))
     (saved,) = server.loaded
     assert saved["RepoTags"] == ["busybox:1.36"]
     assert json.loads(saved["files"][saved["Config"]])["architecture"] == "arm64"
     first, second = (saved["files"][layer] for layer in saved["Layers"])
-    assert [gzip.decompress(first), second] == layers_for("arm64")
+    assert [gzip.decompress(first), second] == make_layers("arm64")
 
 
-def test_a_folder_with_a_layout_is_loaded_once_it_is_packed(engine, server, tmp_path):
+def test_oci_layout_folder_loads_after_packing_with_tar(engine, server, tmp_path):
     (tmp_path / "folder").mkdir()
-    packed = layout(tmp_path / "x.tar", "arm64").path
+    packed = write_oci_layout(tmp_path / "x.tar", "arm64").path
     subprocess.run(["tar", "-xf", packed, "-C", tmp_path / "folder"], check=True)
     subprocess.run(["tar", "-cf", tmp_path / "folder.tar", "-C", tmp_path / "folder", "."], check=True)
-    load(engine, "busybox:1.36", Archive(tmp_path / "folder.tar"))
+    load_archive(engine, "busybox:1.36", ImageArchive(tmp_path / "folder.tar"))
     assert server.loaded[0]["RepoTags"] == ["busybox:1.36"]
 
 
-SAVE = "create it with `docker save -o x.tar busybox:1.36`"
+DOCKER_SAVE_HINT = "create it with `docker save -o x.tar busybox:1.36`"
 
 
 @pytest.mark.parametrize(
     ("make", "said"),
     [
-        (lambda path: layout(path, "arm64", name="nginx:1"), " does not contain busybox:1.36"),
+        (lambda path: write_oci_layout(path, "arm64", name="nginx:1"), " does not contain busybox:1.36"),
         (
-            lambda path: layout(path, "amd64", "s390x"),
+            lambda path: write_oci_layout(path, "amd64", "s390x"),
             ": it has busybox:1.36 for amd64, s390x, and the host needs arm64",
         ),
         (
-            lambda path: layout(path, "arm64", lacks=COMMON),
-            f": it is an OCI layout, but lacks blobs/sha256/{hashlib.sha256(COMMON).hexdigest()}",
+            lambda path: write_oci_layout(path, "arm64", lacks=COMMON_LAYER),
+            f": it is an OCI layout, but lacks blobs/sha256/{hashlib.sha256(COMMON_LAYER).hexdigest()}",
         ),
         (
-            lambda path: tar(path, {"oci-layout": b"", "index.json": b"{}"}),
+            lambda path: write_archive(path, {"oci-layout": b"", "index.json": b"{}"}),
             ": its list of images can't be read: KeyError: 'manifests'",
         ),
         (
-            lambda path: tar(path, {"rootfs/bin/sh": b"#"}),
+            lambda path: write_archive(path, {"rootfs/bin/sh": b"#"}),
             " has neither an image nor the root file system of one: it has no folder `bin` or `usr/bin` with "
             "programs",
         ),
     ],
 )
-def test_an_archive_without_the_image_is_refused_before_it_is_sent(engine, server, tmp_path, make, said):
+def test_archive_without_usable_image_is_refused_before_upload(engine, server, tmp_path, make, said):
     with pytest.raises(UsageError) as caught:
-        load(engine, "busybox:1.36", make(tmp_path / "x.tar"))
-    assert str(caught.value) == f"image archive {tmp_path}/x.tar{said}\n  -> {SAVE}"
+        load_archive(engine, "busybox:1.36", make(tmp_path / "x.tar"))
+    assert str(caught.value) == f"image archive {tmp_path}/x.tar{said}\n  -> {DOCKER_SAVE_HINT}"
     assert server.asked == []
 
 
-def test_an_image_with_a_digest_comes_from_no_archive(engine, server, tmp_path):
-    image = f"busybox:1.36@sha256:{HEX}"
+def test_archive_load_refuses_digest_reference(engine, server, tmp_path):
+    image = f"busybox:1.36@sha256:{DIGEST_HEX}"
     with pytest.raises(UsageError) as caught:
-        load(engine, image, layout(tmp_path / "x.tar", "arm64"))
+        load_archive(engine, image, write_oci_layout(tmp_path / "x.tar", "arm64"))
     assert caught.value.message.endswith(
         f"x.tar can't provide {image}: engines know digests only of images that they pulled"
     )
@@ -259,36 +261,36 @@ def test_an_image_with_a_digest_comes_from_no_archive(engine, server, tmp_path):
     assert server.asked == []
 
 
-def saved(config):
+def make_docker_save_files(config):
     manifest = json.dumps([{"Config": "c", "RepoTags": ["busybox:1.36"], "Layers": []}]).encode()
     return {"manifest.json": manifest, "c": json.dumps(config).encode()}
 
 
-def elf(order, machine):
+def make_elf_header(order, machine):
     return b"\x7fELF\2" + order + bytes(12) + machine
 
 
 @pytest.mark.parametrize(
     ("files", "found"),
     [
-        (saved({"architecture": "arm64"}), {"arm64"}),
-        (saved({}), set()),
-        ({"bin/script": b"#!", "bin/sh": elf(b"\1", b"\xb7\0")}, {"arm64"}),
-        ({"bin/sh": elf(b"\2", b"\0\x16")}, {"s390x"}),
+        (make_docker_save_files({"architecture": "arm64"}), {"arm64"}),
+        (make_docker_save_files({}), set()),
+        ({"bin/script": b"#!", "bin/sh": make_elf_header(b"\1", b"\xb7\0")}, {"arm64"}),
+        ({"bin/sh": make_elf_header(b"\2", b"\0\x16")}, {"s390x"}),
         ({"bin/sh": b"#"}, set()),
     ],
 )
-def test_an_archive_says_its_architecture(tmp_path, files, found):
-    assert architectures("busybox:1.36", tar(tmp_path / "x.tar", files)) == found
+def test_archive_architecture_is_read_from_config_or_elf_header(tmp_path, files, found):
+    assert list_archive_architectures("busybox:1.36", write_archive(tmp_path / "x.tar", files)) == found
 
 
-def test_what_containerd_saves_serves_each_architecture_that_it_had_pulled(engine, server, tmp_path):
-    with tarfile.open(layout(tmp_path / "x.tar", "amd64", "arm64", "s390x").path) as whole:
-        files = {member.name: whole.extractfile(member).read() for member in whole}
-    of_s390x = hashlib.sha256(gzip.compress(layers_for("s390x")[0], mtime=0)).hexdigest().encode()
-    pulled = {name: data for name, data in files.items() if of_s390x not in data}
-    archive = tar(tmp_path / "x.tar", saved({"architecture": "amd64"}) | pulled)
-    assert architectures("busybox:1.36", archive) == {"amd64", "arm64"}
-    load(engine, "busybox:1.36", archive)
+def test_containerd_archive_provides_each_pulled_architecture(engine, server, tmp_path):
+    with tarfile.open(write_oci_layout(tmp_path / "x.tar", "amd64", "arm64", "s390x").path) as full_archive:
+        files = {member.name: full_archive.extractfile(member).read() for member in full_archive}
+    s390x_digest = hashlib.sha256(gzip.compress(make_layers("s390x")[0], mtime=0)).hexdigest().encode()
+    pulled = {name: data for name, data in files.items() if s390x_digest not in data}
+    archive = write_archive(tmp_path / "x.tar", make_docker_save_files({"architecture": "amd64"}) | pulled)
+    assert list_archive_architectures("busybox:1.36", archive) == {"amd64", "arm64"}
+    load_archive(engine, "busybox:1.36", archive)
     (loaded,) = server.loaded
     assert json.loads(loaded["files"][loaded["Config"]])["architecture"] == "arm64"

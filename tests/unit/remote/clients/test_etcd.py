@@ -14,16 +14,16 @@ from tests.contract import etcds
 
 from overweave.core.errors import StoreError
 from overweave.remote import certificates
-from overweave.remote.certificates import Issuer, Wanted
+from overweave.remote.certificates import CertificateSpec, Issuer
 from overweave.remote.clients.etcd import EtcdHttp
 from overweave.remote.clients.tls import TlsStream
 
 NOW = certificates.now()
-AUTHORITY = certificates.new_ca(NOW)
+FLEET_CA = certificates.generate_ca(NOW)
 
 
-class Answers(http.server.BaseHTTPRequestHandler):
-    """Keys in a dictionary, with the conditions, the errors and the shape of answers that version 2 has."""
+class EtcdV2Handler(http.server.BaseHTTPRequestHandler):
+    """A fake of etcd's v2 API, with its conditions, errors and response shapes. Keys live in a dictionary."""
 
     protocol_version = "HTTP/1.1"
     keys: dict[str, str]
@@ -59,12 +59,17 @@ class Answers(http.server.BaseHTTPRequestHandler):
         return {"key": path, "dir": True, "nodes": [self.node(child) for child in below]} if below else None
 
     def member(self, number, id_):
-        at = f"https://10.0.0.{number}"
-        return {"id": id_, "name": f"host{number}", "peerURLs": [f"{at}:2380"], "clientURLs": [f"{at}:2379"]}
+        base_url = f"https://10.0.0.{number}"
+        return {
+            "id": id_,
+            "name": f"host{number}",
+            "peerURLs": [f"{base_url}:2380"],
+            "clientURLs": [f"{base_url}:2379"],
+        }
 
     def handle_any(self):
         url = urlsplit(self.path)
-        asked = {name: value for name, (value, *_) in parse_qs(url.query, keep_blank_values=True).items()}
+        params = {name: value for name, (value, *_) in parse_qs(url.query, keep_blank_values=True).items()}
         size = int(self.headers.get("Content-Length") or 0)
         body = self.rfile.read(size).decode()
         form = {name: value for name, (value, *_) in parse_qs(body, keep_blank_values=True).items()}
@@ -88,17 +93,17 @@ class Answers(http.server.BaseHTTPRequestHandler):
             self.send_response(204)
             return self.end_headers()
         found = self.node(path)
-        if asked.get("prevExist") == "false" and found:
+        if params.get("prevExist") == "false" and found:
             return self.answer(412, {"errorCode": 105, "message": "Key already exists"})
         if path == "/":
             return self.answer(200, {"action": "get", "node": {"dir": True}})
-        if asked.get("prevValue") == "":
+        if params.get("prevValue") == "":
             return self.answer(400, {"errorCode": 201, "message": "PrevValue is Required in POST form"})
-        if not found and (self.command != "PUT" or {"prevValue", "prevIndex"} & asked.keys()):
+        if not found and (self.command != "PUT" or {"prevValue", "prevIndex"} & params.keys()):
             return self.answer(404, {"errorCode": 100, "message": "Key not found", "index": self.index})
-        if "prevIndex" in asked and str(found["modifiedIndex"]) != asked["prevIndex"]:
+        if "prevIndex" in params and str(found["modifiedIndex"]) != params["prevIndex"]:
             return self.answer(412, {"errorCode": 101, "message": "Compare failed"})
-        if "prevValue" in asked and found["value"] != asked["prevValue"]:
+        if "prevValue" in params and found["value"] != params["prevValue"]:
             return self.answer(412, {"errorCode": 101, "message": "Compare failed"})
         if self.command != "GET":
             type(self).index += 1
@@ -113,34 +118,35 @@ class Answers(http.server.BaseHTTPRequestHandler):
 
 @pytest.fixture
 def server(tmp_path):
-    """Its answers can be changed; `reach` opens a stream to it, as somebody with a certificate of `by`."""
+    """Yield a fake etcd. Its ``handler`` can be changed; ``reach`` connects with a certificate of the CA
+    ``by``."""
     file = tmp_path / "tls.pem"
-    file.write_text(AUTHORITY.issue(Wanted("host1", "127.0.0.1"), NOW))
-    trusted = Issuer(AUTHORITY, {}, NOW).authorities.reveal()
+    file.write_text(FLEET_CA.issue(CertificateSpec("host1", "127.0.0.1"), NOW))
+    trusted = Issuer(FLEET_CA, {}, NOW).ca_bundle.reveal()
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=trusted)
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_cert_chain(file)
 
-    class Its(Answers):
+    class Its(EtcdV2Handler):
         pass
 
     Its.indices, Its.living = {}, {"/docker/nodes/10.0.0.1:2376": 17}
     Its.keys = {"/docker/nodes/10.0.0.1:2376": "10.0.0.1:2376", "/docker/network/v1.0/idm/x": "a b+c"}
 
-    made = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Its)
-    made.socket = context.wrap_socket(made.socket, server_side=True)
-    thread = threading.Thread(target=made.serve_forever)
+    http_server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Its)
+    http_server.socket = context.wrap_socket(http_server.socket, server_side=True)
+    thread = threading.Thread(target=http_server.serve_forever)
     thread.start()
 
-    def reach(by=AUTHORITY):
-        stream = socket.create_connection(made.server_address)
-        return TlsStream(stream, Issuer(by, {}, NOW).operator(), seconds=5)
+    def reach(by=FLEET_CA):
+        stream = socket.create_connection(http_server.server_address)
+        return TlsStream(stream, Issuer(by, {}, NOW).build_operator_pem(), seconds=5)
 
-    made.reach, made.handler = reach, Its
-    yield made
-    made.shutdown()
+    http_server.reach, http_server.handler = reach, Its
+    yield http_server
+    http_server.shutdown()
     thread.join()
-    made.server_close()
+    http_server.server_close()
 
 
 @pytest.fixture
@@ -148,7 +154,7 @@ def store(server):
     return EtcdHttp(server.reach, "etcd on host1")
 
 
-def test_keys_come_from_all_folders_without_slashes_around_them(store):
+def test_keys_are_listed_recursively_without_surrounding_slashes(store):
     assert store.tree("docker/") == {
         "docker/network/v1.0/idm/x": b"a b+c",
         "docker/nodes/10.0.0.1:2376": b"10.0.0.1:2376",
@@ -160,17 +166,17 @@ def test_keys_come_from_all_folders_without_slashes_around_them(store):
     assert store.get("docker/none") is None
 
 
-def test_a_server_comes_onto_the_list_and_goes_off_it(server, store):
+def test_etcd_members_can_be_added_and_removed(server, store):
     store.add_member("https://10.0.0.3:2380")
     store.remove_member("b2")
     assert (server.handler.joined, server.handler.left) == (["https://10.0.0.3:2380"], ["b2"])
     with pytest.raises(StoreError) as caught:
         store.remove_member("d4")
-    said = 'status 500: {"message": "Internal Server Error"}'
-    assert caught.value.message == f"etcd on host1: removing server d4: {said}"
+    reason = 'status 500: {"message": "Internal Server Error"}'
+    assert caught.value.message == f"etcd on host1: removing server d4: {reason}"
 
 
-def test_a_value_is_written_and_swapped_only_for_what_it_was(store):
+def test_swap_succeeds_only_with_expected_previous_value(store):
     store.put("overweave/proven/net", b"1")
     assert not store.swap("overweave/proven/net", b"0", b"2")
     assert not store.swap("overweave/proven/net", None, b"2")
@@ -183,7 +189,7 @@ def test_a_value_is_written_and_swapped_only_for_what_it_was(store):
     assert store.swap("overweave/proven/net", None, b"3")
 
 
-def test_an_empty_value_is_swapped_like_any_other(store):
+def test_swap_supports_empty_previous_value(store):
     store.put("overweave/empty", b"")
     assert not store.swap("overweave/none", b"", b"1")
     assert store.swap("overweave/empty", b"", b"1")
@@ -194,31 +200,31 @@ def test_an_empty_value_is_swapped_like_any_other(store):
     assert store.get("overweave/empty") is None
 
 
-def test_the_leader_is_one_that_a_quorum_has(store, server):
+def test_leader_is_reported_only_with_quorum(store, server):
     assert store.leader() == "10.0.0.2:2380"
     server.handler.health = "false"
     assert store.leader() == ""
 
 
-def test_who_has_no_certificate_of_the_fleet_gets_nothing(server):
-    stranger = EtcdHttp(lambda: server.reach(certificates.new_ca(NOW)), "etcd on host1")
+def test_client_with_foreign_ca_cannot_read_store(server):
+    foreign_client = EtcdHttp(lambda: server.reach(certificates.generate_ca(NOW)), "etcd on host1")
     with pytest.raises(StoreError) as caught:
-        stranger.get("docker/nodes")
+        foreign_client.get("docker/nodes")
     assert str(caught.value) == (
         "etcd on host1: reading docker/nodes: no answer\n  -> see `docker logs etcd` on its host"
     )
-    assert stranger.leader() == ""
+    assert foreign_client.leader() == ""
 
 
-def test_a_server_of_another_fleet_is_not_believed(server):
-    other = certificates.new_ca(NOW)
+def test_server_certificate_from_other_ca_is_rejected(server):
+    other = certificates.generate_ca(NOW)
     stream = socket.create_connection(server.server_address)
     with pytest.raises(ssl.SSLCertVerificationError):
-        TlsStream(stream, Issuer(other, {}, NOW).operator(), seconds=5)
+        TlsStream(stream, Issuer(other, {}, NOW).build_operator_pem(), seconds=5)
     assert stream.fileno() == -1, "it is closed"
 
 
-def test_an_answer_that_is_none_is_told(store, server):
+def test_malformed_response_raises_store_error(store, server):
     server.handler.node = lambda self, path: {"value": 1}
     with pytest.raises(
         StoreError, match="etcd on host1: reading all of docker/: the answer can't be read: KeyError"
@@ -226,15 +232,15 @@ def test_an_answer_that_is_none_is_told(store, server):
         store.tree("docker/")
 
 
-def test_it_tells_of_its_servers_and_of_its_keys_with_their_indices(store, server):
-    etcds.holds(store)
+def test_client_meets_etcd_contract_and_dumps_index_and_ttl(store, server):
+    etcds.assert_etcd_contract(store)
     found = store.dump("docker/nodes/")
     assert found["index"] == server.handler.index
     (node,) = found["node"]["nodes"]
     assert (node["key"], node["ttl"]) == ("/docker/nodes/10.0.0.1:2376", 17)
 
 
-def test_a_server_that_is_not_well_says_so(store, server):
+def test_unhealthy_server_still_reports_state(store, server):
     server.handler.health = "false"
     assert store.server() == {
         "name": "host1",
@@ -248,7 +254,7 @@ def test_a_server_that_is_not_well_says_so(store, server):
     }
 
 
-def test_a_store_that_nobody_runs_gives_errors():
+def test_refused_connection_raises_store_error_naming_operation():
     def nobody():
         raise ConnectionRefusedError(111, "Connection refused")
 

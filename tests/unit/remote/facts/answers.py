@@ -1,24 +1,25 @@
-"""Answers of a host to the queries of a fact, found by the text of the query and not by its place."""
+"""Fake results for a fact's queries, matched by each query's text instead of its position."""
 
 from __future__ import annotations
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 
-MISSING = (1, "")
+FAILED_ANSWER = (1, "")
 
 
-def answers(queries, told):
-    """``told`` maps a piece of a query's text to the answer: stdout, or (status, stdout).
+def answer_queries(queries, outputs):
+    """Return a result for each query.
 
-    Every piece must fit exactly one query; queries that nobody answers fail without a word.
+    ``outputs`` maps a substring of a query's text to its stdout, or to (status, stdout). Every substring must
+    match exactly one query. Unmatched queries fail without output.
     """
     results, used = [], []
     for query in queries:
-        fitting = [piece for piece in told if piece in query.shell()]
-        assert len(fitting) <= 1, f"{fitting} all fit {query.shell()}"
-        used += fitting
-        answer = told[fitting[0]] if fitting else MISSING
+        matches = [substring for substring in outputs if substring in query.to_shell_line()]
+        assert len(matches) <= 1, f"{matches} all fit {query.to_shell_line()}"
+        used += matches
+        answer = outputs[matches[0]] if matches else FAILED_ANSWER
         status, stdout = answer if isinstance(answer, tuple) else (0, answer)
-        results.append(Result(query, status, stdout, ""))
-    assert sorted(used) == sorted(told), f"no query asks for {set(told) - set(used)}"
+        results.append(CommandResult(query, status, stdout, ""))
+    assert sorted(used) == sorted(outputs), f"no query asks for {set(outputs) - set(used)}"
     return results

@@ -7,8 +7,9 @@ from tests.contract.fakes import FakeClock
 from overweave.core.model import Access, Host
 
 
-class Said:
-    """A stream that says these chunks; an exception among them is raised, and time passes in a timeout."""
+class ScriptedStream:
+    """A stream that returns the given chunks. An exception among them is raised; a timeout advances the
+    clock."""
 
     def __init__(self, chunks, clock, refuses=None):
         self.chunks, self.clock, self.refuses = iter(chunks), clock, refuses
@@ -37,13 +38,13 @@ class Said:
             raise self.refuses
 
 
-class Place:
-    """A host whose program says what it is given. ``refuses``: raised when it is told something."""
+class ScriptedStreamHost:
+    """A host whose program prints the given chunks. ``refuses`` is raised on sending to it and on closing."""
 
     def __init__(self, *chunks, name="host1", refuses=None):
         self.host = Host(name, Access("10.0.0.1"))
         self.clock = FakeClock()
-        self.said = Said(chunks, self.clock, refuses)
+        self.said = ScriptedStream(chunks, self.clock, refuses)
 
     def start(self, command):
         self.command = command

@@ -5,13 +5,15 @@ from __future__ import annotations
 import pytest
 from tests.contract.fakes import FakeEngine, FakeHost
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 from overweave.core.errors import EngineError, OverweaveError
 from overweave.core.model import Access, Host
-from overweave.remote.facts import attachments, live, namespaces
-from overweave.remote.facts.attachments import Attachment
+from overweave.remote.facts import live
+from overweave.remote.facts.docker import attachments
+from overweave.remote.facts.docker.attachments import Attachment
+from overweave.remote.facts.net import namespaces
 
-RAW = {
+LISTED_CONTAINER = {
     "Names": ["/web"],
     "Created": 1795289121,
     "State": "running",
@@ -27,21 +29,21 @@ RAW = {
         }
     },
 }
-"""As 20.10.5 lists it, shortened."""
+"""A container as Docker 20.10.5 lists it, shortened."""
 
 
-def test_a_container_is_attached_with_its_endpoint():
-    assert attachments.parse_attachments([RAW]) == (
+def test_attachment_is_parsed_with_endpoint_address_and_mac():
+    assert attachments.parse_attachments([LISTED_CONTAINER]) == (
         Attachment(
             "web", True, 1795289121, "27da", "overweave", "f27c", "10.211.0.5", "02:42:0a:d3:00:05", False
         ),
     )
 
 
-def test_a_stopped_container_and_one_with_an_address_of_its_users_are_told_apart():
+def test_attachment_records_stopped_state_and_fixed_address():
     network = {"IPAMConfig": {"IPv4Address": "10.211.0.9"}, "NetworkID": "27da", "EndpointID": ""}
     (attachment,) = attachments.parse_attachments(
-        [RAW | {"State": "exited", "NetworkSettings": {"Networks": {"n": network}}}]
+        [LISTED_CONTAINER | {"State": "exited", "NetworkSettings": {"Networks": {"n": network}}}]
     )
     assert (attachment.running, attachment.fixed, attachment.endpoint, attachment.address) == (
         False,
@@ -51,7 +53,7 @@ def test_a_stopped_container_and_one_with_an_address_of_its_users_are_told_apart
     )
 
 
-def test_a_container_without_networks_is_attached_to_none():
+def test_container_without_networks_has_no_attachments():
     assert attachments.parse_attachments([{"Names": None}, {"NetworkSettings": None}, {}]) == ()
 
 
@@ -67,7 +69,7 @@ def test_a_container_without_networks_is_attached_to_none():
         {"NetworkSettings": {"Networks": {"n": {"IPAMConfig": "x"}}}},
     ],
 )
-def test_an_engine_that_lies_is_an_error_of_its_host(tmp_path, raw):
+def test_malformed_container_list_raises_error_naming_host(tmp_path, raw):
     class Liar(FakeEngine):
         def containers(self):
             return [raw]
@@ -81,53 +83,57 @@ def test_an_engine_that_lies_is_an_error_of_its_host(tmp_path, raw):
 MARK = "m" * 32
 
 
-def answer(*parts):
-    from overweave.core.command import Result, query
+def make_result(*parts):
+    from overweave.core.command import CommandResult, query
 
-    return Result(query("x"), 0, "".join(f"{part}\n{MARK}\n" for part in parts), "")
+    return CommandResult(query("x"), 0, "".join(f"{part}\n{MARK}\n" for part in parts), "")
 
 
 LINK = '[{"ifname": "vxlan0", "linkinfo": {"info_kind": "vxlan", "info_data": {"id": 256, "port": 4789}}}]'
 
 
-def test_a_namespace_that_goes_while_it_is_looked_at_does_not_shift_the_next_one():
+def test_vanished_namespace_does_not_corrupt_parsing_of_next_namespace():
     gone = ("1-aaaaaaaaaa 5", "", "", "", "")
-    there = ("2-bbbbbbbbbb 6", LINK, "[]", '[{"mac": "02:42", "ifname": "vxlan0", "dst": "10.0.0.1"}]', "[]")
-    found = namespaces.parse_namespaces(answer(*gone, *there), MARK)
+    existing = (
+        "2-bbbbbbbbbb 6",
+        LINK,
+        "[]",
+        '[{"mac": "02:42", "ifname": "vxlan0", "dst": "10.0.0.1"}]',
+        "[]",
+    )
+    found = namespaces.parse_namespaces(make_result(*gone, *existing), MARK)
     assert list(found) == ["2-bbbbbbbbbb"]
     assert found["2-bbbbbbbbbb"].vxlans()[0].vni == 256
     assert found["2-bbbbbbbbbb"].forwarding[0].vtep == "10.0.0.1"
 
 
-def host(tmp_path, engine=None):
+def make_host(tmp_path, engine=None):
     return FakeHost(Host("h", Access("10.0.0.1")), tmp_path / "h", engine or FakeEngine("h"))
 
 
 @pytest.mark.parametrize(("status", "parts"), [(0, ()), (1, ("host 1", LINK, "[]", "[]", "[]"))])
-def test_a_host_whose_namespaces_could_not_be_looked_at_is_an_error_and_not_one_without_rows(
-    tmp_path, status, parts
-):
+def test_failed_namespace_inspection_raises_instead_of_returning_empty(tmp_path, status, parts):
     with pytest.raises(
         OverweaveError, match=r"^h: its network namespaces could not be inspected: "
     ) as caught:
-        live.gather_overlay(Blind(host(tmp_path), status, parts))
+        live.gather_overlay(FailingScriptHost(make_host(tmp_path), status, parts))
     assert str(caught.value).startswith("h: its network namespaces could not be inspected: ip: not found\n")
     assert caught.value.hint == "is iproute2 4.17 or later there, and nsenter?"
 
 
-class Blind:
-    """A host whose script ends with a status, and with these parts of an answer."""
+class FailingScriptHost:
+    """A host whose namespace script prints the given parts and exits with the given status."""
 
     def __init__(self, host, status, parts):
         self.host, self.engine, self._status, self._parts = host.host, host.engine, status, parts
 
     def ask(self, *queries):
         mark = queries[0].words[4]
-        told = "".join(f"{part}\n{mark}\n" for part in self._parts)
-        return tuple(Result(query, self._status, told, "ip: not found") for query in queries)
+        stdout = "".join(f"{part}\n{mark}\n" for part in self._parts)
+        return tuple(CommandResult(query, self._status, stdout, "ip: not found") for query in queries)
 
 
-class Starting(FakeEngine):
+class StartingContainerEngine(FakeEngine):
     def container(self, name):
         if name != "web":
             raise EngineError("no such container", status=404)
@@ -139,5 +145,7 @@ class Starting(FakeEngine):
         }
 
 
-def test_an_engine_tells_of_an_endpoint_of_a_container_that_starts(tmp_path):
-    assert live.inspect(host(tmp_path, Starting("h")), ["gone", "web"]) == {"f27c"}
+def test_inspect_finds_endpoint_of_starting_container(tmp_path):
+    assert live.inspect_endpoint_ids(make_host(tmp_path, StartingContainerEngine("h")), ["gone", "web"]) == {
+        "f27c"
+    }

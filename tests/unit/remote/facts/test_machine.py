@@ -11,28 +11,31 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.command import Result, query
-from overweave.remote.facts import disks, dns, firewall, kernel, machine, parsing, systemd
-from overweave.remote.facts.disks import Disk
-from overweave.remote.facts.dns import Names
-from overweave.remote.facts.kernel import Kernel, Nic
-from overweave.remote.facts.systemd import Service
+from overweave.core.command import CommandResult, query
+from overweave.remote.facts import machine
+from overweave.remote.facts.base import parsing
+from overweave.remote.facts.net import firewall
+from overweave.remote.facts.system import disks, dns, kernel, systemd
+from overweave.remote.facts.system.disks import Disk
+from overweave.remote.facts.system.dns import DnsFacts
+from overweave.remote.facts.system.kernel import Kernel, Nic
+from overweave.remote.facts.system.systemd import EngineUnitState
 
-from .answers import MISSING, answers
+from .answers import FAILED_ANSWER, answer_queries
 
 LINKS = "bridge \nveth \nvxlan \n"
-FORWARD, FILTER, LIMIT = kernel.FORWARD, kernel.BRIDGE, kernel.NEIGHBOURS
+FORWARD, FILTER, LIMIT = kernel.IP_FORWARD_SYSCTL, kernel.BRIDGE_FILTER_SYSCTL, kernel.NEIGHBOUR_LIMIT_SYSCTL
 SETTINGS = f"{FORWARD}:1\n{FILTER}:1\n{LIMIT}:1024\n"
-CARDS = "eth0\teth0\tvmxnet3\ton\t\nbond0\tbond0\tbonding\toff\t\nbond0\teth1\tvirtio_net\t\n"
+NIC_OUTPUT = "eth0\teth0\tvmxnet3\ton\t\nbond0\tbond0\tbonding\toff\t\nbond0\teth1\tvirtio_net\t\n"
 
 
-def of_kernel(links=LINKS, settings=SETTINGS, nics=CARDS, encryption="yes\n"):
-    told = {"ip xfrm": encryption, "ip link add": links, "/proc/sys/net": settings, "ethtool": nics}
-    return kernel.parse_kernel(answers(kernel.question(("eth0", "bond0")).queries, told))
+def parse_kernel_outputs(links=LINKS, settings=SETTINGS, nics=NIC_OUTPUT, encryption="yes\n"):
+    outputs = {"ip xfrm": encryption, "ip link add": links, "/proc/sys/net": settings, "ethtool": nics}
+    return kernel.parse_kernel(answer_queries(kernel.question(("eth0", "bond0")).queries, outputs))
 
 
-def test_a_kernel_that_has_everything():
-    assert of_kernel() == Kernel(
+def test_kernel_query_parses_link_types_sysctls_and_nics():
+    assert parse_kernel_outputs() == Kernel(
         links={"bridge": "", "veth": "", "vxlan": ""},
         forwards=True,
         neighbours=1024,
@@ -51,11 +54,11 @@ def test_a_kernel_that_has_everything():
         ("yes\n", ""),
         ("Error: Requested AEAD algorithm not found.\n", "Error: Requested AEAD algorithm not found."),
         ("status 127\n", "status 127"),
-        (MISSING, "the test printed no reason"),
+        (FAILED_ANSWER, "the test printed no reason"),
     ],
 )
-def test_a_kernel_that_can_not_encrypt_says_why(said, why):
-    assert of_kernel(encryption=said).unencrypted == why
+def test_kernel_without_ipsec_support_reports_reason(said, why):
+    assert parse_kernel_outputs(encryption=said).unencrypted == why
 
 
 @pytest.mark.parametrize(
@@ -64,11 +67,11 @@ def test_a_kernel_that_can_not_encrypt_says_why(said, why):
         ("bridge \nveth \nvxlan RTNETLINK answers: Operation not supported\n",
          {"bridge": "", "veth": "", "vxlan": "RTNETLINK answers: Operation not supported"}),
         ("- 127\n", {}),
-        (MISSING, {}),
+        (FAILED_ANSWER, {}),
     ],
 )  # fmt: skip
-def test_links_that_can_not_be_made_come_with_the_reason(said, links):
-    assert of_kernel(links=said).links == links
+def test_unsupported_link_type_reports_reason(said, links):
+    assert parse_kernel_outputs(links=said).links == links
 
 
 @pytest.mark.parametrize(
@@ -79,12 +82,12 @@ def test_links_that_can_not_be_made_come_with_the_reason(said, links):
         (f"{FORWARD}:1\n{LIMIT}:8192\n", True, 8192, False),
     ],
 )
-def test_settings(said, forwards, neighbours, bridge_filter):
-    found = of_kernel(settings=said)
+def test_sysctl_parser_handles_missing_and_invalid_values(said, forwards, neighbours, bridge_filter):
+    found = parse_kernel_outputs(settings=said)
     assert (found.forwards, found.neighbours, found.bridge_filter) == (forwards, neighbours, bridge_filter)
 
 
-ROOM = """\
+DISK_OUTPUT = """\
 /data/docker
 4096 25000 16777216 16333857
 yes
@@ -100,43 +103,48 @@ yes
 """
 
 
-def test_disks():
-    assert disks.parse_disks(answers(disks.question("/data/docker").queries, {"stat -f": ROOM})) == (
+def test_disk_query_parses_free_space_and_skips_malformed_entries():
+    assert disks.parse_disks(
+        answer_queries(disks.question("/data/docker").queries, {"stat -f": DISK_OUTPUT})
+    ) == (
         Disk("/data/docker", 102_400_000, 16333857, True, for_images=True),
         Disk("/etc", 40960, None, False),
     )
 
 
-CONTAINERD = """\
+CONTAINERD_STUB = """\
 #!/bin/sh
 [ "$*" = "config dump" ] && printf 'disabled_plugins = []\nroot = %s\n[plugins]\n  root = "/x"\n' {root}
 """
 
 
 @pytest.mark.parametrize("quoted", ['"{}"', "'{}'"], ids=["containerd 1", "containerd 2"])
-def test_images_that_containerd_keeps_are_on_its_disk(tmp_path, quoted):
-    """Where the engine has its own folder does not matter to them."""
-    (tmp_path / "containerd").write_text(CONTAINERD.format(root=shlex.quote(quoted.format(tmp_path))))
+def test_image_disk_is_containerd_root_with_containerd_store(tmp_path, quoted):
+    """The engine's own data root does not hold these images."""
+    (tmp_path / "containerd").write_text(CONTAINERD_STUB.format(root=shlex.quote(quoted.format(tmp_path))))
     (tmp_path / "containerd").chmod(0o755)
-    (asked,) = disks.question("/var/lib/docker", in_containerd=True).queries
+    (disk_query,) = disks.question("/var/lib/docker", in_containerd=True).queries
     path = f"{tmp_path}:{os.environ['PATH']}"
-    done = subprocess.run(asked.words, env={"PATH": path}, capture_output=True, text=True, check=True)
-    found = disks.parse_disks([Result(asked, 0, done.stdout, "")])
+    process = subprocess.run(disk_query.words, env={"PATH": path}, capture_output=True, text=True, check=True)
+    found = disks.parse_disks([CommandResult(disk_query, 0, process.stdout, "")])
     assert [(disk.path, disk.for_images) for disk in found] == [
         (str(tmp_path), True),
         ("/var/lib/docker", False),
-        *((path, False) for path in (disks.CONFIGURATION, disks.RECORDS, disks.LOGS, disks.RUN)),
+        *(
+            (path, False)
+            for path in (disks.CONFIG_FOLDER, disks.RECORDS_FOLDER, disks.LOGS_FOLDER, disks.RUNTIME_FOLDER)
+        ),
     ]
 
 
 @pytest.mark.parametrize(
     ("said", "ahead"),
     [("1795273719.568361678\n", 1795273609.568), ("1795273719.%N\n", 1795273609), ("x", None), ("-1", None),
-     ("9" * 20, None), (MISSING, None)],
+     ("9" * 20, None), (FAILED_ANSWER, None)],
 )  # fmt: skip
-def test_the_time_is_that_in_the_middle_of_the_question(said, ahead):
-    date = machine.DATE.parse(answers(machine.DATE.queries, {"date": said}))
-    reading = machine.parse_clock(date, asked=100, answered=120)
+def test_clock_offset_is_measured_from_round_trip_midpoint(said, ahead):
+    date = machine.DATE.parse(answer_queries(machine.DATE.queries, {"date": said}))
+    reading = machine.parse_clock(date, sent_at=100, received_at=120)
     if ahead is None:
         assert reading is None
     else:
@@ -147,22 +155,25 @@ def test_the_time_is_that_in_the_middle_of_the_question(said, ahead):
 @pytest.mark.parametrize(
     ("files", "own", "found"),
     [
-        ("", "10.0.0.11 web1\n", Names((), True)),
+        ("", "10.0.0.11 web1\n", DnsFacts((), True)),
         (
             "# by hand\nnameserver 10.0.0.1\nsearch x\nnameserver fe80::1%eth0\nnameserver\n"
             "nameserver 127.0.0.53\nnameserver 10.0.0.1\n",
             (2, ""),
-            Names((IPv4Address("10.0.0.1"), IPv4Address("127.0.0.53")), False),
+            DnsFacts((IPv4Address("10.0.0.1"), IPv4Address("127.0.0.53")), False),
         ),
-        ("", (124, ""), Names((), False)),
-        ("", (127, ""), Names((), None)),
+        ("", (124, ""), DnsFacts((), False)),
+        ("", (127, ""), DnsFacts((), None)),
     ],
 )
-def test_names(files, own, found):
-    assert dns.question.parse(answers(dns.question.queries, {"resolv.conf": files, "getent": own})) == found
+def test_dns_query_parses_ipv4_resolvers_and_hostname_lookup(files, own, found):
+    assert (
+        dns.question.parse(answer_queries(dns.question.queries, {"resolv.conf": files, "getent": own}))
+        == found
+    )
 
 
-SHOWN = """\
+SYSTEMCTL_OUTPUT = """\
 Result=start-limit-hit
 NRestarts=3
 Id=docker.service
@@ -182,10 +193,12 @@ ActiveState=inactive
 """
 
 
-def test_services():
-    assert systemd.question.parse(answers(systemd.question.queries, {"systemctl": SHOWN})) == (
-        Service("docker.service", "failed", "start-limit-hit", 3, True),
-        Service("docker.socket", "active", "success", 0, False),
+def test_systemd_query_parses_loaded_units_only():
+    assert systemd.question.parse(
+        answer_queries(systemd.question.queries, {"systemctl": SYSTEMCTL_OUTPUT})
+    ) == (
+        EngineUnitState("docker.service", "failed", "start-limit-hit", 3, True),
+        EngineUnitState("docker.socket", "active", "success", 0, False),
     )
 
 
@@ -196,32 +209,32 @@ RULES = "*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -j DROP\nCOMMIT\n"
     ("told", "tool", "tables", "problem"),
     [
         ({}, None, [], ""),
-        ({f"sh {firewall.LIMIT} -a": "table inet filter {\n}\n"}, None, [],
+        ({f"sh {firewall.MAX_RULESET_BYTES} -a": "table inet filter {\n}\n"}, None, [],
          "nft is too old for JSON (before 0.9), or made without it"),
-        ({f"sh {firewall.LIMIT} nft": RULES,
+        ({f"sh {firewall.MAX_RULESET_BYTES} nft": RULES,
           "iptables -V'": "iptables v1.8.7 (nf_tables)\n"},
          "iptables-nft",
          [("iptables-nft", "filter")], ""),
-        ({f"sh {firewall.LIMIT} legacy": RULES,
+        ({f"sh {firewall.MAX_RULESET_BYTES} legacy": RULES,
           "iptables -V'": "iptables v1.4.21\n"}, "iptables-legacy",
          [("iptables-legacy", "filter")], ""),
-        ({f"sh {firewall.LIMIT} -j": "x"}, None, [],
+        ({f"sh {firewall.MAX_RULESET_BYTES} -j": "x"}, None, [],
          "nft printed something that makes no sense: JSONDecodeError"),
-        ({f"sh {firewall.LIMIT} nft": RULES + "#" * firewall.LIMIT}, None,
+        ({f"sh {firewall.MAX_RULESET_BYTES} nft": RULES + "#" * firewall.MAX_RULESET_BYTES}, None,
          [("iptables-nft", "filter")],
          "there are more than 1.4 MB of rules"),
     ],
 )  # fmt: skip
-def test_firewalls(told, tool, tables, problem):
-    found = firewall.question.parse(answers(firewall.question.queries, told))
+def test_firewall_query_reports_tool_tables_and_read_problems(told, tool, tables, problem):
+    found = firewall.question.parse(answer_queries(firewall.question.queries, told))
     assert (found.tool, [(t.tool, t.name) for t in found.tables], found.problem) == (tool, tables, problem)
 
 
 @pytest.mark.parametrize(
     ("said", "number"), [("12\n", 12), ("", None), ("-1", None), ("1" * 19, None), ("٣", None), ("1e3", None)]
 )
-def test_numbers_are_bounded(said, number):
-    assert parsing.number(said) == number
+def test_number_parser_accepts_only_bounded_ascii_digits(said, number):
+    assert parsing.parse_uint(said) == number
 
 
 LINES = st.sampled_from(
@@ -242,7 +255,7 @@ PARSERS = {
 @given(
     st.lists(st.tuples(st.integers(0, 255), st.lists(LINES | st.text(max_size=9)).map("\n".join)), min_size=1)
 )
-def test_no_answer_breaks_a_parser(said):
+def test_machine_fact_parsers_survive_arbitrary_output(said):
     for parse, count in PARSERS.items():
         results = [said[i % len(said)] for i in range(count)]
-        parse([Result(query("x"), status, out, "") for status, out in results])
+        parse([CommandResult(query("x"), status, out, "") for status, out in results])

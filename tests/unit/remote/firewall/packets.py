@@ -4,25 +4,31 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address
 
-from overweave.remote.firewall.evaluate import drops
+from overweave.remote.firewall.evaluate import find_packet_drops
 from overweave.remote.firewall.rules import Packet
 
-OWN = "10.0.0.11"
-PEER = "10.0.0.12"
+HOST_ADDRESS = "10.0.0.11"
+PEER_ADDRESS = "10.0.0.12"
 
 
-def packet(text, *, peer=PEER, interface="eth0"):
-    """``udp 4789`` comes in from a peer, ``udp 4789 out`` goes to it."""
+def make_packet(text, *, peer=PEER_ADDRESS, interface="eth0"):
+    """Build a packet from a short description.
+
+    ``udp 4789`` comes in from a peer, ``udp 4789 out`` goes to it.
+    """
     protocol, port, *out = text.split()
-    own, other = IPv4Address(OWN), IPv4Address(peer)
-    ends = (own, other) if out else (other, own)
+    host_address, peer_address = IPv4Address(HOST_ADDRESS), IPv4Address(peer)
+    ends = (host_address, peer_address) if out else (peer_address, host_address)
     return Packet(protocol, *ends, int(port), interface, bool(out))
 
 
-def verdict(tables, sent):
-    """``passes``, or the rule (``policy`` for a chain's) of each chain that drops it, "?" where it may."""
+def evaluate_packet(tables, sent):
+    """Return "passes", or the rule or policy of each chain that drops the packet.
+
+    A trailing "?" marks a drop that is not certain.
+    """
     found = [
         f"{d.rule.text if d.rule else f'policy of {d.chain.name}'}{'' if d.certain else ' ?'}"
-        for d in drops(tables, sent)
+        for d in find_packet_drops(tables, sent)
     ]
     return found or "passes"

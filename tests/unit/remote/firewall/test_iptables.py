@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 from overweave.remote.firewall.iptables import parse_iptables
 from overweave.remote.firewall.rules import Tool
 
-from .packets import packet, verdict
+from .packets import evaluate_packet, make_packet
 
 
-def judge(rules, sent, *, table="filter", policies=":INPUT ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n"):
+def evaluate_rules(rules, sent, *, table="filter", policies=":INPUT ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n"):
     text = f"# Generated\n*{table}\n{policies}{rules}\nCOMMIT\n# Completed\n"
-    found = verdict(parse_iptables(text, Tool.IPTABLES_NFT), packet(sent))
+    found = evaluate_packet(parse_iptables(text, Tool.IPTABLES_NFT), make_packet(sent))
     return found if found == "passes" else ["?" if text.endswith(" ?") else "drop" for text in found]
 
 
@@ -74,9 +74,9 @@ DROPS, PASSES, MAYBE = ["drop"], "passes", ["?"]
         ("-o eth0 -j DROP", "udp 4789", PASSES),
     ],
 )  # fmt: skip
-def test_a_rule(rule, sent, found):
-    assert judge(f"-A INPUT {rule}", sent) == found
-    assert judge(f"[12:3456] -A INPUT {rule}", sent) == found
+def test_single_rule_evaluates_to_drop_pass_or_uncertain(rule, sent, found):
+    assert evaluate_rules(f"-A INPUT {rule}", sent) == found
+    assert evaluate_rules(f"[12:3456] -A INPUT {rule}", sent) == found
 
 
 @pytest.mark.parametrize(
@@ -90,27 +90,32 @@ def test_a_rule(rule, sent, found):
         ("-A INPUT -j DROP", "udp 4789 out", PASSES),
     ],
 )
-def test_chains(rules, sent, found):
-    assert judge(rules, sent, policies=":INPUT ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n:F - [0:0]\n") == found
-
-
-def test_policies_and_tables():
-    assert judge("", "udp 4789", policies=":INPUT DROP [0:0]\n") == DROPS
+def test_verdict_follows_jumps_rule_order_and_direction(rules, sent, found):
     assert (
-        judge("-A PREROUTING -j DROP", "udp 4789", table="raw", policies=":PREROUTING ACCEPT [0:0]\n")
+        evaluate_rules(rules, sent, policies=":INPUT ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n:F - [0:0]\n")
+        == found
+    )
+
+
+def test_policy_and_raw_table_drop_but_nat_table_is_ignored():
+    assert evaluate_rules("", "udp 4789", policies=":INPUT DROP [0:0]\n") == DROPS
+    assert (
+        evaluate_rules(
+            "-A PREROUTING -j DROP", "udp 4789", table="raw", policies=":PREROUTING ACCEPT [0:0]\n"
+        )
         == DROPS
     )
-    assert judge("-A INPUT -j DROP", "udp 4789", table="nat") == PASSES
+    assert evaluate_rules("-A INPUT -j DROP", "udp 4789", table="nat") == PASSES
 
 
-def test_a_rule_is_told_as_it_was_printed():
+def test_dropping_rule_is_reported_verbatim_without_counters():
     line = '-A INPUT -s 10.0.0.12/32 -p udp -m comment --comment "it\\\'s odd" -j DROP'
     tables = parse_iptables(f"*filter\n:INPUT ACCEPT [0:0]\n[1:2] {line}\nCOMMIT\n", Tool.IPTABLES_LEGACY)
-    assert verdict(tables, packet("udp 4789")) == [line]
+    assert evaluate_packet(tables, make_packet("udp 4789")) == [line]
     assert (tables[0].tool, tables[0].rules) == (Tool.IPTABLES_LEGACY, 1)
 
 
-WORDS = st.sampled_from(
+IPTABLES_TOKENS = st.sampled_from(
     [
         *(
             "*filter",
@@ -147,11 +152,11 @@ WORDS = st.sampled_from(
 )
 
 
-@given(st.lists(WORDS | st.text(max_size=4)).map(" ".join) | st.text())
-def test_no_text_breaks_it(text):
+@given(st.lists(IPTABLES_TOKENS | st.text(max_size=4)).map(" ".join) | st.text())
+def test_iptables_parser_survives_random_text(text):
     for tables in (
         parse_iptables(text, Tool.IPTABLES_NFT),
         parse_iptables(text.replace(" \n ", "\n"), Tool.IPTABLES_NFT),
     ):
-        verdict(tables, packet("udp 4789"))
-        verdict(tables, packet("tcp 7946 out"))
+        evaluate_packet(tables, make_packet("udp 4789"))
+        evaluate_packet(tables, make_packet("tcp 7946 out"))

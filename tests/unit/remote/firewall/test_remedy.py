@@ -11,29 +11,37 @@ from pathlib import Path
 import pytest
 
 import overweave
-from overweave.remote.facts.firewall import Firewall
-from overweave.remote.firewall.evaluate import drops
+from overweave.remote.facts.net.firewall import Firewall
+from overweave.remote.firewall.evaluate import find_packet_drops
 from overweave.remote.firewall.iptables import parse_iptables
-from overweave.remote.firewall.remedy import UNTIL_REBOOT, joined, managed_by, remedy, restrict_ports
+from overweave.remote.firewall.remedy import (
+    NOT_PERSISTENT_COMMENT,
+    format_allow_command,
+    format_restrict_command,
+    identify_firewall_manager,
+    join_remedies,
+)
 from overweave.remote.firewall.rules import Tool
-from overweave.remote.firewall.saved import parse_saved
+from overweave.remote.firewall.saved import parse_saved_chains
 
-from .packets import packet
-from .test_captured import CAPTURED, captured
+from .packets import make_packet
+from .test_captured import CAPTURED, load_captured_firewall
 
-OWN = IPv4Interface("10.96.3.11/24")
+HOST_INTERFACE = IPv4Interface("10.96.3.11/24")
 VXLAN, GOSSIP = ["udp 4789"], ["udp 4789", "tcp 7946", "udp 7946"]
 
 
-def now_and_later(change):
+def format_firewalld_commands(change):
     return f"firewall-cmd {change} && firewall-cmd --permanent {change}"
 
 
-def ruler_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
-    packets = [packet(text, peer=peer) for text in texts for peer in peers]
-    *_, dropped = drops(tables, packets[0])
+def find_manager_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
+    packets = [make_packet(text, peer=peer) for text in texts for peer in peers]
+    *_, dropped = find_packet_drops(tables, packets[0])
     firewall = Firewall(Tool.IPTABLES_NFT, tuple(tables))
-    return managed_by(dropped), remedy(dropped, packets, own=OWN, firewall=firewall)
+    return identify_firewall_manager(dropped), format_allow_command(
+        dropped, packets, local_address=HOST_INTERFACE, firewall=firewall
+    )
 
 
 @pytest.mark.parametrize(
@@ -61,7 +69,9 @@ def ruler_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
             GOSSIP,
             ["10.96.3.12"],
             "firewalld",
-            now_and_later("--zone=public --add-port=4789/udp --add-port=7946/udp --add-port=7946/tcp"),
+            format_firewalld_commands(
+                "--zone=public --add-port=4789/udp --add-port=7946/udp --add-port=7946/tcp"
+            ),
         ),
         *(
             (
@@ -69,7 +79,9 @@ def ruler_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
                 GOSSIP,
                 ["10.96.3.12"],
                 "firewalld",
-                now_and_later("--zone=work --add-port=4789/udp --add-port=7946/udp --add-port=7946/tcp"),
+                format_firewalld_commands(
+                    "--zone=work --add-port=4789/udp --add-port=7946/udp --add-port=7946/tcp"
+                ),
             )
             for version in ("2.3", "2.5", "2.3-iptables", "2.5-iptables")
         ),
@@ -104,33 +116,37 @@ def ruler_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
         ),
     ],
 )
-def test_the_command(name, texts, peers, who, command):
-    note = "" if who in ("ufw", "firewalld") else UNTIL_REBOOT
-    assert ruler_and_remedy(captured(name).tables, texts, peers=peers) == (who, command + note)
+def test_remedy_allows_dropped_packets_with_managing_firewall_tool(name, texts, peers, who, command):
+    note = "" if who in ("ufw", "firewalld") else NOT_PERSISTENT_COMMENT
+    assert find_manager_and_remedy(load_captured_firewall(name).tables, texts, peers=peers) == (
+        who,
+        command + note,
+    )
 
 
-def test_a_rule_of_ones_own_that_denies_comes_before_what_is_added():
+def test_ufw_remedy_is_inserted_before_user_deny_rule():
     rules = "-A INPUT -j ufw-user-input\n-A ufw-user-input -p udp -m udp --dport 4789 -j DROP"
     chains = ":INPUT ACCEPT [0:0]\n:ufw-user-input - [0:0]"
     tables = parse_iptables(f"*filter\n{chains}\n{rules}\nCOMMIT\n", Tool.IPTABLES_NFT)
-    who, command = ruler_and_remedy(tables, VXLAN)
+    who, command = find_manager_and_remedy(tables, VXLAN)
     assert (who, command) == ("ufw", "ufw insert 1 allow proto udp from 10.96.3.12 to any port 4789")
 
 
-def test_names_that_a_host_chose_are_quoted():
+def test_remedy_quotes_and_sanitizes_hostile_table_name():
     (table,) = parse_iptables("*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -j DROP\nCOMMIT\n", Tool.IPTABLES_NFT)
     hostile = replace(table, name="x;reboot\n\x1b[2J", tool=Tool.NFT)
-    _, command = ruler_and_remedy([hostile], VXLAN)
+    _, command = find_manager_and_remedy([hostile], VXLAN)
     assert command.startswith("nft insert rule ip 'x;reboot  [2J' INPUT ip saddr")
 
 
-def with_rule(version, rule):
-    """What firewalld of that version writes with iptables, with another rule before all others."""
+def find_remedy_with_extra_rule(version, rule):
+    """Return the firewall manager and remedy for firewalld's captured iptables rules with ``rule`` put
+    first."""
     saved = (CAPTURED / f"firewalld-{version}-iptables.iptables").read_text()
     before, table, after = saved.partition("*filter\n")
     chains, first, rules = after.partition("-A ")
     text = f"{before}{table}{chains}{rule}\n{first}{rules}"
-    return ruler_and_remedy(parse_iptables(text, Tool.IPTABLES_NFT), VXLAN)
+    return find_manager_and_remedy(parse_iptables(text, Tool.IPTABLES_NFT), VXLAN)
 
 
 @pytest.mark.parametrize(
@@ -142,91 +158,125 @@ def with_rule(version, rule):
     ],
 )
 @pytest.mark.parametrize("version", ["2.3", "2.5"])
-def test_a_rule_that_somebody_gave_firewalld_is_to_be_removed(version, chain, rules):
-    assert with_rule(version, f"-A {chain} -p udp -m udp --dport 4789 -j DROP") == (
+def test_remedy_advises_removing_custom_firewalld_deny_rule(version, chain, rules):
+    assert find_remedy_with_extra_rule(version, f"-A {chain} -p udp -m udp --dport 4789 -j DROP") == (
         "firewalld",
         f"remove the rule that denies it: see `firewall-cmd {rules}`",
     )
 
 
-def test_a_policy_that_drops_everything_lets_ports_through_itself():
-    assert with_rule("2.3", "-A IN_allow-host-ipv6 -j DROP") == (
+def test_remedy_opens_port_in_dropping_firewalld_policy():
+    assert find_remedy_with_extra_rule("2.3", "-A IN_allow-host-ipv6 -j DROP") == (
         "firewalld",
-        now_and_later("--policy=allow-host-ipv6 --add-port=4789/udp"),
+        format_firewalld_commands("--policy=allow-host-ipv6 --add-port=4789/udp"),
     )
 
 
-def fix(tables, sent, saved=""):
-    *_, dropped = drops(tables, sent)
-    firewall = Firewall(Tool.IPTABLES_NFT, tuple(tables), saved=parse_saved(saved, Tool.IPTABLES_NFT))
-    return remedy(dropped, [sent], own=ip_interface(sent.destination), firewall=firewall)
+def suggest_remedy(tables, sent, saved=""):
+    *_, dropped = find_packet_drops(tables, sent)
+    firewall = Firewall(Tool.IPTABLES_NFT, tuple(tables), saved=parse_saved_chains(saved, Tool.IPTABLES_NFT))
+    return format_allow_command(
+        dropped, [sent], local_address=ip_interface(sent.destination), firewall=firewall
+    )
 
 
-INSIDE = packet("udp 4789", peer="10.213.0.2", interface="overweave0")
-RELAYED = replace(INSIDE, forwarded_to="overweave0")
-TRUSTED = now_and_later("--zone=trusted --change-interface=overweave0")
-OVER_IPV6 = replace(packet("udp 4789"), source=ip_address("fd00::12"), destination=ip_address("fd00::11"))
-DROPPING = "*filter\n:INPUT DROP [0:0]\nCOMMIT\n"
+TUNNEL_PACKET = make_packet("udp 4789", peer="10.213.0.2", interface="overweave0")
+RELAYED_PACKET = replace(TUNNEL_PACKET, forwarded_to="overweave0")
+TRUST_TUNNEL_COMMAND = format_firewalld_commands("--zone=trusted --change-interface=overweave0")
+IPV6_PACKET = replace(
+    make_packet("udp 4789"), source=ip_address("fd00::12"), destination=ip_address("fd00::11")
+)
+DROP_ALL_RULESET = "*filter\n:INPUT DROP [0:0]\nCOMMIT\n"
 
 
 @pytest.mark.parametrize(
     ("name", "sent", "command"),
     [
-        ("ufw", INSIDE, "ufw allow in on overweave0"),
-        ("ufw", RELAYED, "ufw route allow in on overweave0 out on overweave0"),
-        ("mixed", INSIDE, f"nft insert rule inet filter input iifname overweave0 accept{UNTIL_REBOOT}"),
-        *((f"firewalld{v}", sent, TRUSTED) for v in ("", "-2.3", "-2.5") for sent in (INSIDE, RELAYED)),
+        ("ufw", TUNNEL_PACKET, "ufw allow in on overweave0"),
+        ("ufw", RELAYED_PACKET, "ufw route allow in on overweave0 out on overweave0"),
+        (
+            "mixed",
+            TUNNEL_PACKET,
+            f"nft insert rule inet filter input iifname overweave0 accept{NOT_PERSISTENT_COMMENT}",
+        ),
+        *(
+            (f"firewalld{v}", sent, TRUST_TUNNEL_COMMAND)
+            for v in ("", "-2.3", "-2.5")
+            for sent in (TUNNEL_PACKET, RELAYED_PACKET)
+        ),
     ],
 )
-def test_one_rule_lets_in_all_that_comes_out_of_the_tunnel(name, sent, command):
-    assert fix(captured(name).tables, sent) == command
+def test_remedy_for_tunnel_traffic_allows_whole_interface(name, sent, command):
+    assert suggest_remedy(load_captured_firewall(name).tables, sent) == command
 
 
-def test_our_own_guard_is_never_blamed():
-    (table,) = parse_iptables(DROPPING, Tool.NFT, "inet")
-    assert any(drops([table], packet("udp 4789")))
-    assert not any(drops([replace(table, name="overweave")], packet("udp 4789")))
+def test_overweave_guard_table_is_not_reported_as_dropping():
+    (table,) = parse_iptables(DROP_ALL_RULESET, Tool.NFT, "inet")
+    assert any(find_packet_drops([table], make_packet("udp 4789")))
+    assert not any(find_packet_drops([replace(table, name="overweave")], make_packet("udp 4789")))
 
 
-def test_each_family_of_addresses_has_its_own_rules():
-    of_ipv4, of_ipv6 = (parse_iptables(DROPPING, Tool.IPTABLES_NFT, family) for family in ("ip", "ip6"))
-    assert not any((*drops(of_ipv4, OVER_IPV6), *drops(of_ipv6, packet("udp 4789"))))
-    assert fix(of_ipv6, OVER_IPV6).startswith("ip6tables -I INPUT -p udp -s fd00::12 --dport 4789 -j ACCEPT")
-    assert "input ip6 saddr fd00::12 udp dport 4789 accept" in fix(captured("mixed").tables, OVER_IPV6)
+def test_drops_and_remedies_are_specific_to_address_family():
+    of_ipv4, of_ipv6 = (
+        parse_iptables(DROP_ALL_RULESET, Tool.IPTABLES_NFT, family) for family in ("ip", "ip6")
+    )
+    assert not any(
+        (*find_packet_drops(of_ipv4, IPV6_PACKET), *find_packet_drops(of_ipv6, make_packet("udp 4789")))
+    )
+    assert suggest_remedy(of_ipv6, IPV6_PACKET).startswith(
+        "ip6tables -I INPUT -p udp -s fd00::12 --dport 4789 -j ACCEPT"
+    )
+    assert "input ip6 saddr fd00::12 udp dport 4789 accept" in suggest_remedy(
+        load_captured_firewall("mixed").tables, IPV6_PACKET
+    )
 
 
-def saved_after(command, file, text):
-    """The file after the last part of the command, which writes to it."""
+def run_save_command(command, file, text):
+    """Run the last part of ``command``, which writes to ``file``, and return the file's new content."""
     file.write_text(text)
     subprocess.run(("sh", "-ec", command.rpartition(" && ")[2]), check=True)
     return file.read_text()
 
 
-def test_a_rule_of_iptables_is_saved_in_its_table_alone(tmp_path):
+def test_iptables_remedy_is_persisted_only_in_matching_table(tmp_path):
     file, nat = tmp_path / "rules.v4", "*nat\n:INPUT ACCEPT [0:0]\nCOMMIT\n"
-    command = fix(parse_iptables(DROPPING, Tool.IPTABLES_NFT), packet("udp 4789"), f"= ip {file}\n{DROPPING}")
+    command = suggest_remedy(
+        parse_iptables(DROP_ALL_RULESET, Tool.IPTABLES_NFT),
+        make_packet("udp 4789"),
+        f"= ip {file}\n{DROP_ALL_RULESET}",
+    )
     rule = "-I INPUT -p udp -s 10.0.0.12 --dport 4789 -j ACCEPT"
-    assert saved_after(command, file, DROPPING + nat) == DROPPING.replace("COMMIT", f"{rule}\nCOMMIT") + nat
+    assert (
+        run_save_command(command, file, DROP_ALL_RULESET + nat)
+        == DROP_ALL_RULESET.replace("COMMIT", f"{rule}\nCOMMIT") + nat
+    )
 
 
 @pytest.mark.parametrize(
     "text",
     ["table inet filter {\r\n\tchain input {\r\n}}", "add table inet filter\nadd chain inet filter input"],
 )
-def test_a_rule_of_nft_is_saved_on_a_line_of_its_own(tmp_path, text):
+def test_nft_remedy_is_persisted_on_separate_line(tmp_path, text):
     file = tmp_path / "nftables.conf"
-    command = fix(captured("mixed").tables, packet("tcp 23"), f"= nft {file}\n{text}")
+    command = suggest_remedy(
+        load_captured_firewall("mixed").tables, make_packet("tcp 23"), f"= nft {file}\n{text}"
+    )
     rule = "insert rule inet filter input ip saddr 10.0.0.12 tcp dport 23 accept"
-    assert saved_after(command, file, text).splitlines()[-2:] == [text.splitlines()[-1], rule]
+    assert run_save_command(command, file, text).splitlines()[-2:] == [text.splitlines()[-1], rule]
 
 
-def test_no_rule_is_saved_for_a_chain_that_the_file_lacks():
+def test_remedy_is_not_persisted_when_saved_file_lacks_chain():
     saved = "= nft /etc/nftables.conf\ntable inet other {\nchain input {\ntable ip filter {\nchain input {\n"
-    assert fix(captured("mixed").tables, packet("tcp 23"), saved).endswith(f"accept{UNTIL_REBOOT}")
+    assert suggest_remedy(load_captured_firewall("mixed").tables, make_packet("tcp 23"), saved).endswith(
+        f"accept{NOT_PERSISTENT_COMMENT}"
+    )
 
 
-def test_a_comment_hides_no_later_command():
-    assert joined([f"a{UNTIL_REBOOT}", "b", "see `c`"]) == f"see `c`; then: a && b{UNTIL_REBOOT}"
+def test_joined_remedies_put_comment_after_last_command():
+    assert (
+        join_remedies([f"a{NOT_PERSISTENT_COMMENT}", "b", "see `c`"])
+        == f"see `c`; then: a && b{NOT_PERSISTENT_COMMENT}"
+    )
 
 
 @pytest.mark.parametrize(
@@ -239,11 +289,11 @@ def test_a_comment_hides_no_later_command():
         ("firewalld", ""),
     ],
 )
-def test_ports_are_closed_with_the_firewall_that_the_host_has(name, command):
-    assert restrict_ports(captured(name), [("udp", 4789)], ["10.0.0.0/30"]) == command
+def test_port_restriction_gives_command_for_ufw_but_not_firewalld(name, command):
+    assert format_restrict_command(load_captured_firewall(name), [("udp", 4789)], ["10.0.0.0/30"]) == command
 
 
-def test_no_other_module_writes_a_firewall_command():
+def test_only_remedy_module_contains_firewall_commands():
     changes = re.compile(
         r"ip6?tables\S*( -t \S+)? -[IADP] |\bnft (insert|add|delete) |ufw (route |allow|deny|insert)"
         r"|firewall-cmd(?! --version)|-j ACCEPT`"

@@ -4,26 +4,32 @@ from __future__ import annotations
 
 import msgpack
 import pytest
-from tests.unit.agent.test_memberlist import CAPTURED, compressed, pack, push_pull
+from tests.unit.agent.gossip.test_memberlist import CAPTURED, build_push_pull, pack, wrap_compressed
 
 from overweave.core.errors import GossipError
-from overweave.remote.gossip.exchange import ON_DEMAND, Left, announce_left
+from overweave.remote.gossip.exchange import (
+    ON_DEMAND_ENDPOINT_ID,
+    DepartedEndpoint,
+    announce_departed_endpoints,
+)
 
-from .test_exchange import Scripted
+from .test_exchange import ScriptedStream
 
-LEFT = Left("10.0.0.14", "a" * 64, "e" * 64, "10.211.0.9", "255.255.0.0", "02:42:0a:d3:00:09")
+DEPARTED_ENDPOINT = DepartedEndpoint(
+    "10.0.0.14", "a" * 64, "e" * 64, "10.211.0.9", "255.255.0.0", "02:42:0a:d3:00:09"
+)
 
 
-def with_state(state):
+def make_push_pull_reply(state):
     header = {"Nodes": 0, "UserStateLen": len(state), "Join": False}
-    return push_pull(header=header) + state
+    return build_push_pull(header=header) + state
 
 
-STATE = b"\x04" + pack({"LTime": 3, "EventLTime": 41, "QueryLTime": 1})
+SERF_STATE = b"\x04" + pack({"LTime": 3, "EventLTime": 41, "QueryLTime": 1})
 
 
-def read(data):
-    """An event as memberlist and serf read it."""
+def decode_event(data):
+    """Decode a user event as memberlist and serf do."""
     assert data[0] == 8
     unpacker = msgpack.Unpacker(raw=False)
     unpacker.feed(data[1:])
@@ -35,12 +41,18 @@ def read(data):
 
 
 @pytest.mark.parametrize(
-    ("answer", "time"), [(with_state(STATE), 41), (compressed(with_state(STATE)), 41), (CAPTURED, 4)]
+    ("answer", "time"),
+    [
+        (make_push_pull_reply(SERF_STATE), 41),
+        (wrap_compressed(make_push_pull_reply(SERF_STATE)), 41),
+        (CAPTURED, 4),
+    ],
 )
-def test_an_event_has_the_engines_time_and_a_vtep_that_none_takes_for_its_own(answer, time):
-    streams = [Scripted(answer[:-1], answer[-1:]), Scripted(b""), Scripted(b"")]
-    announce_left(iter(streams).__next__, [LEFT])
-    assert read(streams[1].sent) == {
+def test_leave_event_uses_engine_clock_and_ipv4_mapped_vtep(answer, time):
+    """No engine takes the IPv4-mapped form of the VTEP for its own address."""
+    streams = [ScriptedStream(answer[:-1], answer[-1:]), ScriptedStream(b""), ScriptedStream(b"")]
+    announce_departed_endpoints(iter(streams).__next__, [DEPARTED_ENDPOINT])
+    assert decode_event(streams[1].sent) == {
         "LTime": time,
         "Name": f"jl ::ffff:10.0.0.14 {'a' * 64} {'e' * 64}",
         "Payload": "leave 10.211.0.9 255.255.0.0 02:42:0a:d3:00:09",
@@ -58,17 +70,20 @@ def test_an_event_has_the_engines_time_and_a_vtep_that_none_takes_for_its_own(an
         (b"\x04" + pack({"EventLTime": -1}), "has no clock of events"),
     ],
 )
-def test_a_state_without_a_clock_is_an_error(state, why):
+def test_serf_state_without_event_clock_raises_gossip_error(state, why):
     with pytest.raises(GossipError) as caught:
-        announce_left(lambda: Scripted(with_state(state)), [LEFT])
+        announce_departed_endpoints(lambda: ScriptedStream(make_push_pull_reply(state)), [DEPARTED_ENDPOINT])
     assert caught.value.message == f"the gossip answer {why}"
 
 
-def test_an_engine_is_told_of_the_endpoint_and_of_what_others_asked_for():
-    streams = [Scripted(with_state(STATE)), Scripted(b""), Scripted(b"")]
+def test_leave_is_announced_for_endpoint_and_on_demand_entry():
+    streams = [ScriptedStream(make_push_pull_reply(SERF_STATE)), ScriptedStream(b""), ScriptedStream(b"")]
     opened = iter(streams)
-    announce_left(lambda: next(opened), [LEFT])
-    assert [read(s.sent)["Name"].split()[-1] for s in streams[1:]] == ["e" * 64, ON_DEMAND]
+    announce_departed_endpoints(lambda: next(opened), [DEPARTED_ENDPOINT])
+    assert [decode_event(s.sent)["Name"].split()[-1] for s in streams[1:]] == [
+        "e" * 64,
+        ON_DEMAND_ENDPOINT_ID,
+    ]
     assert all(s.closed for s in streams)
 
 
@@ -77,11 +92,11 @@ def test_an_engine_is_told_of_the_endpoint_and_of_what_others_asked_for():
     [
         ([[b""]], "the gossip answer breaks off: the engine hung up"),
         ([[ConnectionResetError(104, "reset")]], "gossip: [Errno 104] reset"),
-        ([[with_state(STATE)], [TimeoutError("timed out")]], "no gossip answer within 5 s"),
+        ([[make_push_pull_reply(SERF_STATE)], [TimeoutError("timed out")]], "no gossip answer within 5 s"),
     ],
 )
-def test_an_engine_that_does_not_answer_is_an_error(says, why):
-    opened = iter([Scripted(*chunks) for chunks in says])
+def test_leave_announcement_raises_on_hangup_reset_or_timeout(says, why):
+    opened = iter([ScriptedStream(*chunks) for chunks in says])
     with pytest.raises(GossipError) as caught:
-        announce_left(lambda: next(opened), [LEFT])
+        announce_departed_endpoints(lambda: next(opened), [DEPARTED_ENDPOINT])
     assert caught.value.message == why

@@ -7,13 +7,13 @@ from ipaddress import IPv4Address
 import pytest
 from tests.contract.gossip import GossipStream, Memberlist
 
-from overweave.agent.memberlist import LIMIT, SECONDS, encode
+from overweave.agent.gossip.memberlist import MAX_ANSWER_BYTES, PUSH_PULL_SECONDS, encode_push_pull
 from overweave.core.errors import GossipError
-from overweave.remote.gossip.exchange import exchange
+from overweave.remote.gossip.exchange import exchange_members
 
 
-class Scripted:
-    """A stream that says what it was given, piece by piece, and raises what is no bytes."""
+class ScriptedStream:
+    """A stream that returns the given chunks in order, and raises those that are exceptions."""
 
     def __init__(self, *says):
         self.says, self.sent, self.timeout, self.closed = list(says), b"", None, False
@@ -34,26 +34,26 @@ class Scripted:
         self.closed = True
 
 
-def test_an_engine_is_read_and_told_and_the_stream_is_closed():
+def test_exchange_pulls_and_pushes_members_and_closes_stream():
     a, b = (Memberlist(n, IPv4Address(f"10.0.0.{i}")) for i, n in enumerate("ab", 1))
     stream = GossipStream(a, piece=7)
-    assert exchange(stream) == a.members()
+    assert exchange_members(stream) == a.members()
     assert stream.closed
-    exchange(GossipStream(a), b.members())
+    exchange_members(GossipStream(a), b.members())
     assert a.seen() == ["b"]
 
 
-def test_nothing_is_told_where_only_a_look_is_asked_for():
-    stream = Scripted(encode(()))
-    assert exchange(stream) == ()
-    assert (stream.sent, stream.timeout, stream.closed) == (encode(()), SECONDS, True)
+def test_read_only_exchange_pushes_no_members():
+    stream = ScriptedStream(encode_push_pull(()))
+    assert exchange_members(stream) == ()
+    assert (stream.sent, stream.timeout, stream.closed) == (encode_push_pull(()), PUSH_PULL_SECONDS, True)
 
 
 @pytest.mark.parametrize(
     ("says", "message"),
     [
         ([b""], "the gossip answer breaks off: the engine hung up"),
-        ([encode(())[:5], b""], "the gossip answer breaks off: the engine hung up"),
+        ([encode_push_pull(())[:5], b""], "the gossip answer breaks off: the engine hung up"),
         ([TimeoutError("timed out")], "no gossip answer within 5 s"),
         (
             [ConnectionResetError(104, "Connection reset by peer")],
@@ -63,24 +63,24 @@ def test_nothing_is_told_where_only_a_look_is_asked_for():
         ([b"SSH-2.0"], "the gossip answer has the unknown kind 83"),
     ],
 )
-def test_what_is_no_answer_is_an_error_and_the_stream_is_closed(says, message):
-    stream = Scripted(*says)
+def test_missing_or_invalid_reply_raises_and_closes_stream(says, message):
+    stream = ScriptedStream(*says)
     with pytest.raises(GossipError) as caught:
-        exchange(stream)
+        exchange_members(stream)
     assert caught.value.message == message
     assert stream.closed
 
 
-def test_an_answer_without_end_is_cut_off():
-    header = encode(())[:1] + b"\x81\xa5Nodes\xdb\x7f\xff\xff\xff"
-    stream = Scripted(header, *[bytes(LIMIT // 4)] * 6, b"")
+def test_exchange_stops_reading_oversized_reply():
+    header = encode_push_pull(())[:1] + b"\x81\xa5Nodes\xdb\x7f\xff\xff\xff"
+    stream = ScriptedStream(header, *[bytes(MAX_ANSWER_BYTES // 4)] * 6, b"")
     with pytest.raises(GossipError):
-        exchange(stream)
+        exchange_members(stream)
     assert stream.says, "it stopped reading before the end"
 
 
-class Trickle(Scripted):
-    """A stream that always has one piece more."""
+class EndlessStream(ScriptedStream):
+    """A stream that returns the same chunk for ever."""
 
     def __init__(self, piece):
         super().__init__()
@@ -92,9 +92,9 @@ class Trickle(Scripted):
 
 
 @pytest.mark.parametrize("first", [b"\x06", b"\x09\x82\xa4Algo\x00\xa3Buf\xdb\x7f\xff\xff\xff"])
-def test_an_answer_without_an_end_is_given_up(first):
-    stream = Trickle(first + b"\xdb\x7f\xff\xff\xff" + b"x" * (1 << 16))
+def test_exchange_aborts_endless_reply_and_closes_stream(first):
+    stream = EndlessStream(first + b"\xdb\x7f\xff\xff\xff" + b"x" * (1 << 16))
     with pytest.raises(GossipError):
-        exchange(stream)
-    assert stream.received < 2 * LIMIT
+        exchange_members(stream)
+    assert stream.received < 2 * MAX_ANSWER_BYTES
     assert stream.closed

@@ -13,25 +13,30 @@ from pathlib import Path
 import paramiko
 from paramiko.common import MSG_CHANNEL_REQUEST
 
-KEY = paramiko.ECDSAKey.generate(bits=256)
-CHUNK = 1 << 15
-ANSWERING = threading.Lock()
-"""Held until a request has its answer. A command that ended before would close its channel too early."""
+HOST_KEY = paramiko.ECDSAKey.generate(bits=256)
+CHUNK_BYTES = 1 << 15
+REPLY_LOCK = threading.Lock()
+"""Held until a request is answered. A command that ended sooner would close its channel too early."""
 
 
-def _answer(channel: paramiko.Channel, message: paramiko.Message) -> None:
-    with ANSWERING:
+def _handle_request_locked(channel: paramiko.Channel, message: paramiko.Message) -> None:
+    with REPLY_LOCK:
         paramiko.Channel._handle_request(channel, message)  # type: ignore[attr-defined]
 
 
-class _Transport(paramiko.Transport):
-    _channel_handler_table = paramiko.Transport._channel_handler_table | {MSG_CHANNEL_REQUEST: _answer}  # type: ignore[attr-defined]
+class _LockingTransport(paramiko.Transport):
+    _channel_handler_table = paramiko.Transport._channel_handler_table | {
+        MSG_CHANNEL_REQUEST: _handle_request_locked
+    }  # type: ignore[attr-defined]
 
 
 class Sshd:
-    """``forwards`` is `AllowTcpForwarding`, and ``sessions`` `MaxSessions`. ``drops`` connections are dropped
-    first, as by `MaxStartups`, each with these ``words``. ``programs``: the folder of all programs that the
-    host has, if not those of this machine."""
+    """An SSH server on loopback that runs commands on this machine.
+
+    ``forwards`` is `AllowTcpForwarding`, and ``sessions`` is `MaxSessions`. The first ``drops`` connections
+    are sent ``words`` and dropped, as by `MaxStartups`. ``programs`` is a folder of executables that replace
+    those of this machine.
+    """
 
     def __init__(
         self,
@@ -57,7 +62,7 @@ class Sshd:
 
     @property
     def known_hosts(self) -> str:
-        return f"[127.0.0.1]:{self.port} {KEY.get_name()} {KEY.get_base64()}\n"
+        return f"[127.0.0.1]:{self.port} {HOST_KEY.get_name()} {HOST_KEY.get_base64()}\n"
 
     def close(self) -> None:
         with suppress(OSError):
@@ -75,14 +80,14 @@ class Sshd:
                     with client:
                         client.sendall(self.words)
                     continue
-                transport = _Transport(client)
-                transport.add_server_key(KEY)
+                transport = _LockingTransport(client)
+                transport.add_server_key(HOST_KEY)
                 self.connections.append(transport)
-                transport.start_server(threading.Event(), _Connection(self, transport))
+                transport.start_server(threading.Event(), _ConnectionHandler(self, transport))
 
 
 @contextmanager
-def running(*servers: Sshd) -> Iterator[None]:
+def closing_servers(*servers: Sshd) -> Iterator[None]:
     try:
         yield
     finally:
@@ -90,7 +95,7 @@ def running(*servers: Sshd) -> Iterator[None]:
             server.close()
 
 
-class _Connection(paramiko.ServerInterface):
+class _ConnectionHandler(paramiko.ServerInterface):
     def __init__(self, sshd: Sshd, transport: paramiko.Transport) -> None:
         self._sshd, self._transport = sshd, transport
         self._sessions = 0
@@ -137,8 +142,8 @@ class _Connection(paramiko.ServerInterface):
             held.append(channel := self._transport.accept(1))
             if channel is not None and channel.get_id() in self._forwarded:
                 server = self._forwarded.pop(channel.get_id())
-                _carry(channel.recv, server.sendall, server.close)
-                _carry(server.recv, channel.sendall, channel.close)
+                _start_copy_thread(channel.recv, server.sendall, server.close)
+                _start_copy_thread(server.recv, channel.sendall, channel.close)
 
     def _run(self, channel: paramiko.Channel, command: bytes) -> None:
         folder = self._sshd.programs
@@ -154,29 +159,29 @@ class _Connection(paramiko.ServerInterface):
         assert process.stdout is not None
         assert process.stderr is not None
         with process:
-            _carry(channel.recv, process.stdin.write, process.stdin.close)
-            out = _carry(process.stdout.read, channel.sendall, lambda: None)
-            _carry(process.stderr.read, channel.sendall_stderr, lambda: None).join()
+            _start_copy_thread(channel.recv, process.stdin.write, process.stdin.close)
+            out = _start_copy_thread(process.stdout.read, channel.sendall, lambda: None)
+            _start_copy_thread(process.stderr.read, channel.sendall_stderr, lambda: None).join()
             out.join()
             status = process.wait()
         self._sessions -= 1
-        with ANSWERING:
+        with REPLY_LOCK:
             pass
         with suppress(OSError, EOFError):
             channel.send_exit_status(status)
             channel.close()
 
 
-def _carry(
+def _start_copy_thread(
     read: Callable[[int], bytes | None], write: Callable[[bytes], object], end: Callable[[], None]
 ) -> threading.Thread:
-    def carry() -> None:
+    def copy_until_eof() -> None:
         with suppress(OSError, EOFError, ValueError):
-            while data := read(CHUNK):
+            while data := read(CHUNK_BYTES):
                 write(data)
         with suppress(OSError, EOFError):
             end()
 
-    thread = threading.Thread(target=carry, daemon=True)
+    thread = threading.Thread(target=copy_until_eof, daemon=True)
     thread.start()
     return thread

@@ -6,17 +6,17 @@ import subprocess
 
 import fabric
 import pytest
-from tests.unit.remote.ssh.servers import Sshd, running
+from tests.unit.remote.ssh.servers import Sshd, closing_servers
 
 from overweave.core.model import Access, Host
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.lab.waiting import wait_for
-from overweave.remote.ssh.agent import public_key
+from overweave.remote.ssh.agent import read_public_key
 from overweave.remote.ssh.connect import Connector
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
 KEYS = [f"key{number}" for number in range(8)]
-"""More than sshd lets anybody try."""
+"""More keys than sshd lets a client try."""
 
 
 @pytest.fixture(scope="module")
@@ -41,28 +41,28 @@ def agent(tmp_path_factory):
 
 @pytest.fixture
 def offered(agent, tmp_path, monkeypatch):
-    """Connects with settings of ssh, and gives the names of the keys that were shown."""
+    """Return a function that connects with given SSH settings and lists the keys that were offered."""
     monkeypatch.setenv("HOME", str(tmp_path))
-    names = {public_key(agent / name): name for name in KEYS}
+    names = {read_public_key(agent / name): name for name in KEYS}
 
     def connect(settings, **access):
         server = Sshd()
-        server.lets_in = public_key(agent / KEYS[-1])
+        server.lets_in = read_public_key(agent / KEYS[-1])
         known_hosts, config = tmp_path / "known_hosts", tmp_path / "config"
         known_hosts.write_text(server.known_hosts)
         config.write_text(f"{settings}\n")
         host = Host("host1", Access("127.0.0.1", "root", server.port, known_hosts=known_hosts, **access))
-        with running(server):
+        with closing_servers(server):
             jump_hosts = JumpHosts()
             Connector(
-                host, fabric.Config(runtime_ssh_path=str(config)), jump_hosts, Cancel()
+                host, fabric.Config(runtime_ssh_path=str(config)), jump_hosts, CancelFlag()
             ).connect().client.close()
         return list(dict.fromkeys(names[key] for key in server.offered))
 
     return connect
 
 
-def test_the_key_of_a_host_comes_first(agent, offered, monkeypatch):
+def test_configured_identity_is_offered_before_other_agent_keys(agent, offered, monkeypatch):
     monkeypatch.setenv("SSH_AUTH_SOCK", str(agent / "socket"))
     assert offered("") == KEYS
     assert offered(f"IdentityFile {agent}/key7") == ["key7"]
@@ -70,20 +70,20 @@ def test_the_key_of_a_host_comes_first(agent, offered, monkeypatch):
     assert offered("", key=agent / "key7") == ["key7"]
 
 
-def test_the_agent_that_ssh_is_told_of_is_asked(agent, offered, monkeypatch):
+def test_identity_agent_setting_selects_agent_socket(agent, offered, monkeypatch):
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     monkeypatch.setenv("KEYS", str(agent))
     for address in (f"{agent}/socket", "${KEYS}/socket"):
         assert offered(f"IdentityAgent {address}\nIdentityFile {agent}/key7") == ["key7"]
 
 
-def test_a_public_key_is_found_in_either_file(agent, tmp_path):
-    expected = public_key(agent / "key1.pub")
+def test_public_key_is_read_from_private_key_or_pub_file(agent, tmp_path):
+    expected = read_public_key(agent / "key1.pub")
     alone = tmp_path / "key"
     alone.write_bytes((agent / "key1").read_bytes())
-    assert public_key(alone) == expected
+    assert read_public_key(alone) == expected
     (tmp_path / "old").write_text("-----BEGIN RSA PRIVATE KEY-----\nMIIE\n")
-    assert public_key(tmp_path / "old") is None
+    assert read_public_key(tmp_path / "old") is None
     (tmp_path / "old.pub").write_bytes((agent / "key1.pub").read_bytes())
-    assert public_key(tmp_path / "old") == expected
-    assert public_key(tmp_path / "none") is None
+    assert read_public_key(tmp_path / "old") == expected
+    assert read_public_key(tmp_path / "none") is None

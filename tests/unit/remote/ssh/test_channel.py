@@ -10,7 +10,7 @@ from overweave.remote.ssh.channel import OrderedChannel
 
 @pytest.mark.parametrize("name", ["in_buffer", "in_stderr_buffer"])
 def test_late_output_is_not_written_to_a_closed_descriptor(name):
-    channel = OrderedChannel.of(paramiko.Channel(1))
+    channel = OrderedChannel.from_channel(paramiko.Channel(1))
     channel.fileno()
     pipe, buffer = channel._pipe, getattr(channel, name)
     channel.close()

@@ -1,4 +1,4 @@
-"""Tests that an inventory's way to a host wins over ssh's configuration. Nothing is connected."""
+"""Tests that the inventory's access settings override the SSH configuration. No connection is opened."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import fabric
 import pytest
 
 from overweave.core.model import Access, Host
-from overweave.remote.ssh.connect import connection_to
+from overweave.remote.ssh.connect import prepare_connection
 
 
 @pytest.fixture(params=["ProxyJump of-ssh", "ProxyCommand of-ssh"])
@@ -14,10 +14,10 @@ def connect(request, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh/config").write_text(f"Host web1\n  {request.param}\n")
-    return lambda **access: connection_to(Host("web1", Access("web1", **access)), fabric.Config())
+    return lambda **access: prepare_connection(Host("web1", Access("web1", **access)), fabric.Config())
 
 
-def test_jump_hosts_are_passed_in_their_order(connect):
+def test_inventory_jump_hosts_are_chained_in_order(connect):
     last = connect(jump="ops@first:2222,second").gateway
     assert (last.host, last.gateway.user, last.gateway.host, last.gateway.port) == (
         "second",
@@ -28,18 +28,18 @@ def test_jump_hosts_are_passed_in_their_order(connect):
     assert connect(jump="none").gateway is None
 
 
-def test_a_command_may_make_the_connection(connect):
+def test_inventory_proxy_command_overrides_ssh_config(connect):
     assert connect(proxy_command="nc %h %p").gateway == "nc %h %p"
 
 
-def test_all_keys_that_are_there_are_offered(connect, tmp_path):
-    there = tmp_path / "there"
-    there.touch()
-    connection = connect(key=tmp_path / "first", more_keys=(tmp_path / "gone", there))
-    assert connection.connect_kwargs["key_filename"] == [str(tmp_path / "first"), str(there)]
+def test_missing_extra_key_files_are_skipped(connect, tmp_path):
+    existing_key = tmp_path / "there"
+    existing_key.touch()
+    connection = connect(key=tmp_path / "first", more_keys=(tmp_path / "gone", existing_key))
+    assert connection.connect_kwargs["key_filename"] == [str(tmp_path / "first"), str(existing_key)]
 
 
-def test_a_configuration_that_was_read_knows_the_jump_hosts(connect):
+def test_inline_ssh_config_resolves_only_explicit_jump_hosts(connect):
     text = "Host first\n  HostName 192.0.2.1\n  User jump\nHost *\n  ProxyJump other\n"
     last = connect(jump="first", ssh_config=text).gateway
     assert (last.host, last.user) == ("192.0.2.1", "jump")

@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager, suppress
 
 import fabric
 import pytest
-from tests.unit.remote.ssh.servers import Sshd, running
+from tests.unit.remote.ssh.servers import Sshd, closing_servers
 
 from overweave.core.command import change, change_script, query
 from overweave.core.errors import (
@@ -24,18 +24,18 @@ from overweave.core.errors import (
     UsageError,
 )
 from overweave.core.model import Access, Host
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.lab.waiting import wait_for
 from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.clients.etcd import EtcdHttp
-from overweave.remote.gossip.exchange import view
+from overweave.remote.gossip.exchange import fetch_gossip_view
 from overweave.remote.ssh import connect
-from overweave.remote.ssh.errors import NOT_ACCEPTED
+from overweave.remote.ssh.errors import REFUSED_HINT
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
-CARRY = """\
+PROXY_PROGRAM = """\
 import os, socket, sys, threading
 server = socket.create_connection((sys.argv[1], int(sys.argv[2])))
 def up():
@@ -45,11 +45,11 @@ threading.Thread(target=up, daemon=True).start()
 while data := server.recv(9999):
     os.write(1, data)
 """
-"""A ProxyCommand, as `nc` is one."""
+"""A ProxyCommand that works like `nc`."""
 
 
-class AtOnce(Cancel):
-    """Whoever pauses goes on at once."""
+class NoPauseCancel(CancelFlag):
+    """A cancellation token whose pauses return immediately."""
 
     def pause(self, seconds):
         super().pause(0)
@@ -57,7 +57,10 @@ class AtOnce(Cancel):
 
 @pytest.fixture
 def ssh(tmp_path):
-    """Makes a host of a server. It knows the keys of the ``known`` servers. ``settings`` are those of ssh."""
+    """Return a factory that builds the `SshHost` for a test server.
+
+    The host trusts the keys of the ``known`` servers. ``settings`` is text for ssh_config.
+    """
     jump_hosts = JumpHosts()
 
     def make(server, *, known, settings="", name="host1", engine_over=lambda *_: None, cancel=None):
@@ -70,7 +73,7 @@ def ssh(tmp_path):
         return SshHost(
             Host(name, Access(name, port=server.port, known_hosts=known_hosts)),
             config,
-            cancel=cancel or AtOnce(),
+            cancel=cancel or NoPauseCancel(),
             engine_over=engine_over,
             jump_hosts=jump_hosts,
         )
@@ -80,7 +83,7 @@ def ssh(tmp_path):
 
 
 @contextmanager
-def connected(host):
+def open_host(host):
     with closing(host):
         host.open()
         yield host
@@ -88,7 +91,7 @@ def connected(host):
 
 @pytest.fixture
 def echo():
-    """The port of a server that says back what it hears, to one client."""
+    """The port of an echo server that accepts one client."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def serve():
@@ -101,9 +104,9 @@ def echo():
 
 
 @pytest.mark.parametrize("forwards", [True, False])
-def test_ports_of_a_host_are_reached_with_and_without_forwarding(ssh, echo, forwards):
+def test_host_ports_are_reachable_with_and_without_tcp_forwarding(ssh, echo, forwards):
     server = Sshd(forwards=forwards)
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         with closing(host.stream("127.0.0.1", echo)) as stream:
             stream.sendall(bytes(range(256)))
             received = b""
@@ -116,7 +119,7 @@ def test_ports_of_a_host_are_reached_with_and_without_forwarding(ssh, echo, forw
         assert caught.value.message == f"no connection to 127.0.0.1 port 1 from the host: {reason}"
 
 
-INSTALL = "install Perl there: perl-base with apt, perl-interpreter with dnf"
+INSTALL_PERL_HINT = "install Perl there: perl-base with apt, perl-interpreter with dnf"
 
 
 @pytest.fixture
@@ -133,11 +136,11 @@ def any_host(request, ssh, bare):
     for name in ("sh", "cat", "yes"):
         (bare / name).symlink_to(f"/bin/{name}")
     server = Sshd(programs=bare if request.param == "without Perl" else None)
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         yield host
 
 
-def test_words_input_and_both_outputs_arrive_as_they_are(any_host):
+def test_arguments_stdin_stdout_and_stderr_pass_unchanged(any_host):
     text = "ü\0\n" * 100_000
     result = any_host.do(change_script('cat; printf "%s|" "$@" >&2', "", "ü '\n", "", stdin=text.encode()))
     assert (result.stdout, result.stderr) == (text, "|ü '\n||")
@@ -153,31 +156,34 @@ def test_words_input_and_both_outputs_arrive_as_they_are(any_host):
         (("yes",), 0, "its output has no end"),
     ],
 )
-def test_a_command_that_fails_does_not_harm_the_next(any_host, words, status, said):
+def test_failed_command_does_not_affect_next_command(any_host, words, status, said):
     with pytest.raises(CommandFailed, match=said) as caught:
         any_host.do(change(*words))
     assert caught.value.status == status
     assert any_host.do(change("echo", "next")).stdout == "next\n"
 
 
-def test_a_command_that_ends_before_its_input_says_why(any_host):
+def test_command_exiting_before_reading_stdin_reports_output(any_host):
     with pytest.raises(CommandFailed, match="the disk is full"):
         any_host.do(change_script("echo the disk is full; exit 1", stdin=bytes(8 << 20)))
 
 
-def test_a_way_to_the_engine_that_ends_before_the_request_says_why(ssh, bare):
+def test_write_to_exited_engine_relay_reports_missing_programs(ssh, bare):
     server = Sshd(programs=bare)
-    with running(server), connected(ssh(server, known=[server], engine_over=lambda dial, *_: dial)) as host:
+    with (
+        closing_servers(server),
+        open_host(ssh(server, known=[server], engine_over=lambda dial, *_: dial)) as host,
+    ):
         stream = host.engine()
         wait_for(lambda: stream.closed, 20, "the end of the shell")
         with pytest.raises(ConnectionProblem, match="neither Perl nor the docker CLI"):
             stream.sendall(b"GET /_ping HTTP/1.1\r\n\r\n")
 
 
-PARENT = change_script("echo $PPID")
+PRINT_PARENT_PID = change_script("echo $PPID")
 
 
-def test_changes_after_one_that_fails_do_not_run_and_those_of_the_next_call_do(any_host, tmp_path):
+def test_failed_change_skips_rest_of_batch_but_not_next_batch(any_host, tmp_path):
     with pytest.raises(CommandFailed, match="exit code 3"):
         list(any_host.do_all([change_script("exit 3"), change_script(': > "$1"', str(tmp_path / "late"))]))
     results = any_host.do_all([change_script("cat", stdin=text) for text in (b"a", b"b")])
@@ -185,9 +191,9 @@ def test_changes_after_one_that_fails_do_not_run_and_those_of_the_next_call_do(a
     assert not (tmp_path / "late").exists()
 
 
-def test_changes_do_not_wait_for_a_round_trip_and_answers_that_nobody_took_are_dropped(ssh, tmp_path):
+def test_changes_are_pipelined_and_unread_results_are_discarded(ssh, tmp_path):
     server = Sshd()
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         results = host.do_all([change_script('echo old; : > "$1"', str(tmp_path / name)) for name in "ab"])
         next(results)
         wait_for((tmp_path / "b").exists, 20, "the second change")
@@ -195,27 +201,27 @@ def test_changes_do_not_wait_for_a_round_trip_and_answers_that_nobody_took_are_d
         assert host.do(change_script("echo new")).stdout == "new\n"
 
 
-def test_commands_share_a_session_even_if_one_kills_its_group(ssh):
+def test_shared_session_survives_command_killing_own_process_group(ssh):
     server = Sshd(sessions=1)
-    with running(server), connected(ssh(server, known=[server])) as host:
-        parent = host.do(PARENT).stdout
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
+        parent = host.do(PRINT_PARENT_PID).stdout
         assert host.do(change("cat", f"/proc/{int(parent)}/comm")).stdout == "overweave-run\n"
         with pytest.raises(CommandFailed, match="killed by a signal"):
             host.do(change_script('kill -TERM "-$$"'))
-        assert host.do(PARENT).stdout == parent
+        assert host.do(PRINT_PARENT_PID).stdout == parent
 
 
-def test_a_command_does_not_wait_for_that_of_another_thread(any_host, tmp_path):
+def test_commands_from_different_threads_run_concurrently(any_host, tmp_path):
     os.mkfifo(pipe := tmp_path / "pipe")
     commands = [change("cat", str(pipe)), change_script('echo met > "$1"', str(pipe))]
-    results = each(commands, any_host.do, cancel=Cancel()).all()
+    results = run_parallel(commands, any_host.do, cancel=CancelFlag()).all()
     assert [result.stdout for result in results.values()] == ["met\n", ""]
 
 
-def test_the_answer_of_an_interrupted_command_is_not_that_of_the_next(ssh):
-    server, cancel = Sshd(), Cancel()
-    with running(server), connected(ssh(server, known=[server], cancel=cancel)) as host:
-        host.do(PARENT)
+def test_interrupted_command_output_does_not_leak_into_next_result(ssh):
+    server, cancel = Sshd(), CancelFlag()
+    with closing_servers(server), open_host(ssh(server, known=[server], cancel=cancel)) as host:
+        host.do(PRINT_PARENT_PID)
         cancel.set()
         with pytest.raises(Interrupted):
             host.do(change("echo", "late"))
@@ -223,11 +229,11 @@ def test_the_answer_of_an_interrupted_command_is_not_that_of_the_next(ssh):
         assert host.do(change("echo", "next")).stdout == "next\n"
 
 
-def test_without_perl_bash_relays_to_a_port(ssh, echo, bare):
+def test_port_relay_falls_back_to_bash_without_perl(ssh, echo, bare):
     for name in ("bash", "cat"):
         (bare / name).symlink_to(f"/bin/{name}")
     server = Sshd(forwards=False, programs=bare)
-    with running(server), connected(ssh(server, known=[server])) as host, socket.socket() as closed:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host, socket.socket() as closed:
         stream = host.stream("127.0.0.1", echo)
         stream.sendall(b"\0\xff\n")
         assert stream.recv(9) == b"\0\xff\n"
@@ -237,37 +243,42 @@ def test_without_perl_bash_relays_to_a_port(ssh, echo, bare):
             host.stream(*closed.getsockname())
 
 
-def test_ports_that_nothing_leads_to_are_told_by_the_setting_and_the_remedy(ssh, echo, bare):
+def test_port_access_without_forwarding_or_relay_fails_with_remedy(ssh, echo, bare):
     server = Sshd(forwards=False, programs=bare)
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         store = ConsulHttp(lambda: host.stream("127.0.0.1", echo), "Consul on host1")
         etcd = EtcdHttp(lambda: host.stream("127.0.0.1", echo), "etcd on host1")
-        for ask in (store.leader, lambda: store.keys("x"), etcd.leader, lambda: view(host, "127.0.0.1")):
+        for ask in (
+            store.leader,
+            lambda: store.keys("x"),
+            etcd.leader,
+            lambda: fetch_gossip_view(host, "127.0.0.1"),
+        ):
             with pytest.raises(NoWayToPorts) as caught:
                 ask()
             assert str(caught.value) == (
                 "host1: its sshd forwards no ports, and it has neither Perl nor bash to do that instead\n"
-                f"  -> {INSTALL}; or set `AllowTcpForwarding local` in its sshd_config, without "
+                f"  -> {INSTALL_PERL_HINT}; or set `AllowTcpForwarding local` in its sshd_config, without "
                 "`DisableForwarding`, and reload its sshd"
             )
 
 
-def test_an_engine_that_nothing_leads_to_is_not_taken_for_a_silent_one(ssh, bare):
+def test_engine_access_without_perl_or_cli_fails_with_install_hint(ssh, bare):
     server = Sshd(programs=bare)
-    with running(server), connected(ssh(server, known=[server], engine_over=EngineApi)) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server], engine_over=EngineApi)) as host:
         with pytest.raises(ConnectionProblem) as caught:
             host.engine.info()
         assert str(caught.value) == (
             "host1: cannot reach its engine's socket: the host has neither Perl nor the docker CLI\n"
-            f"  -> {INSTALL}"
+            f"  -> {INSTALL_PERL_HINT}"
         )
 
 
-def test_a_local_port_leads_to_the_host(ssh, echo):
+def test_local_forward_reaches_host_and_refuses_port_in_use(ssh, echo):
     server = Sshd(forwards=False)
     with (
-        running(server),
-        connected(ssh(server, known=[server])) as host,
+        closing_servers(server),
+        open_host(ssh(server, known=[server])) as host,
         host.forward(0, echo) as port,
         socket.create_connection(("127.0.0.1", port)) as client,
     ):
@@ -281,10 +292,10 @@ def test_a_local_port_leads_to_the_host(ssh, echo):
 
 
 @pytest.mark.parametrize("forwards", [True, False])
-def test_a_local_port_goes_on_after_the_host_has_refused(ssh, forwards):
+def test_local_forward_survives_refused_connections(ssh, forwards):
     """As when somebody opens a web page while its server restarts."""
     server = Sshd(forwards=forwards)
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         with socket.create_server(("127.0.0.1", 0)) as free:
             closed = free.getsockname()[1]
         with host.forward(0, closed) as port:
@@ -306,9 +317,9 @@ def test_a_local_port_goes_on_after_the_host_has_refused(ssh, forwards):
 
 
 @pytest.mark.parametrize("sessions", [1, 2, 10])
-def test_a_host_with_few_sessions_gets_more_connections(ssh, sessions):
+def test_low_max_sessions_opens_extra_connections(ssh, sessions):
     server = Sshd(sessions=sessions)
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         streams = [host.start(query("cat")) for _ in range(4)]
         assert host.ask(query("echo", "heard"))[0].stdout == "heard\n"
         for number, stream in enumerate(streams):
@@ -319,9 +330,9 @@ def test_a_host_with_few_sessions_gets_more_connections(ssh, sessions):
     assert not any(connection.is_active() for connection in server.connections)
 
 
-def test_a_host_without_sessions_is_told_by_its_setting(ssh):
+def test_zero_max_sessions_error_names_sshd_setting(ssh):
     server = Sshd(sessions=0)
-    with running(server), connected(ssh(server, known=[server])) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         with pytest.raises(ConnectionProblem) as caught:
             host.ask(query("true"))
         assert str(caught.value) == (
@@ -330,48 +341,52 @@ def test_a_host_without_sessions_is_told_by_its_setting(ssh):
         )
 
 
-def test_connections_that_are_dropped_are_tried_again(ssh):
-    server = Sshd(drops=connect.ATTEMPTS - 1)
-    with running(server), connected(ssh(server, known=[server])) as host:
+def test_dropped_connections_are_retried(ssh):
+    server = Sshd(drops=connect.MAX_LOGIN_ATTEMPTS - 1)
+    with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         assert host.ask(query("true"))[0].ok
 
 
-def test_an_sshd_that_lets_nobody_in_is_told_with_its_words(ssh):
-    server = Sshd(drops=connect.ATTEMPTS, words=b"Not allowed at this time\r\n")
-    with running(server), pytest.raises(ConnectionProblem) as caught:
+def test_repeated_hangup_error_quotes_sshd_message(ssh):
+    server = Sshd(drops=connect.MAX_LOGIN_ATTEMPTS, words=b"Not allowed at this time\r\n")
+    with closing_servers(server), pytest.raises(ConnectionProblem) as caught:
         ssh(server, known=[server]).open()
     assert caught.value.message == f"127.0.0.1 port {server.port} hangs up at once: Not allowed at this time"
 
 
-def test_a_host_key_is_known_by_its_alias(ssh, tmp_path):
+def test_host_key_is_looked_up_by_host_key_alias(ssh, tmp_path):
     server, other = Sshd(), Sshd()
     host = ssh(server, known=[], settings="HostKeyAlias web\n")
     (tmp_path / "known_hosts").write_text(server.known_hosts.replace(f"[127.0.0.1]:{server.port}", "web"))
-    with running(server, other), connected(host):
+    with closing_servers(server, other), open_host(host):
         assert host.ask(query("true"))[0].ok
         with pytest.raises(HostKeyProblem):
             ssh(other, known=[other], settings="HostKeyAlias other\n").open()
 
 
-def through(*servers):
-    """Settings that lead to hosts through these, one after the other."""
+def make_proxy_jump_config(*servers):
+    """Return ssh_config text that reaches hosts through these jump hosts, in order."""
     gates = [f"Host gate{number}\n  Port {server.port}\n" for number, server in enumerate(servers)]
     jumps = ",".join(f"gate{number}" for number in range(len(servers)))
     return f"{''.join(gates)}Host host*\n  ProxyJump {jumps}\n"
 
 
-def test_hosts_behind_a_jump_host_share_one_connection_to_it(ssh):
+def test_hosts_share_single_jump_host_connection(ssh):
     gate, *servers = [Sshd() for _ in range(26)]
-    with running(gate, *servers):
+    with closing_servers(gate, *servers):
         hosts = {
-            f"host{number}": ssh(server, known=[gate, *servers], settings=through(gate), name=f"host{number}")
+            f"host{number}": ssh(
+                server, known=[gate, *servers], settings=make_proxy_jump_config(gate), name=f"host{number}"
+            )
             for number, server in enumerate(servers)
         }
-        each(hosts, lambda name: hosts[name].open(), cancel=Cancel()).all()
-        answers = each(hosts, lambda name: hosts[name].ask(query("echo", name))[0].stdout, cancel=Cancel())
+        run_parallel(hosts, lambda name: hosts[name].open(), cancel=CancelFlag()).all()
+        answers = run_parallel(
+            hosts, lambda name: hosts[name].ask(query("echo", name))[0].stdout, cancel=CancelFlag()
+        )
         assert answers.all() == {name: f"{name}\n" for name in hosts}
         assert [len(server.connections) for server in (gate, *servers)] == [1] * 26
-        each(hosts, lambda name: hosts[name].close(), cancel=Cancel()).all()
+        run_parallel(hosts, lambda name: hosts[name].close(), cancel=CancelFlag()).all()
 
 
 @pytest.mark.parametrize(
@@ -379,7 +394,7 @@ def test_hosts_behind_a_jump_host_share_one_connection_to_it(ssh):
     ["echo 'no route' >&2; false", "sh -c 'exec >&2; sleep 0.1; echo no route'"],
     ids=["at once", "after it has closed its output"],
 )
-def test_a_proxy_command_that_fails_is_told_with_its_words(ssh, command):
+def test_failed_proxy_command_error_quotes_stderr(ssh, command):
     with pytest.raises(Unreachable) as caught:
         ssh(Sshd(), known=[], settings=f"Host *\n  ProxyCommand {command}\n").open()
     assert str(caught.value) == (
@@ -387,54 +402,59 @@ def test_a_proxy_command_that_fails_is_told_with_its_words(ssh, command):
     )
 
 
-def test_jump_hosts_are_visited_in_their_order(ssh):
+def test_jump_hosts_are_traversed_in_order(ssh):
     first, second, server = servers = [Sshd() for _ in range(3)]
-    with running(*servers), connected(ssh(server, known=servers, settings=through(first, second))) as host:
+    with (
+        closing_servers(*servers),
+        open_host(ssh(server, known=servers, settings=make_proxy_jump_config(first, second))) as host,
+    ):
         assert host.ask(query("true"))[0].ok
         assert first.reached == [second.port]
         assert second.reached == [server.port]
 
 
-def refusal(ssh, gate, **more):
-    """What is told where two hosts behind a jump host can't be connected to."""
+def capture_jump_host_error(ssh, gate, **more):
+    """Return the error from connecting to two hosts behind the jump host ``gate``."""
     server = Sshd()
-    hosts = [ssh(server, settings=through(gate), name=name, **more) for name in ("host1", "host2")]
-    with running(server), pytest.raises(OverweaveError) as caught:
-        each(hosts, lambda host: host.open(), cancel=Cancel()).all()
+    hosts = [
+        ssh(server, settings=make_proxy_jump_config(gate), name=name, **more) for name in ("host1", "host2")
+    ]
+    with closing_servers(server), pytest.raises(OverweaveError) as caught:
+        run_parallel(hosts, lambda host: host.open(), cancel=CancelFlag()).all()
     return str(caught.value).replace(f"port {server.port}", "port 22")
 
 
-def test_a_jump_host_that_does_not_answer_is_named_once(ssh):
+def test_unreachable_jump_host_is_reported_once(ssh):
     gate = Sshd()
     gate.close()
-    assert refusal(ssh, gate, known=[gate]) == (
-        f"jump host gate0: unreachable: 127.0.0.1 port {gate.port}: Connection refused\n  -> {NOT_ACCEPTED}"
+    assert capture_jump_host_error(ssh, gate, known=[gate]) == (
+        f"jump host gate0: unreachable: 127.0.0.1 port {gate.port}: Connection refused\n  -> {REFUSED_HINT}"
     )
 
 
-def test_the_key_of_a_jump_host_is_verified(ssh):
+def test_unknown_jump_host_key_is_refused(ssh):
     gate = Sshd()
-    with running(gate):
-        said = refusal(ssh, gate, known=[])
-    assert said.startswith(f"jump host gate0: unknown host key of [127.0.0.1]:{gate.port}: ")
-    assert "\njump host" not in said
+    with closing_servers(gate):
+        message = capture_jump_host_error(ssh, gate, known=[])
+    assert message.startswith(f"jump host gate0: unknown host key of [127.0.0.1]:{gate.port}: ")
+    assert "\njump host" not in message
 
 
-def test_a_jump_host_that_does_not_forward_is_named_with_its_setting(ssh):
+def test_jump_host_without_forwarding_error_names_sshd_setting(ssh):
     gate = Sshd(forwards=False)
-    with running(gate):
-        assert refusal(ssh, gate, known=[gate]) == (
+    with closing_servers(gate):
+        assert capture_jump_host_error(ssh, gate, known=[gate]) == (
             "jump host gate0: its sshd forwards no connections to the hosts behind it\n"
             "  -> set `AllowTcpForwarding yes` in its sshd_config, or use "
             "`ProxyCommand ssh gate0 nc %h %p` instead of ProxyJump"
         )
 
 
-def test_a_host_that_a_jump_host_does_not_reach_is_named(ssh):
+def test_target_unreachable_from_jump_host_is_named_in_error(ssh):
     gate, server = Sshd(), Sshd()
     server.close()
-    with running(gate), pytest.raises(Unreachable) as caught:
-        ssh(server, known=[gate], settings=through(gate)).open()
+    with closing_servers(gate), pytest.raises(Unreachable) as caught:
+        ssh(server, known=[gate], settings=make_proxy_jump_config(gate)).open()
     assert caught.value.host == "host1"
     assert (
         caught.value.message
@@ -442,9 +462,9 @@ def test_a_host_that_a_jump_host_does_not_reach_is_named(ssh):
     )
 
 
-def test_a_proxy_command_carries_a_connection(ssh, tmp_path):
+def test_host_connects_through_proxy_command(ssh, tmp_path):
     server, program = Sshd(), tmp_path / "carry.py"
-    program.write_text(CARRY)
+    program.write_text(PROXY_PROGRAM)
     settings = f"Host *\n  ProxyCommand {sys.executable} {program} %h %p 2>/dev/null\n"
-    with running(server), connected(ssh(server, known=[server], settings=settings)) as host:
+    with closing_servers(server), open_host(ssh(server, known=[server], settings=settings)) as host:
         assert host.ask(query("true"))[0].ok

@@ -12,25 +12,25 @@ from pathlib import Path
 import fabric
 import paramiko
 import pytest
-from tests.unit.remote.ssh.servers import Sshd, running
+from tests.unit.remote.ssh.servers import Sshd, closing_servers
 
 from overweave.core.errors import ConnectionProblem, HostKeyProblem
 from overweave.core.model import Access, Host
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 from overweave.remote.ssh.connect import Connector
-from overweave.remote.ssh.errors import connection_problem
-from overweave.remote.ssh.host_keys import keep
+from overweave.remote.ssh.errors import translate_connect_error
+from overweave.remote.ssh.host_keys import add_known_host
 from overweave.remote.ssh.jump_hosts import JumpHosts
 
 
-class Everybody(paramiko.ServerInterface):
+class AnyPasswordServer(paramiko.ServerInterface):
     def check_auth_password(self, username, password):
         return paramiko.AUTH_SUCCESSFUL
 
 
 @pytest.fixture
 def sshd():
-    """An ssh server on loopback, which has another key after each connection; gives its port."""
+    """The port of an SSH server on loopback that changes its host key after each connection."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def serve():
@@ -40,7 +40,7 @@ def sshd():
                     transport.add_server_key(paramiko.ECDSAKey.generate(bits=bits))
                     serving.append(transport)
                     # Without an event it waits, and raises if a quick client has hung up by then.
-                    transport.start_server(threading.Event(), Everybody())
+                    transport.start_server(threading.Event(), AnyPasswordServer())
 
         serving: list[paramiko.Transport] = []
         thread = threading.Thread(target=serve, daemon=True)
@@ -50,7 +50,7 @@ def sshd():
             transport.close()
 
 
-def connector(known_hosts=None, port=22, *, learnt=False):
+def make_connector(known_hosts=None, port=22, *, learnt=False):
     access = Access("127.0.0.1", "vagrant", port, None, known_hosts, learnt)
     config = fabric.Config(
         overrides={
@@ -58,21 +58,21 @@ def connector(known_hosts=None, port=22, *, learnt=False):
             "connect_kwargs": {"password": "secret", "allow_agent": False, "look_for_keys": False},
         }
     )
-    return Connector(Host("host1", access), config, JumpHosts(), Cancel())
+    return Connector(Host("host1", access), config, JumpHosts(), CancelFlag())
 
 
-def test_the_first_key_is_kept_and_another_one_refused(sshd, tmp_path):
+def test_first_host_key_is_saved_and_changed_key_is_refused(sshd, tmp_path):
     file = tmp_path / "machines/host1/known_hosts"
-    connector(file, sshd, learnt=True).connect().client.close()
+    make_connector(file, sshd, learnt=True).connect().client.close()
     kept = file.read_text()
     assert kept.startswith(f"[127.0.0.1]:{sshd} ecdsa-sha2-nistp256 ")
     with pytest.raises(HostKeyProblem, match="has CHANGED"):
-        connector(file, sshd, learnt=True).connect()
+        make_connector(file, sshd, learnt=True).connect()
     assert file.read_text() == kept
 
 
 @pytest.mark.parametrize("alias", ["", "web"])
-def test_the_advice_for_a_changed_key_removes_it_when_typed(tmp_path, alias):
+def test_suggested_command_removes_changed_host_key(tmp_path, alias):
     """The host is not on port 22, and its key is in one of two files, which are not ssh's usual ones."""
     server, settings = Sshd(), tmp_path / "config"
     name = alias or f"[127.0.0.1]:{server.port}"
@@ -87,10 +87,10 @@ def test_the_advice_for_a_changed_key_removes_it_when_typed(tmp_path, alias):
     )
 
     def connect(*, accept=False):
-        new = Connector(Host("host1", access), config, JumpHosts(), Cancel(), accept_new_host_keys=accept)
+        new = Connector(Host("host1", access), config, JumpHosts(), CancelFlag(), accept_new_host_keys=accept)
         new.connect().client.close()
 
-    with running(server):
+    with closing_servers(server):
         with pytest.raises(HostKeyProblem, match="has CHANGED") as caught:
             connect(accept=True)
         command, advice = caught.value.hint.partition("if you are sure: `")[2].split("`")
@@ -100,46 +100,46 @@ def test_the_advice_for_a_changed_key_removes_it_when_typed(tmp_path, alias):
         connect()
 
 
-def test_the_key_of_any_other_host_is_not_taken(sshd, tmp_path):
+def test_unknown_host_key_is_refused_and_not_saved_by_default(sshd, tmp_path):
     file = tmp_path / "known_hosts"
     file.touch()
     with pytest.raises(HostKeyProblem):
-        connector(file, sshd).connect()
+        make_connector(file, sshd).connect()
     assert file.read_text() == ""
 
 
-OPEN_TO = f"\n  -> who runs this, uid {os.getuid()}, has to be able to "
+PERMISSION_HINT = f"\n  -> who runs this, uid {os.getuid()}, has to be able to "
 
 
-def test_a_list_of_known_keys_that_can_not_be_read_is_named(tmp_path, monkeypatch):
+def test_unreadable_known_hosts_file_is_named_in_error(tmp_path, monkeypatch):
     file = tmp_path / ".ssh/known_hosts"
     file.mkdir(parents=True)
     monkeypatch.setenv("HOME", str(tmp_path))
     with pytest.raises(HostKeyProblem) as caught:
-        connector().connect()
-    assert str(caught.value) == f"host1: {file}: can't be read: Is a directory{OPEN_TO}read it"
+        make_connector().connect()
+    assert str(caught.value) == f"host1: {file}: can't be read: Is a directory{PERMISSION_HINT}read it"
 
 
-def test_a_key_that_can_not_be_kept_is_not_accepted():
+def test_saving_host_key_to_unwritable_file_raises():
     key = paramiko.ECDSAKey.generate(bits=256)
     with pytest.raises(HostKeyProblem) as caught:
-        keep(Path("/proc/none/known_hosts"), "host1", key)
+        add_known_host(Path("/proc/none/known_hosts"), "host1", key)
     assert str(caught.value) == (
         "/proc/none/known_hosts: the host's key can't be kept there: No such file or directory"
-        f"{OPEN_TO}write it"
+        f"{PERMISSION_HINT}write it"
     )
 
 
 @pytest.mark.parametrize("address", ["web1..example.org", "a" * 64])
-def test_a_name_that_dns_can_not_have_is_unknown(address):
+def test_invalid_dns_name_is_reported_as_unknown_host(address):
     with pytest.raises(ConnectionProblem) as caught:
-        Connector(Host("web1", Access(address)), fabric.Config(), JumpHosts(), Cancel()).connect()
+        Connector(Host("web1", Access(address)), fabric.Config(), JumpHosts(), CancelFlag()).connect()
     assert caught.value.message == f"unknown host: {address} has no address"
 
 
-def test_a_key_of_ones_own_that_can_not_be_read_is_named():
+def test_unreadable_private_key_is_named_in_error():
     error = PermissionError(13, "Permission denied", "/home/ops/.ssh/id_ed25519")
-    assert str(connection_problem(error, fabric.Connection("10.0.0.1"), "host1", 10)) == (
+    assert str(translate_connect_error(error, fabric.Connection("10.0.0.1"), "host1", 10)) == (
         "host1: ssh key /home/ops/.ssh/id_ed25519: can't be read: Permission denied\n"
         "  -> `key:` or -i names another, or it belongs to another user"
     )

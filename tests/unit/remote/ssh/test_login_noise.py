@@ -7,11 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from overweave.core.errors import ConnectionProblem
-from overweave.remote.clients.http import Bounded
-from overweave.remote.ssh.login_noise import NOISE_LIMIT, AfterMark, before_mark, make_mark
+from overweave.remote.clients.http import SizeLimitedStream
+from overweave.remote.ssh.login_noise import MAX_NOISE_BYTES, NoiseSkippingStream, make_mark, split_at_mark
 
 
-class Channel:
+class FakeChannel:
     closed = False
 
     def __init__(self, *pieces):
@@ -31,7 +31,7 @@ class Channel:
         return piece
 
 
-def odd(noise):
+def make_noise_error(noise):
     return ConnectionProblem(f"odd: {noise!r}")
 
 
@@ -44,40 +44,40 @@ def read_all(stream, size=7):
 
 
 @given(st.binary(max_size=300), st.binary(max_size=300), st.integers(1, 50))
-def test_what_stands_behind_the_mark_arrives_whole(noise, answer, step):
+def test_output_after_marker_arrives_intact_in_any_chunk_size(noise, answer, step):
     mark = make_mark()
     data = noise + f"{mark}\n".encode() + answer
-    channel = Channel(*(data[i : i + step] for i in range(0, len(data), step)))
-    stream = AfterMark(channel, mark, odd)
+    channel = FakeChannel(*(data[i : i + step] for i in range(0, len(data), step)))
+    stream = NoiseSkippingStream(channel, mark, make_noise_error)
     assert read_all(stream) == answer
     assert stream.eof_received
-    assert before_mark(data, mark) == (noise, answer)
+    assert split_at_mark(data, mark) == (noise, answer)
 
 
 @pytest.mark.parametrize("said", [b"", b"This account is currently not available.\n", b"overweave-12\\\n"])
-def test_a_shell_that_says_no_mark_is_an_error_with_what_it_said(said):
+def test_missing_marker_raises_with_shell_output(said):
     with pytest.raises(ConnectionProblem) as caught:
-        AfterMark(Channel(*filter(None, [said])), "m\\\\", odd).recv(10)
+        NoiseSkippingStream(FakeChannel(*filter(None, [said])), "m\\\\", make_noise_error).recv(10)
     assert str(caught.value) == f"odd: {said!r}"
 
 
-def test_noise_without_an_end_is_given_up():
-    channel = Channel(b"x" * NOISE_LIMIT * 10)
+def test_endless_login_noise_is_aborted_at_limit():
+    channel = FakeChannel(b"x" * MAX_NOISE_BYTES * 10)
     with pytest.raises(ConnectionProblem):
-        AfterMark(channel, "m", odd).recv(10)
-    assert channel.taken < NOISE_LIMIT * 2
+        NoiseSkippingStream(channel, "m", make_noise_error).recv(10)
+    assert channel.taken < MAX_NOISE_BYTES * 2
 
 
-def test_it_is_not_at_its_end_while_something_of_it_is_left():
-    stream = AfterMark(Channel(b"m\nabc"), "m", odd)
+def test_stream_reports_eof_only_after_buffer_is_drained():
+    stream = NoiseSkippingStream(FakeChannel(b"m\nabc"), "m", make_noise_error)
     assert stream.recv(1) == b"a"
     assert not stream.eof_received
     assert stream.recv(9) == b"bc"
     assert stream.eof_received
 
 
-def test_http_clients_read_it_as_a_file():
-    stream = AfterMark(Channel(b"noise\nm\nHTTP/1.1 200 OK\r\nrest"), "m", odd)
-    with Bounded(stream).makefile("rb") as file:
+def test_stream_after_marker_is_readable_through_makefile():
+    stream = NoiseSkippingStream(FakeChannel(b"noise\nm\nHTTP/1.1 200 OK\r\nrest"), "m", make_noise_error)
+    with SizeLimitedStream(stream).makefile("rb") as file:
         assert file.readline() == b"HTTP/1.1 200 OK\r\n"
         assert file.read() == b"rest"

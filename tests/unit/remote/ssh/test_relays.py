@@ -7,18 +7,35 @@ import subprocess
 
 import pytest
 
-from overweave.remote.ssh.relays import CLI, PERL, SOCKET, TO_ENGINE, dial_line, relay
+from overweave.remote.ssh.relays import (
+    DIAL_STDIO_COMMAND,
+    ENGINE_RELAY_SCRIPT,
+    ENGINE_SOCKET,
+    PERL,
+    build_engine_relay_line,
+    load_relay_script,
+)
 
 
 @pytest.mark.parametrize("sudo", [(), ("sudo", "-k", "-S", "-p", "", "--")])
 @pytest.mark.parametrize("perl", [True, False])
-def test_the_relay_where_there_is_perl_and_else_the_docker_cli(sudo, perl):
-    ours = (*sudo, PERL, "-e", relay(TO_ENGINE), SOCKET, *CLI)
+def test_engine_dial_uses_perl_relay_or_falls_back_to_docker_cli(sudo, perl):
+    perl_command = (
+        *sudo,
+        PERL,
+        "-e",
+        load_relay_script(ENGINE_RELAY_SCRIPT),
+        ENGINE_SOCKET,
+        *DIAL_STDIO_COMMAND,
+    )
     # In bash, functions come before `exec` and `test` of its own.
-    told = f"exec() {{ printf '%s\\0' \"$@\"; exit; }}\ntest() {{ {str(perl).lower()}; }}\n{dial_line(sudo)}"
-    ran = subprocess.run(("bash", "-c", told), capture_output=True, text=True)
-    assert tuple(ran.stdout.split("\0")[:-1]) == (ours if perl else (*sudo, *CLI))
+    script = (
+        f"exec() {{ printf '%s\\0' \"$@\"; exit; }}\ntest() {{ {str(perl).lower()}; }}\n"
+        f"{build_engine_relay_line(sudo)}"
+    )
+    result = subprocess.run(("bash", "-c", script), capture_output=True, text=True)
+    assert tuple(result.stdout.split("\0")[:-1]) == (perl_command if perl else (*sudo, *DIAL_STDIO_COMMAND))
 
 
-def test_the_cli_is_told_which_engine_is_meant():
-    assert shlex.join(CLI) == "docker -H unix:///var/run/docker.sock system dial-stdio"
+def test_docker_cli_fallback_names_engine_socket_explicitly():
+    assert shlex.join(DIAL_STDIO_COMMAND) == "docker -H unix:///var/run/docker.sock system dial-stdio"

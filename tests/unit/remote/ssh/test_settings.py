@@ -7,7 +7,7 @@ import pytest
 
 from overweave.core.errors import UsageError
 from overweave.core.model import Access, Host
-from overweave.remote.ssh.connect import connection_to
+from overweave.remote.ssh.connect import prepare_connection
 
 
 @pytest.fixture
@@ -17,16 +17,16 @@ def home(tmp_path, monkeypatch):
     return tmp_path / ".ssh"
 
 
-def way(connection):
-    """Users, addresses and ports on the way to a host, and of itself."""
+def list_hops(connection):
+    """Return user@address:port for each hop to a host, ending with the host itself."""
     if isinstance(connection, fabric.Connection):
         place = f"{connection.user}@{connection.host}:{connection.port}"
-        return [*way(connection.gateway), place]
+        return [*list_hops(connection.gateway), place]
     return [connection] if connection else []
 
 
-def connected(text, name="web1", **access):
-    return connection_to(Host(name, Access(name, **access)), fabric.Config(overrides={"user": "me"}))
+def make_connection(text, name="web1", **access):
+    return prepare_connection(Host(name, Access(name, **access)), fabric.Config(overrides={"user": "me"}))
 
 
 @pytest.mark.parametrize(
@@ -51,52 +51,52 @@ def connected(text, name="web1", **access):
         ),
     ],
 )
-def test_the_way_to_a_host_is_that_of_ssh(home, text, expected):
+def test_connection_hops_follow_openssh_config_rules(home, text, expected):
     (home / "conf d/site").write_text(text)
     (home / "config").write_text(f'Include "{home}/conf d/*"\n')
-    assert way(connected(text)) == expected
+    assert list_hops(make_connection(text)) == expected
 
 
-def test_what_is_given_elsewhere_counts_for_ssh_too(home):
+def test_inventory_user_and_port_override_ssh_config_and_affect_match(home):
     (home / "config").write_text("Match user ops\n Port 2222\nHost *\n User other\n Port 22")
-    assert way(connected("", user="ops")) == ["ops@web1:2222"]
-    assert way(connected("", user="ops", port=23)) == ["ops@web1:23"]
+    assert list_hops(make_connection("", user="ops")) == ["ops@web1:2222"]
+    assert list_hops(make_connection("", user="ops", port=23)) == ["ops@web1:23"]
 
 
-def test_keys_that_are_there_are_used(home):
+def test_identity_files_are_expanded_and_missing_files_skipped(home):
     for name in ("id of ops", "id2"):
         (home / name).touch()
     (home / "config").write_text(
         'IdentityFile ~/.ssh/gone\nIdentityFile "~/.ssh/id of %r"\nIdentityFile ${HOME}/.ssh/id2\nUser ops'
     )
-    assert connected("").connect_kwargs["key_filename"] == [f"{home}/id of ops", f"{home}/id2"]
+    assert make_connection("").connect_kwargs["key_filename"] == [f"{home}/id of ops", f"{home}/id2"]
 
 
 @pytest.mark.parametrize(
     "access", [{"address": "web;id"}, {"address": "-oX"}, {"address": "web1", "user": "$(id)"}]
 )
-def test_a_name_never_runs_in_a_shell(home, access):
+def test_unsafe_host_or_user_name_is_refused_before_proxy_command_runs(home, access):
     host = Host("web1", Access(**access, proxy_command=f"touch {home}/ran %h %r"))
     for text in ("", "Host other\n"):
         (home / "config").write_text(text)
         with pytest.raises(UsageError, match="is no name of a host or user"):
-            connection_to(host, fabric.Config()).open_gateway()
+            prepare_connection(host, fabric.Config()).open_gateway()
     assert not (home / "ran").exists()
 
 
-def test_a_configuration_that_ssh_refuses_is_told_with_its_line(home):
+def test_invalid_ssh_config_error_names_file_and_line(home):
     (home / "config").write_text("Host web1\n  Usr ops\n")
     with pytest.raises(UsageError) as caught:
-        connected("")
+        make_connection("")
     assert str(caught.value) == (
         f"ssh: refuses its configuration: {home}/config: line 2: Bad configuration option: usr\n"
         "  -> correct that line"
     )
 
 
-def test_an_inventorys_key_opens_its_jump_host_too(home):
+def test_inventory_key_is_also_offered_to_jump_host(home):
     (home / "own").touch()
     (home / "config").write_text("Host gate\n IdentityFile ~/.ssh/own\n")
-    connection = connected("", jump="gate", key=home / "fleet")
+    connection = make_connection("", jump="gate", key=home / "fleet")
     assert connection.connect_kwargs["key_filename"] == [f"{home}/fleet"]
     assert connection.gateway.connect_kwargs["key_filename"] == [f"{home}/own", f"{home}/fleet"]

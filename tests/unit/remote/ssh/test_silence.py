@@ -8,13 +8,13 @@ import sys
 import paramiko
 import pytest
 
-from overweave.remote.ssh.silence import QUESTIONS, Silence, Watched
+from overweave.remote.ssh.silence import KEEPALIVE_INTERVALS, KeepaliveSocket, Silence
 
 LOOK, LIMIT = 0.01, 0.06
 """Seconds of one look, as paramiko makes one after the other, and of silence."""
 
 
-def patiently(call, *arguments):
+def retry_on_timeout(call, *arguments):
     while True:
         try:
             return call(*arguments)
@@ -24,20 +24,20 @@ def patiently(call, *arguments):
 
 def send_for_ever(watched):
     while True:
-        patiently(watched.send, bytes(1 << 16))
+        retry_on_timeout(watched.send, bytes(1 << 16))
 
 
 @pytest.fixture
 def ends():
     near, far = socket.socketpair()
     with near, far:
-        watched = Watched(near, LIMIT)
+        watched = KeepaliveSocket(near, LIMIT)
         watched.settimeout(LOOK)
         yield watched, far
 
 
-def looks(watched):
-    """How many looks bring nothing before the connection is given up."""
+def count_polls_until_silence(watched):
+    """Return how many reads time out before the connection is declared dead."""
     for number in range(1000):
         with pytest.raises((TimeoutError, Silence)) as caught:
             watched.recv(1)
@@ -46,15 +46,15 @@ def looks(watched):
     return None
 
 
-def test_who_says_nothing_is_asked_and_then_given_up(ends):
+def test_silent_peer_gets_keepalives_then_times_out(ends):
     watched, _ = ends
     asked = []
     watched.watch(lambda: asked.append(True))
-    assert looks(watched) == round(LIMIT / LOOK) - 1
-    assert len(asked) == QUESTIONS - 1
+    assert count_polls_until_silence(watched) == round(LIMIT / LOOK) - 1
+    assert len(asked) == KEEPALIVE_INTERVALS - 1
 
 
-def test_any_answer_counts(ends):
+def test_any_received_data_resets_silence_timer(ends):
     watched, far = ends
     watched.watch(lambda: far.sendall(b"x"))
     for _ in range(5 * round(LIMIT / LOOK)):
@@ -64,20 +64,20 @@ def test_any_answer_counts(ends):
             continue
 
 
-def test_nobody_is_given_up_before_it_let_us_in(ends):
+def test_silence_limit_on_reads_does_not_apply_before_login(ends):
     watched, _ = ends
     for _ in range(2 * round(LIMIT / LOOK)):
         with pytest.raises(TimeoutError):
             watched.recv(1)
 
 
-def test_who_takes_nothing_is_given_up_too(ends):
+def test_send_times_out_when_peer_reads_nothing(ends):
     watched, _ = ends
     with pytest.raises(Silence, match=r"^\[Errno 103\] nothing could be sent for 0\.06 s$"):
         send_for_ever(watched)
 
 
-def test_paramiko_can_tell_the_error():
+def test_silence_error_has_errno_and_text_for_paramiko():
     number, text = Silence("no answer").args
     assert f"{text} ({number:d})" == f"no answer ({number})"
 
@@ -85,26 +85,26 @@ def test_paramiko_can_tell_the_error():
 @pytest.fixture
 def command():
     """Makes a ProxyCommand of a Python program, which ends with the test."""
-    made = []
+    proxies = []
 
     def start(program):
-        made.append(paramiko.ProxyCommand(f'{sys.executable} -c "{program}"'))
-        watched = Watched(made[-1], LIMIT)
+        proxies.append(paramiko.ProxyCommand(f'{sys.executable} -c "{program}"'))
+        watched = KeepaliveSocket(proxies[-1], LIMIT)
         watched.settimeout(LOOK)
         return watched
 
     yield start
-    for command in made:
+    for command in proxies:
         command.process.kill()
         command.process.communicate()
 
 
-def test_a_proxy_command_that_has_ended_is_an_end(command):
+def test_exited_proxy_command_yields_eof(command):
     watched = command("print(12)")
-    assert b"".join(iter(lambda: patiently(watched.recv, 100), b"")) == b"12\n"
+    assert b"".join(iter(lambda: retry_on_timeout(watched.recv, 100), b"")) == b"12\n"
 
 
-def test_a_proxy_command_that_reads_nothing_holds_nobody_up(command):
+def test_send_times_out_when_proxy_command_reads_nothing(command):
     watched = command("import time; time.sleep(1000)")
     with pytest.raises(Silence):
         send_for_ever(watched)

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from overweave.core.command import Result, Secret
+from overweave.core.command import CommandResult, Secret
 from overweave.core.errors import SudoProblem
-from overweave.remote.ssh.sudo import WITH_PASSWORD, WITHOUT_PASSWORD, become_root
+from overweave.remote.ssh.sudo import SUDO_WITH_PASSWORD, SUDO_WITHOUT_PASSWORD, detect_sudo_prefix
 
-ASKS = "sudo: a password is required\n"
-TERMINAL = "sudo: sorry, you must have a tty to run sudo\n"
-WRONG = "Sorry, try again.\nsudo: no password was provided\nsudo: 1 incorrect password attempt\n"
+PASSWORD_REQUIRED = "sudo: a password is required\n"
+TTY_REQUIRED = "sudo: sorry, you must have a tty to run sudo\n"
+WRONG_PASSWORD = "Sorry, try again.\nsudo: no password was provided\nsudo: 1 incorrect password attempt\n"
 NOT_ALLOWED = "Sorry, user ops may not run sudo on host1.\n"
 
 
-def says(without, with_password="", status=1):
-    """A host whose sudo says these; "" where it obeys."""
+def make_fake_sudo(without_password, with_password="", status=1):
+    """Return a command runner whose sudo prints these errors. An empty text means success."""
 
     def run(command):
-        said = with_password if "-S" in command.words else without
-        return Result(command, status if said else 0, "", said)
+        stderr = with_password if "-S" in command.words else without_password
+        return CommandResult(command, status if stderr else 0, "", stderr)
 
     return run
 
@@ -27,47 +27,55 @@ def says(without, with_password="", status=1):
 @pytest.mark.parametrize(
     ("run", "password", "words"),
     [
-        (says(""), None, WITHOUT_PASSWORD),
-        (says(""), Secret("x"), WITHOUT_PASSWORD),
-        (says(ASKS), Secret("x"), WITH_PASSWORD),
+        (make_fake_sudo(""), None, SUDO_WITHOUT_PASSWORD),
+        (make_fake_sudo(""), Secret("x"), SUDO_WITHOUT_PASSWORD),
+        (make_fake_sudo(PASSWORD_REQUIRED), Secret("x"), SUDO_WITH_PASSWORD),
     ],
 )
-def test_a_password_is_used_only_where_sudo_asks_for_it(run, password, words):
-    assert become_root(run, "ops", password) == words
+def test_password_is_used_only_when_sudo_requires_password(run, password, words):
+    assert detect_sudo_prefix(run, "ops", password) == words
 
 
 @pytest.mark.parametrize(
     ("run", "password", "said"),
     [
-        (says(ASKS), None, "sudo asks user ops for a password, or does not know the user"),
-        (says(ASKS, WRONG), Secret("x"), "sudo does not take the password of user ops"),
         (
-            says(ASKS, NOT_ALLOWED),
+            make_fake_sudo(PASSWORD_REQUIRED),
+            None,
+            "sudo asks user ops for a password, or does not know the user",
+        ),
+        (
+            make_fake_sudo(PASSWORD_REQUIRED, WRONG_PASSWORD),
+            Secret("x"),
+            "sudo does not take the password of user ops",
+        ),
+        (
+            make_fake_sudo(PASSWORD_REQUIRED, NOT_ALLOWED),
             Secret("x"),
             "sudo refuses user ops: Sorry, user ops may not run sudo on host1.",
         ),
         (
-            says("sudo: /usr/bin/sudo must be owned by uid 0 and have the setuid bit set\n"),
+            make_fake_sudo("sudo: /usr/bin/sudo must be owned by uid 0 and have the setuid bit set\n"),
             None,
             "sudo refuses user ops: /usr/bin/sudo must be owned by uid 0 and have the setuid bit set",
         ),
         (
-            says("env: 'sudo': No such file or directory\n", status=127),
+            make_fake_sudo("env: 'sudo': No such file or directory\n", status=127),
             None,
             "user ops is not root and there is no sudo",
         ),
     ],
 )
-def test_a_refusal_is_told_by_its_reason(run, password, said):
+def test_sudo_refusal_error_states_reason(run, password, said):
     with pytest.raises(SudoProblem) as caught:
-        become_root(run, "ops", password)
+        detect_sudo_prefix(run, "ops", password)
     assert caught.value.message == said
 
 
 @pytest.mark.parametrize("password", [None, Secret("x")])
-def test_a_sudo_that_wants_a_terminal_is_told_by_its_setting(password):
+def test_requiretty_error_names_sudoers_setting_and_fix(password):
     with pytest.raises(SudoProblem) as caught:
-        become_root(says(TERMINAL, TERMINAL), "ops", password)
+        detect_sudo_prefix(make_fake_sudo(TTY_REQUIRED, TTY_REQUIRED), "ops", password)
     assert str(caught.value) == (
         "sudo lets user ops in from a terminal only (`requiretty` in its sudoers)\n"
         "  -> in a terminal there: "

@@ -6,14 +6,14 @@ import socket
 import threading
 
 from paramiko.common import cMSG_CHANNEL_OPEN
-from tests.unit.remote.ssh.servers import Sshd, running
+from tests.unit.remote.ssh.servers import Sshd, closing_servers
 
 from overweave.lab.waiting import wait_for
 from overweave.remote.ssh.transport import OrderedTransport
 
 
-class Busy(OrderedTransport):
-    """Who opens a channel gets no processor until the host has closed it."""
+class StalledOpenTransport(OrderedTransport):
+    """A transport that blocks the thread opening a channel until the host has closed that channel."""
 
     def _send_user_message(self, message):
         super()._send_user_message(message)
@@ -21,16 +21,16 @@ class Busy(OrderedTransport):
             wait_for(lambda: not self._channels.values(), 10, "the end of the channel")
 
 
-def test_the_answer_of_a_port_that_hangs_up_at_once_is_heard():
+def test_data_is_received_from_channel_closed_during_open():
     def serve():
         with listening.accept()[0] as client:
             client.sendall(b"page")
 
     server = Sshd()
     with (
-        running(server),
+        closing_servers(server),
         socket.create_server(("127.0.0.1", 0)) as listening,
-        Busy(socket.create_connection(("127.0.0.1", server.port))) as transport,
+        StalledOpenTransport(socket.create_connection(("127.0.0.1", server.port))) as transport,
     ):
         threading.Thread(target=serve, daemon=True).start()
         transport.connect(username="root", password="x")

@@ -11,29 +11,29 @@ from overweave.core.errors import UsageError
 from overweave.core.model import SPEC_LABEL, Store
 from overweave.inventory import load
 from overweave.remote.stores import consul
-from overweave.remote.stores.consul import container, url
+from overweave.remote.stores.consul import build_container_spec, format_store_url
 
 STORE = Store("consul", "consul:1.8.7", 9500, {"log_level": "warn"})
 
 
-def text(store=STORE, address="10.0.0.11", servers=("10.0.0.11",), server=True):
-    return consul.config(store, address=address, servers=servers, server=server)
+def render_config(store=STORE, address="10.0.0.11", servers=("10.0.0.11",), server=True):
+    return consul.render_config(store, address=address, servers=servers, server=server)
 
 
-def store_container(store=STORE, **more):
-    return container(store, text(store, **more))
+def make_store_container(store=STORE, **more):
+    return build_container_spec(store, render_config(store, **more))
 
 
-def config(store=STORE, **more):
-    return json.loads(text(store, **more))
+def build_config_dict(store=STORE, **more):
+    return json.loads(render_config(store, **more))
 
 
-def digest(container):
+def get_spec_digest(container):
     return container["Labels"][SPEC_LABEL]
 
 
-def test_the_container_whole():
-    found = store_container()
+def test_consul_container_spec_matches_expected_fields():
+    found = make_store_container()
     assert found == {
         "Image": "consul:1.8.7",
         "Entrypoint": ["consul"],
@@ -57,19 +57,19 @@ def test_the_container_whole():
             "LogConfig": {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3"}},
             "UsernsMode": "host",
         },
-        "Labels": {SPEC_LABEL: digest(found)},
+        "Labels": {SPEC_LABEL: get_spec_digest(found)},
     }
 
 
-def test_containers_of_earlier_deployments_are_not_made_anew():
-    assert digest(store_container()) == "d579ef2a548601aa"
+def test_spec_digest_is_stable_across_releases():
+    assert get_spec_digest(make_store_container()) == "d579ef2a548601aa"
 
 
-THREE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
+THREE_SERVERS = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 
 
-def test_the_configuration_of_an_only_server_whole():
-    assert config() == {
+def test_single_server_config_matches_expected_settings():
+    assert build_config_dict() == {
         "server": True,
         "bootstrap_expect": 1,
         "bind_addr": "10.0.0.11",
@@ -90,72 +90,87 @@ def test_the_configuration_of_an_only_server_whole():
         "acl": {"enabled": True, "default_policy": "deny", "down_policy": "extend-cache"},
         "skip_leave_on_interrupt": True,
     }
-    assert (consul.is_server(text()), consul.servers_of(text())) == (True, ())
+    assert (consul.is_server(render_config()), consul.parse_server_addresses(render_config())) == (True, ())
 
 
-def test_one_of_three_servers_waits_for_the_others_and_finds_them():
-    found = config(servers=THREE)
-    assert found.items() >= {"bootstrap_expect": 3, "retry_join": [*THREE], "retry_interval": "2s"}.items()
-    assert consul.servers_of(text(servers=THREE)) == THREE
+def test_three_server_config_sets_bootstrap_expect_and_retry_join():
+    found = build_config_dict(servers=THREE_SERVERS)
+    assert (
+        found.items()
+        >= {"bootstrap_expect": 3, "retry_join": [*THREE_SERVERS], "retry_interval": "2s"}.items()
+    )
+    assert consul.parse_server_addresses(render_config(servers=THREE_SERVERS)) == THREE_SERVERS
 
 
-def test_an_agent_listens_at_loopback_alone():
-    found = config(address="10.0.0.14", servers=THREE, server=False)
-    assert found.items() >= {"server": False, "client_addr": "127.0.0.1", "retry_join": [*THREE]}.items()
+def test_client_agent_serves_api_on_loopback_only():
+    found = build_config_dict(address="10.0.0.14", servers=THREE_SERVERS, server=False)
+    assert (
+        found.items() >= {"server": False, "client_addr": "127.0.0.1", "retry_join": [*THREE_SERVERS]}.items()
+    )
     assert found["addresses"] == {"http": "127.0.0.1", "https": "127.0.0.1"}
     assert "bootstrap_expect" not in found
-    assert not consul.is_server(text(address="10.0.0.14", servers=THREE, server=False))
+    assert not consul.is_server(render_config(address="10.0.0.14", servers=THREE_SERVERS, server=False))
 
 
 @pytest.mark.parametrize("odd", ["", "[", "[]", "3", '{"retry_join": 1, "server": 1}', '{"retry_join": [1]}'])
-def test_a_configuration_that_is_not_ours_tells_nothing(odd):
-    assert (consul.servers_of(odd), consul.is_server(odd)) == ((), False)
+def test_malformed_config_yields_no_servers_and_no_server_role(odd):
+    assert (consul.parse_server_addresses(odd), consul.is_server(odd)) == ((), False)
 
 
-def test_an_agent_is_needed_by_all_hosts_and_its_http_by_its_own_alone():
-    one = {(listener.protocol, listener.number): listener for listener in consul.listeners(STORE, 1)}
-    three = {(listener.protocol, listener.number): listener for listener in consul.listeners(STORE, 3)}
-    assert [key for key, listener in one.items() if listener.vital] == [("tcp", 9501)]
-    assert [key for key, listener in three.items() if listener.vital] == [
+def test_required_and_exposed_consul_ports_depend_on_server_count():
+    single_server = {
+        (listener.protocol, listener.number): listener for listener in consul.list_listeners(STORE, 1)
+    }
+    three_servers = {
+        (listener.protocol, listener.number): listener for listener in consul.list_listeners(STORE, 3)
+    }
+    assert [key for key, listener in single_server.items() if listener.vital] == [("tcp", 9501)]
+    assert [key for key, listener in three_servers.items() if listener.vital] == [
         ("tcp", 8300),
         ("tcp", 8301),
         ("udp", 8301),
     ]
-    assert (one["tcp", 9501].reached, three["tcp", 9501].reached) == (True, False)
-    assert (one["tcp", 9500].reached, three["tcp", 9500].reached) == (False, False)
-    assert three["tcp", 9500].everywhere
-    assert three["tcp", 9501].everywhere
-    assert three["udp", 8301].everywhere
-    assert not three["tcp", 8300].everywhere
+    assert (single_server["tcp", 9501].reached, three_servers["tcp", 9501].reached) == (True, False)
+    assert (single_server["tcp", 9500].reached, three_servers["tcp", 9500].reached) == (False, False)
+    assert three_servers["tcp", 9500].everywhere
+    assert three_servers["tcp", 9501].everywhere
+    assert three_servers["udp", 8301].everywhere
+    assert not three_servers["tcp", 8300].everywhere
 
 
-def test_the_digest_changes_with_everything_and_with_nothing_else():
+def test_spec_digest_changes_only_when_settings_change():
     others = [
-        store_container(replace(STORE, image="consul:1.9")),
-        store_container(replace(STORE, port=8500)),
-        store_container(replace(STORE, options={})),
-        store_container(servers=THREE),
-        store_container(server=False),
-        store_container(address="10.0.0.12"),
+        make_store_container(replace(STORE, image="consul:1.9")),
+        make_store_container(replace(STORE, port=8500)),
+        make_store_container(replace(STORE, options={})),
+        make_store_container(servers=THREE_SERVERS),
+        make_store_container(server=False),
+        make_store_container(address="10.0.0.12"),
     ]
-    assert len({digest(store_container()), *(digest(o) for o in others)}) == 7
-    assert digest(store_container()) == digest(store_container(replace(STORE, options=dict(STORE.options))))
+    assert len({get_spec_digest(make_store_container()), *(get_spec_digest(o) for o in others)}) == 7
+    assert get_spec_digest(make_store_container()) == get_spec_digest(
+        make_store_container(replace(STORE, options=dict(STORE.options)))
+    )
 
 
-def test_another_list_of_servers_makes_no_other_container():
+def test_adding_fourth_server_keeps_spec_digest():
     three = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
-    assert text(servers=three) != text(servers=(*three, "10.0.0.14"))
-    assert digest(store_container(servers=three)) == digest(store_container(servers=(*three, "10.0.0.14")))
-    assert digest(store_container(servers=three)) != digest(store_container(servers=three, server=False))
+    assert render_config(servers=three) != render_config(servers=(*three, "10.0.0.14"))
+    assert get_spec_digest(make_store_container(servers=three)) == get_spec_digest(
+        make_store_container(servers=(*three, "10.0.0.14"))
+    )
+    assert get_spec_digest(make_store_container(servers=three)) != get_spec_digest(
+        make_store_container(servers=three, server=False)
+    )
 
 
-def test_the_address_for_engines():
-    assert url("10.0.0.11", 9501) == "consul://10.0.0.11:9501"
+def test_engine_store_url_uses_consul_scheme():
+    assert format_store_url("10.0.0.11", 9501) == "consul://10.0.0.11:9501"
 
 
-def test_http_is_open_to_other_hosts_only_as_long_as_there_are_engines_that_show_no_token():
+def test_config_for_tokenless_engines_exposes_http_and_allows_by_default():
     open_ = json.loads(
-        consul.config(STORE, address="10.0.0.11", servers=("10.0.0.11",), server=True, strangers=True)
+        consul.render_config(STORE, address="10.0.0.11", servers=("10.0.0.11",), server=True, strangers=True)
     )
     assert open_["addresses"] == dict.fromkeys(("http", "https"), "127.0.0.1 10.0.0.11")
     assert open_["acl"]["default_policy"] == "allow"
@@ -168,13 +183,13 @@ def test_http_is_open_to_other_hosts_only_as_long_as_there_are_engines_that_show
         ({"datacenter": "East", "domain": "consul.example."}, "server.east.consul.example"),
     ],
 )
-def test_the_name_that_consul_asks_servers_for(options, name):
-    assert consul.server_name(replace(STORE, options=options)) == name
+def test_tls_server_name_derives_from_datacenter_and_domain(options, name):
+    assert consul.format_tls_server_name(replace(STORE, options=options)) == name
 
 
 @pytest.mark.parametrize("options", [{"ports": {"grpc": 8502}}, {"performance": {"leave_drain_time": "1s"}}])
-def test_options_are_merged_and_what_the_overlay_needs_stays(options):
-    found = config(replace(STORE, options=options))
+def test_user_options_are_merged_without_losing_required_settings(options):
+    found = build_config_dict(replace(STORE, options=options))
     assert found["ports"]["http"] == 9500, "engines are told this port"
     assert found["performance"]["raft_multiplier"] == 1
     for key, value in options.items():
@@ -189,7 +204,7 @@ def parse_store_with_option(text):
     ("text", "value"), [("2026-01-01", "2026-01-01"), ("{1: 1, a: 2}", {"1": 1, "a": 2})]
 )
 def test_dates_and_numeric_keys_in_options_reach_consul_as_text(text, value):
-    assert config(parse_store_with_option(text))["x"] == value
+    assert build_config_dict(parse_store_with_option(text))["x"] == value
 
 
 def test_binary_option_is_refused_with_its_line():

@@ -8,17 +8,18 @@ from datetime import datetime
 from pathlib import Path
 
 from overweave.core.errors import UsageError
-from overweave.core.files import state_folder, try_out, write_atomically
+from overweave.core.files import check_file_writable, get_state_folder, write_atomically
 
-from .format import LONGEST, Backup, pack, unpack
+from .format import MAX_BACKUP_BYTES, Backup, pack_backup, unpack_backup
 
 HINT = "name a file from `fab store-backup`"
-SECRET = 0o600
+BACKUP_FILE_MODE = 0o600
 """The mode of the file: a snapshot of a store with access control has its tokens."""
 
 
-def may_write(path: Path, *, replace: bool = False) -> None:
-    """Raises `UsageError` if no backup can be written to this path. Only another backup may be replaced."""
+def check_backup_writable(path: Path, *, replace: bool = False) -> None:
+    """Check that a backup can be written to this path, and raise `UsageError` if not. Only another backup may
+    be replaced."""
     if path.exists() or path.is_symlink():
         try:
             read_backup(path)
@@ -33,52 +34,58 @@ def may_write(path: Path, *, replace: bool = False) -> None:
     try:
         if not path.parent.is_dir():
             raise FileNotFoundError(2, os.strerror(2))
-        try_out(path)
+        check_file_writable(path)
     except OSError as e:
-        raise _unwritable(path, e) from e
+        raise _build_write_error(path, e) from e
 
 
 def write_backup(path: Path, backup: Backup) -> None:
     """Write the backup in one step, readable only by its owner. Raises `UsageError` if that fails."""
     try:
-        write_atomically(path, pack(backup), SECRET)
+        write_atomically(path, pack_backup(backup), BACKUP_FILE_MODE)
     except OSError as e:
-        raise _unwritable(path, e) from e
+        raise _build_write_error(path, e) from e
 
 
 def read_backup(path: Path) -> Backup:
-    """Raises `UsageError` if the file can't be read, or is not a backup."""
+    """Read and verify a backup file.
+
+    Raises `UsageError` if the file can't be read, or is not a backup.
+    """
     try:
         # A pipe or a device may never end.
         if not path.is_file():
             raise FileNotFoundError(2, "it is not a file" if path.exists() else os.strerror(2))
         with path.open("rb") as file:
-            data = file.read(LONGEST + 1)
+            data = file.read(MAX_BACKUP_BYTES + 1)
     except OSError as e:
         raise UsageError(f"{path}: {e.strerror}", hint=HINT) from e
-    if len(data) > LONGEST:
+    if len(data) > MAX_BACKUP_BYTES:
         raise UsageError(f"{path}: it is too large for a backup", hint=HINT)
     try:
-        return unpack(data)
+        return unpack_backup(data)
     except UsageError as e:
         raise UsageError(f"{path}: {e.message}", hint=e.hint or HINT) from e
 
 
-def keep_backup(backup: Backup, before: str = "restore") -> Path:
-    """Write a backup to its `automatic_backup_path`, and return that."""
-    path = automatic_backup_path(backup.about.made, before=before)
+def write_automatic_backup(backup: Backup, before: str = "restore") -> Path:
+    """Write a backup to a new file in the state folder (`make_automatic_backup_path`), and return the file's
+    path."""
+    path = make_automatic_backup_path(backup.about.made, before=before)
     write_backup(path, backup)
     return path
 
 
-def automatic_backup_path(
+def make_automatic_backup_path(
     now: datetime, environment: Mapping[str, str] = os.environ, *, before: str = "restore"
 ) -> Path:
-    """A new file for a backup ``before`` a change, in Overweave's state folder.
+    """Return a new path in Overweave's state folder for a backup made before a change. ``before`` names that
+    change.
 
-    Raises `UsageError` if the folder can't be created."""
+    Raises `UsageError` if the folder can't be created.
+    """
     try:
-        folder = state_folder(environment) / "backups"
+        folder = get_state_folder(environment) / "backups"
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as e:
         raise UsageError(
@@ -88,5 +95,5 @@ def automatic_backup_path(
     return folder / f"{now:%Y%m%dT%H%M%S}.{now.microsecond // 1000:03}Z-before-{before}.tar"
 
 
-def _unwritable(path: Path, error: OSError) -> UsageError:
+def _build_write_error(path: Path, error: OSError) -> UsageError:
     return UsageError(f"{path}: {error.strerror}", hint="name a file that can be written")

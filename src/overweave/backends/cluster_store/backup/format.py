@@ -21,31 +21,30 @@ from typing import Any
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
 from overweave.core.model import Store
-from overweave.core.printable import one_line
-from overweave.remote.audit import stamp
-from overweave.remote.facts.parsing import objects, text, texts, whole
+from overweave.core.printable import to_safe_line
+from overweave.remote.audit import format_timestamp
+from overweave.remote.facts.base.parsing import require_list, require_text, require_texts, require_uint
 from overweave.remote.facts.store import etcd_keys, snapshot
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.etcd_keys import Keys
+from overweave.remote.facts.store.etcd_keys import KeyDump
 from overweave.remote.facts.store.records import Records
-from overweave.remote.facts.store.snapshot import UNREADABLE
+from overweave.remote.facts.store.snapshot import SNAPSHOT_READ_ERRORS
 
 from . import snapshot as snapshot_contents
 
 VERSION = 1
 KIND = "overweave-store-backup"
-ABOUT, SNAPSHOT, KEYS = "backup.json", "snapshot.tgz", "keys.json"
-LONGEST = max(snapshot.LONGEST, etcd_keys.LONGEST) + (4 << 20)
-"""The most bytes of a backup."""
-LONGEST_ABOUT = 2 << 20
-GZIP = b"\x1f\x8b"
+METADATA_FILE, SNAPSHOT_FILE, KEYS_FILE = "backup.json", "snapshot.tgz", "keys.json"
+MAX_BACKUP_BYTES = max(snapshot.MAX_SNAPSHOT_BYTES, etcd_keys.MAX_DUMP_BYTES) + (4 << 20)
+MAX_METADATA_BYTES = 2 << 20
+GZIP_MAGIC = b"\x1f\x8b"
 """Every Consul snapshot starts with these bytes, and no tar does."""
 
 
 @frozen
-class Network:
-    """``vnis`` and ``subnets`` have the same order; ``endpoints`` is their number at the time of the
-    backup."""
+class BackedUpNetwork:
+    """A network that a backup contains. ``vnis`` and ``subnets`` have the same order, and ``endpoints``
+    counts its endpoints at the time of the backup."""
 
     id: str
     name: str
@@ -55,7 +54,7 @@ class Network:
 
 
 @frozen
-class About:
+class BackupMetadata:
     """The description of a backup. ``hosts``: the names of the fleet's hosts; ``engines``: the registered
     ones, as ``address:port``; ``index``: raft's, or for etcd that of its keys; ``made_by``: the version of
     Overweave. ``etcd`` is etcd's version, "" for a Consul; ``consul`` is Consul's version, "" if unknown."""
@@ -66,7 +65,7 @@ class About:
     index: int
     hosts: tuple[str, ...]
     engines: tuple[str, ...]
-    networks: tuple[Network, ...]
+    networks: tuple[BackedUpNetwork, ...]
     etcd: str = ""
 
     @property
@@ -76,35 +75,40 @@ class About:
 
     @property
     def program(self) -> str:
+        """The store's name and version, as text for people."""
         return f"{self.kind} {self.etcd or self.consul or 'of an unknown version'}"
 
     @property
     def summary(self) -> str:
         """The date and the networks, in a few words."""
         networks = ", ".join(network.name for network in self.networks) or "no network"
-        return f"of {stamp(self.made, ' ')} with {networks}"
+        return f"of {format_timestamp(self.made, ' ')} with {networks}"
 
-    def network(self, id_: str) -> Network | None:
+    def network(self, id_: str) -> BackedUpNetwork | None:
+        """Return the backup's network with this id, or None."""
         return next((network for network in self.networks if network.id == id_), None)
 
 
 @frozen
 class Backup:
-    """``snapshot`` is a Consul snapshot, or the output of `etcd_keys.pack`."""
+    """A backup of the store, with its metadata in ``about``.
 
-    about: About
+    ``snapshot`` is a Consul snapshot, or the output of `etcd_keys.encode_key_dump`.
+    """
+
+    about: BackupMetadata
     snapshot: bytes
 
     @property
-    def keys(self) -> Keys:
+    def keys(self) -> KeyDump:
         """The keys of an etcd. Raises `UsageError` for a backup of Consul."""
-        return etcd_keys.unpack(self.snapshot)
+        return etcd_keys.decode_key_dump(self.snapshot)
 
 
-def networks_of(records: Records) -> tuple[Network, ...]:
+def summarize_stored_networks(records: Records) -> tuple[BackedUpNetwork, ...]:
     counts = Counter(endpoint.network for endpoint in records.endpoints)
     return tuple(
-        Network(
+        BackedUpNetwork(
             network.id,
             network.name,
             tuple(str(s.subnet) for s in network.subnets),
@@ -115,66 +119,70 @@ def networks_of(records: Records) -> tuple[Network, ...]:
     )
 
 
-def about(
-    records: Records, saved: bytes, *, made: datetime, made_by: str, consul: str, hosts: Sequence[str]
-) -> About:
-    """Describes the snapshot ``saved``. Raises `UsageError` if it is incomplete."""
-    index = snapshot.check(io.BytesIO(saved)).index
-    return _make_about(records, index, made=made, made_by=made_by, consul=consul, hosts=tuple(hosts))
+def build_snapshot_metadata(
+    records: Records, snapshot_data: bytes, *, made: datetime, made_by: str, consul: str, hosts: Sequence[str]
+) -> BackupMetadata:
+    """Build the metadata of a Consul snapshot. Raises `UsageError` if the snapshot is incomplete."""
+    index = snapshot.verify_snapshot(io.BytesIO(snapshot_data)).index
+    return _build_metadata(records, index, made=made, made_by=made_by, consul=consul, hosts=tuple(hosts))
 
 
-def of_keys(keys: Keys, *, made: datetime, made_by: str, etcd: str, hosts: Sequence[str]) -> Backup:
-    """A backup of an etcd's keys. ``etcd`` is its version."""
+def build_etcd_backup(
+    keys: KeyDump, *, made: datetime, made_by: str, etcd: str, hosts: Sequence[str]
+) -> Backup:
+    """Build a backup from the keys of an etcd. ``etcd`` is its version."""
     records = store_records.parse_records(keys.tree)
-    description = _make_about(
+    description = _build_metadata(
         records, keys.index, made=made, made_by=made_by, consul="", etcd=etcd, hosts=tuple(hosts)
     )
-    return Backup(description, etcd_keys.pack(keys))
+    return Backup(description, etcd_keys.encode_key_dump(keys))
 
 
-def _make_about(records: Records, index: int, **fields: Any) -> About:
-    return About(
+def _build_metadata(records: Records, index: int, **fields: Any) -> BackupMetadata:
+    return BackupMetadata(
         index=index,
         # The folder of the nodes is itself a key, without a colon.
         engines=tuple(sorted(node for node in records.nodes if ":" in node)),
-        networks=networks_of(records),
+        networks=summarize_stored_networks(records),
         **fields,
     )
 
 
-def of_snapshot(saved: bytes, consul: str = "") -> Backup:
-    """A backup from a bare Consul snapshot, such as the hosts keep. Its description is read out of the
-    snapshot. ``consul`` is the version that made it, "" if unknown.
+def build_backup_from_snapshot(snapshot_data: bytes, consul: str = "") -> Backup:
+    """Build a backup from a bare Consul snapshot, such as the hosts keep. Its metadata is read out of the
+    snapshot.
 
-    Raises `UsageError` if the snapshot is incomplete.
+    ``consul`` is the version that made it, or "" if unknown. Raises `UsageError` if the snapshot is
+    incomplete.
     """
-    checked = snapshot.check(io.BytesIO(saved))
-    contents = snapshot_contents.read_snapshot(saved, store_records.ROOT)
-    description = about(
+    checked = snapshot.verify_snapshot(io.BytesIO(snapshot_data))
+    contents = snapshot_contents.read_snapshot(snapshot_data, store_records.ROOT_PREFIX)
+    description = build_snapshot_metadata(
         store_records.parse_records(contents.keys),
-        saved,
+        snapshot_data,
         made=datetime.fromtimestamp((checked.made or 0) / 1000, UTC),
         made_by="",
         consul=consul,
         hosts=contents.nodes,
     )
-    return Backup(description, saved)
+    return Backup(description, snapshot_data)
 
 
-def pack(backup: Backup) -> bytes:
+def pack_backup(backup: Backup) -> bytes:
+    """Serialize a backup as a tar archive."""
     description = backup.about
     fields = {
         "version": VERSION,
         "kind": KIND,
         **asdict(description),
-        "made": stamp(description.made),
+        "made": format_timestamp(description.made),
         "sha256": hashlib.sha256(backup.snapshot).hexdigest(),
     }
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w", format=tarfile.USTAR_FORMAT) as tar:
         for name, data in (
-            (ABOUT, (json.dumps(fields, indent=2) + "\n").encode()),
-            (KEYS if description.etcd else SNAPSHOT, backup.snapshot),
+            (METADATA_FILE, (json.dumps(fields, indent=2) + "\n").encode()),
+            (KEYS_FILE if description.etcd else SNAPSHOT_FILE, backup.snapshot),
         ):
             info = tarfile.TarInfo(name)
             info.size, info.mode, info.mtime = len(data), 0o600, int(description.made.timestamp())
@@ -182,39 +190,51 @@ def pack(backup: Backup) -> bytes:
     return packed.getvalue()
 
 
-def unpack(data: bytes) -> Backup:
-    """Read the output of `pack`, or a bare Consul snapshot.
+def unpack_backup(data: bytes) -> Backup:
+    """Read the output of `pack_backup`, or a bare Consul snapshot.
 
-    Raises `UsageError` if it is not a backup, is damaged, or comes from a later Overweave."""
-    if data.startswith(GZIP):
-        return of_snapshot(data)
+    Raises `UsageError` if it is not a backup, is damaged, or comes from a later Overweave.
+    """
+    if data.startswith(GZIP_MAGIC):
+        return build_backup_from_snapshot(data)
     try:
-        parts = _parts(data)
-        fields = json.loads(parts[ABOUT])
+        parts = _read_tar_members(data)
+        fields = json.loads(parts[METADATA_FILE])
         if fields["kind"] != KIND:
             raise ValueError("it is of another kind")
         if fields["version"] != VERSION:
             raise UsageError(
-                f"a later version of Overweave made it: the file has format {whole(fields['version'])}",
+                "a later version of Overweave made it: "
+                f"the file has format {require_uint(fields['version'])}",
                 hint="use that version of Overweave, or a newer one",
             )
-        description, digest = _parse_about(fields), text(fields["sha256"])
-        name = KEYS if description.etcd else SNAPSHOT
+        description, digest = _parse_metadata(fields), require_text(fields["sha256"])
+        name = KEYS_FILE if description.etcd else SNAPSHOT_FILE
         if name not in parts:
             raise ValueError(f"there is no {name}")
-    except UNREADABLE as e:
-        raise UsageError(f"it is not a backup from Overweave: {type(e).__name__}: {one_line(e, 200)}") from e
-    saved = parts[name]
-    if hashlib.sha256(saved).hexdigest() != digest:
-        what = "keys" if description.etcd else "snapshot"
-        raise UsageError(f"the backup is damaged: the checksum of its {what} is wrong")
-    index = etcd_keys.unpack(saved).index if description.etcd else snapshot.check(io.BytesIO(saved)).index
-    return Backup(replace(description, index=index), saved)
+    except SNAPSHOT_READ_ERRORS as e:
+        raise UsageError(
+            f"it is not a backup from Overweave: {type(e).__name__}: {to_safe_line(e, 200)}"
+        ) from e
+    content = parts[name]
+    if hashlib.sha256(content).hexdigest() != digest:
+        content_name = "keys" if description.etcd else "snapshot"
+        raise UsageError(f"the backup is damaged: the checksum of its {content_name} is wrong")
+    index = (
+        etcd_keys.decode_key_dump(content).index
+        if description.etcd
+        else snapshot.verify_snapshot(io.BytesIO(content)).index
+    )
+    return Backup(replace(description, index=index), content)
 
 
-def _parts(data: bytes) -> dict[str, bytes]:
+def _read_tar_members(data: bytes) -> dict[str, bytes]:
     parts: dict[str, bytes] = {}
-    limits = {ABOUT: LONGEST_ABOUT, SNAPSHOT: snapshot.LONGEST, KEYS: etcd_keys.LONGEST}
+    limits = {
+        METADATA_FILE: MAX_METADATA_BYTES,
+        SNAPSHOT_FILE: snapshot.MAX_SNAPSHOT_BYTES,
+        KEYS_FILE: etcd_keys.MAX_DUMP_BYTES,
+    }
     with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as tar:
         for member in tar:
             if member.name not in limits or member.name in parts:
@@ -224,33 +244,33 @@ def _parts(data: bytes) -> dict[str, bytes]:
             content = tar.extractfile(member)
             assert content is not None
             parts[member.name] = content.read()
-    if ABOUT not in parts:
-        raise ValueError(f"there is no {ABOUT}")
+    if METADATA_FILE not in parts:
+        raise ValueError(f"there is no {METADATA_FILE}")
     return parts
 
 
-def _parse_about(fields: Any) -> About:
-    moment = datetime.fromisoformat(text(fields["made"]))
+def _parse_metadata(fields: Any) -> BackupMetadata:
+    moment = datetime.fromisoformat(require_text(fields["made"]))
     if moment.tzinfo is None:
         raise ValueError("its date has no time zone")
-    return About(
+    return BackupMetadata(
         made=moment.astimezone(UTC),
-        made_by=text(fields["made_by"]),
-        consul=text(fields["consul"]),
-        index=whole(fields["index"]),
-        hosts=texts(fields["hosts"]),
-        engines=texts(fields["engines"]),
-        networks=tuple(_parse_network(network) for network in objects(fields["networks"])),
+        made_by=require_text(fields["made_by"]),
+        consul=require_text(fields["consul"]),
+        index=require_uint(fields["index"]),
+        hosts=require_texts(fields["hosts"]),
+        engines=require_texts(fields["engines"]),
+        networks=tuple(_parse_network(network) for network in require_list(fields["networks"])),
         # Earlier versions of Overweave made only backups of Consul.
-        etcd=text(fields.get("etcd", "")),
+        etcd=require_text(fields.get("etcd", "")),
     )
 
 
-def _parse_network(fields: Any) -> Network:
-    return Network(
-        id=text(fields["id"]),
-        name=text(fields["name"]),
-        subnets=tuple(str(IPv4Network(subnet)) for subnet in texts(fields["subnets"])),
-        vnis=tuple(whole(vni) for vni in objects(fields["vnis"])),
-        endpoints=whole(fields["endpoints"]),
+def _parse_network(fields: Any) -> BackedUpNetwork:
+    return BackedUpNetwork(
+        id=require_text(fields["id"]),
+        name=require_text(fields["name"]),
+        subnets=tuple(str(IPv4Network(subnet)) for subnet in require_texts(fields["subnets"])),
+        vnis=tuple(require_uint(vni) for vni in require_list(fields["vnis"])),
+        endpoints=require_uint(fields["endpoints"]),
     )

@@ -6,35 +6,36 @@ import re
 from collections.abc import Mapping
 
 from overweave.core.errors import UsageError
-from overweave.core.parallel import each
+from overweave.core.parallel import run_parallel
 from overweave.overlay.session import Session
 from overweave.remote.facts.store import backups
-from overweave.remote.facts.store.backups import NAME, StoredBackup, parse_name
+from overweave.remote.facts.store.backups import BACKUP_NAME_PATTERN, StoredBackup, parse_backup_name
 
-from .format import Backup, of_snapshot
+from .format import Backup, build_backup_from_snapshot
 
 NEWEST = "newest"
 HINT = "`fab store-backups` lists all backups"
-PLACE = re.compile(rf"(?P<host>[^/]+):(?P<name>{NEWEST}|{NAME})")
+BACKUP_LOCATION = re.compile(rf"(?P<host>[^/]+):(?P<name>{NEWEST}|{BACKUP_NAME_PATTERN})")
 
 
 def list_backups(session: Session) -> Mapping[str, tuple[StoredBackup, ...]]:
-    """The backups on every host, newest first."""
+    """Return the backups on every host, newest first."""
     folder = session.fleet.store.backup.folder
-    return each(
+    return run_parallel(
         session.fleet.names,
         lambda name: backups.list_backups(session.hosts[name], folder),
         cancel=session.cancel,
     ).all()
 
 
-def place(text: str) -> tuple[str, str] | None:
-    """Host and name from ``HOST:NAME``, as `fab store-backups` lists backups; None for anything else."""
-    match = PLACE.fullmatch(text)
+def parse_backup_location(text: str) -> tuple[str, str] | None:
+    """Split ``HOST:NAME``, as `fab store-backups` lists backups, into host and name. Return None for any
+    other text."""
+    match = BACKUP_LOCATION.fullmatch(text)
     return (match["host"], match["name"]) if match else None
 
 
-def get(session: Session, host: str, name: str) -> Backup:
+def fetch_host_backup(session: Session, host: str, name: str) -> Backup:
     """Fetch a backup from a host. Raises `UsageError` if there is none of that name, or if it is damaged."""
     folder = session.fleet.store.backup.folder
     if host not in session.hosts:
@@ -45,9 +46,9 @@ def get(session: Session, host: str, name: str) -> Backup:
             raise UsageError(f"there is no backup in {folder} on {host}", hint=HINT)
         name = on_host[0].name
     session.progress(host, f"reading {folder}/{name}")
-    saved = backups.fetch(session.hosts[host], folder, name)
-    backup = parse_name(name)
+    snapshot_data = backups.download_backup(session.hosts[host], folder, name)
+    backup = parse_backup_name(name)
     try:
-        return of_snapshot(saved, backup.consul if backup else "")
+        return build_backup_from_snapshot(snapshot_data, backup.consul if backup else "")
     except UsageError as e:
         raise UsageError(f"{host}:{name}: {e.message}", hint=e.hint or HINT) from e

@@ -7,7 +7,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from overweave import __version__
-from overweave.backends.cluster_store.connection import consul_client, etcd_client, serving, store_client
+from overweave.backends.cluster_store.connection import (
+    get_store_host,
+    make_consul_client,
+    make_etcd_client,
+    make_store_client,
+)
 from overweave.core.errors import OverweaveError, Refused
 from overweave.core.waiting import wait_until
 from overweave.overlay import changes
@@ -18,73 +23,76 @@ from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import Plan
 
-from .format import Backup, about, of_keys
+from .format import Backup, build_etcd_backup, build_snapshot_metadata
 
 SAVE_SECONDS = 20.0
 
 
-def save(session: Session) -> Backup:
-    """A backup of the current store. Changes nothing.
+def take_store_backup(session: Session) -> Backup:
+    """Return a backup of the current store. Changes nothing.
 
     Raises `Refused` if no store runs, and `DeadlineExceeded` if its networks keep changing.
     """
-    at = serving(session)
-    if not store_client(session).leader():
+    store_host = get_store_host(session)
+    if not make_store_client(session).leader():
         raise Refused(
             "no store with a leader answers, so there is nothing to back up",
-            host=at,
+            host=store_host,
             hint="`fab store-status` shows what is wrong with it",
         )
-    if session.fleet.store.in_etcd:
-        etcd = etcd_client(session)
-        return of_keys(
-            etcd_facts.keys(etcd, store_records.ROOT),
+    if session.fleet.store.is_etcd:
+        etcd = make_etcd_client(session)
+        return build_etcd_backup(
+            etcd_facts.dump_keys(etcd, store_records.ROOT_PREFIX),
             made=datetime.now(UTC),
             made_by=__version__,
-            etcd=etcd_facts.gather_server(etcd).version,
+            etcd=etcd_facts.gather_server_state(etcd).version,
             hosts=session.fleet.names,
         )
-    store = consul_client(session)
+    store = make_consul_client(session)
 
-    def saved() -> Backup | None:
+    def try_consistent_backup() -> Backup | None:
         # The description must list exactly the networks that are in the snapshot.
-        before = store_records.parse_records(store.tree(store_records.ROOT))
+        before = store_records.parse_records(store.tree(store_records.ROOT_PREFIX))
         snapshot = store.save()
-        after = store_records.parse_records(store.tree(store_records.ROOT))
+        after = store_records.parse_records(store.tree(store_records.ROOT_PREFIX))
         if before.networks != after.networks:
             return None
-        description = about(
+        description = build_snapshot_metadata(
             after,
             snapshot,
             made=datetime.now(UTC),
             made_by=__version__,
-            consul=store_facts.agent(store).version,
+            consul=store_facts.fetch_agent_info(store).version,
             hosts=session.fleet.names,
         )
         return Backup(description, snapshot)
 
     return wait_until(
-        saved,
+        try_consistent_backup,
         what="a backup without a change of the networks meanwhile",
         seconds=SAVE_SECONDS,
         clock=session.clock,
-        host=at,
+        host=store_host,
         hint="try again when nobody creates or removes networks",
     )
 
 
 def apply_after_backup(
-    session: Session, plan: Plan, keep: Callable[[Backup], Path] | None
+    session: Session, plan: Plan, save_backup: Callable[[Backup], Path] | None
 ) -> tuple[Done, Path | None]:
-    """``keep`` saves a backup of the store before anything changes, and returns its path."""
-    kept = None
-    if keep is not None:
+    """Back up the store, apply the plan, and return the plan's result with the backup's path.
+
+    ``save_backup`` saves the backup and returns its path. If it is None, no backup is made.
+    """
+    backup_path = None
+    if save_backup is not None:
         session.progress("", "backing up the store")
-        kept = keep(save(session))
-        session.progress("", f"the backup is in {kept}")
+        backup_path = save_backup(take_store_backup(session))
+        session.progress("", f"the backup is in {backup_path}")
     try:
-        return changes.apply_plan(session, plan), kept
+        return changes.apply_plan(session, plan), backup_path
     except OverweaveError as e:
-        if kept is not None:
-            e.also.append(f"to get back the store as it was: `fab store-restore {kept}`")
+        if backup_path is not None:
+            e.also.append(f"to get back the store as it was: `fab store-restore {backup_path}`")
         raise

@@ -16,69 +16,70 @@ import msgpack
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
-from overweave.remote.facts.store.snapshot import PIECE, STATE, UNREADABLE, unpacked
+from overweave.core.printable import to_safe_line
+from overweave.remote.facts.store.snapshot import CHUNK_BYTES, SNAPSHOT_READ_ERRORS, STATE, open_decompressed
 
 REGISTRATION, KEY = 0, 2
 """Types of records: a node of the catalog, perhaps with a service or a check, and a key."""
-LONGEST = 1 << 20
-"""The most bytes of a value; Consul accepts 512 KiB."""
-MOST = 1 << 18
-"""The most items of one record."""
+MAX_VALUE_BYTES = 1 << 20
+"""The size limit of a value; Consul accepts 512 KiB."""
+MAX_RECORD_ITEMS = 1 << 18
 
 
 @frozen
-class Contents:
-    """``keys`` are those under the given prefix."""
+class SnapshotContents:
+    """The keys under one prefix, and the node names, that a Consul snapshot holds."""
 
     keys: Mapping[str, bytes]
     nodes: tuple[str, ...]
 
 
-def read_snapshot(saved: bytes, prefix: str) -> Contents:
-    """Read a snapshot that has passed `snapshot.check`. Raises `UsageError` if its content is unreadable."""
+def read_snapshot(snapshot_data: bytes, prefix: str) -> SnapshotContents:
+    """Read a snapshot that has passed `snapshot.verify_snapshot`. Raises `UsageError` if its content is
+    unreadable."""
     keys: dict[str, bytes] = {}
     nodes: dict[str, None] = {}
     try:
-        for kind, record in _read_records(io.BytesIO(saved)):
+        for kind, record in _read_records(io.BytesIO(snapshot_data)):
             if kind == KEY and (key := record[b"Key"].decode(errors="replace")).startswith(prefix):
                 keys[key] = bytes(record[b"Value"] or b"")
             elif kind == REGISTRATION:
-                nodes[one_line(record[b"Node"].decode(errors="replace"), 100)] = None
-    except (*UNREADABLE, msgpack.UnpackException) as e:
+                nodes[to_safe_line(record[b"Node"].decode(errors="replace"), 100)] = None
+    except (*SNAPSHOT_READ_ERRORS, msgpack.UnpackException) as e:
         raise UsageError(
-            f"the content of the Consul snapshot is unreadable: {type(e).__name__}: {one_line(e, 200)}",
+            f"the content of the Consul snapshot is unreadable: {type(e).__name__}: {to_safe_line(e, 200)}",
             hint="please report this, with the version of Consul that made the snapshot",
         ) from e
-    return Contents(keys, tuple(nodes))
+    return SnapshotContents(keys, tuple(nodes))
 
 
 def _read_records(file: BinaryIO) -> Iterator[tuple[int, Any]]:
-    with tarfile.open(mode="r:", fileobj=unpacked(file)) as tar:
+    with tarfile.open(mode="r:", fileobj=open_decompressed(file)) as tar:
         state = tar.extractfile(tar.getmember(STATE))
         assert state is not None
         unpacker = msgpack.Unpacker(
             raw=True,
             strict_map_key=False,
-            max_buffer_size=4 * LONGEST,
-            max_str_len=LONGEST,
-            max_bin_len=LONGEST,
-            max_ext_len=LONGEST,
-            max_array_len=MOST,
-            max_map_len=MOST,
-            file_like=_InPieces(state),
+            max_buffer_size=4 * MAX_VALUE_BYTES,
+            max_str_len=MAX_VALUE_BYTES,
+            max_bin_len=MAX_VALUE_BYTES,
+            max_ext_len=MAX_VALUE_BYTES,
+            max_array_len=MAX_RECORD_ITEMS,
+            max_map_len=MAX_RECORD_ITEMS,
+            file_like=_ChunkedReader(state),
         )
         unpacker.unpack()
         while kind := unpacker.read_bytes(1):
             yield kind[0], unpacker.unpack()
 
 
-class _InPieces:
-    """Reads small pieces: msgpack asks for a whole buffer, and the file below refuses more than a piece."""
+class _ChunkedReader:
+    """A file wrapper that limits the size of each read. msgpack asks for a whole buffer, and the underlying
+    file refuses more than one chunk."""
 
     def __init__(self, file: Any) -> None:
         self._file = file
 
     def read(self, size: int) -> bytes:
-        data: bytes = self._file.read(min(size, PIECE))
+        data: bytes = self._file.read(min(size, CHUNK_BYTES))
         return data

@@ -6,27 +6,27 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 
 from overweave.core.findings import error, note
-from overweave.overlay.doctor.endpoints import GONE, rejoin
+from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT, make_rejoin_step
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store.records import Endpoint
+from overweave.remote.facts.store.records import EndpointRecord
 from overweave.remote.steps import DisconnectEndpoint, HoldAddresses
 
-LASTING = 10.0
+STALE_GRACE_SECONDS = 10.0
 """For how many seconds an endpoint may look stale: it is in the store before its container's first process
 runs."""
-STALE = "nobody can have its name and address again: endpoint with name … already exists (moby#20398)"
+STALE_IMPACT = "nobody can have its name and address again: endpoint with name … already exists (moby#20398)"
 
 
-def stale(live: Live, places: Places) -> Iterator[Fault]:
-    """Endpoints that their engine does not have, or whose engine is gone for good."""
+def check_stale_endpoints(live: Live, places: Places) -> Iterator[Fault]:
+    """Report endpoints in the store that their engine does not have, or whose engine is gone for good."""
     names = Counter((e.network, e.name) for e in live.endpoints)
     for endpoint in places.stale:
-        network = _network_name(live, endpoint)
+        network = _find_network_name(live, endpoint)
         seen = f"endpoint {endpoint.name} ({endpoint.address} on {network}) has no container"
-        seen += f" on {_host_of(endpoint.locator, live)}" if endpoint.locator else " on any host"
-        via = _engine_without(endpoint.name, live)
+        seen += f" on {_find_host_by_locator(endpoint.locator, live)}" if endpoint.locator else " on any host"
+        via = _find_host_without_container(endpoint.name, live)
         fix = ""
         if not endpoint.locator:
             fix = "its record names no host, so it is left alone: find out who made it"
@@ -39,29 +39,36 @@ def stale(live: Live, places: Places) -> Iterator[Fault]:
                 "remove that"
             )
         if fix:
-            yield Fault(error("endpoints.stale", seen, matters=STALE, fix=fix), moment=LASTING)
+            yield Fault(
+                error("endpoints.stale", seen, matters=STALE_IMPACT, fix=fix), moment=STALE_GRACE_SECONDS
+            )
             continue
-        gone = endpoint.locator if endpoint.locator not in places.asked else ""
-        step = DisconnectEndpoint(via, seen, endpoint.id, endpoint.name, endpoint.network, network, gone)
+        gone_address = endpoint.locator if endpoint.locator not in places.asked else ""
+        step = DisconnectEndpoint(
+            via, seen, endpoint.id, endpoint.name, endpoint.network, network, gone_address
+        )
         fix = "`fab repair` disconnects it"
-        if gone:
-            fix = f"`fab repair --gone {gone}` disconnects it, if its host does not come back{GONE}"
-        fault = error("endpoints.stale", seen, matters=STALE, fix=fix)
-        yield Fault(fault, (step,), moment=LASTING)
+        if gone_address:
+            fix = (
+                f"`fab repair --gone {gone_address}` disconnects it, "
+                f"if its host does not come back{RETURNING_HOST_HINT}"
+            )
+        fault = error("endpoints.stale", seen, matters=STALE_IMPACT, fix=fix)
+        yield Fault(fault, (step,), moment=STALE_GRACE_SECONDS)
 
 
-def unseen(live: Live, places: Places) -> Iterator[Fault]:
-    """Endpoints whose engine was not asked, so nothing is known about them."""
+def report_unchecked_endpoints(live: Live, places: Places) -> Iterator[Fault]:
+    """Report endpoints that could not be checked, because their engine was not asked."""
     for locator, endpoints in places.unseen.items():
-        where = _host_of(locator, live) if locator else "hosts that are not in the inventory"
-        count = f"{len(endpoints)} endpoint{'s' * (len(endpoints) > 1)}"
+        where = _find_host_by_locator(locator, live) if locator else "hosts that are not in the inventory"
+        count = f"{len(endpoints)} endpoint{'s' if len(endpoints) > 1 else ''}"
         seen = f"{count} of {where} not checked: its engine was not asked"
         fix = "name the host in the inventory, or start its engine"
         yield Fault(note("endpoints.unseen", seen, fix=fix))
 
 
-def unrecorded(live: Live, places: Places) -> Iterator[Fault]:
-    """Containers that are on a network for their engine, but not for the store."""
+def check_unrecorded_endpoints(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that their engine has on a network, but for which the store has no endpoint."""
     recorded = live.records.recorded if live.records else frozenset()
     for id_, place in places.live.items():
         if id_ in recorded:
@@ -73,24 +80,30 @@ def unrecorded(live: Live, places: Places) -> Iterator[Fault]:
         )
         matters = "other hosts don't know its name, and its address may be given away (moby#18841)"
         fix = "`fab repair` joins it to the network again, after asking"
-        remedies = () if attachment.fixed else (rejoin(place, seen),)
+        remedies = () if attachment.fixed else (make_rejoin_step(place, seen),)
         if attachment.fixed:
             fix = "it has a fixed address: disconnect it by hand, and connect it again"
         yield Fault(error("endpoints.unrecorded", seen, matters=matters, fix=fix, host=place.host), remedies)
 
 
-def unheld(live: Live, places: Places) -> Iterator[Fault]:
-    """Addresses in use that the store thinks are free: the next container gets one of them. This happens when
-    the store's data were lost, or restored from an older copy."""
+def check_address_reservations(live: Live, places: Places) -> Iterator[Fault]:
+    """Report addresses in use that the store marks as free, so that the next container would get one of them.
+
+    This happens when the store's data were lost, or restored from an older copy.
+    """
     records = live.records
     if records is None:
         return
-    gone = {endpoint.id for endpoint in places.stale}
-    used = {(e.network, e.address) for e in records.endpoints if e.address and e.id not in gone}
+    stale_ids = {endpoint.id for endpoint in places.stale}
+    used = {(e.network, e.address) for e in records.endpoints if e.address and e.id not in stale_ids}
     used |= {place.key for place in places.live.values()}
     for pool in records.pools:
-        of_pool = {n.id for n in records.networks.values() if pool.subnet in {s.subnet for s in n.subnets}}
-        free = tuple(sorted(a for n, a in used if n in of_pool and not _held(pool.holds, a)))
+        pool_networks = {
+            n.id for n in records.networks.values() if pool.subnet in {s.subnet for s in n.subnets}
+        }
+        free = tuple(
+            sorted(a for n, a in used if n in pool_networks and not _is_address_reserved(pool.is_assigned, a))
+        )
         if not free:
             continue
         seen = f"the store marks {', '.join(free[:5])} of {pool.subnet} as free, but containers use them"
@@ -100,25 +113,30 @@ def unheld(live: Live, places: Places) -> Iterator[Fault]:
         yield Fault(fault, (step,))
 
 
-def _held(holds: Callable[[str], bool], address: str) -> bool:
+def _is_address_reserved(holds: Callable[[str], bool], address: str) -> bool:
+    """Return whether a pool has reserved an address. An address that the pool rejects as invalid counts as
+    reserved."""
     try:
         return holds(address)
     except ValueError:
         return True
 
 
-def _network_name(live: Live, endpoint: Endpoint) -> str:
+def _find_network_name(live: Live, endpoint: EndpointRecord) -> str:
     network = live.networks.get(endpoint.network)
     return network.name if network else endpoint.network[:12]
 
 
-def _host_of(locator: str, live: Live) -> str:
+def _find_host_by_locator(locator: str, live: Live) -> str:
+    """Return the name of the host with this VTEP address, or else the address itself."""
     addresses = {**live.chosen, **live.vteps}
     return next((host for host, vtep in addresses.items() if vtep == locator), locator)
 
 
-def _engine_without(name: str, live: Live) -> str:
-    """A host whose engine runs and has no container of that name. An engine that has one would disconnect
-    that container instead of the endpoint."""
+def _find_host_without_container(name: str, live: Live) -> str:
+    """Return a host whose engine runs and has no container of this name, or "".
+
+    An engine that has such a container would disconnect it instead of the stale endpoint.
+    """
     engines = ((host, live.facts.engines.get(host)) for host in live.participating)
     return next((host for host, e in engines if e and e.running and e.container(name) is None), "")

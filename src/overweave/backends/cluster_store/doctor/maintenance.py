@@ -13,20 +13,25 @@ from overweave.remote.certificates import RENEW_DAYS, Issuer
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.store.backup_timer import SERVICE, UNIT, BackupUnit
 
-CA_DAYS = 365
+CA_WARNING_DAYS = 365
 
 
-def scheduled(live: Live, places: Places) -> list[Fault]:
-    """A warning for each host that runs a server of the store and makes no backups as it should."""
+def check_scheduled_backups(live: Live, places: Places) -> list[Fault]:
+    """Warn about each host that runs a server of the store and does not make its scheduled backups."""
     return [
         Fault(warning("store.backups", seen, matters="no new backup is made", fix=fix, host=host))
         for host, host_facts in live.facts.hosts.items()
-        if backup_timer.is_wanted(live.fleet, host) and host in live.participating and host_facts.drop_in
-        for seen, fix in _schedule_faults(host_facts.backup, live.fleet.store.backup.period)
+        if backup_timer.needs_backup_timer(live.fleet, host)
+        and host in live.participating
+        and host_facts.drop_in
+        for seen, fix in _find_backup_timer_problems(
+            host_facts.backup, live.fleet.store.backup.period_seconds
+        )
     ]
 
 
-def _schedule_faults(backup_unit: BackupUnit, period: int | None) -> Iterator[tuple[str, str]]:
+def _find_backup_timer_problems(backup_unit: BackupUnit, period: int | None) -> Iterator[tuple[str, str]]:
+    """Yield what is wrong with a host's backup timer, and the fix."""
     if not backup_unit.runs:
         yield f"{UNIT} is not enabled, or does not run", "`fab deploy-overlay` fixes this"
     elif backup_unit.failed:
@@ -43,13 +48,13 @@ def _schedule_faults(backup_unit: BackupUnit, period: int | None) -> Iterator[tu
         and (age := backup_unit.now - backup_unit.newest.made) > timedelta(seconds=2 * period)
     ):
         yield (
-            f"the newest backup of the store is {_duration(age)} old, and one is due every "
-            f"{_duration(period)}",
+            f"the newest backup of the store is {_format_duration(age)} old, and one is due every "
+            f"{_format_duration(period)}",
             f"`journalctl -u {SERVICE}` on the host says why; `systemctl start {SERVICE}` makes one now",
         )
 
 
-def _duration(span: timedelta | int) -> str:
+def _format_duration(span: timedelta | int) -> str:
     seconds = span if isinstance(span, int) else int(span.total_seconds())
     hours = seconds // 3600
     if hours >= 48:
@@ -57,31 +62,31 @@ def _duration(span: timedelta | int) -> str:
     return f"{hours} h" if hours else f"{seconds // 60} min"
 
 
-def ending(live: Live, places: Places) -> list[Fault]:
-    """An error for each certificate that has expired or can't be read, a warning for each that expires
-    soon."""
+def check_certificate_expiry(live: Live, places: Places) -> list[Fault]:
+    """Report an error for each certificate that has expired or can't be read, and a warning for each that
+    expires soon."""
     issuer = live.facts.issuer
-    return [Fault(finding) for finding in _certificate_findings(issuer)] if issuer else []
+    return [Fault(finding) for finding in _find_expiring_certificates(issuer)] if issuer else []
 
 
-def _certificate_findings(issuer: Issuer) -> Iterator[Finding]:
+def _find_expiring_certificates(issuer: Issuer) -> Iterator[Finding]:
     for host, file in issuer.files.items():
         if file.expires is None:
-            make, seen = error, "its certificate file for the store has no valid certificate"
+            make_finding, seen = error, "its certificate file for the store has no valid certificate"
         elif file.expires <= issuer.now:
-            make, seen = error, f"its certificate for the store expired on {file.expires:%Y-%m-%d}"
+            make_finding, seen = error, f"its certificate for the store expired on {file.expires:%Y-%m-%d}"
         elif file.expires <= issuer.now + timedelta(days=RENEW_DAYS):
-            make, seen = warning, f"its certificate for the store expires on {file.expires:%Y-%m-%d}"
+            make_finding, seen = warning, f"its certificate for the store expires on {file.expires:%Y-%m-%d}"
         else:
             continue
         matters = "once it has expired, agents and engines that start can't reach the store"
         fix = "`fab deploy-overlay` gives it a new one"
-        yield make("store.certificates", seen, matters=matters, fix=fix, host=host)
-    ends = issuer.authority.certificate.not_valid_after_utc
-    if ends <= issuer.now + timedelta(days=CA_DAYS):
+        yield make_finding("store.certificates", seen, matters=matters, fix=fix, host=host)
+    ca_expiry = issuer.authority.certificate.not_valid_after_utc
+    if ca_expiry <= issuer.now + timedelta(days=CA_WARNING_DAYS):
         yield warning(
             "store.authority",
-            f"the CA that signs the store's certificates expires on {ends:%Y-%m-%d}",
+            f"the CA that signs the store's certificates expires on {ca_expiry:%Y-%m-%d}",
             matters="no certificate that it signs lasts longer",
             fix="`fab rotate-certificates` makes a new one",
         )

@@ -1,4 +1,4 @@
-"""The ports that the store needs, and a store of somebody else's that has them."""
+"""List the ports that the store needs, and detect a foreign store that occupies them."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping
 from overweave.backends.cluster_store import store_agent
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
-from overweave.core.store_versions import of_tag
-from overweave.overlay.preflight.directions import some_names
-from overweave.overlay.preflight.needed_ports import Need, in_use
+from overweave.core.store_versions import get_version_from_tag
+from overweave.overlay.preflight.directions import format_name_list
+from overweave.overlay.preflight.needed_ports import RequiredPort, find_required_ports_in_use
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -19,14 +19,15 @@ from overweave.remote.stores.common import Listener
 CONSUL, ETCD = frozenset({"consul"}), frozenset({"etcd"})
 
 
-def needed(facts: FleetFacts) -> tuple[Need, ...]:
+def list_store_ports(facts: FleetFacts) -> tuple[RequiredPort, ...]:
+    """Return the ports that the store needs; none for an external store."""
     fleet = facts.fleet
     if fleet.store.external:
         return ()
     return tuple(
-        Need(
+        RequiredPort(
             Port(listener.protocol, listener.number),
-            ETCD if fleet.store.in_etcd else CONSUL,
+            ETCD if fleet.store.is_etcd else CONSUL,
             "an engine without its store has no overlay networks (moby#18841)"
             if listener.vital
             else f"{fleet.store.title} does not start without it",
@@ -35,38 +36,50 @@ def needed(facts: FleetFacts) -> tuple[Need, ...]:
             local=listener.local,
             reached=listener.reached,
         )
-        for listener in _listeners(fleet, facts.programs)
+        for listener in _list_store_listeners(fleet, facts.programs)
     )
 
 
-def _listeners(fleet: Fleet, programs: Mapping[str, str]) -> tuple[Listener, ...]:
-    if fleet.store.in_etcd:
-        return etcd.listeners(fleet.store, len(fleet.servers))
-    versions = [of_tag(fleet.store.image)] if fleet.store.in_engine else programs.values()
-    return consul.listeners(fleet.store, len(fleet.servers), grpc=consul.has_grpc(versions))
+def _list_store_listeners(fleet: Fleet, versions_by_host: Mapping[str, str]) -> tuple[Listener, ...]:
+    if fleet.store.is_etcd:
+        return etcd.list_listeners(fleet.store, len(fleet.servers))
+    versions = (
+        [get_version_from_tag(fleet.store.image)]
+        if fleet.store.runs_as_container
+        else versions_by_host.values()
+    )
+    return consul.list_listeners(fleet.store, len(fleet.servers), grpc=consul.has_grpc(versions))
 
 
-def of_another_store(facts: FleetFacts) -> list[Finding]:
-    stores: dict[str, set[Port]] = {}
-    for name, taken, need in in_use(facts):
-        if need.owners in (CONSUL, ETCD) and taken.process in need.owners and not _ours(facts.hosts[name]):
-            stores.setdefault(name, set()).add(taken.port)
-    return [_another_store(facts.fleet, stores)] if stores else []
+def check_foreign_store(facts: FleetFacts) -> list[Finding]:
+    """Return an error if a Consul or etcd that Overweave did not start occupies the store's ports."""
+    ports_by_host: dict[str, set[Port]] = {}
+    for name, taken, need in find_required_ports_in_use(facts):
+        if (
+            need.owners in (CONSUL, ETCD)
+            and taken.process in need.owners
+            and not _may_run_our_store(facts.hosts[name])
+        ):
+            ports_by_host.setdefault(name, set()).add(taken.port)
+    return [_make_foreign_store_error(facts.fleet, ports_by_host)] if ports_by_host else []
 
 
-def _ours(host: HostFacts) -> bool:
-    store = store_agent.find_part(host)
+def _may_run_our_store(host: HostFacts) -> bool:
+    store = store_agent.find_agent(host)
     # While the engine is down, nobody can say whose store it is.
     return (store is not None and store.running) or not host.running
 
 
-def _another_store(fleet: Fleet, stores: Mapping[str, Collection[Port]]) -> Finding:
-    """One finding for all hosts and ports. To stop that store would end a company's service discovery."""
-    taken = some_names([str(port) for port in sorted({port for ports in stores.values() for port in ports})])
-    program = "an etcd" if fleet.store.in_etcd else "a Consul"
-    only_host = next(iter(stores)) if len(stores) == 1 else ""
+def _make_foreign_store_error(fleet: Fleet, ports_by_host: Mapping[str, Collection[Port]]) -> Finding:
+    """Build one finding for all hosts and ports. It advises leaving that store running, because stopping it
+    would end a company's service discovery."""
+    taken = format_name_list(
+        [str(port) for port in sorted({port for ports in ports_by_host.values() for port in ports})]
+    )
+    program = "an etcd" if fleet.store.is_etcd else "a Consul"
+    only_host = next(iter(ports_by_host)) if len(ports_by_host) == 1 else ""
     fix = "leave it running, and use another backend: `--backend swarm` or `--backend consul`"
-    if not fleet.store.in_etcd:
+    if not fleet.store.is_etcd:
         fix = (
             "leave it running. If every host has an agent of it, use it: `store: {external: "
             '"127.0.0.1:8500"}` in the inventory. If not, use another backend: `--backend swarm` or '
@@ -74,8 +87,9 @@ def _another_store(fleet: Fleet, stores: Mapping[str, Collection[Port]]) -> Find
         )
     return error(
         "ports.taken",
-        f"{program} that Overweave did not start runs {'here' if only_host else f'on {some_names(stores)}'}, "
-        f"on ports that the store needs: {taken}",
+        f"{program} that Overweave did not start runs "
+        f"{'here' if only_host else f'on {format_name_list(ports_by_host)}'}, on ports that the store needs: "
+        f"{taken}",
         fix=fix,
         host=only_host,
     )

@@ -7,32 +7,33 @@ from collections import Counter
 from collections.abc import Iterator
 
 from overweave.backends.cluster_store import store_agent
-from overweave.backends.cluster_store.placement import kind_known_to, servers_known_to
+from overweave.backends.cluster_store.placement import detect_store_kind, list_configured_servers
 from overweave.core.findings import Finding, error, warning
-from overweave.core.grouping import grouped
+from overweave.core.grouping import group_by_key
 from overweave.core.model import SPEC_LABEL
-from overweave.core.store_versions import unfit
-from overweave.overlay.addresses import ENGINE_PORT
-from overweave.overlay.preflight.needed_ports import needs
+from overweave.core.store_versions import check_store_version
+from overweave.overlay.preflight.needed_ports import list_required_ports
+from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import some
+from overweave.remote.steps import abbreviate_names
 from overweave.remote.stores import consul, etcd
 
 
-def elsewhere(facts: FleetFacts) -> list[Finding]:
-    """Hosts in an overlay whose store is on none of the hosts given: only a part of that overlay was
-    named."""
+def check_servers_in_fleet(facts: FleetFacts) -> list[Finding]:
+    """Return an error for each host whose store has a server outside the hosts given: only a part of that
+    overlay was named."""
     fleet = facts.fleet
-    owned = facts.ipv4_addresses
+    fleet_addresses = facts.ipv4_addresses
     findings = []
     for name in fleet.names:
-        servers = servers_known_to(facts.hosts[name])
-        if missing := [a for a in servers if a not in owned and a != fleet.store.external]:
-            which = "which is none" if len(missing) == 1 else "which are none"
+        servers = list_configured_servers(facts.hosts[name])
+        if missing := [a for a in servers if a not in fleet_addresses and a != fleet.store.external]:
+            relative_clause = "which is none" if len(missing) == 1 else "which are none"
             findings.append(
                 error(
                     "store.elsewhere",
-                    f"it is in an overlay whose store is at {', '.join(missing)}, {which} of the hosts given",
+                    f"it is in an overlay whose store is at {', '.join(missing)}, "
+                    f"{relative_clause} of the hosts given",
                     host=name,
                     fix=f"`fab destroy-overlay` with `store: external: {missing[0]}` first"
                     if fleet.store.external
@@ -43,8 +44,8 @@ def elsewhere(facts: FleetFacts) -> list[Finding]:
     return findings
 
 
-def forwarding(facts: FleetFacts) -> list[Finding]:
-    """Hosts whose ports can't be reached through ssh."""
+def check_ssh_forwarding(facts: FleetFacts) -> list[Finding]:
+    """Return an error for each host whose ports can't be reached through ssh."""
     matters = "Overweave can't ask its store and its gossip"
     return [
         error("store.ports", problem.message, matters=matters, fix=problem.hint, host=name)
@@ -52,29 +53,31 @@ def forwarding(facts: FleetFacts) -> list[Finding]:
     ]
 
 
-def others(facts: FleetFacts, nodes: frozenset[str]) -> list[Finding]:
-    """For a teardown: engines that use the store and were not named. ``nodes`` are the fleet's own, as a
-    deployment would choose them now."""
+def check_no_foreign_engines(facts: FleetFacts, nodes: frozenset[str]) -> list[Finding]:
+    """Return an error, for a teardown, if engines that were not named use the store. ``nodes`` are the
+    fleet's own, as a deployment would choose them now."""
     # An engine is registered with the address that it advertised at the time.
-    own = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
-    foreign = sorted(facts.store.nodes - nodes - own) if facts.store else []
+    advertised_nodes = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
+    foreign = sorted(facts.store.nodes - nodes - advertised_nodes) if facts.store else []
     fix = "name all hosts of the overlay: these engines would lose their overlay with the store"
-    seen = f"other engines use this store: {', '.join(foreign)}"
-    return [error("store.others", seen, fix=fix)] if foreign else []
+    message = f"other engines use this store: {', '.join(foreign)}"
+    return [error("store.others", message, fix=fix)] if foreign else []
 
 
-def place(facts: FleetFacts) -> Iterator[Finding]:
+def check_store_placement(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield errors for a server on an unwanted host, a taken container name, or an etcd server that is not a
+    member yet."""
     fleet = facts.fleet
     if fleet.store.external:
         return
     for name in fleet.names:
-        yield from _unknown_server(facts, name)
-        part = store_agent.find_part(facts.hosts[name])
-        if part is None or (fleet.store.in_etcd and not part.ours):
+        yield from _check_etcd_member(facts, name)
+        part = store_agent.find_agent(facts.hosts[name])
+        if part is None or (fleet.store.is_etcd and not part.ours):
             continue
         if not part.ours:
-            if name in fleet.agents and fleet.store.in_engine:
-                yield _name_taken(name, consul.CONTAINER, several=len(fleet.agents) > 1)
+            if name in fleet.agents and fleet.store.runs_as_container:
+                yield _make_name_taken_error(name, consul.CONTAINER, has_several_hosts=len(fleet.agents) > 1)
         elif name not in fleet.servers and _runs_server(facts, name):
             yield error(
                 "store.place",
@@ -91,21 +94,23 @@ def _runs_server(facts: FleetFacts, name: str) -> bool:
     """Whether the host's store container, which is ours, runs a server. One without a configuration file
     comes from an early version, which had only servers."""
     config = facts.hosts[name].store_config
-    return consul.is_server(config) or not config or (facts.fleet.store.in_etcd and etcd.is_config(config))
+    return (
+        consul.is_server(config) or not config or (facts.fleet.store.is_etcd and etcd.is_etcd_config(config))
+    )
 
 
-def _unknown_server(facts: FleetFacts, name: str) -> Iterator[Finding]:
-    """Somebody else's container, or a server of ours that the other servers don't know: they have to be told
-    about it before it starts."""
+def _check_etcd_member(facts: FleetFacts, name: str) -> Iterator[Finding]:
+    """Yield an error if a foreign container has etcd's name, or if the other servers don't know this host's
+    server: they have to be told about it before it starts."""
     fleet = facts.fleet
     host = facts.hosts[name]
-    if not fleet.store.in_etcd or name not in fleet.servers or not host.running:
+    if not fleet.store.is_etcd or name not in fleet.servers or not host.running:
         return
     container = facts.engines[name].container(etcd.CONTAINER)
     if container is not None and SPEC_LABEL not in container.labels:
-        yield _name_taken(name, etcd.CONTAINER, several=len(fleet.servers) > 1)
+        yield _make_name_taken_error(name, etcd.CONTAINER, has_several_hosts=len(fleet.servers) > 1)
         return
-    with_data = [n for n in fleet.servers if etcd.VOLUME in store_agent.store_volumes(facts.hosts[n])]
+    with_data = [n for n in fleet.servers if etcd.VOLUME in store_agent.list_store_volumes(facts.hosts[n])]
     if not with_data or name in with_data:
         return
     lacking = ",".join(n for n in fleet.servers if n not in with_data)
@@ -118,43 +123,45 @@ def _unknown_server(facts: FleetFacts, name: str) -> Iterator[Finding]:
     )
 
 
-def kinds(facts: FleetFacts) -> Iterator[Finding]:
-    """Engines that use another kind of store than the one that was asked for."""
+def check_store_kind(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error for each engine that uses another kind of store than was asked for."""
     fleet = facts.fleet
     for name in fleet.names:
-        if (kind := kind_known_to(facts.hosts[name])) not in ("", fleet.store.kind):
-            seen = f"its engine uses a store in {kind}, but one in {fleet.store.kind} was asked for"
+        if (kind := detect_store_kind(facts.hosts[name])) not in ("", fleet.store.kind):
+            message = f"its engine uses a store in {kind}, but one in {fleet.store.kind} was asked for"
             matters = "networks can't move from one to the other"
             fix = "run `fab destroy-overlay` first, or don't ask for a kind"
-            yield error("store.kind", seen, matters=matters, fix=fix, host=name)
+            yield error("store.kind", message, matters=matters, fix=fix, host=name)
 
 
-def _name_taken(name: str, container: str, *, several: bool) -> Finding:
-    seen = f"a container named {container} exists that Overweave did not make"
+def _make_name_taken_error(name: str, container: str, *, has_several_hosts: bool) -> Finding:
+    message = f"a container named {container} exists that Overweave did not make"
     fix = f"rename it with `docker rename {container} other`"
-    fix += "" if several else ", or choose another store host"
-    return error("store.name", seen, fix=fix, host=name)
+    fix += "" if has_several_hosts else ", or choose another store host"
+    return error("store.name", message, fix=fix, host=name)
 
 
-def ports(facts: FleetFacts) -> Iterator[Finding]:
-    """The store's own port may be one that it also needs for something else."""
+def check_port_collisions(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error if the store's configured port is one that it also needs for something else."""
     if facts.fleet.store.external:
         return
     store = facts.fleet.store
     fix = "give `store: port:` another number"
-    fix += "" if store.in_etcd else "; Consul also takes the next one, for HTTPS"
-    for port, count in Counter(need.port for need in needs(facts)).items():
+    fix += "" if store.is_etcd else "; Consul also takes the next one, for HTTPS"
+    for port, count in Counter(need.port for need in list_required_ports(facts)).items():
         if count > 1:
-            seen = f"with `port: {store.port}` the store needs {port} for two things"
-            yield error("store.ports", seen, matters="it does not start", fix=fix)
+            message = f"with `port: {store.port}` the store needs {port} for two things"
+            yield error("store.ports", message, matters="it does not start", fix=fix)
 
 
-def servers(facts: FleetFacts) -> list[Finding]:
-    return [] if facts.fleet.store.external else quorum(len(facts.fleet.servers))
+def check_server_count(facts: FleetFacts) -> list[Finding]:
+    """Return a warning if Overweave's own store would have an even number of servers."""
+    return [] if facts.fleet.store.external else check_odd_server_count(len(facts.fleet.servers))
 
 
-def quorum(count: int) -> list[Finding]:
-    """An even number of servers tolerates no more failures than the odd number below it."""
+def check_odd_server_count(count: int) -> list[Finding]:
+    """Return a warning for an even number of servers, which tolerates no more failures than the odd number
+    below it."""
     if count % 2:
         return []
     return [
@@ -168,17 +175,18 @@ def quorum(count: int) -> list[Finding]:
     ]
 
 
-MOST = 2
+MAX_MINOR_VERSION_SKEW = 2
 """How many minor versions apart the agents of one store may be, by Consul's upgrade instructions."""
 
 
-def programs(facts: FleetFacts) -> list[Finding]:
-    if facts.fleet.store.in_engine:
+def check_consul_binaries(facts: FleetFacts) -> list[Finding]:
+    """Check that Consul is installed in supported, compatible versions, if the store runs as a service."""
+    if facts.fleet.store.runs_as_container:
         return []
-    return [*_not_installed(facts), *_too_old(facts), *_versions(facts)]
+    return [*_check_consul_installed(facts), *_check_minimum_version(facts), *_check_version_skew(facts)]
 
 
-def _not_installed(facts: FleetFacts) -> Iterator[Finding]:
+def _check_consul_installed(facts: FleetFacts) -> Iterator[Finding]:
     for name in facts.fleet.agents:
         if not facts.hosts[name].service.program:
             yield error(
@@ -189,27 +197,29 @@ def _not_installed(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def _too_old(facts: FleetFacts) -> Iterator[Finding]:
+def _check_minimum_version(facts: FleetFacts) -> Iterator[Finding]:
     for name, version in facts.programs.items():
-        if refused := unfit(facts.fleet.store.kind, version):
+        if refused := check_store_version(facts.fleet.store.kind, version):
             yield error("store.version", refused.message, host=name, fix=refused.hint)
 
 
-def _versions(facts: FleetFacts) -> Iterator[Finding]:
-    by_version = grouped((version, name) for name, version in facts.programs.items() if version)
-    known = sorted(by_version, key=_numbers)
-    if len({_numbers(version)[:2] for version in known}) < 2:
+def _check_version_skew(facts: FleetFacts) -> Iterator[Finding]:
+    by_version = group_by_key((version, name) for name, version in facts.programs.items() if version)
+    versions = sorted(by_version, key=_parse_version)
+    if len({_parse_version(version)[:2] for version in versions}) < 2:
         return
-    old, new = _numbers(known[0]), _numbers(known[-1])
-    seen = "hosts have Consul " + ", ".join(f"{version} ({some(by_version[version])})" for version in known)
+    oldest, newest = _parse_version(versions[0]), _parse_version(versions[-1])
+    message = "hosts have Consul " + ", ".join(
+        f"{version} ({abbreviate_names(by_version[version])})" for version in versions
+    )
     fix = "install the same version on all of them"
-    if old[0] != new[0] or new[1] - old[1] > MOST:
+    if oldest[0] != newest[0] or newest[1] - oldest[1] > MAX_MINOR_VERSION_SKEW:
         matters = "agents of such different versions don't understand each other"
-        yield error("store.versions", seen, matters=matters, fix=fix)
+        yield error("store.versions", message, matters=matters, fix=fix)
     else:
         matters = "a store may have several versions only during an upgrade"
-        yield warning("store.versions", seen, matters=matters, fix=fix)
+        yield warning("store.versions", message, matters=matters, fix=fix)
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"\d+", version)))

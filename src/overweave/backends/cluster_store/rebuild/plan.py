@@ -7,52 +7,60 @@ from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.errors import Refused
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import record_keys as keys
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.record_keys import Overlay
-from overweave.remote.facts.store.records import Endpoint
-from overweave.remote.facts.store.remembered import Joined, Remembered
-from overweave.remote.steps import KeyWrite, Plan, PutKeys, Stage, make_plan, some
+from overweave.remote.facts.store.local_overlays import LocalOverlayState, OverlayConnection
+from overweave.remote.facts.store.record_keys import RebuiltOverlay
+from overweave.remote.facts.store.records import EndpointRecord
+from overweave.remote.steps import KeyWrite, Plan, PutKeys, Stage, abbreviate_names, make_plan
 
-from .overlays import AGAIN, Lost, conflicts, find_overlay, unnamed_engines
+from .overlays import (
+    RERUN_HINT,
+    RebuildInputs,
+    check_all_engines_named,
+    check_overlay_conflicts,
+    reconstruct_overlay,
+)
 
-HELD = "containers use it, and the store would assign it again"
-MISSING = "containers use it, and the store has no record of it"
+IN_USE_REASON = "containers use it, and the store would assign it again"
+NO_RECORD_REASON = "containers use it, and the store has no record of it"
 
 
-def rebuild(
-    facts: FleetFacts, hosts: Mapping[str, Remembered], tree: Mapping[str, bytes]
+def plan_missing_records(
+    facts: FleetFacts, hosts: Mapping[str, LocalOverlayState], tree: Mapping[str, bytes]
 ) -> tuple[Plan, list[Refused]]:
-    """The plan that writes the missing records of overlays that containers use, and refusals; one is empty.
+    """Return the plan that writes the missing records of overlays in use, and the refusals; at least one of
+    the two is empty.
 
-    It overwrites only counts, and lists, which get longer. It removes an endpoint's record only if its
+    The plan overwrites only counts, and lists, which get longer. It removes an endpoint's record only if its
     container has a new endpoint.
     """
-    lost = Lost(facts, hosts, tree, store_records.parse_records(tree))
-    refused = unnamed_engines(lost)
+    inputs = RebuildInputs(facts, hosts, tree, store_records.parse_records(tree))
+    refused = check_all_engines_named(inputs)
     try:
-        overlays = [find_overlay(lost, id_) for id_ in lost.networks]
+        overlays = [reconstruct_overlay(inputs, id_) for id_ in inputs.networks]
         for overlay in overlays:
-            refused += [*conflicts(lost, overlay)]
+            refused += [*check_overlay_conflicts(inputs, overlay)]
         if refused:
             return Plan(), refused
         plan = make_plan(
-            Stage("what is given out", tuple(_allocations(lost, overlays))),
-            Stage("networks", tuple(step for o in overlays for step in _write_network(lost, o))),
+            Stage("what is given out", tuple(_plan_allocations(inputs, overlays))),
+            Stage("networks", tuple(step for o in overlays for step in _plan_network_records(inputs, o))),
         )
     except ValueError as e:
-        hint = f"find out what wrote it; if nothing needs that key, delete it, {AGAIN}"
+        hint = f"find out what wrote it; if nothing needs that key, delete it, {RERUN_HINT}"
         return Plan(), [
             *refused,
-            Refused(f"a record in the store is unreadable: {one_line(e, 300)}", hint=hint),
+            Refused(f"a record in the store is unreadable: {to_safe_line(e, 300)}", hint=hint),
         ]
     return plan, []
 
 
-def _allocations(lost: Lost, overlays: Iterable[Overlay]) -> Iterator[PutKeys]:
-    """Comes first: when the network is visible again, nothing in use may be assigned a second time."""
+def _plan_allocations(inputs: RebuildInputs, overlays: Iterable[RebuiltOverlay]) -> Iterator[PutKeys]:
+    """Yield the steps that reserve the VNIs, subnets and addresses in use. They come first: when the network
+    is visible again, nothing in use may be assigned a second time."""
     used: dict[IPv4Network, list[str]] = {}
     for overlay in overlays:
         for segment in overlay.segments:
@@ -62,77 +70,118 @@ def _allocations(lost: Lost, overlays: Iterable[Overlay]) -> Iterator[PutKeys]:
     if not used:
         return
     wanted: list[tuple[str, Callable[[bytes | None], bytes], str]] = [
-        (keys.VNIS, lambda old: keys.vnis(old, vnis), f"VNI {some(map(str, vnis))}"),
-        (keys.CONFIG, lambda old: keys.pools(old, used), f"subnet {some(map(str, used))}"),
+        (
+            keys.VNI_MASK_KEY,
+            lambda old: keys.merge_vni_mask(old, vnis),
+            f"VNI {abbreviate_names(map(str, vnis))}",
+        ),
+        (
+            keys.IPAM_CONFIG_KEY,
+            lambda old: keys.merge_ipam_pools(old, used),
+            f"subnet {abbreviate_names(map(str, used))}",
+        ),
     ]
     for subnet, addresses in used.items():
-        mask = partial(keys.mask, subnet=subnet, used=addresses)
-        wanted.append((keys.mask_key(subnet), mask, f"{some(addresses)} of {subnet}"))
-    for key, make, what in wanted:
-        old = lost.tree.get(key)
+        mask = partial(keys.merge_address_mask, subnet=subnet, used=addresses)
+        wanted.append(
+            (keys.format_address_mask_key(subnet), mask, f"{abbreviate_names(addresses)} of {subnet}")
+        )
+    for key, encode, resource in wanted:
+        old = inputs.tree.get(key)
         try:
-            new = make(old or None)
+            new = encode(old or None)
         except ValueError as e:
             raise ValueError(f"{key}: {e}") from e
         if new != old:
-            does = f"reserve {what} in the store"
-            yield PutKeys(lost.via, HELD, does, (KeyWrite(key, old, new),))
+            description = f"reserve {resource} in the store"
+            yield PutKeys(inputs.store_host, IN_USE_REASON, description, (KeyWrite(key, old, new),))
 
 
-def _write_network(lost: Lost, overlay: Overlay) -> Iterator[PutKeys]:
-    """The network's own key comes last, because it makes all others visible. Its count comes just before
+def _plan_network_records(inputs: RebuildInputs, overlay: RebuiltOverlay) -> Iterator[PutKeys]:
+    """Yield the step that writes the missing records of an overlay and its endpoints.
+
+    The network's own key comes last, because it makes all others visible. Its count comes just before
     that: engines ignore a network without a count, and read the endpoints when the count changes
-    (measured)."""
-    key = partial(keys.endpoint_key, overlay.id)
-    recorded = {k: v for k, v in lost.tree.items() if k.startswith(key("").rstrip("/") + "/") and v}
-    missing = [place for place in overlay.joined if key(place.endpoint) not in recorded]
-    gone = _replaced(lost, overlay, missing)
+    (measured).
+    """
+    key = partial(keys.format_endpoint_key, overlay.id)
+    recorded = {k: v for k, v in inputs.tree.items() if k.startswith(key("").rstrip("/") + "/") and v}
+    missing = [attachment for attachment in overlay.joined if key(attachment.endpoint) not in recorded]
+    replaced = _find_replaced_endpoints(inputs, overlay, missing)
     wanted: dict[str, bytes | None] = {}
-    known = lost.records.networks.get(overlay.id)
+    network_record = inputs.records.networks.get(overlay.id)
     # The VNI in the record is 0 until the first container joins.
-    if known is None or not known.subnets or any(subnet.vni == 0 for subnet in known.subnets):
-        wanted[keys.overlay_key(overlay.id)] = keys.overlay(overlay)
-    wanted |= {key(endpoint.id): None for endpoint in gone}
-    wanted |= {key(place.endpoint): _endpoint_record(lost, overlay, place) for place in missing}
-    if missing or not lost.tree.get(keys.count_key(overlay.id)):
-        wanted[keys.count_key(overlay.id)] = keys.count(len(recorded) - len(gone) + len(missing))
-    if known is None:
-        wanted[keys.network_key(overlay.id)] = keys.network(overlay)
+    if (
+        network_record is None
+        or not network_record.subnets
+        or any(subnet.vni == 0 for subnet in network_record.subnets)
+    ):
+        wanted[keys.format_overlay_key(overlay.id)] = keys.encode_overlay_record(overlay)
+    wanted |= {key(endpoint.id): None for endpoint in replaced}
+    wanted |= {
+        key(attachment.endpoint): _encode_endpoint_record(inputs, overlay, attachment)
+        for attachment in missing
+    }
+    if missing or not inputs.tree.get(keys.format_endpoint_count_key(overlay.id)):
+        wanted[keys.format_endpoint_count_key(overlay.id)] = keys.encode_endpoint_count(
+            len(recorded) - len(replaced) + len(missing)
+        )
+    if network_record is None:
+        wanted[keys.format_network_key(overlay.id)] = keys.encode_network_record(overlay)
     writes = tuple(
-        KeyWrite(name, old, new) for name, new in wanted.items() if (old := lost.tree.get(name)) != new
+        KeyWrite(name, old, new) for name, new in wanted.items() if (old := inputs.tree.get(name)) != new
     )
     if writes:
-        yield PutKeys(lost.via, MISSING, _describe_overlay(overlay, missing, gone, new=known is None), writes)
+        yield PutKeys(
+            inputs.store_host,
+            NO_RECORD_REASON,
+            _describe_overlay_writes(overlay, missing, replaced, is_new=network_record is None),
+            writes,
+        )
 
 
-def _describe_overlay(overlay: Overlay, missing: list[Joined], gone: list[Endpoint], *, new: bool) -> str:
+def _describe_overlay_writes(
+    overlay: RebuiltOverlay, missing: list[OverlayConnection], replaced: list[EndpointRecord], *, is_new: bool
+) -> str:
     vnis = ", ".join(f"{segment.subnet} with VNI {segment.vni}" for segment in overlay.segments)
-    who = some(f"{place} ({place.address})" for place in missing)
-    count = f"{len(missing)} endpoint{'s' * (len(missing) != 1)}"
-    text = f"write network {overlay.name} (id {overlay.id[:12]}, {vnis})" if new else ""
+    containers = abbreviate_names(f"{attachment} ({attachment.address})" for attachment in missing)
+    count = f"{len(missing)} endpoint{'s' if len(missing) != 1 else ''}"
+    text = f"write network {overlay.name} (id {overlay.id[:12]}, {vnis})" if is_new else ""
     if missing:
-        text += f" and {count}: {who}" if new else f"write {count} of network {overlay.name}: {who}"
-    elif not new:
+        text += (
+            f" and {count}: {containers}"
+            if is_new
+            else f"write {count} of network {overlay.name}: {containers}"
+        )
+    elif not is_new:
         text = f"write the VNI and the count of network {overlay.name}"
-    return text + (f"; remove the records that {some(e.name for e in gone)} had before" if gone else "")
+    return text + (
+        f"; remove the records that {abbreviate_names(e.name for e in replaced)} had before"
+        if replaced
+        else ""
+    )
 
 
-def _endpoint_record(lost: Lost, overlay: Overlay, place: Joined) -> bytes:
-    subnet = next(s.subnet for s in overlay.segments if IPv4Address(place.address) in s.subnet)
-    return keys.endpoint(place, subnet, lost.facts.hosts[place.host].advertised)
+def _encode_endpoint_record(
+    inputs: RebuildInputs, overlay: RebuiltOverlay, attachment: OverlayConnection
+) -> bytes:
+    subnet = next(s.subnet for s in overlay.segments if IPv4Address(attachment.address) in s.subnet)
+    return keys.encode_endpoint_record(attachment, subnet, inputs.facts.hosts[attachment.host].advertised)
 
 
-def _replaced(lost: Lost, overlay: Overlay, missing: Iterable[Joined]) -> list[Endpoint]:
-    """Old records of containers that have a new endpoint. An engine finds endpoints by name, so with two of
-    the same name it could not remove either."""
-    asked = {host.advertised for host in lost.facts.hosts.values()}
-    live = {place.endpoint for place in overlay.joined}
-    names = {place.container for place in missing}
+def _find_replaced_endpoints(
+    inputs: RebuildInputs, overlay: RebuiltOverlay, missing: Iterable[OverlayConnection]
+) -> list[EndpointRecord]:
+    """Return the old records of containers that have a new endpoint. An engine finds endpoints by name, so
+    with two of the same name it could not remove either."""
+    fleet_addresses = {host.advertised for host in inputs.facts.hosts.values()}
+    live_ids = {attachment.endpoint for attachment in overlay.joined}
+    names = {attachment.container for attachment in missing}
     return [
         endpoint
-        for endpoint in lost.records.endpoints
+        for endpoint in inputs.records.endpoints
         if endpoint.network == overlay.id
-        and endpoint.id not in live
+        and endpoint.id not in live_ids
         and endpoint.name in names
-        and endpoint.locator in asked
+        and endpoint.locator in fleet_addresses
     ]

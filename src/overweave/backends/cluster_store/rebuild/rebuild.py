@@ -5,88 +5,96 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from overweave.backends.cluster_store.connection import store_client
-from overweave.backends.cluster_store.deploy import start_store
-from overweave.backends.cluster_store.gather import gather_for_store, remember
-from overweave.backends.cluster_store.lost_records import data_are_gone
+from overweave.backends.cluster_store.connection import make_store_client
+from overweave.backends.cluster_store.deploy import plan_store_start
+from overweave.backends.cluster_store.gather import gather_for_store, gather_host_overlay_state
+from overweave.backends.cluster_store.lost_records import is_store_data_gone
 from overweave.backends.cluster_store.preflight import store
-from overweave.core.errors import Refused, refuse
-from overweave.core.findings import refusals
+from overweave.core.errors import Refused, raise_refusals
+from overweave.core.findings import findings_to_refusals
 from overweave.core.frozen import frozen
-from overweave.overlay.addresses import addresses
 from overweave.overlay.converge import converge
 from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.remembered import Remembered
+from overweave.remote.facts.store.local_overlays import LocalOverlayState
 from overweave.remote.steps import Plan
 
-from .plan import rebuild
+from .plan import plan_missing_records
 
-ROUNDS = 3
-"""The most plans in a row: the store first if it is down, then records that changed in between."""
+MAX_ROUNDS = 3
+"""The maximum number of plans in a row: the store first if it is down, then records that changed in
+between."""
 
 
 @frozen
-class Rebuilt:
-    """``plan`` has everything that was done, and is empty if nothing was missing."""
+class RebuildResult:
+    """The result of `fab store-rebuild`.
+
+    ``plan`` has everything that was done, and is empty if nothing was missing.
+    """
 
     plan: Plan
     facts: FleetFacts
 
 
-def make_rebuild(session: Session) -> tuple[Plan, FleetFacts]:
-    """The plan that writes what the store lacks now. Raises `Refused`, or `FleetError` with several of them,
-    for everything that prevents it."""
+def gather_and_plan_rebuild(session: Session) -> tuple[Plan, FleetFacts]:
+    """Gather facts and return them with the plan that writes what the store lacks now. Raises `Refused`, or
+    `FleetError` with several of them, for everything that prevents the rebuild."""
     facts = gather_for_store(session)
-    _, refused = addresses(facts)
-    findings = [*store.elsewhere(facts), *store.place(facts)]
-    refuse([*refused, *refusals(findings)])
+    _, refused = choose_advertise_addresses(facts)
+    findings = [*store.check_servers_in_fleet(facts), *store.check_store_placement(facts)]
+    raise_refusals([*refused, *findings_to_refusals(findings)])
     session.progress("", "reading what the hosts know about their overlays")
-    first = remember(session, facts, session.fleet.names)
+    first_pass = gather_host_overlay_state(session, facts, session.fleet.names)
     if facts.led_store:
-        tree = store_client(session).tree(store_records.ROOT)
-        if session.fleet.store.in_etcd:
+        tree = make_store_client(session).tree(store_records.ROOT_PREFIX)
+        if session.fleet.store.is_etcd:
             # Engines write their keys with a trailing slash, which only Consul keeps.
             tree = {f"{key}/": value for key, value in tree.items()}
         # A container that has ended meanwhile has removed its own records.
-        lasting = {
-            host: replace(known, joined=tuple(j for j in known.joined if j in first[host].joined))
-            for host, known in remember(session, facts, session.fleet.names).items()
+        confirmed = {
+            host: replace(
+                remembered, joined=tuple(j for j in remembered.joined if j in first_pass[host].joined)
+            )
+            for host, remembered in gather_host_overlay_state(session, facts, session.fleet.names).items()
         }
-        plan, refused = rebuild(facts, lasting, tree)
-        refuse(refused)
+        plan, refused = plan_missing_records(facts, confirmed, tree)
+        raise_refusals(refused)
         return plan, facts
-    return with_store(facts, first), facts
+    return plan_start_and_rebuild(facts, first_pass), facts
 
 
-def with_store(facts: FleetFacts, hosts: Mapping[str, Remembered]) -> Plan:
-    """The plan if no store answers: it has to run first. If it still has data, the next plan compares them.
-    Raises `Refused`."""
-    start = start_store(facts)
+def plan_start_and_rebuild(facts: FleetFacts, hosts: Mapping[str, LocalOverlayState]) -> Plan:
+    """Plan a rebuild when no store answers: the store has to start first. If it still has data, the next plan
+    compares them. Raises `Refused`."""
+    start = plan_store_start(facts)
     if not start:
         raise Refused(
             "no store runs, and the engine that would run it is down",
             host=facts.fleet.store_host.name,
             hint="start the engine: `systemctl start docker`",
         )
-    if not data_are_gone(facts):
+    if not is_store_data_gone(facts):
         return start
-    plan, refused = rebuild(facts, hosts, {})
-    refuse(refused)
+    plan, refused = plan_missing_records(facts, hosts, {})
+    raise_refusals(refused)
     return Plan(start.stages + plan.stages) if plan else plan
 
 
-def write_lost_records(session: Session, context: StepContext, confirm: Callable[[Plan], bool]) -> Rebuilt:
+def write_lost_records(
+    session: Session, context: StepContext, confirm: Callable[[Plan], bool]
+) -> RebuildResult:
     """Write missing records until none are left. ``confirm`` is that of `converge`."""
-    plan, facts = make_rebuild(session)
+    plan, facts = gather_and_plan_rebuild(session)
     done = Done()
 
     def plan_again() -> Plan:
         nonlocal facts
-        plan, facts = make_rebuild(session)
+        plan, facts = gather_and_plan_rebuild(session)
         return plan
 
     written = converge(
@@ -94,8 +102,8 @@ def write_lost_records(session: Session, context: StepContext, confirm: Callable
         lambda plan: apply(plan, context, done),
         plan_again,
         confirm=confirm,
-        rounds=ROUNDS,
-        left="the store still lacks records",
+        rounds=MAX_ROUNDS,
+        failure_message="the store still lacks records",
         hint="run the same command again: containers come and go",
     )
-    return Rebuilt(written, facts)
+    return RebuildResult(written, facts)

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from overweave.backends.cluster_store import backup_timer
-from overweave.backends.cluster_store.deploy import start_store
+from overweave.backends.cluster_store.deploy import plan_store_start
 from overweave.backends.cluster_store.preflight import store as store_checks
-from overweave.core.findings import Finding, error, refusals, warning
+from overweave.core.findings import Finding, error, findings_to_refusals, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.overlay.addresses import addresses
-from overweave.overlay.roles import spread
-from overweave.remote.facts.docker_unit import Unit
+from overweave.overlay.planning.roles import pick_hosts_across_zones
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
     AwaitAgent,
@@ -28,109 +28,142 @@ from overweave.remote.steps import (
     Step,
     WriteFile,
     WriteSecret,
+    abbreviate_names,
     make_plan,
-    some,
 )
 from overweave.remote.stores import consul
 
-from .health import Server, StoreCluster, counted, needed
+from .health import Server, StoreCluster, compute_quorum_size, format_server_counts
 
-FILES = (WriteFile, WriteSecret, RemoveFile)
-RECOVER = "`fab store-recover-quorum --from HOST`"
+FILE_STEP_TYPES = (WriteFile, WriteSecret, RemoveFile)
+CONSUL_RECOVERY_HINT = "`fab store-recover-quorum --from HOST`"
 DEPLOY_FIRST = "run `fab deploy-overlay` first"
-OF_ETCD = "`fab destroy-overlay`, `fab deploy-overlay`, then `fab store-restore FILE`"
-FEWEST = 2
-"""Servers of a store with an agent on every host; a single server is run in another way."""
+ETCD_RECOVERY_HINT = "`fab destroy-overlay`, `fab deploy-overlay`, then `fab store-restore FILE`"
+MIN_SERVERS = 2
+"""The minimum number of servers in a store with an agent on every host; a single server is run in another
+way."""
 
 
 @frozen
-class Change:
-    """Hosts of the fleet that get a server, and those that lose theirs. ``gone``: a server to remove whose
-    host has left the fleet."""
+class ServerSetChange:
+    """The hosts of the fleet that get a server, and those that lose theirs. ``gone`` is a server to remove
+    whose host has left the fleet."""
 
     add: tuple[str, ...] = ()
     remove: tuple[str, ...] = ()
     gone: Server | None = None
 
 
-def marked(fleet: Fleet, servers: Sequence[str]) -> Fleet:
-    """The fleet with its servers on these hosts, whatever its inventory says."""
+def place_servers_on(fleet: Fleet, servers: Sequence[str]) -> Fleet:
+    """Return the fleet with its servers on these hosts, whatever its inventory says."""
     return replace(fleet, hosts=tuple(replace(host, store=host.name in servers) for host in fleet.hosts))
 
 
-def servers_after(fleet: Fleet, cluster: StoreCluster, change: Change) -> tuple[str, ...]:
-    now = {server.host for server in cluster.servers}
-    return tuple(n for n in fleet.names if n in (now | {*change.add}) - {*change.remove})
+def list_servers_after_change(
+    fleet: Fleet, cluster: StoreCluster, change: ServerSetChange
+) -> tuple[str, ...]:
+    current_hosts = {server.host for server in cluster.servers}
+    return tuple(n for n in fleet.names if n in (current_hosts | {*change.add}) - {*change.remove})
 
 
-def findings(facts: FleetFacts, cluster: StoreCluster, change: Change) -> list[Finding]:
-    """Errors prevent the change."""
-    in_etcd = facts.fleet.store.in_etcd
-    if blocked := [*([] if in_etcd else topology(facts)), *led(cluster, OF_ETCD if in_etcd else RECOVER)]:
+def check_server_change(facts: FleetFacts, cluster: StoreCluster, change: ServerSetChange) -> list[Finding]:
+    """Check the preconditions for changing the set of servers. Errors prevent the change."""
+    in_etcd = facts.fleet.store.is_etcd
+    if blocked := [
+        *([] if in_etcd else check_multi_server_store(facts)),
+        *check_has_leader(cluster, ETCD_RECOVERY_HINT if in_etcd else CONSUL_RECOVERY_HINT),
+    ]:
         return blocked
-    if strange := [*_strangers(cluster, change), *_unfit_hosts(facts, change)]:
-        return strange
-    numbers = [*_too_few(facts.fleet, cluster, change)]
-    if refusals(numbers):
-        return numbers
-    wanted = facts.with_fleet(marked(facts.fleet, servers_after(facts.fleet, cluster, change)))
-    name_clashes = (finding for finding in store_checks.place(wanted) if finding.check == "store.name")
-    return [*numbers, *name_clashes, *_undeployed_changes(wanted, change)]
+    if host_findings := [
+        *_check_servers_in_fleet(cluster, change),
+        *_check_changed_hosts_ready(facts, change),
+    ]:
+        return host_findings
+    count_findings = [*_check_remaining_servers(facts.fleet, cluster, change)]
+    if findings_to_refusals(count_findings):
+        return count_findings
+    wanted_facts = facts.with_fleet(
+        place_servers_on(facts.fleet, list_servers_after_change(facts.fleet, cluster, change))
+    )
+    name_clashes = (
+        finding
+        for finding in store_checks.check_store_placement(wanted_facts)
+        if finding.check == "store.name"
+    )
+    return [*count_findings, *name_clashes, *_check_undeployed_changes(wanted_facts, change)]
 
 
-def plan(facts: FleetFacts, cluster: StoreCluster, change: Change) -> Plan:
-    """Removes dead servers first, then adds the new ones, then removes living ones, so that the number of
-    living servers never drops below what it must. The other hosts only get a new list of servers."""
-    wanted = servers_after(facts.fleet, cluster, change)
-    fleet = marked(facts.fleet, wanted)
+def plan_server_change(facts: FleetFacts, cluster: StoreCluster, change: ServerSetChange) -> Plan:
+    """Plan a change to the set of Consul servers.
+
+    Dead servers are removed first, then the new ones are added, then living ones are removed, so that enough
+    servers are always alive. The other hosts only get a new list of servers.
+    """
+    wanted = list_servers_after_change(facts.fleet, cluster, change)
+    fleet = place_servers_on(facts.fleet, wanted)
     facts = facts.with_fleet(fleet)
-    steps = store_steps(facts)
+    steps = plan_store_steps_by_host(facts)
     staying = tuple(n for n in wanted if cluster.is_alive(n))
-    at = next((n for n in staying if n == cluster.leading), next(iter(staying), ""))
-    first: list[Stage] = []
+    coordinator = next((n for n in staying if n == cluster.leading), next(iter(staying), ""))
+    dead_removals: list[Stage] = []
     if gone := change.gone:
         why = "its host is gone"
-        first.append(Stage("dead server", (RemovePeer(at, why, gone.id, gone.name, gone.address),)))
-    last: list[Stage] = []
+        dead_removals.append(
+            Stage("dead server", (RemovePeer(coordinator, why, gone.id, gone.name, gone.address),))
+        )
+    live_removals: list[Stage] = []
     for name in change.remove:
-        stages = _remove_stages(facts, cluster, name, steps[name], staying)
-        (last if cluster.is_alive(name) else first).extend(stages)
+        stages = _plan_server_removal(facts, cluster, name, steps[name], staying)
+        (live_removals if cluster.is_alive(name) else dead_removals).extend(stages)
     added = [
-        stage for name in change.add for stage in _add_stages(facts, cluster, name, steps[name], staying)
+        stage
+        for name in change.add
+        for stage in _plan_server_addition(facts, cluster, name, steps[name], staying)
     ]
-    lists = [
+    list_updates = [
         step for name in fleet.names if name not in (*change.add, *change.remove) for step in steps[name]
     ]
     backups = [
-        step for name in fleet.names for step in backup_timer.update(fleet, name, facts.hosts[name].backup)
+        step
+        for name in fleet.names
+        for step in backup_timer.plan_backup_timer(fleet, name, facts.hosts[name].backup)
     ]
     return make_plan(
-        *first, *added, Stage("lists of servers", tuple(lists)), *last, Stage("backups", tuple(backups))
+        *dead_removals,
+        *added,
+        Stage("lists of servers", tuple(list_updates)),
+        *live_removals,
+        Stage("backups", tuple(backups)),
     )
 
 
-def store_steps(facts: FleetFacts) -> dict[str, list[Step]]:
-    """What a deployment would do to the store on each host, without the waits."""
+def plan_store_steps_by_host(facts: FleetFacts) -> dict[str, list[Step]]:
+    """Return the steps that a deployment would apply to the store on each host, without the waits."""
     steps: dict[str, list[Step]] = {name: [] for name in facts.fleet.names}
-    for step in start_store(facts).steps:
+    for step in plan_store_start(facts).steps:
         if not isinstance(step, AwaitLeader | GrantAccess):
             steps[step.host].append(step)
     return steps
 
 
-def gate(facts: FleetFacts, hosts: Sequence[str], title: str) -> Stage:
-    """Waits until the engines are registered again; if they aren't, the changes to these hosts are undone."""
-    advertise, _ = addresses(facts)
+def make_registration_gate(facts: FleetFacts, hosts: Sequence[str], title: str) -> Stage:
+    """Build a stage that waits until the engines are registered again; if they aren't, the changes to these
+    hosts are undone."""
+    advertise, _ = choose_advertise_addresses(facts)
     nodes = {name: advertise[name].node for name in hosts}
     why = "its engine needs its agent" if len(hosts) == 1 else "their engines need their agents"
     return Stage(title, (PassGate("", why, tuple(hosts), nodes, {}, {}),) if hosts else ())
 
 
-def gated(facts: FleetFacts, name: str, *steps: Step) -> list[Stage]:
-    return [Stage(f"server {name}", steps, guarded=True), gate(facts, (name,), f"gate of {name}")]
+def make_gated_stages(facts: FleetFacts, name: str, *steps: Step) -> list[Stage]:
+    """Return a guarded stage with one server's steps, followed by its registration gate."""
+    return [
+        Stage(f"server {name}", steps, guarded=True),
+        make_registration_gate(facts, (name,), f"gate of {name}"),
+    ]
 
 
-def _add_stages(
+def _plan_server_addition(
     facts: FleetFacts, cluster: StoreCluster, name: str, steps: Sequence[Step], staying: Sequence[str]
 ) -> list[Stage]:
     server = cluster.of(name)
@@ -138,10 +171,10 @@ def _add_stages(
         return []
     others = tuple(n for n in staying if n != name)
     wait = AwaitAgent(name, "a server is of no use until it votes", others, votes=True)
-    return gated(facts, name, *steps, wait)
+    return make_gated_stages(facts, name, *steps, wait)
 
 
-def _remove_stages(
+def _plan_server_removal(
     facts: FleetFacts, cluster: StoreCluster, name: str, steps: Sequence[Step], staying: Sequence[str]
 ) -> list[Stage]:
     server = cluster.of(name)
@@ -151,15 +184,18 @@ def _remove_stages(
     agent_name = server.name if server else agent.name if agent else ""
     others = tuple(n for n in staying if n != name)
     # The settings first, so that a restart in between doesn't make it a server again.
-    files = [step for step in steps if isinstance(step, FILES)]
+    files = [step for step in steps if isinstance(step, FILE_STEP_TYPES)]
     why, run_as = "the host is to have no server", facts.fleet.store.run_as
     retire = RetireServer(name, why, server.id if server else "", agent_name, others, run_as)
-    rest = [step for step in steps if not isinstance(step, FILES)]
-    return gated(facts, name, *files, retire, *rest, AwaitAgent(name, "its engine needs an agent", others))
+    rest = [step for step in steps if not isinstance(step, FILE_STEP_TYPES)]
+    return make_gated_stages(
+        facts, name, *files, retire, *rest, AwaitAgent(name, "its engine needs an agent", others)
+    )
 
 
-def topology(facts: FleetFacts) -> Iterator[Finding]:
-    if any(consul.servers_of(host.store_config) for host in facts.hosts.values()):
+def check_multi_server_store(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error unless the hosts have a store with several servers."""
+    if any(consul.parse_server_addresses(host.store_config) for host in facts.hosts.values()):
         return
     yield error(
         "servers.topology",
@@ -169,20 +205,21 @@ def topology(facts: FleetFacts) -> Iterator[Finding]:
     )
 
 
-def led(cluster: StoreCluster, gone: str = RECOVER) -> Iterator[Finding]:
-    """``gone``: what to do if the servers are gone for good."""
+def check_has_leader(cluster: StoreCluster, recovery_hint: str = CONSUL_RECOVERY_HINT) -> Iterator[Finding]:
+    """Yield an error if the store has no leader. ``recovery_hint`` says what to do if the servers are gone
+    for good."""
     if cluster.leader:
         return
-    voters = f": {counted(cluster.voters)}" if cluster.voters else ""
+    voters = f": {format_server_counts(cluster.voters)}" if cluster.voters else ""
     yield error(
         "servers.leader",
         f"the store has no leader{voters}",
         matters="without a leader, the set of voters can't change",
-        fix=f"bring the servers back; if they are gone for good: {gone}",
+        fix=f"bring the servers back; if they are gone for good: {recovery_hint}",
     )
 
 
-def _strangers(cluster: StoreCluster, change: Change) -> Iterator[Finding]:
+def _check_servers_in_fleet(cluster: StoreCluster, change: ServerSetChange) -> Iterator[Finding]:
     for server in cluster.servers:
         if not server.host and server != change.gone:
             state = "alive" if server.alive else "not alive"
@@ -196,35 +233,38 @@ def _strangers(cluster: StoreCluster, change: Change) -> Iterator[Finding]:
             )
 
 
-def _unfit_hosts(facts: FleetFacts, change: Change) -> Iterator[Finding]:
+def _check_changed_hosts_ready(facts: FleetFacts, change: ServerSetChange) -> Iterator[Finding]:
     for name in (*change.add, *change.remove):
         host = facts.hosts[name]
         if not host.running:
             fix = "start it: `systemctl start docker`; if the host is gone for good, add --dead"
             yield error("servers.engine", "the engine is not running", fix=fix, host=name)
-        elif not isinstance(host.unit, Unit) or not host.advertised:
+        elif not isinstance(host.unit, DockerUnit) or not host.advertised:
             yield error(
                 "servers.engine", "the host is not part of the overlay yet", fix=DEPLOY_FIRST, host=name
             )
 
 
-def _too_few(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Finding]:
-    after = servers_after(fleet, cluster, change)
+def _check_remaining_servers(
+    fleet: Fleet, cluster: StoreCluster, change: ServerSetChange
+) -> Iterator[Finding]:
+    """Check that enough servers remain, and that enough of them are alive for a quorum."""
+    after = list_servers_after_change(fleet, cluster, change)
     alive = sum((server := cluster.of(n)) is None or server.alive for n in after)
-    if len(after) < (1 if fleet.store.in_etcd else FEWEST):
+    if len(after) < (1 if fleet.store.is_etcd else MIN_SERVERS):
         yield error(
             "servers.fewest",
-            f"{len(after)} server{'s' * (len(after) != 1)} would be left",
+            f"{len(after)} server{'s' if len(after) != 1 else ''} would be left",
             matters="the store would be lost, and all its networks with it"
-            if fleet.store.in_etcd
+            if fleet.store.is_etcd
             else "a store with an agent on every host needs at least two",
             fix="move the server to another host: `fab store-replace-server HOST --by OTHER`",
         )
         return
-    if alive < needed(len(after)):
+    if alive < compute_quorum_size(len(after)):
         yield error(
             "servers.quorum",
-            f"{len(after)} servers would be left, {alive} alive, {needed(len(after))} needed",
+            f"{len(after)} servers would be left, {alive} alive, {compute_quorum_size(len(after))} needed",
             matters="the store would have no leader",
             fix="bring the dead servers back, or replace them first: `fab store-replace-server HOST`",
         )
@@ -234,49 +274,55 @@ def _too_few(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Fi
             yield warning(
                 "servers.dead",
                 f"server {server.label} is not alive",
-                matters=counted(cluster.voters),
+                matters=format_server_counts(cluster.voters),
                 fix=f"`fab store-replace-server {server.host}`",
             )
-    yield from store_checks.quorum(len(after))
+    yield from store_checks.check_odd_server_count(len(after))
 
 
-def _undeployed_changes(wanted: FleetFacts, change: Change) -> Iterator[Finding]:
-    """Differences from the inventory that a deployment has to resolve first."""
-    for name, steps in store_steps(wanted).items():
-        others = [step for step in steps if not isinstance(step, FILES)]
-        if others and name not in (*change.add, *change.remove):
-            seen = f"the store on this host differs from the inventory: {some(map(str, others))}"
-            yield error("servers.differs", seen, fix=DEPLOY_FIRST, host=name)
+def _check_undeployed_changes(wanted: FleetFacts, change: ServerSetChange) -> Iterator[Finding]:
+    """Yield errors for differences from the inventory that a deployment has to resolve first."""
+    for name, steps in plan_store_steps_by_host(wanted).items():
+        non_file_steps = [step for step in steps if not isinstance(step, FILE_STEP_TYPES)]
+        if non_file_steps and name not in (*change.add, *change.remove):
+            message = (
+                "the store on this host differs from the inventory: "
+                f"{abbreviate_names(map(str, non_file_steps))}"
+            )
+            yield error("servers.differs", message, fix=DEPLOY_FIRST, host=name)
 
 
-def servers_left(cluster: StoreCluster, remove: str, gone: Server | None) -> int:
-    """How many of today's servers are left without these."""
-    return sum(server != gone and (not remove or server.host != remove) for server in cluster.servers)
+def count_remaining_servers(cluster: StoreCluster, removed_host: str, dead_server: Server | None) -> int:
+    """Count the current servers without the one on ``removed_host`` and without ``dead_server``."""
+    return sum(
+        server != dead_server and (not removed_host or server.host != removed_host)
+        for server in cluster.servers
+    )
 
 
-def best_host(facts: FleetFacts, cluster: StoreCluster, without: str) -> str:
-    """The host that a deployment would choose for the next server, "" if no host can run one."""
-    stay = [server.host for server in cluster.servers if server.host and server.host != without]
-    able = {
-        name for name, host in facts.hosts.items() if name != without and host.running and host.advertised
+def choose_next_server_host(facts: FleetFacts, cluster: StoreCluster, excluded_host: str) -> str:
+    """Return the host that a deployment would choose for the next server, or "" if no host can run one."""
+    staying = [server.host for server in cluster.servers if server.host and server.host != excluded_host]
+    eligible = {
+        name
+        for name, host in facts.hosts.items()
+        if name != excluded_host and host.running and host.advertised
     }
-    hosts = [host for host in facts.fleet.hosts if host.name in {*stay, *able}]
-    return next(iter(spread(hosts, stay, 1)), "")
+    hosts = [host for host in facts.fleet.hosts if host.name in {*staying, *eligible}]
+    return next(iter(pick_hosts_across_zones(hosts, staying, 1)), "")
 
 
-def inventory_needs(fleet: Fleet, servers: Sequence[str]) -> str:
-    """What to write into the inventory so that the next deployment keeps these servers; "" for nothing.
-
-    ``fleet`` is as the inventory describes it.
-    """
-    marks = [host.name for host in fleet.hosts if host.store]
+def format_inventory_advice(fleet: Fleet, servers: Sequence[str]) -> str:
+    """Return what to write into the inventory so that the next deployment keeps these servers; "" for
+    nothing. ``fleet`` is as the inventory describes it."""
+    marked_hosts = [host.name for host in fleet.hosts if host.store]
     count = fleet.store.servers or 0
-    keep = marks or [name for name in fleet.names if name in servers]
-    would = {*keep, *spread(fleet.hosts, keep, count - len(keep))}
-    if would == {*servers}:
+    keep = marked_hosts or [name for name in fleet.names if name in servers]
+    next_servers = {*keep, *pick_hosts_across_zones(fleet.hosts, keep, count - len(keep))}
+    if next_servers == {*servers}:
         return ""
     parts = []
-    if marks:
+    if marked_hosts:
         parts.append(f"set `store: true` for {', '.join(servers)} and for no other host")
     if count and count != len(servers):
         parts.append(f"remove `servers: {count}` under `store:`")

@@ -12,7 +12,7 @@ from overweave.backends.cluster_store import agent_steps, batches, store_agent
 from overweave.backends.cluster_store import host as cluster_host
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
-from overweave.overlay.addresses import Advertise, addresses
+from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store import etcd as etcd_facts
@@ -31,31 +31,33 @@ from overweave.remote.steps import (
 )
 from overweave.remote.stores import etcd
 
-from .consul import Change, marked, servers_after, store_steps
+from .consul import ServerSetChange, list_servers_after_change, place_servers_on, plan_store_steps_by_host
 from .health import Server, StoreCluster
 
-REMOVED = "the host is to have no server"
-PAIR = 2
+REMOVAL_REASON = "the host is to have no server"
+UNSAFE_SERVER_COUNT = 2
 """With two servers both must run: while the engine of one restarts, the other has no quorum."""
 
 
 def summarize_servers(
     facts: FleetFacts, leader: str, servers: Sequence[tuple[etcd_facts.EtcdMember, ServerState | str]]
 ) -> StoreCluster:
-    """Like `health.summarize_servers`, from what the servers say. ``leader`` is an address with its port."""
+    """Build the cluster's state from the etcd servers' answers, like `health.summarize_servers`. ``leader``
+    is an address with its port."""
 
-    def server(member: etcd_facts.EtcdMember, answer: ServerState | str) -> Server:
+    def make_server(member: etcd_facts.EtcdMember, answer: ServerState | str) -> Server:
         host = facts.host_at(member.address.rpartition(":")[0])
         alive = isinstance(answer, ServerState) and answer.healthy
         return Server(host, member.id, member.name, member.address, member.address == leader, True, alive)
 
-    return StoreCluster(leader, tuple(server(member, answer) for member, answer in servers))
+    return StoreCluster(leader, tuple(make_server(member, answer) for member, answer in servers))
 
 
-def findings(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Finding]:
-    """What prevents the change, in addition to `consul.findings`."""
-    stay = [s for s in cluster.servers if s != change.gone and s.host not in change.remove]
-    for server in stay:
+def check_member_change(fleet: Fleet, cluster: StoreCluster, change: ServerSetChange) -> Iterator[Finding]:
+    """Yield the errors that prevent a change of etcd's servers, in addition to
+    `consul.check_server_change`."""
+    staying = [s for s in cluster.servers if s != change.gone and s.host not in change.remove]
+    for server in staying:
         if change.add and not server.alive and server.host not in change.add:
             yield error(
                 "servers.dead",
@@ -63,10 +65,10 @@ def findings(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Fi
                 matters="etcd accepts no new server meanwhile",
                 fix=f"`fab store-replace-server {server.host or server.ip}`",
             )
-    if len(servers_after(fleet, cluster, change)) == PAIR:
+    if len(list_servers_after_change(fleet, cluster, change)) == UNSAFE_SERVER_COUNT:
         yield error(
             "servers.pair",
-            f"{PAIR} servers would be left",
+            f"{UNSAFE_SERVER_COUNT} servers would be left",
             matters="while the engine of one restarts, the other has no quorum, and engines wait for it",
             fix="add two at once: `fab store-add-server HOST1,HOST2`"
             if change.add
@@ -74,106 +76,122 @@ def findings(fleet: Fleet, cluster: StoreCluster, change: Change) -> Iterator[Fi
         )
 
 
-def host_to_ask(cluster: StoreCluster, change: Change) -> str:
-    """The host whose server makes the change: the leader's, if it stays."""
-    stay = [s.host for s in cluster.servers if s.host and s.alive and s.host not in change.remove]
-    return cluster.leading if cluster.leading in stay else next(iter(stay), "")
+def choose_coordinator_host(cluster: StoreCluster, change: ServerSetChange) -> str:
+    """Return the host whose server makes the change: the leader's, if it stays."""
+    staying = [s.host for s in cluster.servers if s.host and s.alive and s.host not in change.remove]
+    return cluster.leading if cluster.leading in staying else next(iter(staying), "")
 
 
-def plan(facts: FleetFacts, cluster: StoreCluster, change: Change) -> Plan:
-    """Removes dead servers before new ones are added, and living ones once no engine has them on its list."""
-    fleet = marked(facts.fleet, servers_after(facts.fleet, cluster, change))
+def plan_member_change(facts: FleetFacts, cluster: StoreCluster, change: ServerSetChange) -> Plan:
+    """Plan a change to the set of etcd servers. Dead servers are removed before new ones are added, and
+    living ones once no engine has them on its list."""
+    fleet = place_servers_on(facts.fleet, list_servers_after_change(facts.fleet, cluster, change))
     facts = facts.with_fleet(fleet)
-    advertise, _ = addresses(facts)
-    steps = store_steps(facts)
-    via = host_to_ask(cluster, change)
-    first: list[Stage] = []
-    last: list[Stage] = []
+    advertise, _ = choose_advertise_addresses(facts)
+    steps = plan_store_steps_by_host(facts)
+    coordinator = choose_coordinator_host(cluster, change)
+    dead_removals: list[Stage] = []
+    live_removals: list[Stage] = []
     if change.gone:
-        first.append(_off_list(via, "its host is gone", change.gone))
+        dead_removals.append(_make_remove_member_stage(coordinator, "its host is gone", change.gone))
     for name in change.remove:
-        stages = _remove_stages(facts, facts.hosts[name], cluster.of(name), via)
-        (last if cluster.is_alive(name) else first).extend(stages)
+        stages = _plan_server_removal(facts, facts.hosts[name], cluster.of(name), coordinator)
+        (live_removals if cluster.is_alive(name) else dead_removals).extend(stages)
     added: list[Stage] = []
-    lists = {name: [s for s in steps[name] if isinstance(s, WriteFile)] for name in fleet.servers}
+    config_writes = {name: [s for s in steps[name] if isinstance(s, WriteFile)] for name in fleet.servers}
     dead = {change.gone, *(s for s in cluster.servers if s.host in change.remove and not s.alive)}
-    known = {s.name or s.host: s.ip for s in cluster.servers if s not in dead}
+    member_addresses = {s.name or s.host: s.ip for s in cluster.servers if s not in dead}
     for name in change.add:
         server = cluster.of(name)
         if server is None or not server.alive:
-            if server is not None and server.name and not store_agent.store_volumes(facts.hosts[name]):
+            if server is not None and server.name and not store_agent.list_store_volumes(facts.hosts[name]):
                 why = "its data are lost, and it can't go on without them"
-                first.append(_off_list(via, why, server))
-            known[name] = advertise[name].address
-            joining = etcd.config(fleet.store, name=name, servers=known, joins=True)
-            added += _add_stages(facts, name, steps[name], via, joining)
-            joined = cluster_host.store_config(facts, advertise, name)
-            lists[name] = [WriteFile(name, "the server has joined", etcd.CONFIG, joined, joining)]
+                dead_removals.append(_make_remove_member_stage(coordinator, why, server))
+            member_addresses[name] = advertise[name].address
+            join_config = etcd.render_config(
+                fleet.store, name=name, servers=member_addresses, joins_existing=True
+            )
+            added += _plan_server_addition(facts, name, steps[name], coordinator, join_config)
+            final_config = cluster_host.render_store_config(facts, advertise, name)
+            config_writes[name] = [
+                WriteFile(name, "the server has joined", etcd.CONFIG, final_config, join_config)
+            ]
     return make_plan(
-        *first,
+        *dead_removals,
         *added,
-        *_engine_stages(facts, advertise, cluster),
-        *last,
-        Stage("lists of servers", tuple(step for write_files in lists.values() for step in write_files)),
+        *_plan_engine_restarts(facts, advertise, cluster),
+        *live_removals,
+        Stage(
+            "lists of servers", tuple(step for write_files in config_writes.values() for step in write_files)
+        ),
     )
 
 
-def _off_list(via: str, why: str, server: Server) -> Stage:
-    step = RemoveMember(via, why, server.id, server.name, server.address)
+def _make_remove_member_stage(coordinator: str, why: str, server: Server) -> Stage:
+    step = RemoveMember(coordinator, why, server.id, server.name, server.address)
     return Stage(f"list without {server.host or server.name}", (step,))
 
 
-def _add_stages(facts: FleetFacts, name: str, steps: Sequence[Step], via: str, joining: str) -> list[Stage]:
-    """Everything is in place before the server goes on the list: from then on it counts for the quorum."""
-    advertise, _ = addresses(facts)
-    runs = [step for step in steps if agent_steps.runs_store(step)]
-    others = [s for s in steps if not agent_steps.runs_store(s) and not isinstance(s, WriteFile)]
-    write = cluster_host.write_store_config(facts.hosts[name], joining)
+def _plan_server_addition(
+    facts: FleetFacts, name: str, steps: Sequence[Step], coordinator: str, join_config: str
+) -> list[Stage]:
+    """Return the stages that add a server. Everything is in place before it becomes a member, because from
+    then on it counts for the quorum."""
+    advertise, _ = choose_advertise_addresses(facts)
+    start_steps = [step for step in steps if agent_steps.is_store_run_step(step)]
+    setup_steps = [s for s in steps if not agent_steps.is_store_run_step(s) and not isinstance(s, WriteFile)]
+    write = cluster_host.plan_store_config_write(facts.hosts[name], join_config)
     wait = AwaitLeader(name, "the server must have all data before the next change")
-    add = AddMember(via, "the other servers must know it before it starts", name, advertise[name].address)
+    add = AddMember(
+        coordinator, "the other servers must know it before it starts", name, advertise[name].address
+    )
     return [
-        Stage(f"files of server {name}", (*write, *others), guarded=True),
+        Stage(f"files of server {name}", (*write, *setup_steps), guarded=True),
         Stage(f"list with {name}", (add,)),
-        Stage(f"server {name}", (*runs, wait), guarded=True),
+        Stage(f"server {name}", (*start_steps, wait), guarded=True),
         Stage(
             f"gate of server {name}",
-            tuple(batches.health_gates(facts, advertise, [[name]], registered=False)),
+            tuple(batches.build_health_gates(facts, advertise, [[name]], registered=False)),
         ),
     ]
 
 
-def _engine_stages(
+def _plan_engine_restarts(
     facts: FleetFacts, advertise: Mapping[str, Advertise], cluster: StoreCluster
 ) -> list[Stage]:
-    """The leader's engine restarts last, which costs the fewest elections."""
+    """Return the stages that restart the engines in turn with the new server list. The leader's engine
+    restarts last, which costs the fewest elections."""
     fleet = facts.fleet
     servers = [advertise[name].address for name in fleet.servers]
     running = {*fleet.servers, *(s.host for s in cluster.servers if s.alive)}
     order = sorted(fleet.names, key=lambda name: (name in running, name == cluster.leading))
-    parts: dict[str, list[Step]] = {}
+    steps_by_host: dict[str, list[Step]] = {}
     for name in order:
         host = facts.hosts[name]
-        certificate = cluster_host.certificate(facts, host, advertise[name].address)
-        wanted = cluster_host.flags(fleet, servers, advertise[name])
-        files, restart = cluster_host.configure(
-            host, wanted, facts, advertise[name], certificate, store_is_new=False
+        certificate = cluster_host.issue_host_certificate(facts, host, advertise[name].address)
+        wanted_flags = cluster_host.build_cluster_flags(fleet, servers, advertise[name])
+        files, restart = cluster_host.plan_engine_configuration(
+            host, wanted_flags, facts, advertise[name], certificate, store_is_new=False
         )
         if files or restart:
             wait = [AwaitLeader(name, f"{fleet.store.title} restarts with its engine")]
-            parts[name] = [*files, *restart, *(wait if restart and name in running else [])]
-    gates = batches.health_gates(facts, advertise, [[name] for name in parts], prove=True)
+            steps_by_host[name] = [*files, *restart, *(wait if restart and name in running else [])]
+    gates = batches.build_health_gates(facts, advertise, [[name] for name in steps_by_host], prove=True)
     stages: list[Stage] = []
-    for (name, steps), gate in zip(parts.items(), gates, strict=True):
+    for (name, steps), gate in zip(steps_by_host.items(), gates, strict=True):
         stages.append(Stage(f"engine of {name}", tuple(steps), guarded=True))
         if any(isinstance(step, RestartEngine) for step in steps):
             stages.append(Stage(f"gate of {name}", (gate,)))
     return stages
 
 
-def _remove_stages(facts: FleetFacts, host: HostFacts, server: Server | None, via: str) -> list[Stage]:
-    """First off the list, then its data: a server that is off the list exits at each start."""
-    off = [_off_list(via, REMOVED, server)] if server else []
-    away = agent_steps.remove(host, REMOVED)
-    secrets = [s for s in cluster_host.write_credentials(facts, host, None) if isinstance(s, RemoveFile)]
-    config = [RemoveFile(host.name, REMOVED, etcd.CONFIG)] if host.store_config else []
-    return [*off, Stage(f"server {host.name}", (*away, *secrets, *config))]
+def _plan_server_removal(
+    facts: FleetFacts, host: HostFacts, server: Server | None, coordinator: str
+) -> list[Stage]:
+    """Return the stages that remove a server's membership and then its data: a server that is no member exits
+    at each start."""
+    member_removal = [_make_remove_member_stage(coordinator, REMOVAL_REASON, server)] if server else []
+    agent_removal = agent_steps.plan_store_agent_removal(host, REMOVAL_REASON)
+    secrets = [s for s in cluster_host.plan_credential_writes(facts, host, None) if isinstance(s, RemoveFile)]
+    config = [RemoveFile(host.name, REMOVAL_REASON, etcd.CONFIG)] if host.store_config else []
+    return [*member_removal, Stage(f"server {host.name}", (*agent_removal, *secrets, *config))]

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from overweave.core.model import Fleet
 from overweave.overlay.session import Session
 
-from .run import AddServers, Planned, RemoveServer, ReplaceServer, Request, plan_change
+from .run import AddServers, Planned, RemoveServer, ReplaceServer, ServerChangeRequest, plan_change
 
 
 def make_change(
@@ -19,13 +19,19 @@ def make_change(
     replace_by: str | None = None,
     gone: Collection[str] = (),
 ) -> Planned:
-    """``add`` holds names with commas between them. "" stands for the best host, and None for no host."""
-    return plan_change(session, wanted, request(add=add, remove=remove, replace_by=replace_by, gone=gone))
+    """Plan a change of the store's servers from the keyword arguments of 0.1.0.
+
+    ``add`` holds names with commas between them. "" stands for the best host, and None for no host.
+    """
+    return plan_change(
+        session, wanted, build_request(add=add, remove=remove, replace_by=replace_by, gone=gone)
+    )
 
 
-def request(
+def build_request(
     *, add: str | None = None, remove: str = "", replace_by: str | None = None, gone: Collection[str] = ()
-) -> Request:
+) -> ServerChangeRequest:
+    """Convert the keyword arguments of `make_change` to a request to add, remove or replace servers."""
     if replace_by is not None:
         return ReplaceServer(remove, gone, replace_by)
     if add is not None:

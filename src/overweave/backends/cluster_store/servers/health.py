@@ -7,12 +7,12 @@ from dataclasses import field
 
 from overweave.core.frozen import frozen
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store.consul import Agent, ConsulMember, Peer, Raft
+from overweave.remote.facts.store.consul import ConsulAgentInfo, ConsulMember, RaftPeer, RaftState
 
 
-def needed(servers: int) -> int:
-    """The quorum: how many of the servers must be alive to agree on anything."""
-    return servers // 2 + 1
+def compute_quorum_size(server_count: int) -> int:
+    """Return how many of the servers must be alive to agree on anything."""
+    return server_count // 2 + 1
 
 
 @frozen
@@ -30,7 +30,7 @@ class Server:
     leader: bool
     voter: bool
     alive: bool
-    raft: Raft | None = None
+    raft: RaftState | None = None
 
     @property
     def ip(self) -> str:
@@ -38,17 +38,21 @@ class Server:
 
     @property
     def label(self) -> str:
+        """The server's name in messages: its host, or else its agent's name and address."""
         return self.host or f"{self.name or '?'} ({self.ip})"
 
 
 @frozen
 class StoreCluster:
-    """``agents``: what agents say about themselves, by host; ``members``: all agents that the gossip knows.
-    ``leader`` is an address, "" while there is none."""
+    """The state of the store's servers and agents.
+
+    ``agents``: what agents say about themselves, by host; ``members``: all agents that the gossip knows.
+    ``leader`` is an address, "" while there is none.
+    """
 
     leader: str = ""
     servers: tuple[Server, ...] = ()
-    agents: Mapping[str, Agent] = field(default_factory=dict)
+    agents: Mapping[str, ConsulAgentInfo] = field(default_factory=dict)
     members: tuple[ConsulMember, ...] = ()
 
     @property
@@ -57,6 +61,7 @@ class StoreCluster:
 
     @property
     def dead(self) -> tuple[Server, ...]:
+        """The servers that are not alive."""
         return tuple(server for server in self.servers if not server.alive)
 
     @property
@@ -70,34 +75,39 @@ class StoreCluster:
         return tuple(sorted({member.version for member in self.members if member.alive and member.version}))
 
     def of(self, host: str) -> Server | None:
+        """Return the server on this host, or None if it has none."""
         return next((server for server in self.servers if server.host == host), None)
 
     def is_alive(self, host: str) -> bool:
         return (server := self.of(host)) is not None and server.alive
 
 
-def counted(servers: Iterable[Server]) -> str:
-    """For messages: how many servers there are, how many are alive, and how many are needed."""
-    all_ = tuple(servers)
-    alive = sum(server.alive for server in all_)
-    return f"{len(all_)} server{'s' * (len(all_) != 1)}, {alive} alive, {needed(len(all_))} needed"
+def format_server_counts(servers: Iterable[Server]) -> str:
+    """Format how many servers there are, how many are alive, and how many are needed."""
+    all_servers = tuple(servers)
+    alive = sum(server.alive for server in all_servers)
+    return (
+        f"{len(all_servers)} server{'s' if len(all_servers) != 1 else ''}, {alive} alive, "
+        f"{compute_quorum_size(len(all_servers))} needed"
+    )
 
 
 def summarize_servers(
     facts: FleetFacts,
     leader: str,
-    peers: Iterable[Peer],
+    peers: Iterable[RaftPeer],
     members: Iterable[ConsulMember],
-    agents: Mapping[str, Agent],
+    agents: Mapping[str, ConsulAgentInfo],
 ) -> StoreCluster:
-    all_ = tuple(members)
-    by_id = {member.id: member for member in all_ if member.id}
+    """Build the cluster's state from Consul's raft peers, gossip members and agents."""
+    all_members = tuple(members)
+    by_id = {member.id: member for member in all_members if member.id}
 
-    def server(peer: Peer) -> Server:
+    def make_server(peer: RaftPeer) -> Server:
         host = facts.host_at(peer.address.rpartition(":")[0])
         agent = agents.get(host)
         member = by_id.get(peer.id)
-        answers = agent is not None and agent.id == peer.id and agent.server
+        is_responding = agent is not None and agent.id == peer.id and agent.server
         return Server(
             host,
             peer.id,
@@ -105,8 +115,8 @@ def summarize_servers(
             peer.address,
             peer.leader,
             peer.voter,
-            member is not None and member.alive and member.server and (answers or not host),
-            agent.raft if agent is not None and answers else None,
+            member is not None and member.alive and member.server and (is_responding or not host),
+            agent.raft if agent is not None and is_responding else None,
         )
 
-    return StoreCluster(leader, tuple(server(peer) for peer in peers), dict(agents), all_)
+    return StoreCluster(leader, tuple(make_server(peer) for peer in peers), dict(agents), all_members)

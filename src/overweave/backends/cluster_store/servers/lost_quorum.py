@@ -17,91 +17,105 @@ from overweave.remote.steps import (
     Stage,
     Step,
     WriteFile,
+    abbreviate_names,
     make_plan,
-    some,
 )
 from overweave.remote.stores import consul
 
-from .consul import gate, marked, store_steps, topology
-from .health import StoreCluster, counted, needed
+from .consul import (
+    check_multi_server_store,
+    make_registration_gate,
+    place_servers_on,
+    plan_store_steps_by_host,
+)
+from .health import StoreCluster, compute_quorum_size, format_server_counts
 
 
-def findings(facts: FleetFacts, cluster: StoreCluster, host: str) -> list[Finding]:
-    """Errors prevent the recovery. ``cluster`` is what the server on ``host`` has on disk."""
+def check_recovery_preconditions(facts: FleetFacts, cluster: StoreCluster, host: str) -> list[Finding]:
+    """Check that the quorum is lost and can be recovered from the server on ``host``.
+
+    Errors prevent the recovery. ``cluster`` is what the server on ``host`` has on disk.
+    """
     fleet = facts.fleet
-    if blocked := list(topology(facts)):
+    if blocked := list(check_multi_server_store(facts)):
         return blocked
     return [
-        *_has_quorum(fleet, cluster),
-        *_unfit_server(fleet, cluster, host),
-        *_other_servers(fleet, cluster),
+        *_check_quorum_lost(fleet, cluster),
+        *_check_surviving_server(fleet, cluster, host),
+        *_check_servers_outside_fleet(fleet, cluster),
     ]
 
 
-def plan(facts: FleetFacts, cluster: StoreCluster, host: str) -> Plan:
-    """The other servers drop their data before this one leads, so that no second leader can arise. Then they
-    start as new servers and copy everything from it."""
+def plan_recovery(facts: FleetFacts, cluster: StoreCluster, host: str) -> Plan:
+    """Plan the recovery of the quorum from the server on ``host``.
+
+    The other servers drop their data before this one leads, so that no second leader can arise. Then they
+    start as new servers and copy everything from it.
+    """
     fleet = facts.fleet
     survivor = cluster.of(host)
     assert survivor is not None
     run_as = fleet.store.run_as
     servers = [server.host for server in cluster.servers if server.host]
     others = [name for name in servers if name != host]
-    steps = store_steps(facts.with_fleet(marked(facts.fleet, servers)))
+    steps = plan_store_steps_by_host(facts.with_fleet(place_servers_on(facts.fleet, servers)))
     forget: list[Step] = []
     rejoin: list[Step] = []
     for name in others:
         if not facts.hosts[name].running:
             continue
-        if store_agent.find_part(facts.hosts[name]) is not None:
+        if store_agent.find_agent(facts.hosts[name]) is not None:
             forget.append(ForgetQuorum(name, "with its old data it could become a second leader", run_as))
-        run: list[Step] = [step for step in steps[name] if not agent_steps.starts_again(step)]
-        if not any(map(agent_steps.runs_store, run)):
-            run.append(agent_steps.start(name, "it starts as a new server", fleet.store.run_as))
+        start_steps: list[Step] = [step for step in steps[name] if not agent_steps.is_plain_start_step(step)]
+        if not any(map(agent_steps.is_store_run_step, start_steps)):
+            start_steps.append(
+                agent_steps.build_store_start_step(name, "it starts as a new server", fleet.store.run_as)
+            )
         wait = AwaitAgent(name, "a server is of no use until it votes", (host,), votes=True)
-        rejoin += [*run, wait]
-    back = list(dict.fromkeys(step.host for step in rejoin))
+        rejoin += [*start_steps, wait]
+    rejoining_hosts = list(dict.fromkeys(step.host for step in rejoin))
     # A single server has no list to give. The next server that is added brings it.
-    rest = [name for name in fleet.names if name not in others and len(servers) > 1]
-    lists = [step for name in rest for step in steps[name] if isinstance(step, WriteFile)]
+    untouched_hosts = [name for name in fleet.names if name not in others and len(servers) > 1]
+    list_updates = [step for name in untouched_hosts for step in steps[name] if isinstance(step, WriteFile)]
     why = f"too few of the {len(cluster.voters)} servers are left for a quorum"
     recover = RecoverQuorum(host, why, survivor.id, survivor.address, run_as)
     return make_plan(
         Stage("old servers", tuple(forget)),
         Stage("recovery", (recover, AwaitLeader(host, "it must lead alone"))),
         Stage("servers again", tuple(rejoin)),
-        gate(facts, back, "gate of servers"),
-        Stage("lists of servers", tuple(lists)),
+        make_registration_gate(facts, rejoining_hosts, "gate of servers"),
+        Stage("lists of servers", tuple(list_updates)),
     )
 
 
-def _has_quorum(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
+def _check_quorum_lost(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
     if cluster.leader:
         yield error(
             "recover.leader",
             f"the store has a leader, {cluster.leader}: the quorum is not lost",
             fix="to replace a server that is gone: `fab store-replace-server HOST --dead`",
         )
-    elif cluster.voters and sum(s.alive for s in cluster.voters) >= needed(len(cluster.voters)):
+    elif cluster.voters and sum(s.alive for s in cluster.voters) >= compute_quorum_size(len(cluster.voters)):
         yield error(
             "recover.alive",
-            f"enough servers are alive for a quorum: {counted(cluster.voters)}",
+            f"enough servers are alive for a quorum: {format_server_counts(cluster.voters)}",
             matters="they elect a leader by themselves within seconds",
             fix=f"see `fab store-status`; if it shows no leader, `{fleet.store.logs}` on a server says why",
         )
 
 
-def _unfit_server(fleet: Fleet, cluster: StoreCluster, host: str) -> Iterator[Finding]:
+def _check_surviving_server(fleet: Fleet, cluster: StoreCluster, host: str) -> Iterator[Finding]:
+    """Yield an error unless the server on ``host`` answers and has the newest data."""
     server = cluster.of(host)
     if server is None or not server.alive:
-        left = some(s.host for s in cluster.servers if s.host and s.alive)
+        answering_hosts = abbreviate_names(s.host for s in cluster.servers if s.host and s.alive)
         yield error(
             "recover.server",
             "no server of the store answers on this host",
             host=host,
             matters="the recovery needs the data of a server that answers",
-            fix=f"name a host whose server answers: {left}"
-            if left
+            fix=f"name a host whose server answers: {answering_hosts}"
+            if answering_hosts
             else f"start it: `{fleet.store.start}`; or `fab store-restore FILE`",
         )
         return
@@ -117,8 +131,8 @@ def _unfit_server(fleet: Fleet, cluster: StoreCluster, host: str) -> Iterator[Fi
             )
 
 
-def _other_servers(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
-    data = f"volume {consul.VOLUME}" if fleet.store.in_engine else f"folder {consul.DATA}"
+def _check_servers_outside_fleet(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
+    data = f"volume {consul.VOLUME}" if fleet.store.runs_as_container else f"folder {consul.DATA}"
     for server in cluster.servers:
         if server.alive and not server.host:
             yield error(

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from overweave.backends.cluster_store.agent_steps import unused_images
-from overweave.backends.cluster_store.store_status import in_state
+from overweave.backends.cluster_store.agent_steps import list_unused_store_images
+from overweave.backends.cluster_store.store_status import format_gossip_state
 from overweave.core.findings import Finding, error, warning
-from overweave.core.image_names import listed_name
+from overweave.core.image_names import normalise_image_name
 from overweave.core.model import Fleet
-from overweave.core.store_versions import of_tag
-from overweave.remote.consul_version import forbidden
+from overweave.core.store_versions import get_version_from_tag
+from overweave.remote.consul_version import check_consul_upgrade
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
     AwaitAgent,
@@ -24,10 +24,20 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .consul import DEPLOY_FIRST, FEWEST, FILES, gate, gated, led, marked, store_steps, topology
-from .health import StoreCluster, counted
+from .consul import (
+    DEPLOY_FIRST,
+    FILE_STEP_TYPES,
+    MIN_SERVERS,
+    check_has_leader,
+    check_multi_server_store,
+    make_gated_stages,
+    make_registration_gate,
+    place_servers_on,
+    plan_store_steps_by_host,
+)
+from .health import StoreCluster, format_server_counts
 
-AS_SERVICE = error(
+RUNS_AS_SERVICE_ERROR = error(
     "upgrade.service",
     "the store runs as a service, from the hosts' own `consul` program",
     matters="it uses no image",
@@ -36,73 +46,84 @@ AS_SERVICE = error(
 )
 
 
-def findings(facts: FleetFacts, cluster: StoreCluster, image: str) -> list[Finding]:
-    """Errors prevent the upgrade."""
-    if not facts.fleet.store.in_engine:
-        return [AS_SERVICE]
-    if blocked := [*topology(facts), *led(cluster)]:
+def check_upgrade_preconditions(facts: FleetFacts, cluster: StoreCluster, image: str) -> list[Finding]:
+    """Check that the store can be upgraded to ``image``. Errors prevent the upgrade."""
+    if not facts.fleet.store.runs_as_container:
+        return [RUNS_AS_SERVICE_ERROR]
+    if blocked := [*check_multi_server_store(facts), *check_has_leader(cluster)]:
         return blocked
-    unwell = [*_unhealthy(cluster), *_stopped_engines(facts)]
-    return unwell or [
-        *_only_two(cluster),
-        *_undeployed_changes(facts, cluster),
+    health_errors = [*_check_cluster_health(cluster), *_check_engines_running(facts)]
+    return health_errors or [
+        *_warn_if_two_servers(cluster),
+        *_check_undeployed_changes(facts, cluster),
         *_check_tag(cluster, image),
     ]
 
 
-def plan(facts: FleetFacts, cluster: StoreCluster, image: str) -> Plan:
-    """Servers first, the leader last. Each server catches up with the leader before the next one stops. The
-    agents on the other hosts follow together. No engine restarts."""
-    old = facts.fleet.store
+def plan_upgrade(facts: FleetFacts, cluster: StoreCluster, image: str) -> Plan:
+    """Plan a rolling upgrade of the store to ``image``.
+
+    Servers first, the leader last. Each server catches up with the leader before the next one stops. The
+    agents on the other hosts follow together. No engine restarts.
+    """
+    old_store = facts.fleet.store
     servers = [server.host for server in cluster.servers]
-    fleet = marked(replace(facts.fleet, store=replace(old, image=image)), servers)
+    fleet = place_servers_on(replace(facts.fleet, store=replace(old_store, image=image)), servers)
     facts = facts.with_fleet(fleet)
-    steps = store_steps(facts)
-    todo = [name for name in fleet.names if any(not isinstance(s, ProvideImage) for s in steps[name])]
-    cleanup = Stage("old image", tuple(_old_images(facts, old.image, image)))
-    if not todo:
+    steps = plan_store_steps_by_host(facts)
+    outdated_hosts = [
+        name for name in fleet.names if any(not isinstance(s, ProvideImage) for s in steps[name])
+    ]
+    cleanup = Stage("old image", tuple(_plan_old_image_removal(facts, old_store.image, image)))
+    if not outdated_hosts:
         return make_plan(cleanup)
     # A leader that stops costs an election. With the leader last, there is only one.
-    turns = sorted((name for name in todo if name in servers), key=lambda name: name == cluster.leading)
-    clients = [name for name in todo if name not in servers]
+    server_order = sorted(
+        (name for name in outdated_hosts if name in servers), key=lambda name: name == cluster.leading
+    )
+    clients = [name for name in outdated_hosts if name not in servers]
     stages = []
-    for name in turns:
+    for name in server_order:
         others = tuple(n for n in servers if n != name)
         wait = AwaitAgent(name, "this server must catch up before the next one stops", others, votes=True)
-        stages += gated(facts, name, *_without_images(steps[name]), wait)
-    runs: list[Step] = []
+        stages += make_gated_stages(facts, name, *_drop_image_steps(steps[name]), wait)
+    client_steps: list[Step] = []
     for name in clients:
-        runs += [*_without_images(steps[name]), AwaitAgent(name, "its engine needs an agent", tuple(servers))]
+        client_steps += [
+            *_drop_image_steps(steps[name]),
+            AwaitAgent(name, "its engine needs an agent", tuple(servers)),
+        ]
     images = [s for host_steps in steps.values() for s in host_steps if isinstance(s, ProvideImage)]
-    check = CheckVersion(todo[0], "Consul can't skip many versions", image, cluster.versions)
+    check = CheckVersion(outdated_hosts[0], "Consul can't skip many versions", image, cluster.versions)
     return make_plan(
         Stage("images", tuple(images), guarded=True),
         Stage("version", (check,)),
         *stages,
-        Stage("agents", tuple(runs), guarded=True),
-        gate(facts, clients, "gate of agents"),
+        Stage("agents", tuple(client_steps), guarded=True),
+        make_registration_gate(facts, clients, "gate of agents"),
         cleanup,
     )
 
 
-def _without_images(steps: Sequence[Step]) -> list[Step]:
+def _drop_image_steps(steps: Sequence[Step]) -> list[Step]:
     return [step for step in steps if not isinstance(step, ProvideImage)]
 
 
-def _old_images(facts: FleetFacts, old: str, image: str) -> Iterator[Step]:
-    """Removes the images that a deployment brought: `fab destroy-overlay` knows only the last one."""
+def _plan_old_image_removal(facts: FleetFacts, old: str, image: str) -> Iterator[Step]:
+    """Yield steps that remove the old images that a deployment brought: `fab destroy-overlay` knows only the
+    last one."""
     for name, host in facts.hosts.items():
-        for old_image in unused_images(host, old):
-            if old_image != listed_name(image):
+        for old_image in list_unused_store_images(host, old):
+            if old_image != normalise_image_name(image):
                 yield RemoveImage(name, "no container uses it any more", old_image)
 
 
-def _unhealthy(cluster: StoreCluster) -> Iterator[Finding]:
+def _check_cluster_health(cluster: StoreCluster) -> Iterator[Finding]:
     for server in cluster.servers:
         if not server.alive:
             yield error(
                 "upgrade.dead",
-                f"server {server.label} is not alive: {counted(cluster.voters)}",
+                f"server {server.label} is not alive: {format_server_counts(cluster.voters)}",
                 matters="each server stops once, and the others must have a quorum meanwhile",
                 fix="bring it back, or `fab store-replace-server`",
             )
@@ -123,34 +144,34 @@ def _unhealthy(cluster: StoreCluster) -> Iterator[Finding]:
         if not member.server and member.state not in ("alive", "left"):
             yield error(
                 "upgrade.agent",
-                f"the agent on {member.name} {in_state(member.state)}",
+                f"the agent on {member.name} {format_gossip_state(member.state)}",
                 matters="the engine there has no store",
                 fix="see `fab store-status`, and `docker logs consul` on the host",
             )
 
 
-def _only_two(cluster: StoreCluster) -> Iterator[Finding]:
-    if len(cluster.voters) == FEWEST:
+def _warn_if_two_servers(cluster: StoreCluster) -> Iterator[Finding]:
+    if len(cluster.voters) == MIN_SERVERS:
         yield warning(
             "upgrade.few",
-            f"the store has {FEWEST} servers",
+            f"the store has {MIN_SERVERS} servers",
             matters="when one of them stops, the store has no leader for some seconds, and no container can "
             "join",
             fix="run `fab store-add-server HOST` first",
         )
 
 
-def _stopped_engines(facts: FleetFacts) -> Iterator[Finding]:
+def _check_engines_running(facts: FleetFacts) -> Iterator[Finding]:
     for name, host in facts.hosts.items():
         if not host.running:
             matters, fix = "the agent there would keep the old image", "start it: `systemctl start docker`"
             yield error("upgrade.engine", "the engine is not running", matters=matters, fix=fix, host=name)
 
 
-def _undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Iterator[Finding]:
-    fleet = marked(facts.fleet, [server.host for server in cluster.servers])
-    for name, steps in store_steps(facts.with_fleet(fleet)).items():
-        if any(isinstance(step, FILES) for step in steps):
+def _check_undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Iterator[Finding]:
+    fleet = place_servers_on(facts.fleet, [server.host for server in cluster.servers])
+    for name, steps in plan_store_steps_by_host(facts.with_fleet(fleet)).items():
+        if any(isinstance(step, FILE_STEP_TYPES) for step in steps):
             yield error(
                 "upgrade.differs",
                 "the store's settings on this host differ from the inventory",
@@ -162,13 +183,13 @@ def _undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Iterator[Fi
 
 def _check_tag(cluster: StoreCluster, image: str) -> Iterator[Finding]:
     """Judges the version by the image's tag before anything is uploaded; the image itself is asked later."""
-    if (version := of_tag(image)) and (why := forbidden(cluster.versions, version)):
+    if (version := get_version_from_tag(image)) and (why := check_consul_upgrade(cluster.versions, version)):
         yield error("upgrade.version", why.message, fix=why.hint)
 
 
-def inventory_needs(fleet: Fleet, image: str) -> str:
-    """What to write into the inventory so that the next deployment keeps the image; "" for nothing."""
-    if listed_name(fleet.store.image) == listed_name(image):
+def format_inventory_advice(fleet: Fleet, image: str) -> str:
+    """Return what to write into the inventory so that the next deployment keeps the image; "" for nothing."""
+    if normalise_image_name(fleet.store.image) == normalise_image_name(image):
         return ""
     return (
         f"change the inventory, or the next deployment goes back to {fleet.store.image}: "

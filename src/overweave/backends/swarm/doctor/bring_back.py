@@ -5,64 +5,85 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from overweave.backends.swarm.rejoin import as_left, rejoin
-from overweave.backends.swarm.strays import Kind, Stray, recorded_seats, strays
+from overweave.backends.swarm.rejoin import plan_rejoin, simulate_host_left
+from overweave.backends.swarm.strays import StrayHost, StrayKind, find_stray_hosts, recover_attachments
 from overweave.core.findings import Outage
 from overweave.overlay.doctor.fault import Fault
-from overweave.overlay.gateway_bridge import make_bridge_first
-from overweave.overlay.layers import breaks
+from overweave.overlay.layers import get_caused_outages
+from overweave.overlay.planning.gateway_bridge import prepend_bridge_creation
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import INACTIVE
-from overweave.remote.facts.swarm.rejoin import Rejoin, gather_connections, read_record
+from overweave.remote.facts.swarm.rejoin import RejoinRecord, gather_connections, read_rejoin_record
 from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, RemoveVxlan, Stage, Step, make_plan
 
-from .swarm import CHECK_OF
+from .swarm import CHECK_BY_STRAY_KIND
 
 
-def plan_return(session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Iterable[Step]) -> Plan:
-    """The plan for the first such host, since each one changes what a majority is. Empty if there is none, or
-    while a lower layer cuts hosts off. No host joins twice in one repair."""
+def plan_stray_rejoin(
+    session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Iterable[Step]
+) -> Plan:
+    """Plan the return of the first stray host to its swarm; only one, since each changes what a majority is.
+
+    The plan is empty if there is none, or while a lower layer cuts hosts off. No host joins twice in one
+    repair.
+    """
     findings = [fault.finding for fault in faults]
-    if any(Outage.PATH in breaks(finding) for finding in findings):
+    if any(Outage.PATH in get_caused_outages(finding) for finding in findings):
         return Plan()
-    lasting = {(finding.host, finding.check) for finding in findings}
+    reported = {(finding.host, finding.check) for finding in findings}
     joined = {step.host for step in done if isinstance(step, JoinSwarm)}
-    for stray in strays(facts):
-        if (stray.host, CHECK_OF[stray.kind]) in lasting and (
-            stray.kind is Kind.TWICE or stray.host not in joined
+    for stray in find_stray_hosts(facts):
+        if (stray.host, CHECK_BY_STRAY_KIND[stray.kind]) in reported and (
+            stray.kind is StrayKind.TWICE or stray.host not in joined
         ):
-            back = make_bridge_first(_plan(session, facts, stray), facts)
-            return make_plan(_remove_leftovers(stray.host, faults), *back.stages)
+            rejoin_plan = prepend_bridge_creation(_plan_host_rejoin(session, facts, stray), facts)
+            return make_plan(_remove_leftover_vxlans(stray.host, faults), *rejoin_plan.stages)
     return Plan()
 
 
-def _remove_leftovers(host: str, faults: Sequence[Fault]) -> Stage:
-    """While a dead engine's VXLAN device has the overlay's VNI, the host's new anchor can't start."""
+def _remove_leftover_vxlans(host: str, faults: Sequence[Fault]) -> Stage:
+    """Return the stage that removes the host's leftover VXLAN devices.
+
+    While a dead engine's VXLAN device has the overlay's VNI, the host's new anchor can't start.
+    """
     steps = (step for fault in faults for step in fault.remedies if isinstance(step, RemoveVxlan))
     return Stage("left devices", tuple(step for step in steps if step.host == host))
 
 
-def _plan(session: Session, facts: FleetFacts, stray: Stray) -> Plan:
+def _plan_host_rejoin(session: Session, facts: FleetFacts, stray: StrayHost) -> Plan:
     name = stray.host
-    if stray.kind is not Kind.CLONE:
-        return rejoin(facts, name, _note(session, facts, stray), why=stray.seen)
+    if stray.kind is not StrayKind.CLONE:
+        return plan_rejoin(facts, name, _build_rejoin_record(session, facts, stray), why=stray.seen)
     # Its containers are copies, too: on the overlay they would answer in the names of the originals.
     leave = Stage("leave", (LeaveSwarm(name, stray.seen),))
-    return Plan((leave, *rejoin(as_left(facts, name, INACTIVE), name, Rejoin(), why=stray.seen).stages))
+    return Plan(
+        (
+            leave,
+            *plan_rejoin(
+                simulate_host_left(facts, name, INACTIVE), name, RejoinRecord(), why=stray.seen
+            ).stages,
+        )
+    )
 
 
-def _note(session: Session, facts: FleetFacts, stray: Stray) -> Rejoin:
+def _build_rejoin_record(session: Session, facts: FleetFacts, stray: StrayHost) -> RejoinRecord:
+    """Reconstruct the role, labels and container attachments that a stray host should get back."""
     name, engine = stray.host, facts.engines[stray.host]
     assert facts.swarm is not None
-    if stray.kind is Kind.UNDER_WAY:
-        return read_record(session.hosts[name])
-    note = Rejoin.of(stray.records[0]) if stray.records else Rejoin(facts.node_id(name))
-    if stray.kind is Kind.CUT_OFF:
-        return replace(note, seats=gather_connections(session.hosts[name], engine))
-    if now := facts.node(name):
+    if stray.kind is StrayKind.UNDER_WAY:
+        return read_rejoin_record(session.hosts[name])
+    record = RejoinRecord.from_node(stray.records[0]) if stray.records else RejoinRecord(facts.node_id(name))
+    if stray.kind is StrayKind.CUT_OFF:
+        return replace(record, seats=gather_connections(session.hosts[name], engine))
+    if current_node := facts.node(name):
         # What somebody has set on the new node counts more.
-        note = replace(note, labels={**note.labels, **Rejoin.of(now).labels}, availability=now.availability)
+        record = replace(
+            record,
+            labels={**record.labels, **RejoinRecord.from_node(current_node).labels},
+            availability=current_node.availability,
+        )
     return replace(
-        note, seats=recorded_seats(facts, facts.swarm, engine, stray.records[0]) if stray.records else {}
+        record,
+        seats=recover_attachments(facts, facts.swarm, engine, stray.records[0]) if stray.records else {},
     )

@@ -5,115 +5,126 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from ipaddress import ip_address, ip_interface
 
-from overweave.backends.swarm.nodes import drained
-from overweave.backends.swarm.strays import INTERRUPTED, clones, describe_clone
-from overweave.core.engine_versions import version
+from overweave.backends.swarm.nodes import find_drained_hosts
+from overweave.backends.swarm.strays import INTERRUPTED, describe_clone, find_clones
+from overweave.core.engine_versions import parse_docker_version
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import is_ipv6
-from overweave.core.printable import one_line
-from overweave.overlay import anchor
-from overweave.overlay.addresses import addresses, family_of_swarm
-from overweave.overlay.network import network_differences
-from overweave.remote.facts.engine import Engine
+from overweave.core.printable import to_safe_line
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.network import list_network_differences
+from overweave.overlay.underlay.addresses import choose_advertise_addresses, detect_swarm_family
+from overweave.remote.facts.base.parsing import normalize_ip
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import ip
 from overweave.remote.facts.swarm.nodes import ACTIVE
-from overweave.remote.steps import RunContainer, some
+from overweave.remote.steps import RunContainer, abbreviate_names
 
-CLOSED = "no container can join a network of the swarm there, not even by `docker run` (moby/moby#35889)"
-LATER = "one that is on it is cut off when it starts again"
-NEW_NODE = "`fab repair` makes it a node of its own; its copies of containers stay off the overlay"
-LEFT_OUT = "proofs leave it out"
+UNAVAILABLE_IMPACT = (
+    "no container can join a network of the swarm there, not even by `docker run` (moby/moby#35889)"
+)
+RESTART_IMPACT = "one that is on it is cut off when it starts again"
+CLONE_REPAIR_HINT = "`fab repair` makes it a node of its own; its copies of containers stay off the overlay"
+LEFT_OUT_IMPACT = "proofs leave it out"
 FIRST_OVER_IPV6 = (25,)
 """The first engines whose overlays work between IPv6 addresses (moby/moby#46790)."""
 
-ENDING = "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs;"
+END_SWARM_HINT = (
+    "`docker swarm leave --force` ends that swarm, with its services, networks, secrets and configs;"
+)
 
 
-def closed(facts: FleetFacts, names: Collection[str]) -> dict[str, tuple[str, str]]:
-    """For each host whose node is drained or paused: what is wrong, and how to open it again."""
+def describe_unavailable_nodes(facts: FleetFacts, names: Collection[str]) -> dict[str, tuple[str, str]]:
+    """Return the problem and its fix for each of these hosts whose node is drained or paused."""
     by_host = {}
     for name in names:
         node = facts.node(name)
         if facts.swarm and node and node.availability != ACTIVE:
-            at = facts.manager(facts.hosts)
+            manager = facts.manager(facts.hosts)
             by_host[name] = (
-                f"its node is set to {one_line(node.availability, 40)}",
+                f"its node is set to {to_safe_line(node.availability, 40)}",
                 f"`docker node update --availability active {facts.swarm.called(node)}`"
-                + (f" on {at}" if at else " on a manager"),
+                + (f" on {manager}" if manager else " on a manager"),
             )
     return by_host
 
 
-def availability(facts: FleetFacts) -> Iterator[Finding]:
-    """An error if the deployment has to start a container there, which would wait for 20 s and fail."""
-    shut = closed(facts, facts.fleet.names)
-    if not shut or addresses(facts)[1]:
+def check_availability(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield a finding for each drained or paused node. It is an error if the deployment has to start a
+    container there, which would wait for 20 s and fail."""
+    unavailable = describe_unavailable_nodes(facts, facts.fleet.names)
+    if not unavailable or choose_advertise_addresses(facts)[1]:
         return
     networks = (host.network(facts.fleet.network.name) for host in facts.hosts.values())
-    anew = any(network_differences(facts, network) for network in networks if network)
-    steps = anchor.anchors(facts, gone=anew, anew=anew)
+    is_replaced = any(list_network_differences(facts, network) for network in networks if network)
+    steps = anchor.plan_anchors(facts, already_removed=is_replaced, network_recreated=is_replaced)
     starting = {step.host for step in steps if isinstance(step, RunContainer)}
-    out = drained(facts)
-    for name, (seen, fix) in shut.items():
-        make = error if name in starting else warning
-        matters = CLOSED if name in starting else f"{CLOSED}, and {LEFT_OUT if name in out else LATER}"
-        yield make("swarm.availability", seen, matters=matters, fix=fix, host=name)
+    left_out = find_drained_hosts(facts)
+    for name, (message, fix) in unavailable.items():
+        make_finding = error if name in starting else warning
+        matters = (
+            UNAVAILABLE_IMPACT
+            if name in starting
+            else f"{UNAVAILABLE_IMPACT}, and {LEFT_OUT_IMPACT if name in left_out else RESTART_IMPACT}"
+        )
+        yield make_finding("swarm.availability", message, matters=matters, fix=fix, host=name)
 
 
-def refused(facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
-    """A refusal for each host where a container of the swarm's network has to start, and can't."""
+def check_containers_can_start(facts: FleetFacts, hosts: Collection[str]) -> list[Refused]:
+    """Return a refusal for each of these hosts where no container can join the swarm's networks."""
     return [
-        Refused(f"{seen}: {CLOSED}", host=name, hint=fix)
-        for name, (seen, fix) in closed(facts, hosts).items()
+        Refused(f"{message}: {UNAVAILABLE_IMPACT}", host=name, hint=fix)
+        for name, (message, fix) in describe_unavailable_nodes(facts, hosts).items()
     ]
 
 
-def known_by(facts: FleetFacts) -> Iterator[Finding]:
-    """Hosts that their swarm knows by an address that leads nowhere: loopback, one that they used to have,
-    that of the host of which they are a clone, or one of the wrong family."""
+def check_node_addresses(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield errors for hosts that their swarm knows by an unusable address: loopback, a former one, that of
+    the host of which they are a clone, or one of the wrong family."""
     if len(facts.fleet.hosts) < 2:
         return
-    copies = clones(facts)
+    original_by_clone = find_clones(facts)
     for name in facts.fleet.names:
         host = facts.hosts[name]
-        if name in copies:
+        if name in original_by_clone:
             matters = "the managers hear only one of them at a time"
-            fix = NEW_NODE if host.before else "`docker swarm leave --force` there"
-            yield error("swarm.clone", describe_clone(copies[name]), matters=matters, fix=fix, host=name)
+            fix = CLONE_REPAIR_HINT if host.before else "`docker swarm leave --force` there"
+            yield error(
+                "swarm.clone", describe_clone(original_by_clone[name]), matters=matters, fix=fix, host=name
+            )
         elif host.rejoining:
             fix = f"`fab replace-address {name}` resumes it"
             yield error("swarm.address", INTERRUPTED, fix=fix, host=name)
         elif host.member.there:
-            yield from _unusable_addresses(facts, host)
-    yield from _families(facts)
+            yield from _check_addresses_usable(facts, host)
+    yield from _check_address_families(facts)
 
 
-def _unusable_addresses(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
-    for address in filter(None, dict.fromkeys((ip(host.member.address), host.advertised))):
+def _check_addresses_usable(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
+    for address in filter(None, dict.fromkeys((normalize_ip(host.member.address), host.advertised))):
         if ip_address(address).is_loopback:
-            seen = f"its swarm was initialized at {address}, where no other host reaches it"
+            message = f"its swarm was initialized at {address}, where no other host reaches it"
             matters = "none can join, and nothing changes that address (docker/for-linux#523)"
-            fix = f"{ENDING} then `fab deploy-overlay` initializes another"
-            yield error("swarm.address", seen, matters=matters, fix=fix, host=host.name)
-        elif not _owns(host, address):
-            seen = f"its swarm knows it by {address}, which is none of its addresses"
+            fix = f"{END_SWARM_HINT} then `fab deploy-overlay` initializes another"
+            yield error("swarm.address", message, matters=matters, fix=fix, host=host.name)
+        elif not _owns_address(host, address):
+            message = f"its swarm knows it by {address}, which is none of its addresses"
             matters = "no container of another host reaches those on it (moby/moby#30455)"
-            fix = _joining_anew(facts, host.name, address)
-            yield error("swarm.address", seen, matters=matters, fix=fix, host=host.name)
+            fix = _format_rejoin_hint(facts, host.name, address)
+            yield error("swarm.address", message, matters=matters, fix=fix, host=host.name)
 
 
-def _families(facts: FleetFacts) -> Iterator[Finding]:
+def _check_address_families(facts: FleetFacts) -> Iterator[Finding]:
     """Hosts whose containers reach no others because of the family of an address: a VXLAN device has FDB
     entries of one family only, and old engines make it for IPv4."""
-    vteps = {name: a.address for name, a in addresses(facts)[0].items()}
+    vteps = {name: a.address for name, a in choose_advertise_addresses(facts)[0].items()}
     if not any(map(is_ipv6, vteps.values())):
         return
     nodes = [facts.hosts[name].advertised for name in vteps]
-    over_ipv6 = is_ipv6(family_of_swarm([node for node in nodes if node] or vteps.values()))
-    others = some(name for name, address in vteps.items() if is_ipv6(address) == over_ipv6)
+    over_ipv6 = is_ipv6(detect_swarm_family([node for node in nodes if node] or vteps.values()))
+    others = abbreviate_names(name for name, address in vteps.items() if is_ipv6(address) == over_ipv6)
     family = "IPv6" if over_ipv6 else "IPv4"
     for name, address in vteps.items():
         engine = facts.hosts[name].engine
@@ -122,10 +133,14 @@ def _families(facts: FleetFacts) -> Iterator[Finding]:
                 "swarm.family",
                 f"its address for VXLAN is {address}, and the swarm knows {others} by {family}",
                 matters="containers reach only hosts with addresses of the same family",
-                fix=_changing_family(facts, name, address),
+                fix=_format_family_change_hint(facts, name, address),
                 host=name,
             )
-        elif over_ipv6 and isinstance(engine, Engine) and version(engine.version) < FIRST_OVER_IPV6:
+        elif (
+            over_ipv6
+            and isinstance(engine, Engine)
+            and parse_docker_version(engine.version) < FIRST_OVER_IPV6
+        ):
             yield error(
                 "engine.ipv6",
                 f"Docker {engine.version} sends no VXLAN over IPv6, and its address is {address}",
@@ -135,16 +150,20 @@ def _families(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
-def _changing_family(facts: FleetFacts, name: str, address: str) -> str:
+def _format_family_change_hint(facts: FleetFacts, name: str, address: str) -> str:
     """How a host gets an address of the other family than that of ``address``."""
-    host, node, named = facts.hosts[name], facts.node(name), ip(facts.fleet.host(name).advertise or "")
+    host, node, named = (
+        facts.hosts[name],
+        facts.node(name),
+        normalize_ip(facts.fleet.host(name).advertise or ""),
+    )
     steps = []
     if named and is_ipv6(named) == is_ipv6(address):
         steps.append(
             f"name an {'IPv4' if is_ipv6(address) else 'IPv6'} address with `advertise:` in the inventory"
         )
     if host.advertised and host.before:
-        steps.append(_joining_anew(facts, name, address))
+        steps.append(_format_rejoin_hint(facts, name, address))
     elif host.advertised:
         # `replace-address` needs the overlay.
         if facts.swarm and node and node.manager:
@@ -153,25 +172,25 @@ def _changing_family(facts: FleetFacts, name: str, address: str) -> str:
     return "; then ".join(steps)
 
 
-def _owns(host: HostFacts, address: str) -> bool:
+def _owns_address(host: HostFacts, address: str) -> bool:
     """Whether an address leads to a host, as far as anybody can tell: a public one may belong to its NAT, and
     one in the encrypted tunnel comes back with that."""
     if host.tunnel.settings and str(host.tunnel.settings.address.ip) == address:
         return True
-    return host.interfaces.holding(address) is not None or host.is_behind(address)
+    return host.interfaces.find_by_address(address) is not None or host.is_behind(address)
 
 
-def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
+def _format_rejoin_hint(facts: FleetFacts, name: str, address: str) -> str:
     """How a host rejoins its swarm with another address. A manager can't change its own: it has to become a
     worker first, and if it is the only manager, nobody can make it one."""
     host = facts.hosts[name]
-    replace = f"`fab replace-address {name}`"
+    command = f"`fab replace-address {name}`"
     if (
         not host.member.manager
         or facts.manager(facts.hosts, besides=name)
-        or host.interfaces.holding(address)
+        or host.interfaces.find_by_address(address)
     ):
-        return f"{replace} lets it leave and join again, with its containers"
+        return f"{command} lets it leave and join again, with its containers"
     interface = next(
         (i for i in host.interfaces.all if (i.addresses or i.addresses6) and not i.is_dockers), None
     )
@@ -179,5 +198,5 @@ def _joining_anew(facts: FleetFacts, name: str, address: str) -> str:
     return (
         f"give it that address again, as by `ip address add {ip_interface(address)} dev {device}`: it is "
         "the only manager, and nodes look for it there (docker/for-linux#523). "
-        f"Then {replace} moves it to its new one"
+        f"Then {command} moves it to its new one"
     )

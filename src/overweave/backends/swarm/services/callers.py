@@ -8,26 +8,28 @@ import secrets
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from overweave.agent.replicas import PORT, TIMEOUT
+from overweave.agent.probe.replicas import ANSWER_SECONDS, PORT
 from overweave.core.command import change_script
 from overweave.core.errors import OverweaveError
-from overweave.core.render import script
-from overweave.overlay.agent_stages import BYE, READY, StagedReport, reaches
-from overweave.overlay.proof.busybox import EXEC
-from overweave.overlay.proof.probes import LIFETIME, running_probes
+from overweave.core.render import read_bundled_script
+from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
+from overweave.overlay.proof.busybox import DOCKER_EXEC_SCRIPT
+from overweave.overlay.proof.probes import PROBE_LIFETIME_SECONDS, run_probe_containers
 from overweave.overlay.session import Session
-from overweave.remote.agent import Program
-from overweave.remote.facts import containers
+from overweave.remote.agent import AgentProgram
+from overweave.remote.facts.docker import containers
 
-SECONDS = 60
-CLIENT = script("service-checks.sh")
-Call = Callable[[str, Mapping[str, int]], list[str]]
-"""Takes a host, and by the name of each service how often to connect to each of its addresses. Returns a line
-for each connection: NAME ADDRESS ANSWER."""
+STAGE_TIMEOUT_SECONDS = 60
+CLIENT_SCRIPT = read_bundled_script("backends/swarm/services/service-checks.sh")
+ServiceCaller = Callable[[str, Mapping[str, int]], list[str]]
+"""A function that calls services from a host. It takes the host and, by service name, how often to connect to
+each of the service's addresses. It returns a line for each connection: NAME ADDRESS ANSWER."""
 
 
 @dataclass
-class _Report(StagedReport):
+class _CallerReport(StagedReport):
+    """The answers that a host's caller has received, one line for each connection."""
+
     lines: list[str] = field(default_factory=list)
 
     def read_result(self, words: list[str]) -> None:
@@ -36,56 +38,75 @@ class _Report(StagedReport):
 
 
 @contextlib.contextmanager
-def agents(
+def run_agent_callers(
     session: Session, nodes: Mapping[str, str], anchors: Mapping[str, str], replicas: Mapping[str, list[str]]
-) -> Iterator[Call]:
-    """``nodes``: hosts by the id of their node. ``anchors`` and ``replicas`` are containers, by host. The
-    replicas answer for the length of the block. Raises if one can't."""
+) -> Iterator[ServiceCaller]:
+    """Run the agent in each host's anchor, and yield a function that calls services from there.
+
+    ``nodes``: hosts by the id of their node. ``anchors`` and ``replicas`` are containers, by host. The
+    replicas answer for the length of the block. Raises if one can't.
+    """
     token = secrets.token_hex(8)
-    programs: dict[str, Program[_Report]] = {}
+    programs: dict[str, AgentProgram[_CallerReport]] = {}
 
     def await_stage(host: str, stage: str) -> None:
-        if not reaches(programs[host], stage, SECONDS, session.clock, session.cancel):
+        if not wait_for_stage(programs[host], stage, STAGE_TIMEOUT_SECONDS, session.clock, session.cancel):
             why = programs[host].report.failed or "they broke off, as when a container ends"
             raise OverweaveError(
                 f"the checks can't be made: {why}", host=host, hint="run the same command again"
             )
 
-    def start(node: str) -> None:
+    def start_agent(node: str) -> None:
         host = nodes[node]
         reader = session.hosts[host]
         names = (anchors[host], *replicas[host])
-        anchor, *others = (f"/proc/{containers.inspect(reader.engine, host, n).pid}/ns/net" for n in names)
-        arguments = (node, len(nodes), *others)
-        programs[host] = Program(
-            reader, "replicas", token, arguments, _Report(), seconds=LIFETIME, namespace=anchor
+        anchor, *replica_namespaces = (
+            f"/proc/{containers.inspect_container(reader.engine, host, n).pid}/ns/net" for n in names
+        )
+        arguments = (node, len(nodes), *replica_namespaces)
+        programs[host] = AgentProgram(
+            reader,
+            "replicas",
+            token,
+            arguments,
+            _CallerReport(),
+            seconds=PROBE_LIFETIME_SECONDS,
+            namespace=anchor,
         )
         await_stage(host, READY)
 
-    def call(host: str, services: Mapping[str, int]) -> list[str]:
-        programs[host].tell([*(f"call {name} {times}" for name, times in services.items()), "go"])
+    def call_services(host: str, services: Mapping[str, int]) -> list[str]:
+        programs[host].send_lines([*(f"call {name} {times}" for name, times in services.items()), "go"])
         await_stage(host, BYE)
         return programs[host].report.lines
 
     try:
-        session.each(nodes, start).all()
-        yield call
+        session.each(nodes, start_agent).all()
+        yield call_services
     finally:
         for program in programs.values():
             program.close()
 
 
 @contextlib.contextmanager
-def busyboxes(session: Session, anchors: Mapping[str, str]) -> Iterator[Call]:
-    """A busybox in the network namespace of each of the ``anchors``, which are by host."""
+def run_busybox_callers(session: Session, anchors: Mapping[str, str]) -> Iterator[ServiceCaller]:
+    """Run a busybox in the network namespace of each host's anchor, and yield a function that calls services
+    from there."""
     writers = {host: session.hosts[host] for host in anchors}
     modes = {host: f"container:{name}" for host, name in anchors.items()}
     images = dict.fromkeys(anchors, session.fleet.images.busybox)
 
-    def call(host: str, services: Mapping[str, int]) -> list[str]:
-        words = (PORT, TIMEOUT, len(anchors), *(word for service in services.items() for word in service))
-        done = writers[host].do(change_script(f"{EXEC} || :", names[host], CLIENT, *map(str, words)))
-        return done.stdout.splitlines()
+    def call_services(host: str, services: Mapping[str, int]) -> list[str]:
+        arguments = (
+            PORT,
+            ANSWER_SECONDS,
+            len(anchors),
+            *(word for service in services.items() for word in service),
+        )
+        result = writers[host].do(
+            change_script(f"{DOCKER_EXEC_SCRIPT} || :", names[host], CLIENT_SCRIPT, *map(str, arguments))
+        )
+        return result.stdout.splitlines()
 
-    with running_probes(writers, modes, images=images, cancel=session.cancel) as names:
-        yield call
+    with run_probe_containers(writers, modes, images=images, cancel=session.cancel) as names:
+        yield call_services

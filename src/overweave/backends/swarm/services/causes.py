@@ -8,37 +8,37 @@ from ipaddress import ip_address
 
 from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
-from overweave.overlay.addresses import addresses
 from overweave.overlay.preflight import firewall
 from overweave.overlay.session import Session
-from overweave.remote.facts.firewall import Firewall
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.machine import gather_machine
-from overweave.remote.facts.question import ask_all
-from overweave.remote.facts.swarm.balancer import GET_IPVS, HAS_IPVS
-from overweave.remote.firewall.evaluate import Dropped, drops
-from overweave.remote.firewall.remedy import describe_rule, remedy
+from overweave.remote.facts.net.firewall import Firewall
+from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
+from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
+from overweave.remote.firewall.remedy import describe_rule, format_allow_command
 from overweave.remote.firewall.rules import Packet, Table
 from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
-from .site import Site
+from .site import SwarmSite
 
-NO_INGRESS = (
+NO_INGRESS_HINT = (
     "the swarm has no ingress network, which the routing mesh needs: run `docker network create "
     "--driver overlay --ingress ingress` on a manager; --publish mode=host works without it"
 )
-TOO_LARGE = (
+MESH_MTU_HINT = (
     "small packets pass the routing mesh and large ones don't: run `fab preflight` to measure the MTU "
     "between the hosts; the ingress network assumes 1500 unless it was created with "
     "--opt com.docker.network.driver.mtu"
 )
-BELOW = (
+CHECK_OVERLAY_HINT = (
     "run `fab validate-overlay` to test the network below the services, and `fab preflight` to find firewall "
     "rules that drop a port"
 )
 
 
 @frozen
-class Published:
+class PublishedHostPort:
     """A TCP port of a host. ``target`` is the task's port, 0 for the routing mesh, which keeps the number."""
 
     port: int
@@ -46,72 +46,98 @@ class Published:
     bridge: str = GATEWAY_BRIDGE
 
 
-def no_ipvs(hosts: Iterable[str]) -> str:
+def format_no_ipvs_hint(hosts: Iterable[str]) -> str:
     return (
         f"the kernel of {', '.join(hosts)} has no IPVS, which virtual addresses and the routing mesh need: "
-        f"{GET_IPVS}"
+        f"{MISSING_IPVS_HINT}"
     )
 
 
-def without_ipvs(session: Session) -> tuple[str, ...]:
-    has = session.each(session.hosts, lambda n: ask_all(session.hosts[n], HAS_IPVS)[HAS_IPVS])
-    return tuple(name for name in session.hosts if has.values.get(name) is False)
+def find_hosts_without_ipvs(session: Session) -> tuple[str, ...]:
+    has_ipvs = session.each(session.hosts, lambda n: ask_all(session.hosts[n], HAS_IPVS)[HAS_IPVS])
+    return tuple(name for name in session.hosts if has_ipvs.values.get(name) is False)
 
 
-def firewalls(
-    session: Session, site: Site, ports: Mapping[str, Collection[Published]], no_mesh: Collection[str]
+def describe_blocking_rules(
+    session: Session,
+    site: SwarmSite,
+    ports: Mapping[str, Collection[PublishedHostPort]],
+    no_mesh: Collection[str],
 ) -> tuple[str, ...]:
-    """The rules that drop the overlays' own ports, or the ``ports`` that each host publishes.
+    """Describe the firewall rules that drop the overlays' own ports, or the ``ports`` that each host
+    publishes.
 
-    ``no_mesh``: hosts without IPVS. Their engines never open the mesh's ports, and no rule is to blame.
+    ``no_mesh`` are hosts without IPVS. Their engines never open the mesh's ports, and no rule is to blame.
     """
-    ports = {host: [p for p in its if p.target or host not in no_mesh] for host, its in ports.items()}
-    chosen, _ = addresses(site.facts)
+    ports = {
+        host: [p for p in host_ports if p.target or host not in no_mesh] for host, host_ports in ports.items()
+    }
+    chosen, _ = choose_advertise_addresses(site.facts)
     machines = session.each(
         chosen, lambda name: gather_machine(session.hosts[name], site.facts.hosts[name], clock=session.clock)
     ).values
     facts = replace(site.facts, machines=machines)
-    below = (*firewall.tunnel_port(facts), *firewall.rules(facts))
-    found = [(one.host, one.seen, one.fix) for one in below if one.severity is Severity.ERROR]
+    overlay_findings = (*firewall.check_tunnel_firewall(facts), *firewall.check_firewall_rules(facts))
+    problems = [
+        (finding.host, finding.seen, finding.fix)
+        for finding in overlay_findings
+        if finding.severity is Severity.ERROR
+    ]
     for host, machine in machines.items():
-        own = firewall.own_address(facts.hosts[host], chosen[host].address)
-        by_rule: dict[str, tuple[Dropped, list[Packet]]] = {}
-        for drop, packet in _dropped(site, host, machine.firewall, chosen[host].interface, ports):
+        host_address = firewall.find_interface_address(facts.hosts[host], chosen[host].address)
+        by_rule: dict[str, tuple[PacketDrop, list[Packet]]] = {}
+        for drop, packet in _find_dropped_calls(site, host, machine.firewall, chosen[host].interface, ports):
             by_rule.setdefault(describe_rule(drop), (drop, []))[1].append(packet)
         for rule, (drop, packets) in by_rule.items():
-            what = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in packets))
-            fix = remedy(drop, packets, own=own, firewall=machine.firewall)
-            found.append((host, f"{rule} {'drops' if drop.certain else 'may drop'} {what}", fix))
-    return tuple(f"on {host}, {seen}: `{fix}` on {host}" for host, seen, fix in found)
+            port_list = ", ".join(dict.fromkeys(f"{p.protocol} {p.port}" for p in packets))
+            fix = format_allow_command(drop, packets, local_address=host_address, firewall=machine.firewall)
+            problems.append((host, f"{rule} {'drops' if drop.certain else 'may drop'} {port_list}", fix))
+    return tuple(f"on {host}, {message}: `{fix}` on {host}" for host, message, fix in problems)
 
 
-def _dropped(
-    site: Site, host: str, rules: Firewall, interface: str, ports: Mapping[str, Collection[Published]]
-) -> Iterator[tuple[Dropped, Packet]]:
-    """What the host drops of its calls to published ports, and of the calls to its own."""
-    here = ip_address(site.addresses[host])
+def _find_dropped_calls(
+    site: SwarmSite,
+    host: str,
+    rules: Firewall,
+    interface: str,
+    ports: Mapping[str, Collection[PublishedHostPort]],
+) -> Iterator[tuple[PacketDrop, Packet]]:
+    """Yield the drops, with their packets, of the host's calls to published ports and of the calls to its
+    own."""
+    local_address = ip_address(site.addresses[host])
     for peer in (name for name in site.addresses if name != host):
-        there = ip_address(site.address(peer, caller=host))
+        peer_address = ip_address(site.address(peer, caller=host))
         for port in ports.get(peer, ()):
-            call = Packet("tcp", here, there, port.port, interface, outgoing=True)
-            yield from ((drop, call) for drop in drops(rules.tables, call) if drop.certain)
+            call = Packet("tcp", local_address, peer_address, port.port, interface, outgoing=True)
+            yield from ((drop, call) for drop in find_packet_drops(rules.tables, call) if drop.certain)
         for port in ports.get(host, ()):
-            yield from _drops_published(rules.tables, Packet("tcp", there, here, port.port, interface), port)
+            yield from _find_inbound_drops(
+                rules.tables, Packet("tcp", peer_address, local_address, port.port, interface), port
+            )
 
 
-def _drops_published(
-    tables: Sequence[Table], packet: Packet, to: Published
-) -> Iterator[tuple[Dropped, Packet]]:
-    """Each drop, with the packet as the rule sees it. The engine rewrites the destination and forwards the
-    packet to a bridge, so it meets the rules for forwarded packets, not those for the host's own ports."""
+def _find_inbound_drops(
+    tables: Sequence[Table], packet: Packet, published: PublishedHostPort
+) -> Iterator[tuple[PacketDrop, Packet]]:
+    """Yield each drop of a packet to a published port, with the packet as the rule sees it.
+
+    The engine rewrites the destination and forwards the packet to a bridge, so it meets the rules for
+    forwarded packets, not those for the host's own ports.
+    """
     yield from (
-        (drop, packet) for drop in drops(tables, packet) if drop.certain and drop.chain.hook != "input"
+        (drop, packet)
+        for drop in find_packet_drops(tables, packet)
+        if drop.certain and drop.chain.hook != "input"
     )
     unknown = type(packet.destination)(0)
     forwarded = replace(
-        packet, destination=unknown, port=to.target or to.port, forwarded_to=to.bridge, dnat=True
+        packet,
+        destination=unknown,
+        port=published.target or published.port,
+        forwarded_to=published.bridge,
+        dnat=True,
     )
-    for drop in drops(tables, forwarded):
+    for drop in find_packet_drops(tables, forwarded):
         # Docker's manual has users match the first port with --ctorigdstport, which is not judged.
         if drop.certain or (drop.rule and str(packet.port) in drop.rule.text.split()):
             yield drop, forwarded

@@ -11,87 +11,113 @@ from collections.abc import Collection, Iterator, Mapping
 from secrets import token_hex
 
 from overweave.core.model import PROBE_LABEL
-from overweave.core.protocols import unless_gone
+from overweave.core.protocols import call_ignoring_404
 from overweave.core.waiting import holds_within
-from overweave.overlay.image_sources import lent
-from overweave.overlay.images import provide
+from overweave.overlay.engines.image_sources import provide_images_temporarily
+from overweave.overlay.engines.images import make_image_step
+from overweave.overlay.probing.syn_probes import Netns
 from overweave.overlay.session import Session
-from overweave.overlay.syn_probes import Netns
-from overweave.remote.facts import containers
+from overweave.remote.facts.docker import containers
 from overweave.remote.facts.swarm import services
 
 from . import temporary
-from .site import Site
+from .site import SwarmSite
 
-Clients = Mapping[str, Mapping[str, Netns | str]]
-"""By the id of the network and by host: the place, or why there is none."""
+ClientNamespaces = Mapping[str, Mapping[str, Netns | str]]
+"""The network namespace to call from, or the reason why there is none, by network id and host."""
 
 
 @contextlib.contextmanager
-def on_networks(session: Session, site: Site, networks: Mapping[str, str]) -> Iterator[Clients]:
-    """``networks`` are names by id. Raises `EngineError` if the manager refuses a service."""
-    clients = {id_: _existing(session, site, id_, name) for id_, name in networks.items()}
-    lacking = {id_: hosts for id_, its in clients.items() if (hosts := [h for h in its if not its[h]])}
-    run, image = token_hex(4), session.fleet.images.probe
+def provide_clients(
+    session: Session, site: SwarmSite, networks: Mapping[str, str]
+) -> Iterator[ClientNamespaces]:
+    """Yield a client namespace for each network on each host, running temporary services where one is
+    missing.
+
+    ``networks`` are names by id. Raises `EngineError` if the manager refuses a service.
+    """
+    clients = {id_: _find_existing_clients(session, site, id_, name) for id_, name in networks.items()}
+    lacking = {
+        id_: hosts for id_, per_host in clients.items() if (hosts := [h for h in per_host if not per_host[h]])
+    }
+    run_id, image = token_hex(4), session.fleet.images.probe
     bodies = [
-        temporary.body(f"overweave-probe-{run}-{n}", image, id_, run, besides=site.besides(hosts))
+        temporary.build_service_spec(
+            f"overweave-probe-{run_id}-{n}", image, id_, run_id, excluded_nodes=site.list_other_nodes(hosts)
+        )
         for n, (id_, hosts) in enumerate(lacking.items())
     ]
-    steps = (provide(session.fleet, h, image, "its client runs it") for its in lacking.values() for h in its)
+    steps = (
+        make_image_step(session.fleet, h, image, "its client runs it")
+        for per_host in lacking.values()
+        for h in per_host
+    )
     # A node pulls by itself, and if that fails, the other hosts are still checked.
     images = [step for step in steps if not step.pulls]
-    with lent(session, site.facts, images), temporary.created(session, site.manager, bodies, run) as ids:
+    with (
+        provide_images_temporarily(session, site.facts, images),
+        temporary.run_services(session, site.manager, bodies, run_id) as ids,
+    ):
         for service, (id_, hosts) in zip(ids, lacking.items(), strict=True):
             session.progress("", f"starting a client on {networks[id_]} on {', '.join(hosts)}")
-            clients[id_] |= _started(session, site, service, id_, hosts)
+            clients[id_] |= _await_started_clients(session, site, service, id_, hosts)
         yield clients
 
 
-def _existing(session: Session, site: Site, network_id: str, network: str) -> dict[str, Netns | str]:
-    """Has "" for a host that needs a client, and can get one."""
+def _find_existing_clients(
+    session: Session, site: SwarmSite, network_id: str, network: str
+) -> dict[str, Netns | str]:
+    """Return, by host, the namespace of a running container on the network, or why the host can't get a
+    client; "" if it needs one and can get one."""
 
-    def find_spot(host: str) -> Netns | str:
+    def find_namespace(host: str) -> Netns | str:
         # The oldest first: it is the least likely to end meanwhile.
-        for one in reversed(site.facts.hosts[host].containers):
-            fits = one.running and network in one.networks and PROBE_LABEL not in one.labels
-            if fits and (spot := _spot(session, host, one.name, network_id)):
-                return spot
+        for container in reversed(site.facts.hosts[host].containers):
+            is_usable = (
+                container.running and network in container.networks and PROBE_LABEL not in container.labels
+            )
+            if is_usable and (namespace := _find_container_netns(session, host, container.name, network_id)):
+                return namespace
         return "; ".join(site.closed.get(host, ()))
 
-    return session.each(session.fleet.names, find_spot).all()
+    return session.each(session.fleet.names, find_namespace).all()
 
 
-def _spot(session: Session, host: str, container: str, network_id: str) -> Netns | None:
-    fact = unless_gone(containers.inspect, session.hosts[host].engine, host, container)
+def _find_container_netns(session: Session, host: str, container: str, network_id: str) -> Netns | None:
+    fact = call_ignoring_404(containers.inspect_container, session.hosts[host].engine, host, container)
     return Netns(host, fact.sandbox) if fact and fact.pid and fact.endpoint(network_id) else None
 
 
-def _started(
-    session: Session, site: Site, service: str, network_id: str, hosts: Collection[str]
+def _await_started_clients(
+    session: Session, site: SwarmSite, service: str, network_id: str, hosts: Collection[str]
 ) -> dict[str, Netns | str]:
-    seen: set[str] = set()
-    now: dict[str, services.Task] = {}
+    """Wait for a temporary service's tasks, and return each host's client namespace or why it has none."""
+    scheduled_hosts: set[str] = set()
+    task_by_host: dict[str, services.ServiceTask] = {}
 
-    def settled() -> bool:
-        nonlocal now
-        tasks = services.inspect(session.hosts[site.manager].engine, service).tasks
-        now = {site.nodes.get(task.node, ""): task for task in tasks}
-        seen.update(now)
+    def have_tasks_settled() -> bool:
+        nonlocal task_by_host
+        tasks = services.inspect_service(session.hosts[site.manager].engine, service).tasks
+        task_by_host = {site.nodes.get(task.node, ""): task for task in tasks}
+        scheduled_hosts.update(task_by_host)
         # A task that has failed is no longer listed.
-        return all(host in seen and not (host in now and now[host].waits) for host in hosts)
+        return all(
+            host in scheduled_hosts and not (host in task_by_host and task_by_host[host].waits)
+            for host in hosts
+        )
 
-    def place(host: str) -> Netns | str:
-        task = now.get(host)
+    def find_client(host: str) -> Netns | str:
+        task = task_by_host.get(host)
         if task and task.waits:
             return (
-                f"the client there is still '{task.waits}' after {temporary.RUNNING_SECONDS:g} s: run it "
-                "again, or `fab doctor` to see whether the network is full"
+                f"the client there is still '{task.waits}' after {temporary.REPLICA_START_SECONDS:g} s: "
+                "run it again, or `fab doctor` to see whether the network is full"
             )
-        spot = _spot(session, host, task.container, network_id) if task else None
-        return spot or (
+        namespace = _find_container_netns(session, host, task.container, network_id) if task else None
+        return namespace or (
             f"no client started there: the host needs the image {session.fleet.images.probe}, and the "
             "network two free addresses"
         )
 
-    holds_within(temporary.RUNNING_SECONDS, settled, session.clock)
-    return session.each(hosts, place).all()
+    holds_within(temporary.REPLICA_START_SECONDS, have_tasks_settled, session.clock)
+    return session.each(hosts, find_client).all()

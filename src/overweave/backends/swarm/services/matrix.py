@@ -6,28 +6,36 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 
 from overweave.core.frozen import frozen
+from overweave.overlay.probing.service_tasks import PlacedService
+from overweave.overlay.probing.syn_verdicts import UNRESOLVED_NAME_TEXT, NotChecked, is_failed_verdict
 from overweave.overlay.proof.matrix import Verdict
-from overweave.overlay.service_tasks import Placed
-from overweave.overlay.syn_verdicts import UNKNOWN, NotChecked, is_red
 
-from .causes import BELOW, NO_INGRESS, TOO_LARGE, no_ipvs
-from .large import STALLS
+from .causes import CHECK_OVERLAY_HINT, MESH_MTU_HINT, NO_INGRESS_HINT, format_no_ipvs_hint
+from .large_response import STALLED_DETAIL
 
-ROBIN, VIRTUAL, HOST_PORT, MESH_PORT = "round robin", "virtual address", "host port", "mesh port"
-KINDS = (ROBIN, VIRTUAL, HOST_PORT, MESH_PORT)
+ROUND_ROBIN, VIRTUAL_ADDRESS, HOST_PORT, MESH_PORT = (
+    "round robin",
+    "virtual address",
+    "host port",
+    "mesh port",
+)
+PATH_KINDS = (ROUND_ROBIN, VIRTUAL_ADDRESS, HOST_PORT, MESH_PORT)
 """The paths to a replica: a name with the address of each one (``--endpoint-mode dnsrr``); a name with a
 single address, which the kernel balances over all (``vip``); a port of each host that has one
 (``mode=host``); a port of all hosts, which the routing mesh forwards to any one (``mode=ingress``)."""
-NEEDS_IPVS = (VIRTUAL, MESH_PORT)
+NEEDS_IPVS = (VIRTUAL_ADDRESS, MESH_PORT)
 """The paths that the kernel's IPVS balances."""
-LARGE = "large answer"
+LARGE_ANSWER = "large answer"
 
 
 @frozen
 class ServiceProof:
-    """``checks``: the verdict for each path, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
+    """The result of calling the temporary services from every host.
+
+    ``checks``: the verdict for each path, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
     ``without_ingress``: the swarm lacks the network of the routing mesh. ``large``: how a large answer came
-    through the mesh to each host. ``left_out``: why a host took no part. ``dropped``: firewall rules."""
+    through the mesh to each host. ``left_out``: why a host took no part. ``dropped``: firewall rules.
+    """
 
     network: str
     hosts: tuple[str, ...]
@@ -41,12 +49,14 @@ class ServiceProof:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        return (*KINDS, LARGE) if self.large else KINDS
+        """The kinds of path that were tested."""
+        return (*PATH_KINDS, LARGE_ANSWER) if self.large else PATH_KINDS
 
     def verdict(self, host: str, kind: str) -> Verdict | None:
+        """Return the verdict for one kind of path from one host; None if there is none."""
         if host in self.left_out:
             return NotChecked(detail=self.left_out[host])
-        return self.large.get(host) if kind == LARGE else self.checks.get(host, {}).get(kind)
+        return self.large.get(host) if kind == LARGE_ANSWER else self.checks.get(host, {}).get(kind)
 
     @property
     def verdicts(self) -> dict[tuple[str, str], Verdict | None]:
@@ -55,14 +65,16 @@ class ServiceProof:
     @property
     def red(self) -> tuple[tuple[str, str], ...]:
         """Host and path of each check that failed."""
-        return tuple(cell for cell, verdict in self.verdicts.items() if is_red(verdict))
+        return tuple(cell for cell, verdict in self.verdicts.items() if is_failed_verdict(verdict))
 
     @property
     def passed(self) -> int:
+        """The number of checks that passed."""
         return sum(verdict.ok for verdict in self.verdicts.values() if verdict)
 
     @property
     def green(self) -> bool:
+        """Whether every check passed."""
         return self.passed == len(self.verdicts)
 
     @property
@@ -70,56 +82,63 @@ class ServiceProof:
         """The known causes, and what to do about them."""
         if not self.red:
             return ()
-        causes = [NO_INGRESS] if self.without_ingress else []
+        causes = [NO_INGRESS_HINT] if self.without_ingress else []
         if self.without_ipvs and any(kind in NEEDS_IPVS for _, kind in self.red):
-            causes.append(no_ipvs(self.without_ipvs))
-        if any(STALLS in verdict.detail for verdict in self.large.values()):
-            causes.append(TOO_LARGE)
-        unexplained = not causes or any(kind in (ROBIN, HOST_PORT) for _, kind in self.red)
-        return (*causes, *(self.dropped or ([BELOW] if unexplained else [])))
+            causes.append(format_no_ipvs_hint(self.without_ipvs))
+        if any(STALLED_DETAIL in verdict.detail for verdict in self.large.values()):
+            causes.append(MESH_MTU_HINT)
+        unexplained = not causes or any(kind in (ROUND_ROBIN, HOST_PORT) for _, kind in self.red)
+        return (*causes, *(self.dropped or ([CHECK_OVERLAY_HINT] if unexplained else [])))
 
 
 def judge_round_robin(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str]) -> Verdict:
     """Judges a name with one address for each replica. ``answers``: by address; ``nodes``: each host by the
     answer of its replica."""
     if not answers:
-        return Verdict(False, UNKNOWN)
-    silent = sorted(set(nodes.values()) - {host for _, host in _answered(answers, nodes)})
+        return Verdict(False, UNRESOLVED_NAME_TEXT)
+    silent = sorted(set(nodes.values()) - {host for _, host in _find_answering_hosts(answers, nodes)})
     if silent:
         return Verdict(False, f"no answer from the replica on {', '.join(silent)}")
     return Verdict(True, f"{len(nodes)} replicas answer")
 
 
 def judge_virtual_address(
-    answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str], *, least: int
+    answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str], *, min_replicas: int
 ) -> Verdict:
-    """Judges a name whose single address represents all replicas. At least ``least`` of them must answer."""
+    """Judges a name whose single address represents all replicas. At least ``min_replicas`` of them must
+    answer."""
     if not answers:
-        return Verdict(False, UNKNOWN)
+        return Verdict(False, UNRESOLVED_NAME_TEXT)
     if len(answers) > 1:
         return Verdict(False, f"{len(answers)} addresses instead of one: {', '.join(sorted(answers))}")
     (address,) = answers
-    answering = {host for _, host in _answered(answers, nodes)}
+    answering = {host for _, host in _find_answering_hosts(answers, nodes)}
     if not answering:
         return Verdict(False, f"no answer at {address}")
-    if len(answering) < least:
+    if len(answering) < min_replicas:
         return Verdict(False, f"only the replica on {', '.join(sorted(answering))} answers at {address}")
     return Verdict(True, f"{len(answering)} replicas answer at {address}")
 
 
-def _answered(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str]) -> set[tuple[str, str]]:
+def _find_answering_hosts(
+    answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str]
+) -> set[tuple[str, str]]:
     """The hosts whose replicas answered, each with the address that answered."""
     return {(address, nodes[w]) for address, words in answers.items() for w in words if w in nodes}
 
 
-def judge_ports(answers: Mapping[str, str], nodes: Mapping[str, str], *, own: bool) -> Verdict:
+def judge_ports(
+    answers: Mapping[str, str], nodes: Mapping[str, str], *, needs_local_replica: bool
+) -> Verdict:
     """Judges the published port of each host. ``answers``: the answer by host, "" for none; ``nodes`` as in
-    `judge_round_robin`. ``own``: the host's own replica must answer, otherwise any may."""
-    silent = sorted(host for host, word in answers.items() if not word)
+    `judge_round_robin`. ``needs_local_replica``: the host's own replica must answer, otherwise any may."""
+    silent = sorted(host for host, answer in answers.items() if not answer)
     if silent:
         return Verdict(False, f"no answer at {', '.join(silent)}")
     misdirected = sorted(
-        h for h, word in answers.items() if (nodes.get(word) != h if own else word not in nodes)
+        h
+        for h, answer in answers.items()
+        if (nodes.get(answer) != h if needs_local_replica else answer not in nodes)
     )
     if misdirected:
         return Verdict(False, f"the wrong program answers at {', '.join(misdirected)}")
@@ -132,8 +151,11 @@ NAME, TASKS_NAME, EACH_TASK = "name", "tasks name", "each task"
 
 @frozen
 class PathResult:
-    """``at`` is a network or a port. ``checks`` are by the host that called. ``seen_as``: for each host, the
-    addresses from which its calls arrived. ``keeps_address``: these are the caller's own; None if unknown."""
+    """The result of one path to a user's service, from every host.
+
+    ``at`` is a network or a port. ``checks`` are by the host that called. ``seen_as``: for each host, the
+    addresses from which its calls arrived. ``keeps_address``: these are the caller's own; None if unknown.
+    """
 
     kind: str
     at: str
@@ -143,14 +165,16 @@ class PathResult:
 
     @property
     def red(self) -> bool:
-        return any(map(is_red, self.checks.values()))
+        """Whether the path failed from any host."""
+        return any(map(is_failed_verdict, self.checks.values()))
 
 
 @frozen
-class Proven:
-    """``problems`` are of the service as a whole, each red or not checked."""
+class UserServiceResult:
+    """The result for one user's service. ``placed`` is the service with its located tasks, and ``ways`` has a
+    result for each path. ``problems`` concern the service as a whole; each is failed or not checked."""
 
-    placed: Placed
+    placed: PlacedService
     ways: tuple[PathResult, ...]
     problems: tuple[Verdict, ...] = ()
 
@@ -162,13 +186,16 @@ class Proven:
 
     @property
     def green(self) -> bool:
+        """Whether every check of this service passed."""
         return all(verdict.ok for verdict in self.verdicts)
 
 
 @frozen
-class ExistingProof:
+class UserServicesProof:
+    """The result of calling the users' services from every host."""
+
     hosts: tuple[str, ...]
-    services: tuple[Proven, ...]
+    services: tuple[UserServiceResult, ...]
     causes: tuple[str, ...] = ()
     without_ipvs: tuple[str, ...] = ()
     seconds: float = 0.0
@@ -179,16 +206,20 @@ class ExistingProof:
 
     @property
     def passed(self) -> int:
+        """The number of checks that passed."""
         return sum(verdict.ok for verdict in self.verdicts)
 
     @property
     def red(self) -> int:
-        return sum(map(is_red, self.verdicts))
+        """The number of checks that failed."""
+        return sum(map(is_failed_verdict, self.verdicts))
 
     @property
     def not_checked(self) -> int:
+        """The number of checks that could not be made."""
         return sum(isinstance(verdict, NotChecked) for verdict in self.verdicts)
 
     @property
     def green(self) -> bool:
+        """Whether every check of every service passed."""
         return all(service.green for service in self.services)

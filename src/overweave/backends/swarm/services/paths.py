@@ -5,22 +5,32 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.frozen import frozen
-from overweave.core.grouping import grouped
-from overweave.overlay.proof.matrix import Verdict, neighbours
-from overweave.overlay.service_tasks import Placed
-from overweave.overlay.syn_probes import Netns, Request, Response, Responses, SynProbe, Target
-from overweave.overlay.syn_verdicts import NotChecked, judge_name, judge_probes, worst
-from overweave.remote.facts.swarm.services import Port, Task
+from overweave.core.grouping import group_by_key
+from overweave.overlay.probing.service_tasks import PlacedService
+from overweave.overlay.probing.syn_probes import (
+    Netns,
+    SynProbe,
+    SynRequest,
+    SynResponse,
+    SynResponses,
+    Target,
+)
+from overweave.overlay.probing.syn_verdicts import NotChecked, combine_verdicts, judge_name, judge_probes
+from overweave.overlay.proof.matrix import Verdict, list_heavy_check_peers
+from overweave.remote.facts.swarm.services import ServicePort, ServiceTask
 
-from .clients import Clients
-from .large import next_of
-from .matrix import EACH_TASK, HOST_PORT, MESH_PORT, NAME, TASKS_NAME, VIRTUAL, PathResult
-from .site import Site
+from .clients import ClientNamespaces
+from .large_response import get_next_host
+from .matrix import EACH_TASK, HOST_PORT, MESH_PORT, NAME, TASKS_NAME, VIRTUAL_ADDRESS, PathResult
+from .site import SwarmSite
 
 
 @frozen
-class Destination:
-    """``only`` is the one task that must answer. ``every``: a balancer must reach all tasks."""
+class ProbeDestination:
+    """An address and port to send SYN probes to.
+
+    ``only`` is the one task that must answer. ``every``: a balancer must reach all tasks.
+    """
 
     label: str
     target: Target
@@ -29,70 +39,89 @@ class Destination:
 
 
 @frozen
-class Attempt:
-    """From a spot, send SYN probes to ``destinations``, or resolve ``name`` to the ``expected`` addresses."""
+class ProbeAttempt:
+    """One host's test of a path: from the network namespace ``spot``, send SYN probes to ``destinations``, or
+    resolve ``name`` to the ``expected`` addresses."""
 
     spot: Netns
-    destinations: tuple[Destination, ...] = ()
+    destinations: tuple[ProbeDestination, ...] = ()
     name: str = ""
     expected: tuple[str, ...] = ()
 
 
 @frozen
-class Planned:
+class PlannedPath:
     """A `PathResult` before it is tried: for each host an attempt, or why it makes none."""
 
     kind: str
     at: str
-    attempts: Mapping[str, Attempt | str]
+    attempts: Mapping[str, ProbeAttempt | str]
 
 
-def plan(placed: Placed, site: Site, clients: Clients) -> list[Planned]:
+def plan_paths(placed: PlacedService, site: SwarmSite, clients: ClientNamespaces) -> list[PlannedPath]:
+    """Plan the tests of every path to a service, on each of its networks and at each published port."""
     service, hosts = placed.service, site.facts.fleet.names
     if not service.running:
         return []
-    new = dict.fromkeys(hosts, "the service joined this network meanwhile: run it again")
-    networks = sorted(filter(service.on, service.networks), key=service.name_on)
+    no_clients = dict.fromkeys(hosts, "the service joined this network meanwhile: run it again")
+    networks = sorted(filter(service.map_tasks_by_address, service.networks), key=service.format_dns_name)
     return [
-        *(path for id_ in networks for path in _on_network(placed, id_, clients.get(id_, new))),
         *(
-            Planned(
+            path
+            for id_ in networks
+            for path in _plan_network_paths(placed, id_, clients.get(id_, no_clients))
+        ),
+        *(
+            PlannedPath(
                 MESH_PORT if port.mesh else HOST_PORT,
-                port_label(port),
-                {host: _at_port(placed, site, port, host) for host in hosts},
+                format_port_label(port),
+                {host: _plan_port_attempt(placed, site, port, host) for host in hosts},
             )
             for port in service.ports
         ),
     ]
 
 
-def port_label(port: Port) -> str:
+def format_port_label(port: ServicePort) -> str:
     return f"{port.published or 'any'}:{port.target}/{port.protocol}"
 
 
-def _on_network(placed: Placed, id_: str, clients: Mapping[str, Netns | str]) -> Iterator[Planned]:
+def _plan_network_paths(
+    placed: PlacedService, network_id: str, clients: Mapping[str, Netns | str]
+) -> Iterator[PlannedPath]:
     service = placed.service
 
-    def path(
-        kind: str, *destinations: Destination, name: str = "", expected: tuple[str, ...] = ()
-    ) -> Planned:
+    def make_path(
+        kind: str, *destinations: ProbeDestination, name: str = "", expected: tuple[str, ...] = ()
+    ) -> PlannedPath:
         attempts = {
-            host: Attempt(spot, destinations, name, expected) if isinstance(spot, Netns) else spot
-            for host, spot in clients.items()
+            host: ProbeAttempt(namespace, destinations, name, expected)
+            if isinstance(namespace, Netns)
+            else namespace
+            for host, namespace in clients.items()
         }
-        return Planned(kind, service.networks[id_], attempts)
+        return PlannedPath(kind, service.networks[network_id], attempts)
 
-    tasks, virtual = service.on(id_), service.virtual.get(id_)
-    yield path(NAME, name=service.name_on(id_), expected=(virtual,) if virtual else tuple(tasks))
-    yield path(TASKS_NAME, name=f"tasks.{service.name_on(id_)}", expected=tuple(tasks))
-    yield path(
-        EACH_TASK, *(Destination(placed.label(task), (at, placed.port), task) for at, task in tasks.items())
+    tasks, virtual = service.map_tasks_by_address(network_id), service.virtual.get(network_id)
+    yield make_path(
+        NAME, name=service.format_dns_name(network_id), expected=(virtual,) if virtual else tuple(tasks)
+    )
+    yield make_path(TASKS_NAME, name=f"tasks.{service.format_dns_name(network_id)}", expected=tuple(tasks))
+    yield make_path(
+        EACH_TASK,
+        *(
+            ProbeDestination(placed.format_task_label(task), (address, placed.port), task)
+            for address, task in tasks.items()
+        ),
     )
     if virtual:
-        yield path(VIRTUAL, Destination(virtual, (virtual, placed.port), every=True))
+        yield make_path(VIRTUAL_ADDRESS, ProbeDestination(virtual, (virtual, placed.port), every=True))
 
 
-def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str:
+def _plan_port_attempt(
+    placed: PlacedService, site: SwarmSite, port: ServicePort, host: str
+) -> ProbeAttempt | str:
+    """Return a host's attempt at a published port, or the reason why it makes none."""
     if port.protocol != "tcp":
         return "only TCP can be tried without sending data to the service: try it with its own client"
     nodes = {name: site.address(name, caller=host) for name in site.nodes.values()}
@@ -100,65 +129,106 @@ def _at_port(placed: Placed, site: Site, port: Port, host: str) -> Attempt | str
         return "; ".join(site.closed[host])
     if port.mesh:
         destinations = [
-            Destination(at, (nodes[at], port.published), every=at == next_of(tuple(nodes), host))
-            for at in (host, *neighbours(tuple(nodes), host))
+            ProbeDestination(
+                target_host,
+                (nodes[target_host], port.published),
+                every=target_host == get_next_host(tuple(nodes), host),
+            )
+            for target_host in (host, *list_heavy_check_peers(tuple(nodes), host))
         ]
     else:
         destinations = [
-            Destination(f"{at}:{bound.published}", (nodes[at], bound.published), task.name)
+            ProbeDestination(f"{at}:{bound.published}", (nodes[at], bound.published), task.name)
             for task in placed.service.running
-            if (at := site.nodes.get(task.node, "")) and (bound := published_by(task, port))
+            if (at := site.nodes.get(task.node, "")) and (bound := find_task_port(task, port))
         ]
-    return Attempt(Netns(host), tuple(destinations)) if destinations else "none of these hosts publishes it"
+    return (
+        ProbeAttempt(Netns(host), tuple(destinations)) if destinations else "none of these hosts publishes it"
+    )
 
 
-def published_by(task: Task, port: Port) -> Port | None:
+def find_task_port(task: ServiceTask, port: ServicePort) -> ServicePort | None:
     """A port of the service as the task's node publishes it."""
-    same = (its for its in task.ports if (its.protocol, its.target) == (port.protocol, port.target))
-    return next((its for its in same if port.published in (0, its.published)), None)
+    matching = (
+        task_port
+        for task_port in task.ports
+        if (task_port.protocol, task_port.target) == (port.protocol, port.target)
+    )
+    return next((task_port for task_port in matching if port.published in (0, task_port.published)), None)
 
 
-def wanted(paths: Sequence[Planned], times: int) -> dict[Netns, Request]:
-    """``times``: how many SYN probes go to a balancer that must reach all tasks."""
-    tried = (its for path in paths for its in path.attempts.values() if isinstance(its, Attempt))
+def build_probe_requests(paths: Sequence[PlannedPath], times: int) -> dict[Netns, SynRequest]:
+    """Merge the paths' attempts into one request for each network namespace.
+
+    ``times``: how many SYN probes go to a balancer that must reach all tasks.
+    """
+    all_attempts = (
+        attempt for path in paths for attempt in path.attempts.values() if isinstance(attempt, ProbeAttempt)
+    )
     return {
-        spot: Request(
-            tuple(its.name for its in attempts if its.name),
-            {to.target: times if to.every else 1 for its in attempts for to in its.destinations},
+        namespace: SynRequest(
+            tuple(attempt.name for attempt in attempts if attempt.name),
+            {
+                destination.target: times if destination.every else 1
+                for attempt in attempts
+                for destination in attempt.destinations
+            },
         )
-        for spot, attempts in grouped((its.spot, its) for its in tried).items()
+        for namespace, attempts in group_by_key((attempt.spot, attempt) for attempt in all_attempts).items()
     }
 
 
-def judge(path: Planned, placed: Placed, done: Responses) -> PathResult:
+def judge_path(path: PlannedPath, placed: PlacedService, responses: SynResponses) -> PathResult:
+    """Turn the probes' responses into a path's verdict for each host."""
     listens = path.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
 
-    def at(to: Destination, response: Response) -> Verdict:
-        probes = response.probes[to.target]
-        return judge_probes(probes, placed, done.watched, only=to.only, every=to.every, listens=listens)
+    def judge_destination(destination: ProbeDestination, response: SynResponse) -> Verdict:
+        probes = response.probes[destination.target]
+        return judge_probes(
+            probes,
+            placed,
+            responses.watched,
+            only_task=destination.only,
+            must_reach_all=destination.every,
+            listens=listens,
+        )
 
-    def verdict(attempt: Attempt | str) -> Verdict:
+    def judge_attempt(attempt: ProbeAttempt | str) -> Verdict:
         if isinstance(attempt, str):
             return NotChecked(detail=attempt)
-        response = done.by_spot[attempt.spot]
+        response = responses.by_spot[attempt.spot]
         if response.problem:
             return NotChecked(detail=response.problem)
         if attempt.name:
             return judge_name(response.names.get(attempt.name, ()), attempt.expected)
-        return worst({to.label: at(to, response) for to in attempt.destinations})
+        return combine_verdicts(
+            {
+                destination.label: judge_destination(destination, response)
+                for destination in attempt.destinations
+            }
+        )
 
-    def arrivals(attempt: Attempt) -> list[SynProbe]:
-        probes = done.by_spot[attempt.spot].probes
+    def list_arrived_probes(attempt: ProbeAttempt) -> list[SynProbe]:
+        probes = responses.by_spot[attempt.spot].probes
         # Some engines rewrite a host's calls to itself, which says nothing about real clients.
-        remote = (p for to in attempt.destinations for p in probes[to.target] if p.source != to.target[0])
+        remote = (
+            p
+            for destination in attempt.destinations
+            for p in probes[destination.target]
+            if p.source != destination.target[0]
+        )
         return [probe for probe in remote if probe.task and probe.answer]
 
-    arrived = {host: arrivals(tried) for host, tried in path.attempts.items() if isinstance(tried, Attempt)}
-    kept = [probe.seen_as == probe.source for probes in arrived.values() for probe in probes]
+    arrived = {
+        host: list_arrived_probes(tried)
+        for host, tried in path.attempts.items()
+        if isinstance(tried, ProbeAttempt)
+    }
+    source_preserved = [probe.seen_as == probe.source for probes in arrived.values() for probe in probes]
     return PathResult(
         path.kind,
         path.at,
-        {host: verdict(attempt) for host, attempt in path.attempts.items()},
+        {host: judge_attempt(attempt) for host, attempt in path.attempts.items()},
         {host: tuple(sorted({p.seen_as for p in probes})) for host, probes in arrived.items() if probes},
-        all(kept) if kept else None,
+        all(source_preserved) if source_preserved else None,
     )

@@ -8,37 +8,42 @@ from dataclasses import dataclass, field
 from secrets import token_hex
 from typing import Any
 
-from overweave.agent.replicas import LARGE_PORT, SIZE, TIMEOUT
-from overweave.agent.replicas import PORT as PORT
+from overweave.agent.probe.replicas import ANSWER_SECONDS, LARGE_ANSWER_BYTES, LARGE_PORT
+from overweave.agent.probe.replicas import PORT as PORT
 from overweave.core.errors import ConnectionProblem, DeadlineExceeded, NoWayToPorts
-from overweave.core.parallel import Cancel, each
-from overweave.core.printable import one_line
+from overweave.core.parallel import CancelFlag, run_parallel
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Clock, Engine, Reader
 from overweave.core.waiting import wait_until
-from overweave.overlay.proof.matrix import Verdict, neighbours
+from overweave.overlay.proof.matrix import Verdict, list_heavy_check_peers
 from overweave.overlay.session import Session
-from overweave.remote.facts.swarm.services import inspect
+from overweave.remote.facts.swarm.services import inspect_service
 
 from . import matrix, temporary
-from .callers import Call
-from .matrix import HOST_PORT, KINDS, MESH_PORT, ROBIN, VIRTUAL
-from .site import Site
-from .temporary import RUNNING_SECONDS
+from .callers import ServiceCaller
+from .matrix import HOST_PORT, MESH_PORT, PATH_KINDS, ROUND_ROBIN, VIRTUAL_ADDRESS
+from .site import SwarmSite
+from .temporary import REPLICA_START_SECONDS
 
-ANSWER_LARGE = (
+LARGE_ANSWER_SCRIPT = (
     # A socket that closes with an unread request resets the connection.
     "read -r line; read -r line; read -r line; "
-    f'printf "HTTP/1.0 200 OK\\r\\nContent-Length: {SIZE}\\r\\n\\r\\n"; head -c {SIZE} /dev/zero'
+    f'printf "HTTP/1.0 200 OK\\r\\nContent-Length: {LARGE_ANSWER_BYTES}\\r\\n\\r\\n"; '
+    f"head -c {LARGE_ANSWER_BYTES} /dev/zero"
 )
-MOST = 64
-"""The most connections to a virtual address. Twice the number of replicas reaches each: they take turns."""
+MAX_CONNECTIONS = 64
+"""The maximum number of connections to a virtual address. Twice the number of replicas reaches each: they
+take turns."""
 
 
 @dataclass
-class Running:
-    """``nodes``: each host by the answer of its replica, which is the node's id. ``ports``: the port where
+class ProbeServices:
+    """The two running temporary services: round robin and virtual address.
+
+    ``nodes``: each host by the answer of its replica, which is the node's id. ``ports``: the port where
     each host publishes its own replica; ``mesh``: the port where all hosts publish any replica, and
-    ``large`` the one for its large answer. ``replicas``: each host's container of each service."""
+    ``large`` the one for its large answer. ``replicas``: each host's container of each service.
+    """
 
     names: tuple[str, str]
     nodes: Mapping[str, str]
@@ -48,68 +53,79 @@ class Running:
     replicas: dict[str, list[str]] = field(default_factory=dict)
 
 
-def spec(
+def build_probe_spec(
     name: str,
     image: str,
     network_id: str,
-    run: str,
+    run_id: str,
     *,
     mode: str,
     mesh: bool = True,
-    besides: Sequence[str] = (),
+    excluded_nodes: Sequence[str] = (),
     busybox: bool = False,
 ) -> dict[str, Any]:
-    """A `temporary.body` whose replicas answer with their node's id. ``mode``: vip, published by the mesh, or
-    dnsrr, published by each host. ``mesh``: whether the swarm has the ingress network, which vip needs for
-    its ports. ``busybox``: the image's programs answer, and not `callers.agents`."""
-    programs = {PORT: "hostname"} | ({LARGE_PORT: f"sh -c '{ANSWER_LARGE}'"} if mode == "vip" else {})
-    how = "ingress" if mode == "vip" else "host"
-    ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": how} for port in programs]
+    """A `temporary.build_service_spec` whose replicas answer with their node's id. ``mode``: vip, published
+    by the mesh, or dnsrr, published by each host. ``mesh``: whether the swarm has the ingress network, which
+    vip needs for its ports. ``busybox``: the image's programs answer, and not `callers.run_agent_callers`."""
+    programs = {PORT: "hostname"} | ({LARGE_PORT: f"sh -c '{LARGE_ANSWER_SCRIPT}'"} if mode == "vip" else {})
+    publish_mode = "ingress" if mode == "vip" else "host"
+    ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": publish_mode} for port in programs]
     servers = [f"nc -ll -p {port} -e {program}" for port, program in programs.items() if busybox]
-    return temporary.body(name, image, network_id, run, besides=besides, programs=servers) | {
-        "EndpointSpec": {"Mode": mode, "Ports": ports if mesh or mode != "vip" else []}
-    }
+    return temporary.build_service_spec(
+        name, image, network_id, run_id, excluded_nodes=excluded_nodes, programs=servers
+    ) | {"EndpointSpec": {"Mode": mode, "Ports": ports if mesh or mode != "vip" else []}}
 
 
 @contextlib.contextmanager
-def running(
+def run_probe_services(
     session: Session,
     manager: str,
     nodes: Mapping[str, str],
     network_id: str,
     *,
     mesh: bool,
-    besides: Sequence[str],
+    excluded_nodes: Sequence[str],
     busybox: bool = False,
-) -> Iterator[Running]:
+) -> Iterator[ProbeServices]:
     """Run a service of each mode with a replica on all hosts, for the length of a block. ``manager``: the
-    host whose engine creates them; ``nodes``: hosts by the id of their node; ``besides``: the ids of all
-    other nodes. ``mesh``, ``busybox``: see `spec`.
+    host whose engine creates them; ``nodes``: hosts by the id of their node; ``excluded_nodes``: the ids of
+    all other nodes. ``mesh``, ``busybox``: see `build_probe_spec`.
 
     Raises `EngineError` if the manager refuses, and `DeadlineExceeded` if a replica does not start.
     """
-    run = token_hex(4)
-    names = (f"overweave-probe-{run}-robin", f"overweave-probe-{run}-virtual")
+    run_id = token_hex(4)
+    names = (f"overweave-probe-{run_id}-robin", f"overweave-probe-{run_id}-virtual")
     image = session.fleet.images.busybox if busybox else session.fleet.images.probe
     bodies = [
-        spec(name, image, network_id, run, mode=mode, mesh=mesh, besides=besides, busybox=busybox)
+        build_probe_spec(
+            name,
+            image,
+            network_id,
+            run_id,
+            mode=mode,
+            mesh=mesh,
+            excluded_nodes=excluded_nodes,
+            busybox=busybox,
+        )
         for name, mode in zip(names, ("dnsrr", "vip"), strict=True)
     ]
-    with temporary.created(session, manager, bodies, run) as created:
+    with temporary.run_services(session, manager, bodies, run_id) as created:
         session.progress("", f"starting 2 services, each with a replica on all {len(nodes)} hosts")
-        services = Running(names, nodes)
+        services = ProbeServices(names, nodes)
         _await_replicas(session.hosts[manager].engine, created, services, manager, session.clock)
         yield services
 
 
-def _await_replicas(engine: Engine, created: list[str], services: Running, host: str, clock: Clock) -> None:
+def _await_replicas(
+    engine: Engine, created: list[str], services: ProbeServices, host: str, clock: Clock
+) -> None:
     state = ""
 
-    def all_run() -> bool:
+    def are_all_running() -> bool:
         nonlocal state
         waiting: dict[str, str] = {}
         services.replicas = {name: [] for name in services.nodes.values()}
-        robin, virtual = (inspect(engine, id_) for id_ in created)
+        robin, virtual = (inspect_service(engine, id_) for id_ in created)
         for service in (robin, virtual):
             tasks = {task.node: task for task in service.tasks}
             for node, name in services.nodes.items():
@@ -125,44 +141,55 @@ def _await_replicas(engine: Engine, created: list[str], services: Running, host:
         return not waiting
 
     try:
-        wait_until(all_run, what="replicas run", seconds=RUNNING_SECONDS, clock=clock, host=host)
+        wait_until(
+            are_all_running, what="replicas run", seconds=REPLICA_START_SECONDS, clock=clock, host=host
+        )
     except DeadlineExceeded as e:
-        e.message = f"not all replicas run after {RUNNING_SECONDS:g} s: {state}"
+        e.message = f"not all replicas run after {REPLICA_START_SECONDS:g} s: {state}"
         e.hint = "`journalctl -u docker` on that host says why"
         raise
 
 
-def ask(session: Session, site: Site, services: Running, call: Call) -> dict[str, dict[str, Verdict]]:
+def check_all_paths(
+    session: Session, site: SwarmSite, services: ProbeServices, call: ServiceCaller
+) -> dict[str, dict[str, Verdict]]:
     """Test every path from every host: names from its anchor container, ports from the host itself."""
     nodes, cancel = services.nodes, session.cancel
     writers = {name: session.hosts[name] for name in nodes.values()}
-    times = min(2 * len(nodes), MOST)
+    times = min(2 * len(nodes), MAX_CONNECTIONS)
 
-    def check(own: str) -> dict[str, Verdict]:
+    def check_from_host(caller: str) -> dict[str, Verdict]:
         robin, virtual = services.names
-        lines = call(own, {robin: 1, virtual: times})
-        near = {name: site.address(name, caller=own) for name in (own, *neighbours(tuple(writers), own))}
-        ports = {name: (address, services.ports.get(name, 0)) for name, address in near.items()}
-        mesh = {name: (address, services.mesh) for name, address in near.items()}
+        lines = call(caller, {robin: 1, virtual: times})
+        targets = {
+            name: site.address(name, caller=caller)
+            for name in (caller, *list_heavy_check_peers(tuple(writers), caller))
+        }
+        ports = {name: (address, services.ports.get(name, 0)) for name, address in targets.items()}
+        mesh = {name: (address, services.mesh) for name, address in targets.items()}
         return {
-            ROBIN: matrix.judge_round_robin(_parse_answers(lines, robin), nodes),
-            VIRTUAL: matrix.judge_virtual_address(
-                _parse_answers(lines, virtual), nodes, least=min(len(nodes), times // 2)
+            ROUND_ROBIN: matrix.judge_round_robin(_parse_answers(lines, robin), nodes),
+            VIRTUAL_ADDRESS: matrix.judge_virtual_address(
+                _parse_answers(lines, virtual), nodes, min_replicas=min(len(nodes), times // 2)
             ),
-            HOST_PORT: matrix.judge_ports(_call_ports(writers[own], ports, cancel), nodes, own=True),
-            MESH_PORT: site.through_mesh(
-                matrix.judge_ports(_call_ports(writers[own], mesh, cancel), nodes, own=False)
+            HOST_PORT: matrix.judge_ports(
+                _call_ports(writers[caller], ports, cancel), nodes, needs_local_replica=True
+            ),
+            MESH_PORT: site.adjust_mesh_verdict(
+                matrix.judge_ports(
+                    _call_ports(writers[caller], mesh, cancel), nodes, needs_local_replica=False
+                )
             )
             if services.mesh
             else Verdict(False, "there is no routing mesh"),
         }
 
-    outcome = each(writers, check, cancel=cancel)
-    lost = {
-        name: dict.fromkeys(KINDS, Verdict(False, one_line(e.message, 200)))
+    outcome = run_parallel(writers, check_from_host, cancel=cancel)
+    failed_hosts = {
+        name: dict.fromkeys(PATH_KINDS, Verdict(False, to_safe_line(e.message, 200)))
         for name, e in outcome.errors.items()
     }
-    return outcome.values | lost
+    return outcome.values | failed_hosts
 
 
 def _parse_answers(lines: Sequence[str], service: str) -> dict[str, tuple[str, ...]]:
@@ -175,25 +202,25 @@ def _parse_answers(lines: Sequence[str], service: str) -> dict[str, tuple[str, .
     return answers
 
 
-def _call_ports(reader: Reader, places: Mapping[str, tuple[str, int]], cancel: Cancel) -> dict[str, str]:
-    """What answers when the host connects to each address and port, "" for nothing."""
+def _call_ports(reader: Reader, targets: Mapping[str, tuple[str, int]], cancel: CancelFlag) -> dict[str, str]:
+    """Connect from the host to each address and port, and return the answers; "" for none."""
 
-    def call(name: str) -> str:
-        address, port = places[name]
+    def read_answer(name: str) -> str:
+        address, port = targets[name]
         if not port:
             return ""
         try:
             with contextlib.closing(reader.stream(address, port)) as stream:
-                stream.settimeout(TIMEOUT)
+                stream.settimeout(ANSWER_SECONDS)
                 return stream.recv(100).decode("ascii", "replace").strip()
         except NoWayToPorts:
             raise
         except (ConnectionProblem, OSError, EOFError):
             return ""
 
-    outcome = each(places, call, cancel=cancel)
+    outcome = run_parallel(targets, read_answer, cancel=cancel)
     for error in outcome.errors.values():
         if isinstance(error, NoWayToPorts):
             raise error
     # A place that failed for another reason counts as no answer, too.
-    return dict.fromkeys(places, "") | outcome.values
+    return dict.fromkeys(targets, "") | outcome.values

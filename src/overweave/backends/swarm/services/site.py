@@ -4,23 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from overweave.backends.swarm.endpoints import routers
-from overweave.backends.swarm.managers import manager_of
+from overweave.backends.swarm.endpoints import find_nat_addresses
+from overweave.backends.swarm.managers import require_manager
 from overweave.backends.swarm.preflight import swarm_nodes
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
-from overweave.overlay.addresses import known_addresses
+from overweave.overlay.probing.syn_verdicts import NotChecked, is_failed_verdict
 from overweave.overlay.proof.matrix import Verdict
-from overweave.overlay.syn_verdicts import NotChecked, is_red
+from overweave.overlay.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 
 
 @frozen
-class Site:
-    """``nodes``: the hosts whose node is ready, by its id. ``closed``: why the swarm starts nothing on a
-    host, and the remedy. ``routers``: the address by which the swarm knows a host behind one."""
+class SwarmSite:
+    """The swarm in which services are proven.
+
+    ``nodes``: the hosts whose node is ready, by its id. ``closed``: why the swarm starts nothing on a
+    host, and the remedy. ``routers``: the address by which the swarm knows a host behind one.
+    """
 
     facts: FleetFacts
     manager: str
@@ -30,37 +33,44 @@ class Site:
     routers: Mapping[str, str]
 
     def address(self, host: str, *, caller: str) -> str:
-        """Where a host's ports are called. Many routers don't lead a host back to itself."""
+        """Return the address at which ``caller`` reaches a host's ports. Many routers don't lead a host back
+        to itself."""
         return self.routers[host] if host in self.routers and host != caller else self.addresses[host]
 
-    def through_mesh(self, verdict: Verdict) -> Verdict:
-        """The verdict of a call through the routing mesh. Over IPv6 a failure proves nothing."""
-        if is_red(verdict) and any(map(is_ipv6, self.addresses.values())):
+    def adjust_mesh_verdict(self, verdict: Verdict) -> Verdict:
+        """Return the verdict of a call through the routing mesh; over IPv6 a failure proves nothing, and
+        counts as not checked."""
+        if is_failed_verdict(verdict) and any(map(is_ipv6, self.addresses.values())):
             return NotChecked(detail="the nodes have IPv6 addresses, and the routing mesh forwards only IPv4")
         return verdict
 
-    def besides(self, hosts: Collection[str]) -> list[str]:
-        """The ids of all other nodes, also of those outside the fleet."""
+    def list_other_nodes(self, hosts: Collection[str]) -> list[str]:
+        """Return the ids of all nodes except these hosts', including nodes outside the fleet."""
         return [node for node in self.facts.nodes if self.nodes.get(node) not in hosts]
 
 
-def site_of(facts: FleetFacts) -> Site:
-    """Raises `Refused` without a swarm, or without a manager to ask."""
+def build_swarm_site(facts: FleetFacts) -> SwarmSite:
+    """Find the manager to ask, and the hosts that can take part in a proof of services.
+
+    Raises `Refused` without a swarm, or without a manager to ask.
+    """
     if not facts.fleet.in_swarm:
         raise Refused(
             "services need a swarm, and these hosts are not in one",
             hint="run `fab backends` to see whether their engines can form one",
         )
-    manager, _ = manager_of(facts)
-    chosen = known_addresses(facts)
-    nodes, closed = {}, {}
+    manager, _ = require_manager(facts)
+    chosen = require_advertise_addresses(facts)
+    nodes, unavailable = {}, {}
     for name in facts.fleet.names:
         node = facts.node(name)
         if node and node.state == READY:
             nodes[node.id] = name
         if node is None or node.state != READY or node.availability != ACTIVE:
-            how = f"{node.state}, {node.availability}" if node else "unknown"
-            _, fix = swarm_nodes.closed(facts, [name]).get(name, ("", "see `docker node ls` on a manager"))
-            closed[name] = (f"the swarm runs no replica on {name}: its node is {how}", fix)
-    own = {name: its.address for name, its in chosen.items()}
-    return Site(facts, manager, own, nodes, closed, routers(facts))
+            node_state = f"{node.state}, {node.availability}" if node else "unknown"
+            _, fix = swarm_nodes.describe_unavailable_nodes(facts, [name]).get(
+                name, ("", "see `docker node ls` on a manager")
+            )
+            unavailable[name] = (f"the swarm runs no replica on {name}: its node is {node_state}", fix)
+    host_addresses = {name: advertised.address for name, advertised in chosen.items()}
+    return SwarmSite(facts, manager, host_addresses, nodes, unavailable, find_nat_addresses(facts))

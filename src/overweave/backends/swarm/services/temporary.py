@@ -7,36 +7,43 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from overweave.core.model import PROBE_LABEL
-from overweave.core.parallel import each
+from overweave.core.parallel import run_parallel
 from overweave.core.protocols import Clock, Engine, Json
 from overweave.core.waiting import wait_until
-from overweave.overlay.proof.probes import command
+from overweave.overlay.proof.probes import build_probe_command
 from overweave.overlay.session import Session
-from overweave.remote.facts.parsing import text
+from overweave.remote.facts.base.parsing import require_text
 
-RUNNING_SECONDS = 60.0
-"""From the creation of the services to a replica on every host: 3-5 s on three idle hosts."""
-GONE_SECONDS = 30.0
+REPLICA_START_SECONDS = 60.0
+"""The time allowed from creating the services to a replica on every host; it takes 3-5 s on three idle
+hosts."""
+REPLICA_STOP_SECONDS = 30.0
 
 
-def body(
-    name: str, image: str, network_id: str, run: str, *, besides: Iterable[str], programs: Sequence[str] = ()
+def build_service_spec(
+    name: str,
+    image: str,
+    network_id: str,
+    run_id: str,
+    *,
+    excluded_nodes: Iterable[str],
+    programs: Sequence[str] = (),
 ) -> dict[str, Any]:
-    """The body of ``POST /services/create`` for a replica on all nodes ``besides`` some. It runs
-    ``programs``, and ends by itself if it is never removed."""
+    """Build the body of ``POST /services/create`` for a replica on every node not in ``excluded_nodes``. The
+    replica runs ``programs``, and ends by itself if it is never removed."""
     return {
         "Name": name,
-        "Labels": {PROBE_LABEL: run},
+        "Labels": {PROBE_LABEL: run_id},
         "TaskTemplate": {
             "ContainerSpec": {
                 "Image": image,
-                "Command": command(programs),
-                "Labels": {PROBE_LABEL: run},
+                "Command": build_probe_command(programs),
+                "Labels": {PROBE_LABEL: run_id},
                 "Hostname": "{{.Node.ID}}",
                 "StopGracePeriod": 0,
             },
             "RestartPolicy": {"Condition": "none"},
-            "Placement": {"Constraints": [f"node.id!={node}" for node in besides]},
+            "Placement": {"Constraints": [f"node.id!={node}" for node in excluded_nodes]},
             "Networks": [{"Target": network_id}],
         },
         "Mode": {"Global": {}},
@@ -45,18 +52,16 @@ def body(
 
 
 @contextlib.contextmanager
-def created(
-    session: Session, manager: str, bodies: Iterable[Mapping[str, Json]], run: str
+def run_services(
+    session: Session, manager: str, bodies: Iterable[Mapping[str, Json]], run_id: str
 ) -> Iterator[list[str]]:
-    """The ids of new services, which last as long as the block. First removes what a killed run has left.
-
-    Raises `EngineError` if the manager refuses.
-    """
+    """Create services for the length of the block, and yield their ids. First removes what a killed run has
+    left. Raises `EngineError` if the manager refuses."""
     engine = session.hosts[manager].engine
     with session.turn():
         for service in engine.services():
             if PROBE_LABEL in ((service.get("Spec") or {}).get("Labels") or {}):
-                engine.remove_service(text(service.get("ID")))
+                engine.remove_service(require_text(service.get("ID")))
         ids: list[str] = []
         # Removed in every case, also after Ctrl-C.
         try:
@@ -68,15 +73,15 @@ def created(
                 for id_ in ids:
                     engine.remove_service(id_)
                 # The nodes stop their replicas one by one. Until then a teardown can't remove the image.
-                each(
+                run_parallel(
                     session.hosts,
-                    lambda name: _await_end(session.hosts[name].engine, run, session.clock),
+                    lambda name: _await_replicas_gone(session.hosts[name].engine, run_id, session.clock),
                     cancel=session.cancel,
                 )
 
 
-def _await_end(engine: Engine, run: str, clock: Clock) -> None:
-    def gone() -> bool:
-        return not any((c.get("Labels") or {}).get(PROBE_LABEL) == run for c in engine.containers())
+def _await_replicas_gone(engine: Engine, run_id: str, clock: Clock) -> None:
+    def are_replicas_gone() -> bool:
+        return not any((c.get("Labels") or {}).get(PROBE_LABEL) == run_id for c in engine.containers())
 
-    wait_until(gone, what="replicas end", seconds=GONE_SECONDS, clock=clock)
+    wait_until(are_replicas_gone, what="replicas end", seconds=REPLICA_STOP_SECONDS, clock=clock)

@@ -12,39 +12,39 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
-from overweave.agent.pair_ports import BULK, CONNECT, ECHO, GOSSIP
-from overweave.agent.pairs import BYE, DONE, READY, REPEATED
+from overweave.agent.probe.pair_ports import BULK, CONNECT, ECHO, GOSSIP
+from overweave.agent.probe.pairs import BYE, DONE, READY, REPEATED
 from overweave.core.errors import OverweaveError
-from overweave.core.grouping import grouped
-from overweave.core.ip import is_ipv6, vxlan_overhead
-from overweave.core.parallel import WIDTH, Cancel, each, width_among
+from overweave.core.grouping import group_by_key
+from overweave.core.ip import get_vxlan_overhead, is_ipv6
+from overweave.core.parallel import MAX_PARALLEL_HOSTS, CancelFlag, compute_probe_concurrency, run_parallel
 from overweave.core.protocols import Clock, Reader
-from overweave.remote.agent import NO_PYTHON, Program
+from overweave.remote.agent import NO_PYTHON, AgentProgram
 
-from .paths import Listen, PairFacts, assemble
-from .report import Port, Report
+from .paths import PairFacts, PortListener, assemble_pair_facts
+from .report import PairsAgentReport, Port
 
 LOWEST_VNI, HIGHEST_VNI = 16_000_000, (1 << 24) - 1
 """Engines count up from 256 or 4096, so they don't use these VNIs."""
-SECONDS = {READY: 6.0, DONE: 6.0, REPEATED: 6.0, BYE: 3.0}
+STAGE_TIMEOUT_SECONDS = {READY: 6.0, DONE: 6.0, REPEATED: 6.0, BYE: 3.0}
 """The longest that each stage may take, in seconds. Probes give up after 1.6 s."""
-SLACK_PER_HOST = 0.1
-LIFE_SECONDS, LIFE_PER_PEER = 20, 2
+SLACK_SECONDS_PER_HOST = 0.1
+LIFE_SECONDS, LIFE_SECONDS_PER_PEER = 20, 2
 """A program ends by itself, even if the connection or the operator's machine is gone. It lives longer in a
 large fleet, where the first one waits until the last one has had its turn."""
-OUTPUT_BYTES = 4 << 20
+MAX_OUTPUT_BYTES = 4 << 20
 """The most that is read from one host. 1000 peers need a tenth of it."""
 
 
-def measure(
+def measure_host_pairs(
     readers: Mapping[str, Reader],
     addresses: Mapping[str, str],
-    listens: Mapping[str, tuple[Listen, ...]],
+    listens: Mapping[str, tuple[PortListener, ...]],
     *,
     mtu: int,
     vxlan: int,
     clock: Clock,
-    cancel: Cancel,
+    cancel: CancelFlag,
     routers: Mapping[str, tuple[str, int]] = MappingProxyType({}),
     segments: bool = False,
 ) -> PairFacts:
@@ -58,19 +58,25 @@ def measure(
     """
     token, vni = secrets.token_hex(8), LOWEST_VNI + secrets.randbelow(HIGHEST_VNI - LOWEST_VNI)
     numbers = {name: number for number, name in enumerate(addresses)}
-    life = LIFE_SECONDS + LIFE_PER_PEER * (len(addresses) - 1)
-    agents: dict[str, Program[Report]] = {}
+    lifetime_seconds = LIFE_SECONDS + LIFE_SECONDS_PER_PEER * (len(addresses) - 1)
+    agents: dict[str, AgentProgram[PairsAgentReport]] = {}
     lost: dict[str, str] = {}
 
     def are_peers(name: str, other: str) -> bool:
         # There is no path from an IPv4 address to an IPv6 address.
         return other != name and is_ipv6(addresses[name]) == is_ipv6(addresses[other])
 
-    def start(name: str) -> None:
+    def start_agent(name: str) -> None:
         address = addresses[name]
-        arguments = numbers[name], address, mtu, vni, vxlan, mtu - vxlan_overhead(address)
-        agents[name] = agent = Program(
-            readers[name], "pairs", token, arguments, Report(), seconds=life, limit=OUTPUT_BYTES
+        arguments = numbers[name], address, mtu, vni, vxlan, mtu - get_vxlan_overhead(address)
+        agents[name] = agent = AgentProgram(
+            readers[name],
+            "pairs",
+            token,
+            arguments,
+            PairsAgentReport(),
+            seconds=lifetime_seconds,
+            limit=MAX_OUTPUT_BYTES,
         )
         peers = (
             " ".join(map(str, ("peer", numbers[other], *routers.get(other, (addresses[other],)))))
@@ -78,81 +84,92 @@ def measure(
             if are_peers(name, other)
         )
         ports = (
-            f"listen {want.port.protocol} {want.port.number} {want.address or address} {want.heard:d}"
-            for want in listens.get(name, ())
+            f"listen {listener.port.protocol} {listener.port.number} {listener.address or address} "
+            f"{listener.heard:d}"
+            for listener in listens.get(name, ())
         )
-        agent.tell([*peers, *ports, "prepare"])
+        agent.send_lines([*peers, *ports, "prepare"])
 
-    def stage(names: Iterable[str], what: str, first: Callable[[str], None], width: int = WIDTH) -> None:
-        def work(name: str) -> None:
-            first(name)
-            seconds = SECONDS[what] + SLACK_PER_HOST * len(addresses)
-            if not agents[name].listen(lambda report: what in report.stages, seconds, clock, cancel):
-                raise OverweaveError(_why_lost(agents[name]))
+    def run_stage(
+        names: Iterable[str], stage_name: str, begin: Callable[[str], None], width: int = MAX_PARALLEL_HOSTS
+    ) -> None:
+        def run_stage_on_host(name: str) -> None:
+            begin(name)
+            seconds = STAGE_TIMEOUT_SECONDS[stage_name] + SLACK_SECONDS_PER_HOST * len(addresses)
+            if not agents[name].listen(lambda report: stage_name in report.stages, seconds, clock, cancel):
+                raise OverweaveError(_describe_agent_failure(agents[name]))
 
-        outcome = each([name for name in names if name not in lost], work, cancel=cancel, width=width)
+        outcome = run_parallel(
+            [name for name in names if name not in lost], run_stage_on_host, cancel=cancel, width=width
+        )
         lost.update({name: e.message for name, e in outcome.errors.items()})
 
     try:
-        stage(addresses, READY, start)
+        run_stage(addresses, READY, start_agent)
         present = [name for name in addresses if name not in lost]
         lines = {
             other: {
                 (port, numbers[other]): f"probe {port.protocol} {port.number} {numbers[other]} {mode}"
-                for port, mode in _probes(
+                for port, mode in _choose_port_probes(
                     agents[other].report, addresses[other], listens.get(other, ()), segments
                 )
             }
             for other in present
         }
         for name in present:
-            agents[name].tell(line for to in present if are_peers(name, to) for line in lines[to].values())
-        width = width_among(len(present))
-        stage(present, DONE, lambda name: agents[name].tell(["go"]), width)
-        by_probe = {probe: line for of_host in lines.values() for probe, line in of_host.items()}
-        again = _worth_repeating({name: agents[name].report for name in present}, by_probe)
-        stage(again, REPEATED, lambda name: agents[name].tell([*again[name], "again"]), width)
+            agents[name].send_lines(
+                line for to in present if are_peers(name, to) for line in lines[to].values()
+            )
+        width = compute_probe_concurrency(len(present))
+        run_stage(present, DONE, lambda name: agents[name].send_lines(["go"]), width)
+        by_probe = {probe: line for host_lines in lines.values() for probe, line in host_lines.items()}
+        retries = _select_probes_to_retry({name: agents[name].report for name in present}, by_probe)
+        run_stage(retries, REPEATED, lambda name: agents[name].send_lines([*retries[name], "again"]), width)
         # No program may end before all are done, because each one answers the others.
-        stage(present, BYE, lambda name: agents[name].tell(["end"]))
+        run_stage(present, BYE, lambda name: agents[name].send_lines(["end"]))
     finally:
         for agent in agents.values():
             agent.close()
-    return assemble(mtu, addresses, {name: agent.report for name, agent in agents.items()}, lost, vxlan)
+    return assemble_pair_facts(
+        mtu, addresses, {name: agent.report for name, agent in agents.items()}, lost, vxlan
+    )
 
 
-def _worth_repeating(
-    reports: Mapping[str, Report], lines: Mapping[tuple[Port, int], str]
+def _select_probes_to_retry(
+    reports: Mapping[str, PairsAgentReport], lines: Mapping[tuple[Port, int], str]
 ) -> dict[str, list[str]]:
-    """For each host, the ``lines`` of its probes that got no answer at a port that answers elsewhere. A
-    connection has time for only two SYNs, and among thousands some lose both."""
+    """Return, for each host, the ``lines`` of its probes that got no answer at a port that answers elsewhere.
+
+    A connection has time for only two SYNs, and among thousands some lose both.
+    """
     results = [(name, *result) for name, report in reports.items() for result in report.probed.items()]
     answering = {port for _, (port, _), result in results if result == "ok"}
-    return grouped(
+    return group_by_key(
         (name, lines[probe])
         for name, probe, result in results
         if result in ("silent", "mute") and probe[0] in answering and probe in lines
     )
 
 
-def _why_lost(agent: Program[Report]) -> str:
+def _describe_agent_failure(agent: AgentProgram[PairsAgentReport]) -> str:
     if agent.no_python:
         return NO_PYTHON
     return "the program on it ended early" if agent.ended else "the program on it did not answer in time"
 
 
-def _probes(
-    target: Report, address: str, listens: tuple[Listen, ...], segments: bool
+def _choose_port_probes(
+    target: PairsAgentReport, address: str, listens: tuple[PortListener, ...], segments: bool
 ) -> Iterator[tuple[Port, str]]:
-    """The ports of a host to probe, and the kind of answer that each gives."""
-    for want in listens:
-        port = want.port
+    """Yield the ports of a host to probe, each with the kind of answer that it gives."""
+    for listener in listens:
+        port = listener.port
         owner = target.taken.get((port, address))
-        if want.address or not want.reached:
+        if listener.address or not listener.reached:
             continue
         if (port, address) in target.listening:
             yield port, BULK if segments and port.protocol == "tcp" else ECHO
-        elif owner and owner.process in want.owners:
+        elif owner and owner.process in listener.owners:
             if port.protocol == "tcp":
                 yield port, CONNECT
-            elif want.ping:
+            elif listener.ping:
                 yield port, GOSSIP

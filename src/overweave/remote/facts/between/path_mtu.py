@@ -1,4 +1,4 @@
-"""Finds the smallest path MTU between hosts, by UDP (agent/path_mtu.py)."""
+"""Finds the smallest path MTU between hosts, by UDP (agent/probe/path_mtu.py)."""
 
 from __future__ import annotations
 
@@ -7,26 +7,27 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from overweave.core.frozen import frozen
-from overweave.core.parallel import Cancel, each
+from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import Clock, Reader
-from overweave.remote.agent import Program
-from overweave.remote.facts.parsing import number
+from overweave.remote.agent import AgentProgram
+from overweave.remote.facts.base.parsing import parse_uint
 
 Pair = tuple[str, str]
 Probe = Callable[[Collection[Pair], Sequence[int]], Mapping[Pair, int]]
 """Sends packets of these sizes, and returns the largest that has ever arrived for each pair, 0 for none."""
 
-SMALLEST = 576
+MIN_IPV4_MTU = 576
 """Bytes that pass every IPv4 path."""
-STEPS = 24
+SIZES_PER_ROUND = 24
 """Sizes in one round of the search. Three rounds find any MTU up to 14,000 to the byte."""
-MOST_SEARCHES = 6
+MAX_SEARCHES = 6
 START_SECONDS, ARRIVAL_SECONDS, LIFE_SECONDS = 10.0, 1.0, 120
 
 
 @frozen
 class Bottleneck:
-    """The path from ``source`` to ``target`` has the smallest MTU. It is only assumed unless ``measured``."""
+    """The path with the smallest MTU, from ``source`` to ``target``. The MTU is only assumed unless
+    ``measured`` is set."""
 
     mtu: int
     source: str
@@ -41,87 +42,101 @@ def find_bottleneck(
     port: int,
     size: int,
     clock: Clock,
-    cancel: Cancel,
+    cancel: CancelFlag,
 ) -> Bottleneck | None:
-    """None if all paths pass ``size`` bytes. ``endpoints`` has the HOST:PORT at which one host reaches the
-    UDP ``port`` of another. Hosts that can't take part are left out, and so are paths that pass nothing."""
+    """Find the path with the smallest MTU; None if all paths pass ``size`` bytes.
+
+    ``endpoints`` has the HOST:PORT at which one host reaches the UDP ``port`` of another. Hosts that can't
+    take part are left out, and so are paths that pass nothing.
+    """
     token = secrets.token_hex(8)
     names = dict.fromkeys(name for pair in endpoints for name in pair)
     numbers = {name: at for at, name in enumerate(names)}
-    programs: dict[str, Program[_Arrivals]] = {}
+    programs: dict[str, AgentProgram[_Arrivals]] = {}
 
-    def start(name: str) -> bool:
+    def start_agent(name: str) -> bool:
         arguments = numbers[name], port
-        program = Program(readers[name], "path_mtu", token, arguments, _Arrivals(), seconds=LIFE_SECONDS)
+        program = AgentProgram(readers[name], "path_mtu", token, arguments, _Arrivals(), seconds=LIFE_SECONDS)
         programs[name] = program
         program.listen(lambda report: bool(report.state), START_SECONDS, clock, cancel)
         return program.report.state == "ready"
 
-    def probe(pairs: Collection[Pair], sizes: Sequence[int]) -> dict[Pair, int]:
+    def probe_sizes(pairs: Collection[Pair], sizes: Sequence[int]) -> dict[Pair, int]:
+        """Send packets of these sizes, and return the largest that has arrived so far for each pair."""
         lines: dict[str, list[str]] = {}
         senders: dict[str, list[int]] = {}
         for a, b in pairs:
-            host, _, at = endpoints[a, b].rpartition(":")
-            lines.setdefault(a, []).append(f"send {numbers[b]} {host} {at} {' '.join(map(str, sizes))}")
+            host, _, target_port = endpoints[a, b].rpartition(":")
+            lines.setdefault(a, []).append(
+                f"send {numbers[b]} {host} {target_port} {' '.join(map(str, sizes))}"
+            )
             senders.setdefault(b, []).append(numbers[a])
-        for name, own in lines.items():
-            programs[name].tell(own)
+        for name, host_lines in lines.items():
+            programs[name].send_lines(host_lines)
         deadline = clock.monotonic() + ARRIVAL_SECONDS
 
-        def wait(name: str) -> None:
-            def complete(report: _Arrivals) -> bool:
+        def wait_for_arrivals(name: str) -> None:
+            def have_all_arrived(report: _Arrivals) -> bool:
                 return all(report.largest.get(sender, 0) >= sizes[-1] for sender in senders[name])
 
             # A host whose turn comes after the deadline still has its lines to be read.
-            programs[name].listen(complete, max(deadline - clock.monotonic(), 0.1), clock, cancel)
+            programs[name].listen(have_all_arrived, max(deadline - clock.monotonic(), 0.1), clock, cancel)
 
-        each(senders, wait, cancel=cancel)
+        run_parallel(senders, wait_for_arrivals, cancel=cancel)
         return {(a, b): programs[b].report.largest.get(numbers[a], 0) for a, b in pairs}
 
     try:
-        ready = each(names, start, cancel=cancel).values
-        return search([pair for pair in endpoints if all(map(ready.get, pair))], size, probe)
+        ready = run_parallel(names, start_agent, cancel=cancel).values
+        return search_narrowest_path(
+            [pair for pair in endpoints if all(map(ready.get, pair))], size, probe_sizes
+        )
     finally:
         for program in programs.values():
             program.close()
 
 
-def search(pairs: Collection[Pair], size: int, probe: Probe) -> Bottleneck | None:
-    """Search one path that is too narrow, then try its MTU on the others. So a fleet sends few packets for
-    each pair, however many of them share a bottleneck."""
-    found = None
-    for _ in range(MOST_SEARCHES):
-        arrived = probe(pairs, (SMALLEST, size))
+def search_narrowest_path(pairs: Collection[Pair], size: int, probe: Probe) -> Bottleneck | None:
+    """Find the narrowest path by measuring one that is too narrow, and then trying its MTU on the others.
+
+    So a fleet sends few packets for each pair, however many of them share a bottleneck.
+    """
+    narrowest = None
+    for _ in range(MAX_SEARCHES):
+        arrived = probe(pairs, (MIN_IPV4_MTU, size))
         narrow = [pair for pair in pairs if 0 < arrived[pair] < size]
         if not narrow:
             break
         pair, *pairs = narrow
-        if (mtu := _mtu_of(pair, size, probe)) < size:
-            found, size = Bottleneck(mtu, *pair), mtu
-    return found
+        if (mtu := _search_path_mtu(pair, size, probe)) < size:
+            narrowest, size = Bottleneck(mtu, *pair), mtu
+    return narrowest
 
 
-def _mtu_of(pair: Pair, size: int, probe: Probe) -> int:
-    passes, fails = SMALLEST, size
-    while fails - passes > 1:
-        step = -((passes - fails) // STEPS)
+def _search_path_mtu(pair: Pair, size: int, probe: Probe) -> int:
+    passing_size, failing_size = MIN_IPV4_MTU, size
+    while failing_size - passing_size > 1:
+        step = -((passing_size - failing_size) // SIZES_PER_ROUND)
         # Each round tries the full size again: its first packets may just have been lost.
-        passes = max(passes, probe([pair], (*range(passes + step, fails, step), size))[pair])
-        fails = min(fails, passes + step)
-    return passes
+        passing_size = max(
+            passing_size, probe([pair], (*range(passing_size + step, failing_size, step), size))[pair]
+        )
+        failing_size = min(failing_size, passing_size + step)
+    return passing_size
 
 
 @dataclass
 class _Arrivals:
-    """What one program has reported. ``largest`` is by the number of the sender."""
+    """The parsed output of one path MTU agent. ``largest`` has the largest packet that arrived, by the
+    sender's number."""
 
     state: str = ""
     largest: dict[int, int] = field(default_factory=dict)
 
     def read(self, words: list[str], /) -> None:
+        """Record one line of the agent's output."""
         match words:
             case ["came", sender, size]:
-                if (known := number(sender)) is not None:
-                    self.largest[known] = number(size) or 0
+                if (sender_number := parse_uint(sender)) is not None:
+                    self.largest[sender_number] = parse_uint(size) or 0
             case [state, *_]:
                 self.state = state

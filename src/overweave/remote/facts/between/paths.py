@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 
-from overweave.agent.pairs import UNDERLAY, VXLAN
+from overweave.agent.probe.pairs import UNDERLAY, VXLAN
 from overweave.core.frozen import frozen
-from overweave.core.ip import is_ipv6, vxlan_overhead
+from overweave.core.ip import get_vxlan_overhead, is_ipv6
 from overweave.core.model import VXLAN_OVERHEAD, VXLAN_PORT
 
-from .report import Port, Report, Taken
+from .report import PairsAgentReport, Port, TakenPort
 
 
 @frozen
-class Listen:
+class PortListener:
     """A port that a host needs at ``address``, "" for the one that it advertises. ``reached``: its peers must
     reach the port, which is possible only at the advertised address.
 
@@ -50,15 +50,17 @@ class Pings:
 
     @property
     def lost(self) -> int:
+        """The number of requests that did not arrive."""
         return max(0, self.sent - self.arrived)
 
     @property
     def loss(self) -> float:
+        """The share of requests that did not arrive, from 0 to 1."""
         return self.lost / self.sent
 
 
 @frozen
-class Path:
+class MeasuredPath:
     """One direction between two hosts. ``ports`` says for each port that was probed: ok, silent (no answer),
     mute (a connection without an answer) or the errno. ``underlay`` and ``vxlan`` are None if they were
     not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path. ``stalls``: a
@@ -71,7 +73,8 @@ class Path:
     stalls: bool = False
 
     def passes(self, port: Port, vxlan: Port) -> bool | None:
-        """None if that was not measured."""
+        """Return whether packets to ``port`` arrive; None if that was not measured. ``vxlan`` says which port
+        is VXLAN's."""
         if port == vxlan:
             return self.vxlan.arrived > 0 if self.vxlan else None
         return self.ports[port] == "ok" if port in self.ports else None
@@ -79,11 +82,14 @@ class Path:
 
 @frozen
 class HostEnd:
-    """``lost`` says why nothing was measured on a host, and ``no_vxlan`` why VXLAN was not. ``control`` is
-    the address of its ports, if VXLAN has another one."""
+    """One host's part in a measurement: its address, and the ports that other processes hold.
+
+    ``lost`` says why nothing was measured on a host, and ``no_vxlan`` why VXLAN was not. ``control`` is
+    the address of its ports, if VXLAN has another one.
+    """
 
     address: str
-    taken: tuple[Taken, ...] = ()
+    taken: tuple[TakenPort, ...] = ()
     lost: str = ""
     no_vxlan: str = ""
     control: str = ""
@@ -96,21 +102,27 @@ class PairFacts:
 
     mtu: int
     ends: Mapping[str, HostEnd] = field(default_factory=dict)
-    paths: Mapping[tuple[str, str], Path] = field(default_factory=dict)
+    paths: Mapping[tuple[str, str], MeasuredPath] = field(default_factory=dict)
     vxlan: int = VXLAN_PORT
 
     def with_ports_of(self, control: PairFacts) -> PairFacts:
-        """The same with the ports of a measurement between other addresses of these hosts."""
-        both = ((name, end, control.ends[name]) for name, end in self.ends.items())
-        ends = {n: replace(e, taken=c.taken, lost=e.lost or c.lost, control=c.address) for n, e, c in both}
-        paths = {d: replace(path, ports=control.paths.get(d, Path()).ports) for d, path in self.paths.items()}
+        """Return a copy with the port results of ``control``, a measurement between other addresses of the
+        same hosts."""
+        paired_ends = ((name, end, control.ends[name]) for name, end in self.ends.items())
+        ends = {
+            n: replace(e, taken=c.taken, lost=e.lost or c.lost, control=c.address) for n, e, c in paired_ends
+        }
+        paths = {
+            d: replace(path, ports=control.paths.get(d, MeasuredPath()).ports)
+            for d, path in self.paths.items()
+        }
         return replace(self, ends=ends, paths=paths)
 
 
-def assemble(
+def assemble_pair_facts(
     mtu: int,
     addresses: Mapping[str, str],
-    reports: Mapping[str, Report],
+    reports: Mapping[str, PairsAgentReport],
     lost: Mapping[str, str],
     vxlan: int,
 ) -> PairFacts:
@@ -119,12 +131,14 @@ def assemble(
     numbers = {name: number for number, name in enumerate(addresses)}
     ends = {}
     for name, address in addresses.items():
-        report = reports.get(name, Report())
+        report = reports.get(name, PairsAgentReport())
         taken = tuple(taken for _, taken in sorted(report.taken.items()))
         ends[name] = HostEnd(address, taken, lost.get(name, ""), report.failed.get(VXLAN, ""))
     measured = [name for name in addresses if name not in lost]
     paths = {
-        (a, b): _path(reports[a], reports[b], numbers[a], numbers[b], vxlan_overhead(addresses[b]))
+        (a, b): _build_measured_path(
+            reports[a], reports[b], numbers[a], numbers[b], get_vxlan_overhead(addresses[b])
+        )
         for a in measured
         for b in measured
         if a != b and is_ipv6(addresses[a]) == is_ipv6(addresses[b])
@@ -132,19 +146,25 @@ def assemble(
     return PairFacts(mtu, ends, paths, vxlan)
 
 
-def _path(sender: Report, receiver: Report, from_: int, to: int, overhead: int) -> Path:
+def _build_measured_path(
+    sender: PairsAgentReport,
+    receiver: PairsAgentReport,
+    sender_number: int,
+    receiver_number: int,
+    overhead: int,
+) -> MeasuredPath:
     ports = {
         # A probe that arrived counts, even if its answer was lost: that belongs to the other direction.
-        port: "ok" if (port, from_) in receiver.received or result == "stalls" else result
+        port: "ok" if (port, sender_number) in receiver.received or result == "stalls" else result
         for (port, number), result in sender.probed.items()
-        if number == to
+        if number == receiver_number
     }
 
-    def travel(plane: str) -> Pings | None:
-        if (plane, to) not in sender.pinged or plane in receiver.failed:
+    def collect_pings(plane: str) -> Pings | None:
+        if (plane, receiver_number) not in sender.pinged or plane in receiver.failed:
             return None
-        sent, milliseconds, error = sender.pinged[plane, to]
-        return Pings(sent, *receiver.arrived.get((plane, from_), (0, 0)), milliseconds, error)
+        sent, milliseconds, error = sender.pinged[plane, receiver_number]
+        return Pings(sent, *receiver.arrived.get((plane, sender_number), (0, 0)), milliseconds, error)
 
-    stalls = any(sender.probed[port, to] == "stalls" for port in ports)
-    return Path(ports, travel(UNDERLAY), travel(VXLAN), overhead, stalls)
+    stalls = any(sender.probed[port, receiver_number] == "stalls" for port in ports)
+    return MeasuredPath(ports, collect_pings(UNDERLAY), collect_pings(VXLAN), overhead, stalls)

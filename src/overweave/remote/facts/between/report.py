@@ -1,18 +1,18 @@
-"""Reads the report of one end of a measurement (agent/pairs.py). Its lines are not trusted."""
+"""Reads the report of one end of a measurement (agent/probe/pairs.py). Its lines are not trusted."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
 
-from overweave.agent.pairs import BYE, DONE, READY, REPEATED, UNDERLAY, VXLAN
+from overweave.agent.probe.pairs import BYE, DONE, READY, REPEATED, UNDERLAY, VXLAN
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 
 # [0-9] and not \d, which also matches the digits of other scripts.
 _PORT, _ADDRESS, _ERRNO = r"(tcp|udp) [0-9]{1,5}", r"[0-9a-f.:]{2,45}", r"E[A-Z0-9]{1,20}"
 _PLANE, _NUMBER = f"({UNDERLAY}|{VXLAN})", r"[0-9]{1,6}"
-LINE = re.compile(
+VALID_LINE_PATTERN = re.compile(
     rf"{READY}|{DONE}|{REPEATED}|{BYE}|failed {_PLANE} .+"
     rf"|listening {_PORT} {_ADDRESS}"
     rf"|taken {_PORT} {_ADDRESS} {_ERRNO} [A-Za-z0-9._?-]{{1,40}} [0-9]{{1,9}}"
@@ -25,7 +25,7 @@ LINE = re.compile(
 
 @dataclass(frozen=True, order=True)
 class Port:
-    """``protocol`` is tcp or udp."""
+    """A TCP or UDP port. ``protocol`` is tcp or udp."""
 
     protocol: str
     number: int
@@ -35,7 +35,7 @@ class Port:
 
 
 @frozen
-class Taken:
+class TakenPort:
     """A port of a host that another process has. ``errno`` is a name such as EADDRINUSE. ``process`` is "" if
     it is unknown."""
 
@@ -47,7 +47,7 @@ class Taken:
 
 
 @dataclass
-class Report:
+class PairsAgentReport:
     """What a host has reported so far, by port or plane, and by address or peer's number.
 
     ``pinged`` has the count of small echo requests, their shortest round trip in milliseconds, and the errno
@@ -57,25 +57,28 @@ class Report:
     stages: set[str] = field(default_factory=set)
     failed: dict[str, str] = field(default_factory=dict)
     listening: set[tuple[Port, str]] = field(default_factory=set)
-    taken: dict[tuple[Port, str], Taken] = field(default_factory=dict)
+    taken: dict[tuple[Port, str], TakenPort] = field(default_factory=dict)
     probed: dict[tuple[Port, int], str] = field(default_factory=dict)
     received: set[tuple[Port, int]] = field(default_factory=set)
     pinged: dict[tuple[str, int], tuple[int, float | None, str]] = field(default_factory=dict)
     arrived: dict[tuple[str, int], tuple[int, int]] = field(default_factory=dict)
 
     def read(self, words: list[str], /) -> None:
-        if not LINE.fullmatch(" ".join(words)):
+        """Record one line of the agent's output. Malformed lines are ignored."""
+        if not VALID_LINE_PATTERN.fullmatch(" ".join(words)):
             return
         match words:
             case [stage]:
                 self.stages.add(stage)
             case ["failed", plane, *why]:
-                self.failed[plane] = one_line(" ".join(why))
+                self.failed[plane] = to_safe_line(" ".join(why))
             case ["listening", protocol, number, address]:
                 self.listening.add((Port(protocol, int(number)), address))
             case ["taken", protocol, number, address, errno, process, pid]:
                 port = Port(protocol, int(number))
-                self.taken[port, address] = Taken(port, address, errno, process.removeprefix("-"), int(pid))
+                self.taken[port, address] = TakenPort(
+                    port, address, errno, process.removeprefix("-"), int(pid)
+                )
             case ["probed", protocol, number, peer, result]:
                 self.probed[Port(protocol, int(number)), int(peer)] = result
             case ["received", protocol, number, peer]:

@@ -17,32 +17,36 @@ from ipaddress import IPv4Address, IPv4Network
 
 from overweave.core.frozen import frozen
 
-WORD = 32
+WORD_BITS = 32
 HEAD, RUN = struct.Struct(">QQ"), struct.Struct(">IQ")
-MOST_RUNS = 1 << 16
+MAX_RUNS = 1 << 16
 
 
 @frozen
 class AddressMask:
-    """``runs`` are pairs: 32 bits, and how often they repeat."""
+    """A run-length encoded bitmap of the assigned addresses in a subnet.
+
+    ``bits`` counts all addresses, and ``free`` the unassigned. Each of ``runs`` is a 32-bit word and how
+    often it repeats.
+    """
 
     id: str
     bits: int
     free: int
     runs: tuple[tuple[int, int], ...]
 
-    def taken(self, number: int) -> bool:
+    def is_assigned(self, number: int) -> bool:
         """Whether the address with this number in its subnet is assigned."""
-        block = number // WORD
+        block = number // WORD_BITS
         for word, count in self.runs:
             if block < count:
-                return bool(word >> (WORD - 1 - number % WORD) & 1)
+                return bool(word >> (WORD_BITS - 1 - number % WORD_BITS) & 1)
             block -= count
         return False
 
 
 def parse_mask(value: bytes) -> AddressMask:
-    """Raises `ValueError` if the value is no mask."""
+    """Decode an address mask from its value in the store. Raises `ValueError` if the value is not a mask."""
     try:
         raw = json.loads(value)
         data = base64.b64decode(raw["sequence"], validate=True)
@@ -51,30 +55,33 @@ def parse_mask(value: bytes) -> AddressMask:
         id_ = raw["id"]
     except (struct.error, KeyError, TypeError, RecursionError) as e:
         raise ValueError(f"it is no address mask: {type(e).__name__}") from e
-    if not isinstance(id_, str) or free > bits or bits > 1 << 32 or len(runs) > MOST_RUNS:
+    if not isinstance(id_, str) or free > bits or bits > 1 << 32 or len(runs) > MAX_RUNS:
         raise ValueError("it is no address mask")
-    if sum(count for _, count in runs) != -(-bits // WORD):
+    if sum(count for _, count in runs) != -(-bits // WORD_BITS):
         raise ValueError("its runs are not as long as it says")
     return AddressMask(id_, bits, free, runs)
 
 
-def value_of(mask: AddressMask) -> bytes:
-    """The bytes that an engine would write."""
+def encode_mask(mask: AddressMask) -> bytes:
+    """Encode a mask as the bytes that an engine would write to the store."""
     data = HEAD.pack(mask.bits, mask.free) + b"".join(RUN.pack(*run) for run in mask.runs)
     return json.dumps({"id": mask.id, "sequence": base64.b64encode(data).decode()}).encode()
 
 
-def with_taken(mask: AddressMask, numbers: Iterable[int]) -> AddressMask:
-    """The mask with these addresses also assigned. Raises `ValueError` for one outside the subnet."""
+def mark_assigned(mask: AddressMask, offsets: Iterable[int]) -> AddressMask:
+    """Return a copy of the mask with the addresses at these offsets also assigned. Raises `ValueError` for an
+    offset outside the subnet."""
     added: dict[int, int] = {}
-    for number in set(numbers):
-        if not 0 <= number < mask.bits:
+    for offset in set(offsets):
+        if not 0 <= offset < mask.bits:
             raise ValueError("an address is not of this subnet")
-        added[number // WORD] = added.get(number // WORD, 0) | 1 << (WORD - 1 - number % WORD)
+        added[offset // WORD_BITS] = added.get(offset // WORD_BITS, 0) | 1 << (
+            WORD_BITS - 1 - offset % WORD_BITS
+        )
     runs: list[tuple[int, int]] = []
-    free, begin = mask.free, 0
+    free, run_start = mask.free, 0
 
-    def put(word: int, count: int) -> None:
+    def append_run(word: int, count: int) -> None:
         if count and runs and runs[-1][0] == word:
             runs[-1] = (word, runs[-1][1] + count)
         elif count:
@@ -82,20 +89,20 @@ def with_taken(mask: AddressMask, numbers: Iterable[int]) -> AddressMask:
 
     blocks = sorted(added)
     for word, count in mask.runs:
-        at = begin
-        while blocks and blocks[0] < begin + count:
+        position = run_start
+        while blocks and blocks[0] < run_start + count:
             block = blocks.pop(0)
-            put(word, block - at)
-            put(word | added[block], 1)
+            append_run(word, block - position)
+            append_run(word | added[block], 1)
             free -= (added[block] & ~word).bit_count()
-            at = block + 1
-        put(word, begin + count - at)
-        begin += count
+            position = block + 1
+        append_run(word, run_start + count - position)
+        run_start += count
     return AddressMask(mask.id, mask.bits, free, tuple(runs))
 
 
-def number_of(address: str, subnet: IPv4Network) -> int:
-    """The number of an address in its subnet. Raises `ValueError` if it is outside."""
+def compute_address_offset(address: str, subnet: IPv4Network) -> int:
+    """Return the offset of an address in its subnet. Raises `ValueError` if it is outside."""
     ip = IPv4Address(address)
     if ip not in subnet:
         raise ValueError(f"{address} is not in {subnet}")

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from dataclasses import field
 from datetime import UTC, datetime
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import CommandResult, query_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.before import FOLDER as STATE_FOLDER
-from overweave.remote.facts.boot_unit import file_queries, files_there
-from overweave.remote.facts.parsing import number, properties
-from overweave.remote.facts.question import asks
+from overweave.remote.facts.base.parsing import parse_properties, parse_uint
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.installed.boot_unit import build_file_queries, collect_existing_files
+from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
 
-from .backups import NAME, StoredBackup, parse_name
+from .backups import BACKUP_NAME_PATTERN, StoredBackup, parse_backup_name
 
 UNIT = "overweave-backup.timer"
 SERVICE = "overweave-backup.service"
@@ -22,9 +22,9 @@ SCRIPT = f"{FOLDER}/save-store.sh"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SERVICE_FILE = f"/etc/systemd/system/{SERVICE}"
 FILES = (SCRIPT, UNIT_FILE, SERVICE_FILE)
-LATEST = 1 << 36
-"""In seconds, in the year 4147. A later time can't be right."""
-_SCRIPT = """\
+MAX_TIMESTAMP = 1 << 36
+"""The latest plausible time in seconds since 1970, which is in the year 4147."""
+_TIMER_STATE_SCRIPT = """\
 [ -e "$1" ] || exit 0
 date +%s
 folder=$(sed -n 's|^ExecStart=/bin/sh [^ ]* \\([^ ]*\\) .*|\\1|p' "$1")
@@ -33,7 +33,10 @@ echo "$(ls "$folder" 2>/dev/null | grep -E "^$2\\$" | sort | tail -n 1)"
 shift 2
 systemctl show "$@" -p UnitFileState,ActiveState,LastTriggerUSec,InactiveEnterTimestampMonotonic,Result
 """
-"""Each program takes time, so the script ends at once on most hosts, which have no server of the store."""
+"""Prints the host's time, the backup folder, the newest backup and the state of the units.
+
+Each program takes time, so the script ends at once on most hosts, which have no server of the store.
+"""
 
 
 @frozen
@@ -58,19 +61,23 @@ class BackupUnit:
     now: datetime | None = None
 
 
-@asks(query_script(_SCRIPT, SERVICE_FILE, NAME, UNIT, SERVICE), *file_queries(FILES))
-def question(about: Result, *files: Result) -> BackupUnit:
-    now, folder, name, shown, *_ = [*about.stdout.split("\n", 3), "", "", ""]
-    timer, _, service = shown.partition("\n\n")
-    timer_state, service_state = properties(timer), properties(service)
-    seconds = number(now)
+@define_question(
+    query_script(_TIMER_STATE_SCRIPT, SERVICE_FILE, BACKUP_NAME_PATTERN, UNIT, SERVICE),
+    *build_file_queries(FILES),
+)
+def question(summary: CommandResult, *files: CommandResult) -> BackupUnit:
+    """Read the backup timer's files and state, and the newest backup, from a host."""
+    now, folder, name, unit_states, *_ = [*summary.stdout.split("\n", 3), "", "", ""]
+    timer, _, service = unit_states.partition("\n\n")
+    timer_state, service_state = parse_properties(timer), parse_properties(service)
+    seconds = parse_uint(now)
     return BackupUnit(
-        files=files_there(FILES, files),
+        files=collect_existing_files(FILES, files),
         runs=timer_state.get("UnitFileState") == "enabled" and timer_state.get("ActiveState") == "active",
         failed=service_state.get("Result", "success") != "success",
         ended=timer_state.get("LastTriggerUSec", "") not in ("", "0", "n/a")
-        and bool(number(service_state.get("InactiveEnterTimestampMonotonic", ""))),
+        and bool(parse_uint(service_state.get("InactiveEnterTimestampMonotonic", ""))),
         folder=folder,
-        newest=parse_name(name),
-        now=None if seconds is None or seconds > LATEST else datetime.fromtimestamp(seconds, UTC),
+        newest=parse_backup_name(name),
+        now=None if seconds is None or seconds > MAX_TIMESTAMP else datetime.fromtimestamp(seconds, UTC),
     )

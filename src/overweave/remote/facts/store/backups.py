@@ -10,26 +10,30 @@ from overweave.core.command import query, query_script
 from overweave.core.errors import ConnectionProblem, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
-from overweave.remote.facts.parsing import number
+from overweave.remote.facts.base.parsing import parse_uint
 
 from . import snapshot
 
-NAME = r"[0-9]{8}T[0-9]{6}Z-index[0-9]{1,18}-consul[0-9.]{1,20}\.snap"
-"""The names that templates/save-store.sh gives to backups, as a pattern for both grep -E and Python."""
-PARTS = re.compile(r"([0-9]{8}T[0-9]{6})Z-index([0-9]{1,18})-consul([0-9.]{1,20})\.snap")
-MOST = 1000
-LIST = """\
+BACKUP_NAME_PATTERN = r"[0-9]{8}T[0-9]{6}Z-index[0-9]{1,18}-consul[0-9.]{1,20}\.snap"
+"""The names that backends/cluster_store/save-store.sh gives to backups, as a pattern for both grep -E and
+Python."""
+BACKUP_NAME_PARTS = re.compile(r"([0-9]{8}T[0-9]{6})Z-index([0-9]{1,18})-consul([0-9.]{1,20})\.snap")
+MAX_LISTED_BACKUPS = 1000
+LIST_BACKUPS_SCRIPT = """\
 cd "$1" 2>/dev/null || exit 0
 ls | grep -E "^$2\\$" | sort -r | head -n "$3" | xargs -r stat -c '%s %n'
 """
-SILENCE_SECONDS = 30.0
+READ_TIMEOUT_SECONDS = 30.0
 """How many seconds a host may be silent while it sends a backup."""
 
 
 @frozen
 class StoredBackup:
-    """A backup. ``index`` is that of raft, and ``consul`` the version that wrote it. ``size`` is in bytes,
-    None if nobody asked for it."""
+    """A backup file on a host.
+
+    ``made`` is its creation time, ``index`` the raft index, and ``consul`` the version that wrote it.
+    ``size`` is in bytes, or None if it was not read.
+    """
 
     name: str
     made: datetime
@@ -38,16 +42,16 @@ class StoredBackup:
     size: int | None = None
 
 
-def parse_name(name: str, size: int | None = None) -> StoredBackup | None:
-    """None if this is not the name of a backup."""
-    parts = PARTS.fullmatch(name)
+def parse_backup_name(name: str, size: int | None = None) -> StoredBackup | None:
+    """Return the backup that a file name describes, or None if it is not the name of a backup."""
+    parts = BACKUP_NAME_PARTS.fullmatch(name)
     if parts is None:
         return None
     try:
-        moment = datetime.strptime(parts[1], "%Y%m%dT%H%M%S").replace(tzinfo=UTC)
+        created_at = datetime.strptime(parts[1], "%Y%m%dT%H%M%S").replace(tzinfo=UTC)
     except ValueError:
         return None
-    return StoredBackup(name, moment, int(parts[2]), parts[3], size)
+    return StoredBackup(name, created_at, int(parts[2]), parts[3], size)
 
 
 def list_backups(reader: Reader, folder: str) -> tuple[StoredBackup, ...]:
@@ -55,21 +59,23 @@ def list_backups(reader: Reader, folder: str) -> tuple[StoredBackup, ...]:
 
     Raises `ConnectionProblem` if the host can't be reached.
     """
-    (answer,) = reader.ask(query_script(LIST, folder, NAME, str(MOST)))
+    (answer,) = reader.ask(
+        query_script(LIST_BACKUPS_SCRIPT, folder, BACKUP_NAME_PATTERN, str(MAX_LISTED_BACKUPS))
+    )
     lines = (line.partition(" ") for line in answer.stdout.splitlines())
-    return tuple(backup for size, _, name in lines if (backup := parse_name(name, number(size))))
+    return tuple(backup for size, _, name in lines if (backup := parse_backup_name(name, parse_uint(size))))
 
 
-def fetch(reader: Reader, folder: str, name: str) -> bytes:
-    """The bytes of a backup, which are not checked. Raises `UsageError` if it does not exist or is too long,
-    and `ConnectionProblem`."""
+def download_backup(reader: Reader, folder: str, name: str) -> bytes:
+    """Download a backup from a host, without verifying its contents. Raises `UsageError` if it does not exist
+    or is too large, and `ConnectionProblem`."""
     data = bytearray()
     with closing(reader.start(query("cat", f"{folder}/{name}"))) as stream:
-        stream.settimeout(SILENCE_SECONDS)
+        stream.settimeout(READ_TIMEOUT_SECONDS)
         try:
             while chunk := stream.recv(1 << 16):
                 data += chunk
-                if len(data) > snapshot.LONGEST:
+                if len(data) > snapshot.MAX_SNAPSHOT_BYTES:
                     raise UsageError(
                         f"{name} on {reader.host.name}: it is longer than any backup",
                         hint="`fab store-backups` lists all backups",

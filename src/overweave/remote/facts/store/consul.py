@@ -11,25 +11,34 @@ from contextlib import AbstractContextManager
 
 from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import ClusterStore
-from overweave.remote.facts.parsing import LARGEST, nested, reading_answer, text, text_at
+from overweave.remote.facts.base.parsing import (
+    UINT_LIMIT,
+    get_nested,
+    get_text_at,
+    require_text,
+    translate_parse_errors,
+)
 
-from .records import NODES
+from .records import NODES_PREFIX
 
 ALIVE, LEFT = 1, 3
-STATES = {0: "none", ALIVE: "alive", 2: "leaving", LEFT: "left", 4: "failed"}
+MEMBER_STATES = {0: "none", ALIVE: "alive", 2: "leaving", LEFT: "left", 4: "failed"}
 """The states of agents by serf's numbers."""
-UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-PART = r"(\d{1,9}(?:\.\d{1,9})?)(ns|us|µs|ms|s|m|h)"
-DURATION = re.compile(f"(?:{PART})+")
+SECONDS_PER_UNIT = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+DURATION_PART = r"(\d{1,9}(?:\.\d{1,9})?)(ns|us|µs|ms|s|m|h)"
+DURATION = re.compile(f"(?:{DURATION_PART})+")
 
 
 @frozen
 class ConsulMember:
-    """An agent. ``state`` is one of `STATES`, or an unknown number. ``id`` is the one in raft and in the
-    catalog. ``version`` is that of its program."""
+    """A Consul agent in the list of members.
+
+    ``state`` is one of `MEMBER_STATES`, or an unknown number. ``id`` is its id in raft and in the catalog,
+    and ``version`` its version of Consul.
+    """
 
     name: str
     address: str
@@ -40,16 +49,16 @@ class ConsulMember:
 
     @property
     def alive(self) -> bool:
-        return self.state == STATES[ALIVE]
+        return self.state == MEMBER_STATES[ALIVE]
 
     @property
     def gone(self) -> bool:
-        """Whether it has left, or was removed, so that nobody waits for it."""
-        return self.state == STATES[LEFT]
+        """Whether the agent has left or was removed, so that nobody waits for it."""
+        return self.state == MEMBER_STATES[LEFT]
 
 
 @frozen
-class Peer:
+class RaftPeer:
     """A server in raft's configuration. ``address`` has a port."""
 
     id: str
@@ -59,9 +68,9 @@ class Peer:
 
 
 @frozen
-class Raft:
-    """The state of raft on one agent. ``last_contact`` with the leader was so many seconds ago, None for
-    never."""
+class RaftState:
+    """The state of raft on one agent. ``last_contact`` is the seconds since it last heard from the leader, or
+    None for never."""
 
     state: str
     term: int
@@ -72,18 +81,18 @@ class Raft:
 
 
 @frozen
-class Agent:
-    """``raft`` is None for a client."""
+class ConsulAgentInfo:
+    """A Consul agent's description of itself. ``raft`` is None for a client."""
 
     name: str
     id: str
     version: str
     server: bool
-    raft: Raft | None
+    raft: RaftState | None
 
 
 @frozen
-class Lease:
+class ConsulSession:
     """A session. ``engine`` is the engine that it registers, as ``address:port``, "" if it holds no key.
     ``node`` is the agent that created it."""
 
@@ -94,7 +103,7 @@ class Lease:
 
 
 @frozen
-class Node:
+class CatalogNode:
     """A node of the catalog."""
 
     id: str
@@ -102,66 +111,78 @@ class Node:
     address: str
 
 
-def agent(store: ClusterStore) -> Agent:
-    with _reading("what an agent says of itself"):
+def fetch_agent_info(store: ClusterStore) -> ConsulAgentInfo:
+    with _translate_store_errors("what an agent says of itself"):
         raw = store.agent()
-        config, raft = raw["Config"], nested(raw, "Stats", "raft")
-        return Agent(
-            name=text(config["NodeName"]),
-            id=text(config["NodeID"]),
-            version=text(config["Version"]),
+        config, raft = raw["Config"], get_nested(raw, "Stats", "raft")
+        return ConsulAgentInfo(
+            name=require_text(config["NodeName"]),
+            id=require_text(config["NodeID"]),
+            version=require_text(config["Version"]),
             server=config["Server"] is True,
-            raft=_raft(raft) if raft else None,
+            raft=_parse_raft_state(raft) if raft else None,
         )
 
 
-def members(store: ClusterStore) -> tuple[ConsulMember, ...]:
-    with _reading("a member"):
-        return tuple(map(_member, store.members()))
+def fetch_members(store: ClusterStore) -> tuple[ConsulMember, ...]:
+    with _translate_store_errors("a member"):
+        return tuple(map(_parse_member, store.members()))
 
 
-def peers(store: ClusterStore) -> tuple[Peer, ...]:
-    return _peers(store.servers())
+def fetch_raft_peers(store: ClusterStore) -> tuple[RaftPeer, ...]:
+    return _parse_raft_peers(store.servers())
 
 
-def peers_as_known(store: ClusterStore) -> tuple[Peer, ...]:
-    """Like `peers`, but from the configuration of the server that is asked. This works without a leader."""
-    return _peers(store.servers_as_known())
+def fetch_local_raft_peers(store: ClusterStore) -> tuple[RaftPeer, ...]:
+    """Return the raft peers from the configuration of the server that is asked. Unlike `fetch_raft_peers`,
+    this works without a leader."""
+    return _parse_raft_peers(store.servers_as_known())
 
 
-def nodes(store: ClusterStore) -> tuple[Node, ...]:
-    with _reading("a node of the catalog"):
+def fetch_catalog_nodes(store: ClusterStore) -> tuple[CatalogNode, ...]:
+    with _translate_store_errors("a node of the catalog"):
         return tuple(
-            Node(text_at(raw, "ID"), text(raw["Node"]), text_at(raw, "Address")) for raw in store.catalog()
+            CatalogNode(get_text_at(raw, "ID"), require_text(raw["Node"]), get_text_at(raw, "Address"))
+            for raw in store.catalog()
         )
 
 
-def leases(store: ClusterStore) -> tuple[Lease, ...]:
-    engines = {id_: one_line(key.removeprefix(NODES), 100) for key, id_ in store.holders(NODES).items()}
-    with _reading("a session"):
+def fetch_sessions(store: ClusterStore) -> tuple[ConsulSession, ...]:
+    engines = {
+        id_: to_safe_line(key.removeprefix(NODES_PREFIX), 100)
+        for key, id_ in store.holders(NODES_PREFIX).items()
+    }
+    with _translate_store_errors("a session"):
         return tuple(
-            Lease(text(raw["ID"]), engines.get(raw["ID"], ""), text(raw["Node"]), text_at(raw, "TTL"))
+            ConsulSession(
+                require_text(raw["ID"]),
+                engines.get(raw["ID"], ""),
+                require_text(raw["Node"]),
+                get_text_at(raw, "TTL"),
+            )
             for raw in store.sessions()
         )
 
 
-def seconds_of(duration: str) -> float | None:
-    """The seconds of a duration that Go printed. None for ``never`` and any other text."""
+def parse_go_duration(duration: str) -> float | None:
+    """Return the seconds of a duration that Go printed, or None for ``never`` and any other text."""
     if duration == "0":
         return 0.0
     if len(duration) > 40 or not DURATION.fullmatch(duration):
         return None
-    parts = re.findall(PART, duration)
-    return sum(float(number) * UNITS[unit] for number, unit in parts)
+    parts = re.findall(DURATION_PART, duration)
+    return sum(float(number) * SECONDS_PER_UNIT[unit] for number, unit in parts)
 
 
-def stale_nodes(known: Sequence[Node], agents: Sequence[ConsulMember]) -> list[ConsulMember]:
+def find_agents_with_stale_id(
+    catalog: Sequence[CatalogNode], agents: Sequence[ConsulMember]
+) -> list[ConsulMember]:
     """The agents that the catalog lists with an id that they no longer have.
 
     Consul reserves a name for the id that had it first, and would never accept these agents (``Node name
     host1 is reserved by node …``). This happens when a snapshot is restored to new servers.
     """
-    ids = {node.name: node.id for node in known}
+    ids = {node.name: node.id for node in catalog}
     return [
         member
         for member in agents
@@ -169,45 +190,55 @@ def stale_nodes(known: Sequence[Node], agents: Sequence[ConsulMember]) -> list[C
     ]
 
 
-def _reading(what: str) -> AbstractContextManager[None]:
-    return reading_answer(f"the store's answer can't be read: {what}", "`docker logs consul`", StoreError)
-
-
-def _member(raw: Json) -> ConsulMember:
-    tags = raw.get("Tags") or {}
-    state = raw["Status"]
-    return ConsulMember(
-        name=text(raw["Name"]),
-        address=text(raw["Addr"]),
-        state=STATES[state] if isinstance(state, int) and state in STATES else one_line(state, 20),
-        server=tags.get("role") == "consul",
-        id=text_at(tags, "id"),
-        version=text_at(tags, "build").partition(":")[0],
+def _translate_store_errors(subject: str) -> AbstractContextManager[None]:
+    """Return a context that turns parse errors into a `StoreError` about ``subject``."""
+    return translate_parse_errors(
+        f"the store's answer can't be read: {subject}", "`docker logs consul`", StoreError
     )
 
 
-def _peers(servers: list[Json]) -> tuple[Peer, ...]:
-    with _reading("a server"):
+def _parse_member(raw: Json) -> ConsulMember:
+    tags = raw.get("Tags") or {}
+    state = raw["Status"]
+    return ConsulMember(
+        name=require_text(raw["Name"]),
+        address=require_text(raw["Addr"]),
+        state=MEMBER_STATES[state]
+        if isinstance(state, int) and state in MEMBER_STATES
+        else to_safe_line(state, 20),
+        server=tags.get("role") == "consul",
+        id=get_text_at(tags, "id"),
+        version=get_text_at(tags, "build").partition(":")[0],
+    )
+
+
+def _parse_raft_peers(servers: list[Json]) -> tuple[RaftPeer, ...]:
+    with _translate_store_errors("a server"):
         return tuple(
-            Peer(text(raw["ID"]), text(raw["Address"]), raw["Leader"] is True, raw["Voter"] is True)
+            RaftPeer(
+                require_text(raw["ID"]),
+                require_text(raw["Address"]),
+                raw["Leader"] is True,
+                raw["Voter"] is True,
+            )
             for raw in servers
         )
 
 
-def _raft(raw: Json) -> Raft:
-    return Raft(
-        state=text(raw["state"]),
-        term=_number(raw["term"]),
-        last_index=_number(raw["last_log_index"]),
-        commit_index=_number(raw["commit_index"]),
-        applied_index=_number(raw["applied_index"]),
-        last_contact=seconds_of(text(raw["last_contact"])),
+def _parse_raft_state(raw: Json) -> RaftState:
+    return RaftState(
+        state=require_text(raw["state"]),
+        term=_parse_numeric_string(raw["term"]),
+        last_index=_parse_numeric_string(raw["last_log_index"]),
+        commit_index=_parse_numeric_string(raw["commit_index"]),
+        applied_index=_parse_numeric_string(raw["applied_index"]),
+        last_contact=parse_go_duration(require_text(raw["last_contact"])),
     )
 
 
-def _number(value: object) -> int:
-    """Consul writes these numbers as texts."""
-    words = text(value)
-    if not (words.isascii() and words.isdigit() and len(words) < 20 and int(words) < LARGEST):
-        raise ValueError(f"{words!r:.80} is no number")
-    return int(words)
+def _parse_numeric_string(value: object) -> int:
+    """Parse an unsigned integer that Consul has written as a string."""
+    digits = require_text(value)
+    if not (digits.isascii() and digits.isdigit() and len(digits) < 20 and int(digits) < UINT_LIMIT):
+        raise ValueError(f"{digits!r:.80} is no number")
+    return int(digits)

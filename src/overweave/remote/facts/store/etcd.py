@@ -10,13 +10,20 @@ from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Json
 from overweave.core.store_protocols import EtcdStore
-from overweave.remote.facts.parsing import ipv4, reading_answer, text, text_at, texts, whole
+from overweave.remote.facts.base.parsing import (
+    get_text_at,
+    normalize_ipv4,
+    require_text,
+    require_texts,
+    require_uint,
+    translate_parse_errors,
+)
 
 from . import etcd_keys
-from .etcd_keys import Keys
+from .etcd_keys import KeyDump
 
-STATES = {"StateLeader": "Leader", "StateFollower": "Follower"}
-"""The states of etcd by the names that Consul has for them."""
+RAFT_STATE_NAMES = {"StateLeader": "Leader", "StateFollower": "Follower"}
+"""Maps etcd's raft states to the names that Consul has for them."""
 
 
 @frozen
@@ -44,43 +51,46 @@ class ServerState:
     commit_index: int
 
 
-def members(store: EtcdStore) -> tuple[EtcdMember, ...]:
-    with _reading("a server"):
-        return tuple(map(_member, store.members()))
+def fetch_members(store: EtcdStore) -> tuple[EtcdMember, ...]:
+    with _translate_store_errors("a server"):
+        return tuple(map(_parse_member, store.members()))
 
 
-def gather_server(store: EtcdStore) -> ServerState:
-    with _reading("what a server says of itself"):
+def gather_server_state(store: EtcdStore) -> ServerState:
+    with _translate_store_errors("what a server says of itself"):
         raw = store.server()
-        state = text(raw["state"])
+        state = require_text(raw["state"])
         return ServerState(
-            id=text(raw["id"]),
-            state=STATES.get(state, state),
-            leader=text(raw["leaderInfo"].get("leader") or ""),
+            id=require_text(raw["id"]),
+            state=RAFT_STATE_NAMES.get(state, state),
+            leader=require_text(raw["leaderInfo"].get("leader") or ""),
             healthy=raw["health"] in ("true", True),
-            version=text(raw["version"]),
-            term=whole(raw["term"]),
-            commit_index=whole(raw["index"]),
+            version=require_text(raw["version"]),
+            term=require_uint(raw["term"]),
+            commit_index=require_uint(raw["index"]),
         )
 
 
-def keys(store: EtcdStore, prefix: str) -> Keys:
-    """All keys under a prefix, from one moment."""
-    with _reading("its keys"):
+def dump_keys(store: EtcdStore, prefix: str) -> KeyDump:
+    """Return a consistent snapshot of all keys under a prefix."""
+    with _translate_store_errors("its keys"):
         raw = store.dump(prefix)
-        return etcd_keys.of_answer(raw["index"], raw["node"])
+        return etcd_keys.parse_key_dump(raw["index"], raw["node"])
 
 
-def _reading(what: str) -> AbstractContextManager[None]:
-    return reading_answer(f"the store's answer can't be read: {what}", "`docker logs etcd`", StoreError)
+def _translate_store_errors(subject: str) -> AbstractContextManager[None]:
+    """Return a context that turns parse errors into a `StoreError` about ``subject``."""
+    return translate_parse_errors(
+        f"the store's answer can't be read: {subject}", "`docker logs etcd`", StoreError
+    )
 
 
-def _member(raw: Json) -> EtcdMember:
-    peer = urlsplit(texts(raw["peerURLs"])[0])
-    client = urlsplit(next(iter(texts(raw.get("clientURLs"))), ""))
+def _parse_member(raw: Json) -> EtcdMember:
+    peer = urlsplit(require_texts(raw["peerURLs"])[0])
+    client = urlsplit(next(iter(require_texts(raw.get("clientURLs"))), ""))
     return EtcdMember(
-        id=text(raw["id"]),
-        name=text_at(raw, "name"),
+        id=require_text(raw["id"]),
+        name=get_text_at(raw, "name"),
         address=peer.netloc,
-        client=ipv4(client.hostname or ""),
+        client=normalize_ipv4(client.hostname or ""),
     )

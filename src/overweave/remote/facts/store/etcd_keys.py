@@ -14,10 +14,10 @@ from typing import Any
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
-from overweave.remote.facts.parsing import reading_answer, whole
+from overweave.remote.facts.base.parsing import require_uint, translate_parse_errors
 
-LONGEST = 64 << 20
-"""The most bytes of the file. The key of an endpoint takes 1 kB."""
+MAX_DUMP_BYTES = 64 << 20
+"""The maximum size of the file of keys. The key of an endpoint takes 1 kB."""
 
 
 @frozen
@@ -32,55 +32,62 @@ class StoredKey:
 
 
 @frozen
-class Keys:
-    """``kept`` has them by key, sorted, and without slashes around the keys."""
+class KeyDump:
+    """The keys of an etcd at one ``index``. ``kept`` has the entries by key, sorted, and without slashes
+    around the keys."""
 
     index: int
     kept: Mapping[str, StoredKey]
 
     @property
     def tree(self) -> dict[str, bytes]:
-        """In the form of `KeyValue`."""
+        """The value of each key as bytes, in the form that `KeyValue` uses."""
         return {key: stored.value.encode() for key, stored in self.kept.items()}
 
 
-def of_answer(index: int, node: Any) -> Keys:
-    """Read the ``node`` of an answer, None if it has none. Raises `ValueError`, or an error like it, if that
-    makes no sense."""
-    return Keys(whole(index), dict(sorted(_leaves(node)) if node else ()))
+def parse_key_dump(index: int, node: Any) -> KeyDump:
+    """Parse the keys below the ``node`` of an API response; ``node`` is None if the response has none. Raises
+    `ValueError`, or a similar error, if it is malformed."""
+    return KeyDump(require_uint(index), dict(sorted(_walk_leaf_keys(node)) if node else ()))
 
 
-def pack(keys: Keys) -> bytes:
-    """The bytes of the file."""
+def encode_key_dump(keys: KeyDump) -> bytes:
+    """Serialize the keys as the JSON file of a backup."""
     document = {"index": keys.index, "keys": {key: asdict(stored) for key, stored in keys.kept.items()}}
     return (json.dumps(document, indent=1) + "\n").encode()
 
 
-def unpack(data: bytes) -> Keys:
-    """Read the bytes from `pack`. Raises `UsageError` for any others."""
-    with reading_answer("the keys in the backup make no sense", error=UsageError):
+def decode_key_dump(data: bytes) -> KeyDump:
+    """Read the bytes from `encode_key_dump`. Raises `UsageError` for any others."""
+    with translate_parse_errors("the keys in the backup make no sense", error=UsageError):
         document = json.loads(data)
-        kept = {_key(key): _kept(saved, "created", "modified") for key, saved in document["keys"].items()}
-        return Keys(whole(document["index"]), kept)
+        entries = {
+            _validate_key(key): _parse_stored_key(saved, "created", "modified")
+            for key, saved in document["keys"].items()
+        }
+        return KeyDump(require_uint(document["index"]), entries)
 
 
-def _leaves(node: Any) -> Iterator[tuple[str, StoredKey]]:
+def _walk_leaf_keys(node: Any) -> Iterator[tuple[str, StoredKey]]:
     if not node.get("dir"):
-        yield _key(node["key"].strip("/")), _kept(node, "createdIndex", "modifiedIndex")
+        yield _validate_key(node["key"].strip("/")), _parse_stored_key(node, "createdIndex", "modifiedIndex")
     for child in node.get("nodes") or ():
-        yield from _leaves(child)
+        yield from _walk_leaf_keys(child)
 
 
-def _kept(saved: Any, created: str, modified: str) -> StoredKey:
-    value, left = saved.get("value", ""), saved.get("ttl")
+def _parse_stored_key(raw: Any, created_field: str, modified_field: str) -> StoredKey:
+    value, ttl = raw.get("value", ""), raw.get("ttl")
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no value")
     return StoredKey(
-        value, whole(saved[created]), whole(saved[modified]), None if left is None else whole(left)
+        value,
+        require_uint(raw[created_field]),
+        require_uint(raw[modified_field]),
+        None if ttl is None else require_uint(ttl),
     )
 
 
-def _key(key: object) -> str:
+def _validate_key(key: object) -> str:
     if not isinstance(key, str) or not key or key != key.strip("/"):
         raise ValueError(f"{key!r:.80} is no key")
     return key

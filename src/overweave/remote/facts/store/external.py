@@ -9,17 +9,25 @@ from overweave.core.frozen import frozen
 from overweave.core.model import Store
 from overweave.core.protocols import Reader
 from overweave.core.store_protocols import ClusterStore
-from overweave.remote.facts.engine_proxy import NO_PROXY, QUERY, EngineProxy, parse_engine_proxy
+from overweave.remote.facts.docker.engine_proxy import (
+    ENVIRONMENT_QUERY,
+    NO_PROXY,
+    EngineProxy,
+    parse_engine_proxy,
+)
 
 from . import consul as store_facts
-from .records import ROOT
+from .records import ROOT_PREFIX
 
 
 @frozen
-class External:
-    """``unreached`` says why there is no connection to it. ``leader`` is "" while it has none. ``version`` is
-    "" if the store does not say it. ``refuses`` is the store's error to a question that engines also ask.
-    ``proxy`` is that of the host's engine."""
+class ExternalStoreFacts:
+    """The state of an external Consul, as one host sees it.
+
+    ``unreached`` says why the host can't connect to it. ``leader`` is "" while it has none. ``version`` is ""
+    if the store does not report it. ``refuses`` is the store's error for a request that engines also make.
+    ``proxy`` has the proxy settings of the host's engine.
+    """
 
     unreached: str = ""
     leader: str = ""
@@ -28,22 +36,22 @@ class External:
     proxy: EngineProxy = NO_PROXY
 
 
-def gather_external_store(reader: Reader, store: ClusterStore, where: Store) -> External:
+def gather_external_store(reader: Reader, store: ClusterStore, store_config: Store) -> ExternalStoreFacts:
     """Ask ``store`` from the host of ``reader``. Raises only errors of the connection to that host."""
     try:
-        reader.stream(where.external, where.port).close()
+        reader.stream(store_config.external, store_config.port).close()
     except ConnectionProblem as e:
-        return External(unreached=e.message)
-    (shown,) = reader.ask(QUERY)
-    proxy = parse_engine_proxy(shown)
+        return ExternalStoreFacts(unreached=e.message)
+    (proxy_result,) = reader.ask(ENVIRONMENT_QUERY)
+    proxy = parse_engine_proxy(proxy_result)
     leader, version = store.leader(), ""
     if not leader:
-        return External()
+        return ExternalStoreFacts()
     with contextlib.suppress(StoreError):
-        version = store_facts.agent(store).version
+        version = store_facts.fetch_agent_info(store).version
     try:
-        store.keys(ROOT)
+        store.keys(ROOT_PREFIX)
         store.sessions()
     except StoreError as e:
-        return External("", leader, version, e.message, proxy)
-    return External("", leader, version, proxy=proxy)
+        return ExternalStoreFacts("", leader, version, e.message, proxy)
+    return ExternalStoreFacts("", leader, version, proxy=proxy)

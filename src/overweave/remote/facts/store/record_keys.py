@@ -14,57 +14,58 @@ from typing import Any
 
 from overweave.core.frozen import frozen
 from overweave.core.model import MTU_OPTION, VXLAN_OVERHEAD
-from overweave.remote.facts.parsing import text
+from overweave.remote.facts.base.parsing import require_text
 
 from . import address_mask
-from .address_mask import WORD, AddressMask, number_of
-from .records import ENDPOINTS, NETWORKS, OVERLAYS, ROOT, SUBNETS
-from .remembered import Joined, Segment
+from .address_mask import WORD_BITS, AddressMask, compute_address_offset
+from .local_overlays import OverlayConnection, OverlaySubnet
+from .records import ENDPOINTS_PREFIX, NETWORKS_PREFIX, OVERLAYS_PREFIX, ROOT_PREFIX, SUBNETS_PREFIX
 
-BASE = f"{ROOT}network/v1.0/"
-COUNTS = f"{BASE}endpoint_count/"
-VNIS = f"{BASE}idm/vxlan-id/"
-CONFIG = f"{BASE}ipam/default/config/GlobalDefault/"
-SPACE = "GlobalDefault"
+LIBNETWORK_PREFIX = f"{ROOT_PREFIX}network/v1.0/"
+ENDPOINT_COUNTS_PREFIX = f"{LIBNETWORK_PREFIX}endpoint_count/"
+VNI_MASK_KEY = f"{LIBNETWORK_PREFIX}idm/vxlan-id/"
+IPAM_CONFIG_KEY = f"{LIBNETWORK_PREFIX}ipam/default/config/GlobalDefault/"
+ADDRESS_SPACE = "GlobalDefault"
 FIRST_VNI = 256
 VNI_COUNT = (1 << 24) - FIRST_VNI
 DEFAULT_MTU = 1500
 
 
 @frozen
-class Overlay:
-    """An overlay, combined from what all hosts know. ``options`` are those of the driver."""
+class RebuiltOverlay:
+    """An overlay, reconstructed from what all hosts know. ``segments`` are its subnets, ``joined`` the
+    endpoints of its containers, and ``options`` the driver's options."""
 
     id: str
     name: str
-    segments: tuple[Segment, ...]
-    joined: tuple[Joined, ...]
+    segments: tuple[OverlaySubnet, ...]
+    joined: tuple[OverlayConnection, ...]
     options: Mapping[str, str]
     internal: bool
     created: str
 
 
-def network_key(id_: str) -> str:
-    return f"{NETWORKS}{id_}/"
+def format_network_key(network_id: str) -> str:
+    return f"{NETWORKS_PREFIX}{network_id}/"
 
 
-def overlay_key(id_: str) -> str:
-    return f"{OVERLAYS}{id_}/"
+def format_overlay_key(network_id: str) -> str:
+    return f"{OVERLAYS_PREFIX}{network_id}/"
 
 
-def count_key(id_: str) -> str:
-    return f"{COUNTS}{id_}/"
+def format_endpoint_count_key(network_id: str) -> str:
+    return f"{ENDPOINT_COUNTS_PREFIX}{network_id}/"
 
 
-def endpoint_key(network: str, id_: str) -> str:
-    return f"{ENDPOINTS}{network}/{id_}/"
+def format_endpoint_key(network_id: str, endpoint_id: str) -> str:
+    return f"{ENDPOINTS_PREFIX}{network_id}/{endpoint_id}/"
 
 
-def mask_key(subnet: IPv4Network) -> str:
-    return f"{SUBNETS}{subnet}/"
+def format_address_mask_key(subnet: IPv4Network) -> str:
+    return f"{SUBNETS_PREFIX}{subnet}/"
 
 
-def network(wanted: Overlay) -> bytes:
+def encode_network_record(wanted: RebuiltOverlay) -> bytes:
     generic: dict[str, Any] = {
         "com.docker.network.enable_ipv6": False,
         "com.docker.network.generic": dict(wanted.options),
@@ -75,10 +76,12 @@ def network(wanted: Overlay) -> bytes:
         {"PreferredPool": str(s.subnet), "SubPool": "", "Gateway": "", "AuxAddresses": None}
         for s in wanted.segments
     ]
-    info = [{"IPAMData": _ipam_data(s), "PoolID": f"{SPACE}/{s.subnet}"} for s in wanted.segments]
-    return _bytes(
+    info = [
+        {"IPAMData": _encode_ipam_data(s), "PoolID": f"{ADDRESS_SPACE}/{s.subnet}"} for s in wanted.segments
+    ]
+    return _to_json_bytes(
         {
-            "addrSpace": SPACE,
+            "addrSpace": ADDRESS_SPACE,
             "attachable": False,
             "configFrom": "",
             "configOnly": False,
@@ -91,8 +94,8 @@ def network(wanted: Overlay) -> bytes:
             "internal": wanted.internal,
             "ipamOptions": None,
             "ipamType": "default",
-            "ipamV4Config": _json(config),
-            "ipamV4Info": _json(info),
+            "ipamV4Config": _to_compact_json(config),
+            "ipamV4Info": _to_compact_json(info),
             "labels": None,
             "loadBalancerIP": "",
             "loadBalancerMode": "NAT",
@@ -105,14 +108,14 @@ def network(wanted: Overlay) -> bytes:
     )
 
 
-def _ipam_data(segment: Segment) -> str:
+def _encode_ipam_data(segment: OverlaySubnet) -> str:
     gateway = f"{segment.gateway}/{segment.subnet.prefixlen}"
-    return _json({"AddressSpace": SPACE, "Gateway": gateway, "Pool": str(segment.subnet)})
+    return _to_compact_json({"AddressSpace": ADDRESS_SPACE, "Gateway": gateway, "Pool": str(segment.subnet)})
 
 
-def overlay(wanted: Overlay) -> bytes:
-    """The record of the overlay driver."""
-    return _bytes(
+def encode_overlay_record(wanted: RebuiltOverlay) -> bytes:
+    """Encode the overlay driver's record of a network: its MTU, subnets and VNIs."""
+    return _to_json_bytes(
         {
             "mtu": int(wanted.options.get(MTU_OPTION, 0)),
             "secure": False,
@@ -124,9 +127,12 @@ def overlay(wanted: Overlay) -> bytes:
     )
 
 
-def endpoint(joined: Joined, subnet: IPv4Network, locator: str) -> bytes:
-    """``locator`` is the address that the container's engine advertises."""
-    return _bytes(
+def encode_endpoint_record(joined: OverlayConnection, subnet: IPv4Network, locator: str) -> bytes:
+    """Encode libnetwork's record of a container's endpoint.
+
+    ``locator`` is the address that the container's engine advertises.
+    """
+    return _to_json_bytes(
         {
             "anonymous": joined.anonymous,
             "disableResolution": False,
@@ -136,7 +142,7 @@ def endpoint(joined: Joined, subnet: IPv4Network, locator: str) -> bytes:
                 "mac": joined.mac,
                 "routes": None,
                 "srcName": "",
-                "v4PoolID": f"{SPACE}/{subnet}",
+                "v4PoolID": f"{ADDRESS_SPACE}/{subnet}",
                 "v6PoolID": "",
             },
             "exposed_ports": [],
@@ -160,73 +166,85 @@ def endpoint(joined: Joined, subnet: IPv4Network, locator: str) -> bytes:
     )
 
 
-def count(endpoints: int) -> bytes:
-    return _bytes({"Count": endpoints})
+def encode_endpoint_count(endpoints: int) -> bytes:
+    return _to_json_bytes({"Count": endpoints})
 
 
-def vnis(old: bytes | None, used: Iterable[int]) -> bytes:
-    """The mask of the assigned VNIs: those of ``old``, and ``used``. A VNI that a user chose outside the
-    engines' range has no place in it. Raises `ValueError` if ``old`` is no mask."""
-    numbers = [vni - FIRST_VNI for vni in used if 0 <= vni - FIRST_VNI < VNI_COUNT]
-    return _with(old, _empty("vxlan-id", VNI_COUNT), numbers)
+def merge_vni_mask(old: bytes | None, used: Iterable[int]) -> bytes:
+    """Return the encoded mask of assigned VNIs: those in ``old``, plus ``used``.
+
+    A VNI that a user chose outside the engines' range is left out. Raises `ValueError` if ``old`` is not a
+    mask.
+    """
+    offsets = [vni - FIRST_VNI for vni in used if 0 <= vni - FIRST_VNI < VNI_COUNT]
+    return _set_mask_bits(old, _make_empty_mask("vxlan-id", VNI_COUNT), offsets)
 
 
-def mask(old: bytes | None, subnet: IPv4Network, used: Iterable[str]) -> bytes:
-    """The mask of the assigned addresses in a subnet. Raises `ValueError` if ``old`` is no mask, or an
-    address is outside the subnet."""
+def merge_address_mask(old: bytes | None, subnet: IPv4Network, used: Iterable[str]) -> bytes:
+    """Return the encoded mask of a subnet's assigned addresses: those in ``old``, plus ``used`` and the
+    subnet's first and last.
+
+    Raises `ValueError` if ``old`` is not a mask, or an address is outside the subnet.
+    """
     size = subnet.num_addresses
-    ends = (0, size - 1)
-    numbers = [number_of(address, subnet) for address in used]
-    return _with(old, _empty(f"{SPACE}/{subnet}", size), [*ends, *numbers])
+    reserved = (0, size - 1)
+    offsets = [compute_address_offset(address, subnet) for address in used]
+    return _set_mask_bits(old, _make_empty_mask(f"{ADDRESS_SPACE}/{subnet}", size), [*reserved, *offsets])
 
 
-def pools(old: bytes | None, subnets: Iterable[IPv4Network]) -> bytes:
-    """The list of the subnets that networks have. Raises `ValueError` if ``old`` makes no sense."""
+def merge_ipam_pools(old: bytes | None, subnets: Iterable[IPv4Network]) -> bytes:
+    """Return the encoded list of allocated subnets: those in ``old``, plus ``subnets``. Raises `ValueError`
+    if ``old`` is malformed."""
     try:
         raw: Any = json.loads(old) if old is not None else {"Scope": "global", "Subnets": {}}
         listed: dict[str, Any] = {**(raw["Subnets"] or {})}
     except (LookupError, TypeError, RecursionError) as e:
         raise ValueError(f"it is no list of subnets: {type(e).__name__}") from e
-    missing = {f"{SPACE}/{subnet}": subnet for subnet in subnets if f"{SPACE}/{subnet}" not in listed}
+    missing = {
+        f"{ADDRESS_SPACE}/{subnet}": subnet for subnet in subnets if f"{ADDRESS_SPACE}/{subnet}" not in listed
+    }
     if old is not None and not missing:
         return old
     parent = {"AddressSpace": "", "Subnet": "", "ChildSubnet": ""}
     listed |= {
         key: {"ParentKey": parent, "Pool": str(subnet), "RefCount": 1} for key, subnet in missing.items()
     }
-    return _bytes(raw | {"Subnets": listed})
+    return _to_json_bytes(raw | {"Subnets": listed})
 
 
-def pools_there(value: bytes) -> set[IPv4Network]:
-    """The IPv4 subnets in a value of `CONFIG`. Raises `ValueError` if it makes no sense."""
+def parse_ipam_pools(value: bytes) -> set[IPv4Network]:
+    """Return the IPv4 subnets in a value of `IPAM_CONFIG_KEY`. Raises `ValueError` if it is malformed."""
     try:
-        subnets = [text(entry["Pool"]) for entry in (json.loads(value)["Subnets"] or {}).values()]
+        subnets = [require_text(entry["Pool"]) for entry in (json.loads(value)["Subnets"] or {}).values()]
     except (LookupError, TypeError, AttributeError, RecursionError) as e:
         raise ValueError(f"it is no list of subnets: {type(e).__name__}") from e
     return {IPv4Network(subnet) for subnet in subnets if ":" not in subnet}
 
 
-def options_of(segments: Iterable[Segment], wanted: Mapping[str, str]) -> dict[str, str]:
-    """The options of an overlay, with the MTU of its vxlan devices. ``wanted`` are the options that are
-    already known."""
-    options = {key: value for key, value in wanted.items() if key != MTU_OPTION}
-    underlay = min((s.mtu for s in segments), default=DEFAULT_MTU - VXLAN_OVERHEAD) + VXLAN_OVERHEAD
-    return options | ({MTU_OPTION: str(underlay)} if underlay != DEFAULT_MTU else {})
+def derive_driver_options(
+    segments: Iterable[OverlaySubnet], known_options: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the known options of an overlay, with the MTU option derived from its VXLAN devices."""
+    options = {key: value for key, value in known_options.items() if key != MTU_OPTION}
+    underlay_mtu = min((s.mtu for s in segments), default=DEFAULT_MTU - VXLAN_OVERHEAD) + VXLAN_OVERHEAD
+    return options | ({MTU_OPTION: str(underlay_mtu)} if underlay_mtu != DEFAULT_MTU else {})
 
 
-def _empty(id_: str, bits: int) -> AddressMask:
-    return AddressMask(id_, bits, bits, ((0, -(-bits // WORD)),))
+def _make_empty_mask(id_: str, bits: int) -> AddressMask:
+    return AddressMask(id_, bits, bits, ((0, -(-bits // WORD_BITS)),))
 
 
-def _with(old: bytes | None, empty: AddressMask, numbers: Iterable[int]) -> bytes:
+def _set_mask_bits(old: bytes | None, empty: AddressMask, offsets: Iterable[int]) -> bytes:
+    """Set bits in the encoded mask ``old``, or in ``empty`` if there is none. Return ``old`` itself if
+    nothing changes."""
     mask = address_mask.parse_mask(old) if old is not None else empty
-    new = address_mask.with_taken(mask, numbers)
-    return old if old is not None and new == mask else address_mask.value_of(new)
+    new = address_mask.mark_assigned(mask, offsets)
+    return old if old is not None and new == mask else address_mask.encode_mask(new)
 
 
-def _json(value: object) -> str:
+def _to_compact_json(value: object) -> str:
     return json.dumps(value, separators=(",", ":"))
 
 
-def _bytes(value: object) -> bytes:
-    return _json(value).encode()
+def _to_json_bytes(value: object) -> bytes:
+    return _to_compact_json(value).encode()

@@ -13,26 +13,35 @@ from ipaddress import IPv4Interface, IPv4Network
 from typing import Any, TypeVar
 
 from overweave.core.frozen import frozen
-from overweave.core.printable import one_line
-from overweave.remote.facts.parsing import NONSENSE, objects, text, text_at, whole
+from overweave.core.printable import to_safe_line
+from overweave.remote.facts.base.parsing import (
+    PARSE_ERRORS,
+    get_text_at,
+    require_list,
+    require_text,
+    require_uint,
+)
 
 from . import address_mask
-from .address_mask import AddressMask, number_of
+from .address_mask import AddressMask, compute_address_offset
 
-ROOT = "docker/"
-NODES = f"{ROOT}nodes/"
-NETWORKS = f"{ROOT}network/v1.0/network/"
-ENDPOINTS = f"{ROOT}network/v1.0/endpoint/"
-OVERLAYS = f"{ROOT}network/v1.0/overlay/network/"
-SUBNETS = f"{ROOT}network/v1.0/ipam/default/data/GlobalDefault/"
-LONGEST = 1 << 20
-"""The most bytes of a value that is parsed. Consul accepts 512 KiB."""
+ROOT_PREFIX = "docker/"
+NODES_PREFIX = f"{ROOT_PREFIX}nodes/"
+NETWORKS_PREFIX = f"{ROOT_PREFIX}network/v1.0/network/"
+ENDPOINTS_PREFIX = f"{ROOT_PREFIX}network/v1.0/endpoint/"
+OVERLAYS_PREFIX = f"{ROOT_PREFIX}network/v1.0/overlay/network/"
+SUBNETS_PREFIX = f"{ROOT_PREFIX}network/v1.0/ipam/default/data/GlobalDefault/"
+MAX_VALUE_BYTES = 1 << 20
+"""The maximum size of a value that is parsed. Consul accepts 512 KiB."""
 T = TypeVar("T")
 
 
 @frozen
-class Endpoint:
-    """``locator`` is the address that its engine advertises, "" if the engine wrote none."""
+class EndpointRecord:
+    """An endpoint on an overlay, as the store records it.
+
+    ``locator`` is the address that its engine advertises, "" if the engine wrote none.
+    """
 
     id: str
     name: str
@@ -43,7 +52,7 @@ class Endpoint:
 
 
 @frozen
-class Subnet:
+class SubnetRecord:
     """One subnet of an overlay. ``gateway`` is an address without a prefix length."""
 
     subnet: IPv4Network
@@ -52,14 +61,16 @@ class Subnet:
 
 
 @frozen
-class Network:
+class NetworkRecord:
+    """An overlay network, as the store records it."""
+
     id: str
     name: str
-    subnets: tuple[Subnet, ...]
+    subnets: tuple[SubnetRecord, ...]
 
 
 @frozen
-class Pool:
+class PoolRecord:
     """The addresses of a subnet that all engines together have assigned. ``key`` is the one in the store."""
 
     key: str
@@ -68,105 +79,120 @@ class Pool:
 
     @property
     def used(self) -> int:
+        """The number of assigned addresses."""
         return self.mask.bits - self.mask.free
 
-    def holds(self, address: str) -> bool:
+    def is_assigned(self, address: str) -> bool:
         """Whether an address is assigned. Raises `ValueError` if it is outside this subnet."""
-        return self.mask.taken(number_of(address, self.subnet))
+        return self.mask.is_assigned(compute_address_offset(address, self.subnet))
 
 
 @frozen
 class Records:
-    """``sizes`` has the length of each value in bytes, by key. ``unreadable`` are the keys whose value makes
-    no sense. ``recorded`` are the ids of all endpoints that have a key, even with such a value."""
+    """The engines, overlays, endpoints and address pools that the store records.
+
+    ``sizes`` has the length of each value in bytes, by key. ``unreadable`` are the keys whose value makes
+    no sense. ``recorded`` are the ids of all endpoints that have a key, even with such a value.
+    """
 
     nodes: frozenset[str]
-    networks: Mapping[str, Network]
-    endpoints: tuple[Endpoint, ...]
-    pools: tuple[Pool, ...]
+    networks: Mapping[str, NetworkRecord]
+    endpoints: tuple[EndpointRecord, ...]
+    pools: tuple[PoolRecord, ...]
     sizes: Mapping[str, int]
     unreadable: tuple[str, ...] = ()
     recorded: frozenset[str] = frozenset()
 
 
 def parse_records(tree: Mapping[str, bytes]) -> Records:
-    """Read all keys under `ROOT`."""
+    """Read all keys under `ROOT_PREFIX`."""
     unreadable: list[str] = []
 
-    def parse_all(parse: Callable[[list[str], Any], T], prefix: str, depth: int) -> Iterator[T]:
+    def parse_values_under(parse: Callable[[list[str], Any], T], prefix: str, depth: int) -> Iterator[T]:
+        """Yield the parsed values of the keys ``depth`` levels below ``prefix``, and record the keys that are
+        unreadable."""
         for key, value in tree.items():
             parts = key.removeprefix(prefix).strip("/").split("/")
             if not key.startswith(prefix) or len(parts) != depth or not (value or depth > 1):
                 continue
-            named = key
+            reported_key = key
             try:
-                if len(value) > LONGEST:
+                if len(value) > MAX_VALUE_BYTES:
                     raise ValueError("it is too long")
-                raw, named = json.loads(value), prefix + "/".join(parts)
+                raw, reported_key = json.loads(value), prefix + "/".join(parts)
                 yield parse(parts, raw)
-            except NONSENSE:
-                unreadable.append(one_line(named, 200))
+            except PARSE_ERRORS:
+                unreadable.append(to_safe_line(reported_key, 200))
 
-    subnets = dict(parse_all(_subnets, OVERLAYS, 1))
+    subnets = dict(parse_values_under(_parse_overlay_record, OVERLAYS_PREFIX, 1))
     networks = {
-        id_: Network(id_, name, subnets.get(id_, ()))
-        for id_, name, kind in parse_all(_network, NETWORKS, 1)
+        id_: NetworkRecord(id_, name, subnets.get(id_, ()))
+        for id_, name, kind in parse_values_under(_parse_network_record, NETWORKS_PREFIX, 1)
         if kind == "overlay"
     }
     return Records(
-        nodes=frozenset(one_line(key.removeprefix(NODES), 100) for key in tree if key.startswith(NODES)),
+        nodes=frozenset(
+            to_safe_line(key.removeprefix(NODES_PREFIX), 100) for key in tree if key.startswith(NODES_PREFIX)
+        ),
         networks=networks,
-        endpoints=tuple(e for e in parse_all(_endpoint, ENDPOINTS, 2) if e.network in networks),
-        pools=tuple(_pools(tree, unreadable)),
-        sizes={one_line(key, 200): len(value) for key, value in tree.items()},
+        endpoints=tuple(
+            e
+            for e in parse_values_under(_parse_endpoint_record, ENDPOINTS_PREFIX, 2)
+            if e.network in networks
+        ),
+        pools=tuple(_parse_pool_records(tree, unreadable)),
+        sizes={to_safe_line(key, 200): len(value) for key, value in tree.items()},
         unreadable=tuple(unreadable),
-        recorded=ids(tree, ENDPOINTS, 2),
+        recorded=extract_ids(tree, ENDPOINTS_PREFIX, 2),
     )
 
 
-def ids(keys: Iterable[str], prefix: str, depth: int) -> frozenset[str]:
-    """The last parts of the keys that are ``depth`` parts below a prefix: ids of networks or endpoints."""
+def extract_ids(keys: Iterable[str], prefix: str, depth: int) -> frozenset[str]:
+    """Return the last part of each key that is ``depth`` levels below a prefix: the ids of networks or
+    endpoints."""
     paths = (key.removeprefix(prefix).strip("/").split("/") for key in keys if key.startswith(prefix))
-    return frozenset(one_line(parts[-1], 100) for parts in paths if len(parts) == depth and parts[-1])
+    return frozenset(to_safe_line(parts[-1], 100) for parts in paths if len(parts) == depth and parts[-1])
 
 
-def _network(parts: list[str], raw: Any) -> tuple[str, str, str]:
-    return text(parts[0]), text(raw["name"]), text(raw["networkType"])
+def _parse_network_record(key_parts: list[str], raw: Any) -> tuple[str, str, str]:
+    """Return the id, name and driver of a network."""
+    return require_text(key_parts[0]), require_text(raw["name"]), require_text(raw["networkType"])
 
 
-def _subnets(parts: list[str], raw: Any) -> tuple[str, tuple[Subnet, ...]]:
-    """The record of the overlay driver. It is an object, or the plain list that older engines wrote."""
+def _parse_overlay_record(key_parts: list[str], raw: Any) -> tuple[str, tuple[SubnetRecord, ...]]:
+    """Return the network id and subnets from the overlay driver's record, which is an object, or the plain
+    list that older engines wrote."""
     listed = raw["subnets"] if isinstance(raw, dict) else raw
     if not listed:
         raise ValueError("it has no subnet")
-    return text(parts[0]), tuple(
-        Subnet(
-            IPv4Network(text(subnet["SubnetIP"])),
-            str(IPv4Interface(text(subnet["GwIP"])).ip),
-            whole(subnet["Vni"]),
+    return require_text(key_parts[0]), tuple(
+        SubnetRecord(
+            IPv4Network(require_text(subnet["SubnetIP"])),
+            str(IPv4Interface(require_text(subnet["GwIP"])).ip),
+            require_uint(subnet["Vni"]),
         )
-        for subnet in objects(listed)
+        for subnet in require_list(listed)
     )
 
 
-def _endpoint(parts: list[str], raw: Any) -> Endpoint:
+def _parse_endpoint_record(key_parts: list[str], raw: Any) -> EndpointRecord:
     interface = raw["ep_iface"]
-    return Endpoint(
-        id=text(parts[1]),
-        name=text(raw["name"]),
-        network=text(parts[0]),
-        address=str(IPv4Interface(text(interface["addr"])).ip) if interface.get("addr") else "",
-        mac=text_at(interface, "mac").lower(),
-        locator=text_at(raw, "locator"),
+    return EndpointRecord(
+        id=require_text(key_parts[1]),
+        name=require_text(raw["name"]),
+        network=require_text(key_parts[0]),
+        address=str(IPv4Interface(require_text(interface["addr"])).ip) if interface.get("addr") else "",
+        mac=get_text_at(interface, "mac").lower(),
+        locator=get_text_at(raw, "locator"),
     )
 
 
-def _pools(tree: Mapping[str, bytes], unreadable: list[str]) -> Iterator[Pool]:
+def _parse_pool_records(tree: Mapping[str, bytes], unreadable: list[str]) -> Iterator[PoolRecord]:
     for key, value in tree.items():
-        subnet = key.removeprefix(SUBNETS).strip("/")
-        if not key.startswith(SUBNETS) or not subnet or not value:
+        subnet = key.removeprefix(SUBNETS_PREFIX).strip("/")
+        if not key.startswith(SUBNETS_PREFIX) or not subnet or not value:
             continue
         try:
-            yield Pool(key, IPv4Network(subnet), address_mask.parse_mask(value[:LONGEST]))
+            yield PoolRecord(key, IPv4Network(subnet), address_mask.parse_mask(value[:MAX_VALUE_BYTES]))
         except ValueError:
-            unreadable.append(one_line(key, 200))
+            unreadable.append(to_safe_line(key, 200))

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import re
 
-from overweave.core.command import Result, query_script
+from overweave.core.command import CommandResult, query_script
 from overweave.core.frozen import frozen
 from overweave.core.protocols import Reader
-from overweave.remote.facts.boot_unit import LIMIT
-from overweave.remote.facts.parsing import properties
-from overweave.remote.facts.question import asks
+from overweave.remote.facts.base.parsing import parse_properties
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.installed.boot_unit import MAX_FILE_BYTES
 from overweave.remote.stores.consul import DATA
 
 UNIT = "overweave-consul.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
-MADE_FROM = "OVERWEAVE_SPEC"
+SPEC_DIGEST_VARIABLE = "OVERWEAVE_SPEC"
 """The process has this variable in its environment: a digest of the settings with which it was started."""
 _SCRIPT = """\
 program=$(command -v consul)
@@ -28,9 +28,9 @@ echo "exe=$(readlink "/proc/$pid/exe")"
 echo
 [ ! -e "$1" ] || head -c "$5" "$1"
 """
-VERSION = query_script("timeout 20 consul version 2>&1 | head -n 1 | head -c 200")
-SAID = re.compile(r"Consul v(\d{1,6}(?:\.\d{1,6}){1,2})")
-PROGRAM = re.compile(r"/[A-Za-z0-9_./+-]{1,200}")
+VERSION_QUERY = query_script("timeout 20 consul version 2>&1 | head -n 1 | head -c 200")
+VERSION_PATTERN = re.compile(r"Consul v(\d{1,6}(?:\.\d{1,6}){1,2})")
+PROGRAM_PATH_PATTERN = re.compile(r"/[A-Za-z0-9_./+-]{1,200}")
 
 
 @frozen
@@ -53,24 +53,25 @@ class StoreService:
     replaced: bool = False
 
 
-@asks(query_script(_SCRIPT, UNIT_FILE, DATA, UNIT, MADE_FROM, str(LIMIT)))
-def question(result: Result) -> StoreService:
+@define_question(query_script(_SCRIPT, UNIT_FILE, DATA, UNIT, SPEC_DIGEST_VARIABLE, str(MAX_FILE_BYTES)))
+def question(result: CommandResult) -> StoreService:
+    """Read the state of the Consul service on a host."""
     program, _, rest = result.stdout.partition("\n")
-    about, _, unit = rest.partition("\n\n")
-    state = properties(about)
+    state_text, _, unit = rest.partition("\n\n")
+    state = parse_properties(state_text)
     return StoreService(
-        program=program if PROGRAM.fullmatch(program) else "",
+        program=program if PROGRAM_PATH_PATTERN.fullmatch(program) else "",
         unit=unit,
         enabled=state.get("UnitFileState") == "enabled",
         running=state.get("ActiveState") == "active",
-        made_from=state.get(MADE_FROM, ""),
+        made_from=state.get(SPEC_DIGEST_VARIABLE, ""),
         data="data" in state,
         replaced=state.get("exe", "").endswith(" (deleted)"),
     )
 
 
-def version(reader: Reader) -> str:
-    """The version of the host's Consul, such as ``1.8.7``, or "". This takes 0.1 s."""
-    (result,) = reader.ask(VERSION)
-    match = SAID.match(result.stdout)
+def read_consul_version(reader: Reader) -> str:
+    """Return the version of the host's Consul, such as ``1.8.7``, or "". This takes 0.1 s."""
+    (result,) = reader.ask(VERSION_QUERY)
+    match = VERSION_PATTERN.match(result.stdout)
     return match[1] if match else ""

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from overweave.core.command import Result
+from overweave.core.command import CommandResult
 from overweave.core.frozen import frozen
 from overweave.remote import certificates
-from overweave.remote.facts.docker_unit import query_engine_process
-from overweave.remote.facts.parsing import ip
-from overweave.remote.facts.question import asks
+from overweave.remote.facts.base.parsing import normalize_ip
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.docker.docker_unit import query_engine_process
 
 _SCRIPT = """\
 # A running engine has this file open. With userns-remap, its folder is inside the data-root.
@@ -30,17 +30,20 @@ test ! -e "$file" || {
   head -c 65536 "$file"
 }
 """
-RENEWED = 0.8
+RENEWAL_DEADLINE_FRACTION = 0.8
 """A running engine renews its certificate before this part of its life has passed: at a random moment between
 half of it and this (swarmkit, ca/renewer.go)."""
-MANAGER = "swarm-manager"
+MANAGER_ORG_UNIT = "swarm-manager"
 
 
 @frozen
 class NodeCertificate:
-    """``now`` is the time of the host's own clock, which its engine uses. ``node`` is the node's id.
+    """The validity period and identity in a swarm node's TLS certificate.
+
+    ``now`` is the time of the host's own clock, which its engine uses. ``node`` is the node's id.
     ``manager``: the node was a manager when it got this certificate. ``data_path`` is the address at which it
-    receives VXLAN, "" if that is the one that it advertises."""
+    receives VXLAN, "" if that is the one that it advertises.
+    """
 
     begins: datetime
     ends: datetime
@@ -51,22 +54,23 @@ class NodeCertificate:
 
     @property
     def ended(self) -> bool:
+        """Whether the certificate has expired by the host's clock."""
         return self.ends <= self.now
 
     @property
-    def late(self) -> bool:
-        """Whether the engine should have renewed it by now."""
-        return self.now >= self.begins + RENEWED * (self.ends - self.begins)
+    def is_renewal_overdue(self) -> bool:
+        """Whether the engine should have renewed the certificate by now."""
+        return self.now >= self.begins + RENEWAL_DEADLINE_FRACTION * (self.ends - self.begins)
 
 
-@asks(query_engine_process(_SCRIPT))
-def question(result: Result) -> NodeCertificate | None:
-    """None without a certificate that can be read."""
+@define_question(query_engine_process(_SCRIPT))
+def question(result: CommandResult) -> NodeCertificate | None:
+    """Read a host's swarm node certificate. The result is None if it is missing or unreadable."""
     now, _, rest = result.stdout.partition("\n")
     data_path, _, text = rest.partition("\n")
-    summary = certificates.summary(text)
+    summary = certificates.summarize_certificate(text)
     if summary is None or not (now.isascii() and now.isdigit() and len(now) < 12):
         return None
     begins, ends, node, unit = summary
     time = datetime.fromtimestamp(int(now), UTC)
-    return NodeCertificate(begins, ends, time, node, unit == MANAGER, ip(data_path))
+    return NodeCertificate(begins, ends, time, node, unit == MANAGER_ORG_UNIT, normalize_ip(data_path))

@@ -16,19 +16,26 @@ from overweave.core.command import query_file
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL, SPEC_LABEL
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Json, Reader
-from overweave.remote.facts.before import MOVE
-from overweave.remote.facts.engine import Engine
+from overweave.remote.facts.base.parsing import (
+    get_nested,
+    get_text_at,
+    require_list,
+    require_text,
+    require_text_map,
+    translate_parse_errors,
+)
+from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.parsing import nested, objects, reading_answer, text, text_at, text_map
+from overweave.remote.facts.system.before import MIGRATION_FILE
 
-QUERY = query_file('cat "$1"', MOVE)
-OURS = frozenset({PROBE_LABEL, SPEC_LABEL})
+RECORD_QUERY = query_file('cat "$1"', MIGRATION_FILE)
+OVERWEAVE_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
 
 
 @frozen
-class Pool:
+class IpamPool:
     """One subnet of a network in CIDR form. ``gateway`` and ``range`` are "" if nobody chose them.
     ``reserved`` are addresses that no container may get."""
 
@@ -39,13 +46,13 @@ class Pool:
 
 
 @frozen
-class Overlay:
+class StoreOverlay:
     """A network of the store, with all settings that its successor must have."""
 
     id: str
     name: str
     driver: str
-    pools: tuple[Pool, ...]
+    pools: tuple[IpamPool, ...]
     options: Mapping[str, str] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
     internal: bool = False
@@ -54,7 +61,7 @@ class Overlay:
 
 
 @frozen
-class Connection:
+class NetworkConnection:
     """How a container is connected to a network. ``network`` is its id, "" while that is unknown.
     ``settings`` are those of ``EndpointConfig``."""
 
@@ -62,9 +69,9 @@ class Connection:
     settings: Mapping[str, Any] = field(default_factory=dict)
 
     @property
-    def fixed(self) -> str:
+    def static_address(self) -> str:
         """The address that the user chose, "" for any."""
-        return str(nested(self.settings, "IPAMConfig", "IPv4Address") or "")
+        return str(get_nested(self.settings, "IPAMConfig", "IPv4Address") or "")
 
 
 @frozen
@@ -76,7 +83,7 @@ class ConnectedContainer:
     running: bool
     mode: str = ""
     removes_itself: bool = False
-    seats: Mapping[str, Connection] = field(default_factory=dict)
+    seats: Mapping[str, NetworkConnection] = field(default_factory=dict)
 
 
 @frozen
@@ -89,12 +96,13 @@ class MigrationRecord:
     - ``managers`` are the hosts that are to manage the swarm.
     """
 
-    networks: Mapping[str, Overlay]
+    networks: Mapping[str, StoreOverlay]
     containers: Mapping[str, ConnectedContainer]
     drop_in: str
     managers: tuple[str, ...]
 
     def text(self) -> str:
+        """Serialize the record as the JSON file that the host keeps."""
         record = {
             "networks": [asdict(overlay) for overlay in self.networks.values()],
             "containers": [asdict(container) for container in self.containers.values()],
@@ -105,45 +113,51 @@ class MigrationRecord:
 
 
 @frozen
-class Moving:
-    """The present state of one host. ``networks`` are those of the store, if its engine has one."""
+class MigrationFacts:
+    """The present state of one host in a migration. ``note`` is its saved record, if a migration has begun.
+    ``networks`` are those of the store, if its engine has one."""
 
     note: MigrationRecord | None = None
-    networks: tuple[Overlay, ...] = ()
+    networks: tuple[StoreOverlay, ...] = ()
     containers: Mapping[str, ConnectedContainer] = field(default_factory=dict)
 
 
-def gather_migration(reader: Reader, host: HostFacts) -> Moving:
-    """Raises `EngineError` if an answer makes no sense, and `Refused` if its record can't be read."""
-    (result,) = reader.ask(QUERY)
-    note = _record(result.stdout, host.name)
+def gather_migration(reader: Reader, host: HostFacts) -> MigrationFacts:
+    """Gather a host's migration record, the store's overlays, and the users' containers.
+
+    Raises `EngineError` if an answer makes no sense, and `Refused` if its record can't be read.
+    """
+    (result,) = reader.ask(RECORD_QUERY)
+    record = _parse_migration_record(result.stdout, host.name)
     engine = host.engine
     if not isinstance(engine, Engine) or not engine.running:
-        return Moving(note)
-    with reading_answer(
+        return MigrationFacts(record)
+    with translate_parse_errors(
         "the engine's answer about its overlays can't be read",
         "`docker network inspect` and `docker inspect`",
     ):
-        of_store = [network for network in engine.networks if network.scope == "global"]
-        networks = tuple(parse_network(reader.engine.network(network.id)) for network in of_store)
-        names = {network.name for network in networks} | set(note.networks if note else ())
-        names |= {n.name for n in engine.networks if n.scope == "swarm" and not n.is_ingress}
-        on = {a.container for a in engine.attachments if a.network_name in names}
-        wanted = [
+        store_networks = [network for network in engine.networks if network.scope == "global"]
+        networks = tuple(parse_network(reader.engine.network(network.id)) for network in store_networks)
+        network_names = {network.name for network in networks} | set(record.networks if record else ())
+        network_names |= {n.name for n in engine.networks if n.scope == "swarm" and not n.is_ingress}
+        attached = {a.container for a in engine.attachments if a.network_name in network_names}
+        container_names = [
             c.name
             for c in engine.containers
-            if not OURS & c.labels.keys()
-            and (c.name in on or c.running or (note is not None and c.name in note.containers))
+            if not OVERWEAVE_LABELS & c.labels.keys()
+            and (c.name in attached or c.running or (record is not None and c.name in record.containers))
         ]
-        containers = {name: parse_container(reader.engine.container(name), names) for name in wanted}
-    return Moving(note, networks, containers)
+        containers = {
+            name: parse_container(reader.engine.container(name), network_names) for name in container_names
+        }
+    return MigrationFacts(record, networks, containers)
 
 
-def kept(endpoint: Mapping[str, Any], id_: str) -> dict[str, Any]:
-    """The settings with which an engine can connect a container to a network again as it was. ``endpoint`` is
-    the engine's description of the connection, and ``id_`` the container's id."""
+def extract_endpoint_settings(endpoint: Mapping[str, Any], container_id: str) -> dict[str, Any]:
+    """Return the settings with which an engine can reconnect a container to a network as it was. ``endpoint``
+    is the engine's description of the connection."""
     # The engine itself adds the short id, and refuses a request that has it.
-    aliases = [a for a in endpoint.get("Aliases") or () if a != id_[:12]]
+    aliases = [a for a in endpoint.get("Aliases") or () if a != container_id[:12]]
     settings = {
         "Aliases": aliases,
         "Links": endpoint.get("Links"),
@@ -154,75 +168,80 @@ def kept(endpoint: Mapping[str, Any], id_: str) -> dict[str, Any]:
     return {key: value for key, value in settings.items() if value}
 
 
-def parse_network(raw: Json) -> Overlay:
+def parse_network(raw: Json) -> StoreOverlay:
     """Read the answer to ``GET /networks/NAME``. If the engine chose the subnet itself, its gateway has a
     mask (20.10)."""
     ipam = raw.get("IPAM") or {}
-    return Overlay(
-        id=text(raw["Id"]),
-        name=text(raw["Name"]),
-        driver=text_at(raw, "Driver"),
+    return StoreOverlay(
+        id=require_text(raw["Id"]),
+        name=require_text(raw["Name"]),
+        driver=get_text_at(raw, "Driver"),
         pools=tuple(
-            Pool(
-                text_at(config, "Subnet"),
-                text_at(config, "Gateway").partition("/")[0],
-                text_at(config, "IPRange"),
-                tuple(sorted(text_map(config.get("AuxiliaryAddresses")).values())),
+            IpamPool(
+                get_text_at(config, "Subnet"),
+                get_text_at(config, "Gateway").partition("/")[0],
+                get_text_at(config, "IPRange"),
+                tuple(sorted(require_text_map(config.get("AuxiliaryAddresses")).values())),
             )
-            for config in objects(ipam.get("Config"))
+            for config in require_list(ipam.get("Config"))
         ),
-        options=text_map(raw.get("Options")),
-        labels={key: _verbatim(value) for key, value in (raw.get("Labels") or {}).items()},
+        options=require_text_map(raw.get("Options")),
+        labels={key: _require_raw_text(value) for key, value in (raw.get("Labels") or {}).items()},
         internal=raw.get("Internal") is True,
         ipv6=raw.get("EnableIPv6") is True,
-        ipam=text(ipam.get("Driver") or "default"),
+        ipam=require_text(ipam.get("Driver") or "default"),
     )
 
 
 def parse_container(raw: Json, networks: Iterable[str]) -> ConnectedContainer:
     """Read the answer to ``GET /containers/NAME/json``."""
-    id_, names = text(raw["Id"]), set(networks)
+    id_, names = require_text(raw["Id"]), set(networks)
     settings = raw.get("HostConfig") or {}
-    joined = nested(raw, "NetworkSettings", "Networks") or {}
+    endpoints = get_nested(raw, "NetworkSettings", "Networks") or {}
     return ConnectedContainer(
-        name=text(raw["Name"]).lstrip("/"),
-        running=nested(raw, "State", "Running") is True,
-        mode=text_at(settings, "NetworkMode"),
+        name=require_text(raw["Name"]).lstrip("/"),
+        running=get_nested(raw, "State", "Running") is True,
+        mode=get_text_at(settings, "NetworkMode"),
         removes_itself=settings.get("AutoRemove") is True,
         seats={
-            text(name): Connection(text_at(endpoint or {}, "NetworkID"), kept(endpoint or {}, id_))
-            for name, endpoint in joined.items()
+            require_text(name): NetworkConnection(
+                get_text_at(endpoint or {}, "NetworkID"), extract_endpoint_settings(endpoint or {}, id_)
+            )
+            for name, endpoint in endpoints.items()
             if name in names
         },
     )
 
 
-def _verbatim(value: Json) -> str:
-    """The text with its line breaks, because it is written to a file again, and never shown."""
+def _require_raw_text(value: Json) -> str:
+    """Return a string with its line breaks intact, because it is written to a file again and never shown.
+    Raises `TypeError` for another type."""
     if not isinstance(value, str):
-        raise TypeError(f"{one_line(value, 40)} is no text")
+        raise TypeError(f"{to_safe_line(value, 40)} is no text")
     return value
 
 
-def _saved_overlay(saved: Json) -> Overlay:
-    pools = tuple(Pool(**pool | {"reserved": tuple(pool["reserved"])}) for pool in saved["pools"])
-    return Overlay(**saved | {"pools": pools})
+def _parse_saved_overlay(saved: Json) -> StoreOverlay:
+    pools = tuple(IpamPool(**pool | {"reserved": tuple(pool["reserved"])}) for pool in saved["pools"])
+    return StoreOverlay(**saved | {"pools": pools})
 
 
-def _saved_container(saved: Json) -> ConnectedContainer:
-    connections = {name: Connection(**connection) for name, connection in saved["seats"].items()}
+def _parse_saved_container(saved: Json) -> ConnectedContainer:
+    connections = {name: NetworkConnection(**connection) for name, connection in saved["seats"].items()}
     return ConnectedContainer(**saved | {"seats": connections})
 
 
-def _record(content: str, host: str) -> MigrationRecord | None:
+def _parse_migration_record(content: str, host: str) -> MigrationRecord | None:
     if not content:
         return None
     hint = "it has the networks, aliases and flags of before: put a copy of it back"
-    with reading_answer(f"its note of the move, {MOVE}, can't be read", error=Refused, host=host, hint=hint):
+    with translate_parse_errors(
+        f"its note of the move, {MIGRATION_FILE}, can't be read", error=Refused, host=host, hint=hint
+    ):
         raw = json.loads(content)
         return MigrationRecord(
-            {saved["name"]: _saved_overlay(saved) for saved in raw["networks"]},
-            {saved["name"]: _saved_container(saved) for saved in raw["containers"]},
-            _verbatim(raw["drop_in"]),
-            tuple(text(name) for name in raw["managers"]),
+            {saved["name"]: _parse_saved_overlay(saved) for saved in raw["networks"]},
+            {saved["name"]: _parse_saved_container(saved) for saved in raw["containers"]},
+            _require_raw_text(raw["drop_in"]),
+            tuple(require_text(name) for name in raw["managers"]),
         )

@@ -8,12 +8,19 @@ from ipaddress import ip_network
 
 from overweave.core.command import query_script
 from overweave.core.frozen import frozen
-from overweave.core.ip import without_port
-from overweave.core.printable import one_line
+from overweave.core.ip import strip_port
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import EngineReader, Json, Reader
-from overweave.remote.facts.parsing import nested, objects, reading_answer, text, text_at, whole
+from overweave.remote.facts.base.parsing import (
+    get_nested,
+    get_text_at,
+    require_list,
+    require_text,
+    require_uint,
+    translate_parse_errors,
+)
 
-from .contents import Contents
+from .contents import SwarmContents
 
 INACTIVE, LOCKED, ERROR = "inactive", "locked", "error"
 READY, ACTIVE = "ready", "active"
@@ -48,12 +55,13 @@ class SwarmMembership:
 
     @property
     def active(self) -> bool:
+        """Whether the engine is an active node of a swarm."""
         return self.state == "active"
 
     @property
     def managers(self) -> dict[str, int]:
-        """The ports of the ``remotes``, by address."""
-        parts = ((without_port(remote), remote.rpartition(":")[2]) for remote in self.remotes)
+        """The port of each manager that the engine knows, by address."""
+        parts = ((strip_port(remote), remote.rpartition(":")[2]) for remote in self.remotes)
         return {address: int(port) for address, port in parts if port.isdecimal() and len(port) < 6}
 
 
@@ -83,6 +91,7 @@ class Node:
 
     @property
     def ready(self) -> bool:
+        """Whether the node is ready and, if it is a manager, reachable."""
         return self.state == READY and self.manager in ("", REACHABLE)
 
 
@@ -115,92 +124,98 @@ class SwarmFacts:
 
     nodes: Mapping[str, Node]
     cluster: Cluster = Cluster()
-    contents: Contents | None = None
+    contents: SwarmContents | None = None
 
     @property
     def leader(self) -> str:
+        """The name of the leading manager, or "" while there is none."""
         return next((node.name for node in self.nodes.values() if node.leader), "")
 
     def called(self, node: Node) -> str:
-        """The name by which ``docker node`` finds a node, or its id if other nodes have the same name."""
+        """Return the name by which ``docker node`` finds a node, or its id if other nodes have the same
+        name."""
         namesakes = sum(other.name == node.name for other in self.nodes.values())
         return node.name if node.name and namesakes == 1 else node.id
 
 
-def parse_member(info: Mapping[str, Json]) -> SwarmMembership:
+def parse_membership(info: Mapping[str, Json]) -> SwarmMembership:
     """Read the answer to ``GET /info``. Engines before 1.12 have no swarm in it."""
     swarm = info.get("Swarm") or {}
     cluster = swarm.get("Cluster") or {}
     return SwarmMembership(
-        state=text(swarm.get("LocalNodeState") or INACTIVE),
-        node=text_at(swarm, "NodeID"),
-        address=text_at(swarm, "NodeAddr"),
+        state=require_text(swarm.get("LocalNodeState") or INACTIVE),
+        node=get_text_at(swarm, "NodeID"),
+        address=get_text_at(swarm, "NodeAddr"),
         manager=swarm.get("ControlAvailable") is True,
-        remotes=tuple(text_at(remote, "Addr") for remote in objects(swarm.get("RemoteManagers"))),
-        error=one_line(swarm.get("Error") or ""),
-        cluster=text_at(cluster, "ID"),
-        port=whole(cluster.get("DataPathPort") or 0),
-        pools=_pools(cluster),
+        remotes=tuple(get_text_at(remote, "Addr") for remote in require_list(swarm.get("RemoteManagers"))),
+        error=to_safe_line(swarm.get("Error") or ""),
+        cluster=get_text_at(cluster, "ID"),
+        port=require_uint(cluster.get("DataPathPort") or 0),
+        pools=_parse_address_pools(cluster),
     )
 
 
-def member(engine: EngineReader) -> SwarmMembership:
+def fetch_membership(engine: EngineReader) -> SwarmMembership:
     """Ask an engine about its place in a swarm. Raises `EngineError`, also if its answer makes no sense."""
     info = engine.info()
-    with reading_answer("the engine's answer about its swarm can't be read", "`docker info`"):
-        return parse_member(info)
+    with translate_parse_errors("the engine's answer about its swarm can't be read", "`docker info`"):
+        return parse_membership(info)
 
 
-def locks(reader: Reader, root: str) -> bool:
-    """Whether the managers of a host's swarm lock themselves. If no manager answers, the key file of the node
-    shows it: then it is encrypted. ``root`` is the engine's folder."""
-    (result,) = reader.ask(query_script('grep -q ENCRYPTED "$1"/swarm/certificates/*.key', root))
+def is_autolock_enabled(reader: Reader, data_root: str) -> bool:
+    """Return whether the swarm of a host has autolock on. Autolock encrypts the key file of the node, so this
+    works even if no manager answers."""
+    (result,) = reader.ask(query_script('grep -q ENCRYPTED "$1"/swarm/certificates/*.key', data_root))
     return result.ok
 
 
 def gather_nodes(engine: EngineReader) -> SwarmFacts:
-    """Ask a manager. Raises `EngineError` if the swarm has no leader, or the answer makes no sense."""
+    """Ask a manager for the swarm's nodes and settings. Raises `EngineError` if the swarm has no leader, or
+    the answer is malformed."""
     nodes, cluster = engine.nodes(), engine.cluster()
-    with reading_answer("the swarm's nodes make no sense", "`docker node ls`"):
-        return SwarmFacts({node.id: node for node in map(_node, nodes)}, _cluster(cluster))
+    with translate_parse_errors("the swarm's nodes make no sense", "`docker node ls`"):
+        return SwarmFacts({node.id: node for node in map(_parse_node, nodes)}, _parse_cluster(cluster))
 
 
-def _cluster(raw: Json) -> Cluster:
+def _parse_cluster(raw: Json) -> Cluster:
     spec = raw.get("Spec") or {}
-    external_cas = list(objects(nested(spec, "CAConfig", "ExternalCAs")))
+    external_cas = list(require_list(get_nested(spec, "CAConfig", "ExternalCAs")))
     return Cluster(
-        version=whole(nested(raw, "Version", "Index") or 0),
+        version=require_uint(get_nested(raw, "Version", "Index") or 0),
         spec=dict(spec),
-        authority=_ca(raw),
+        authority=_parse_ca_identity(raw),
         rotating=raw.get("RootRotationInProgress") is True,
-        external=one_line(external_cas[0].get("URL") or "somebody else", 200) if external_cas else "",
-        autolock=nested(spec, "EncryptionConfig", "AutoLockManagers") is True,
-        pools=_pools(raw),
+        external=to_safe_line(external_cas[0].get("URL") or "somebody else", 200) if external_cas else "",
+        autolock=get_nested(spec, "EncryptionConfig", "AutoLockManagers") is True,
+        pools=_parse_address_pools(raw),
     )
 
 
-def _pools(cluster: Json) -> tuple[str, ...]:
-    return tuple(str(ip_network(text(pool), strict=False)) for pool in cluster.get("DefaultAddrPool") or ())
+def _parse_address_pools(cluster: Json) -> tuple[str, ...]:
+    return tuple(
+        str(ip_network(require_text(pool), strict=False)) for pool in cluster.get("DefaultAddrPool") or ()
+    )
 
 
-def _ca(raw: Json) -> str:
-    """All CAs of engines have the same subject, so only their keys distinguish them."""
-    return " ".join(text_at(raw, "TLSInfo", key) for key in ("TrustRoot", "CertIssuerPublicKey")).strip()
+def _parse_ca_identity(raw: Json) -> str:
+    """Return the trust root and issuer key that identify a CA. All CAs of engines have the same subject, so
+    only their keys distinguish them."""
+    return " ".join(get_text_at(raw, "TLSInfo", key) for key in ("TrustRoot", "CertIssuerPublicKey")).strip()
 
 
-def _node(raw: Json) -> Node:
+def _parse_node(raw: Json) -> Node:
     spec, status, manager = raw.get("Spec") or {}, raw.get("Status") or {}, raw.get("ManagerStatus") or {}
     return Node(
-        id=text(raw["ID"]),
-        name=text_at(raw, "Description", "Hostname"),
-        role=text_at(spec, "Role"),
-        availability=text_at(spec, "Availability"),
-        state=text_at(status, "State"),
-        address=text_at(status, "Addr"),
-        manager=text_at(manager, "Reachability"),
+        id=require_text(raw["ID"]),
+        name=get_text_at(raw, "Description", "Hostname"),
+        role=get_text_at(spec, "Role"),
+        availability=get_text_at(spec, "Availability"),
+        state=get_text_at(status, "State"),
+        address=get_text_at(status, "Addr"),
+        manager=get_text_at(manager, "Reachability"),
         leader=manager.get("Leader") is True,
-        version=whole(nested(raw, "Version", "Index") or 0),
+        version=require_uint(get_nested(raw, "Version", "Index") or 0),
         spec=dict(spec),
-        authority=_ca(raw.get("Description") or {}),
-        raft_address=without_port(text_at(manager, "Addr")),
+        authority=_parse_ca_identity(raw.get("Description") or {}),
+        raft_address=strip_port(get_text_at(manager, "Addr")),
     )

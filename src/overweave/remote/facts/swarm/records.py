@@ -9,72 +9,87 @@ from ipaddress import IPv4Network
 
 from overweave.core.frozen import frozen
 from overweave.core.model import VNIS_OPTION
-from overweave.core.protocols import EngineReader, Json, unless_gone
-from overweave.remote.facts.absent import Absent
-from overweave.remote.facts.engine import Engine, NetworkFact
+from overweave.core.protocols import EngineReader, Json, call_ignoring_404
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.base.parsing import get_nested, require_list, require_text, translate_parse_errors
+from overweave.remote.facts.docker.engine import Engine, NetworkFact
+from overweave.remote.facts.docker.networks import parse_network_endpoints
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.networks import plugs
-from overweave.remote.facts.parsing import nested, objects, reading_answer, text
-from overweave.remote.facts.store.records import Endpoint, Network, Records, Subnet
+from overweave.remote.facts.store.records import EndpointRecord, NetworkRecord, Records, SubnetRecord
 
 INGRESS = "ingress"
 
 
 @frozen
-class Own:
-    """What an engine has on the overlays that its containers use. ``endpoints`` belong to the engine itself,
-    and answer for services. ``peers`` are those that it sees in the gossip of each network, by the network's
-    id."""
+class EngineOverlayState:
+    """An engine's own state on the overlays that its containers use.
 
-    endpoints: tuple[Endpoint, ...] = ()
+    ``endpoints`` are its load balancers, which answer for services. ``peers`` are the addresses that it sees
+    in the gossip of each network, by network id.
+    """
+
+    endpoints: tuple[EndpointRecord, ...] = ()
     peers: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
 
-def own(engine: EngineReader, engine_facts: Engine | Absent, locator: str) -> Own:
-    """``locator`` is the address that the engine advertises. Raises `EngineError`, also for an answer that
-    makes no sense."""
-    endpoints: list[Endpoint] = []
+def gather_engine_overlay_state(
+    engine: EngineReader, engine_facts: Engine | Absent, locator: str
+) -> EngineOverlayState:
+    """Gather an engine's load balancer endpoints and gossip peers on each of the users' overlays.
+
+    ``locator`` is the address that the engine advertises. Raises `EngineError`, also for an answer that
+    makes no sense.
+    """
+    endpoints: list[EndpointRecord] = []
     peers = {}
     for network in engine_facts.networks if isinstance(engine_facts, Engine) else ():
         if not _is_user_overlay(network):
             continue
         # A worker has a network only while a container uses it.
-        if (answer := unless_gone(engine.network, network.id)) is None:
+        if (answer := call_ignoring_404(engine.network, network.id)) is None:
             continue
-        with reading_answer(
+        with translate_parse_errors(
             f"the engine's answer about network {network.name} can't be read",
             f"`docker network inspect {network.name}`",
         ):
-            peers[network.id] = frozenset(text(peer.get("IP")) for peer in objects(answer.get("Peers")))
-            endpoints += _balancers(answer, network.id, locator)
-    return Own(tuple(endpoints), peers)
+            peers[network.id] = frozenset(
+                require_text(peer.get("IP")) for peer in require_list(answer.get("Peers"))
+            )
+            endpoints += _parse_balancer_endpoints(answer, network.id, locator)
+    return EngineOverlayState(tuple(endpoints), peers)
 
 
-def known_names(engine: EngineReader, network: str) -> frozenset[str]:
-    """The endpoints on a network that the engine has heard of in the gossip, by name."""
+def fetch_gossiped_names(engine: EngineReader, network: str) -> frozenset[str]:
+    """Return the names of the plain containers on a network that the engine has learned of through gossip."""
     answer = engine.network(network, verbose=True)
-    with reading_answer(
+    with translate_parse_errors(
         f"the engine's answer about network {network} can't be read", f"`docker network inspect -v {network}`"
     ):
         # Plain containers are the tasks of a service without a name.
-        return frozenset(text(task["Name"]) for task in objects(nested(answer, "Services", "", "Tasks")))
+        return frozenset(
+            require_text(task["Name"]) for task in require_list(get_nested(answer, "Services", "", "Tasks"))
+        )
 
 
-def _balancers(answer: Json, network: str, locator: str) -> list[Endpoint]:
+def _parse_balancer_endpoints(answer: Json, network_id: str, locator: str) -> list[EndpointRecord]:
     return [
-        Endpoint(found.id, found.name, network, found.address.partition("/")[0], found.mac, locator)
-        for found in plugs(answer)
-        if found.holder.startswith("lb-")
+        EndpointRecord(
+            endpoint.id, endpoint.name, network_id, endpoint.address.partition("/")[0], endpoint.mac, locator
+        )
+        for endpoint in parse_network_endpoints(answer)
+        if endpoint.holder.startswith("lb-")
     ]
 
 
-def records(facts: FleetFacts, endpoints: tuple[Endpoint, ...] = ()) -> Records | None:
-    """None if no manager lists the nodes. ``endpoints`` are only those without a container, because each
-    engine lists those of its containers."""
+def records(facts: FleetFacts, endpoints: tuple[EndpointRecord, ...] = ()) -> Records | None:
+    """Describe a swarm in the form of a store's records, or return None if no manager lists the nodes.
+
+    ``endpoints`` are only those without a container, because each engine lists those of its containers.
+    """
     if facts.swarm is None or not facts.swarm.leader:
         return None
     networks = {
-        network.id: _network(network)
+        network.id: _to_network_record(network)
         for host in facts.hosts.values()
         for network in host.networks
         if _is_user_overlay(network)
@@ -88,11 +103,11 @@ def _is_user_overlay(network: NetworkFact) -> bool:
     return network.driver == "overlay" and network.scope == "swarm" and not network.is_ingress
 
 
-def _network(network: NetworkFact) -> Network:
+def _to_network_record(network: NetworkFact) -> NetworkRecord:
     vnis = network.options.get(VNIS_OPTION, "").split(",")
     subnets = []
     # IPv6 subnets have no VNI (libnetwork's overlay driver).
     for subnet, vni in zip((s for s in network.subnets if ":" not in s), vnis, strict=False):
         with contextlib.suppress(ValueError):
-            subnets.append(Subnet(IPv4Network(subnet, strict=False), "", int(vni)))
-    return Network(network.id, network.name, tuple(subnets))
+            subnets.append(SubnetRecord(IPv4Network(subnet, strict=False), "", int(vni)))
+    return NetworkRecord(network.id, network.name, tuple(subnets))

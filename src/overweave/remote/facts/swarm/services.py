@@ -7,18 +7,30 @@ from dataclasses import field
 
 from overweave.core.frozen import frozen
 from overweave.core.model import PROBE_LABEL
-from overweave.core.printable import one_line
+from overweave.core.printable import to_safe_line
 from overweave.core.protocols import EngineReader, Json
-from overweave.remote.facts.parsing import ipv4, nested, objects, reading_answer, text, text_at, whole
+from overweave.remote.facts.base.parsing import (
+    get_nested,
+    get_text_at,
+    normalize_ipv4,
+    require_list,
+    require_text,
+    require_uint,
+    translate_parse_errors,
+)
 
-from .contents import addresses_of
+from .contents import parse_task_addresses
 
-UNREADABLE = ("the swarm's services make no sense", "`docker service ls`")
+PARSE_ERROR_CONTEXT = ("the swarm's services make no sense", "`docker service ls`")
 
 
 @frozen
-class Port:
-    """``mesh``: all nodes publish it, else those with a task. ``published`` is 0 if each node chooses it."""
+class ServicePort:
+    """A port that a service publishes.
+
+    With ``mesh`` all nodes publish it, otherwise only those with a task. ``published`` is 0 if each node
+    chooses the number.
+    """
 
     protocol: str
     target: int
@@ -27,100 +39,116 @@ class Port:
 
 
 @frozen
-class Task:
-    """``name`` is as in `docker service ps`. ``addresses`` are by the id of the network. ``ports`` are those
-    that its node publishes for it alone. ``waits`` says why it does not run, "" if it does."""
+class ServiceTask:
+    """One task of a swarm service.
+
+    ``name`` is as in `docker service ps`. ``addresses`` are by the id of the network. ``ports`` are those
+    that its node publishes for it alone. ``waits`` says why it does not run, "" if it does.
+    """
 
     name: str
     node: str
     container: str = ""
     addresses: Mapping[str, str] = field(default_factory=dict)
-    ports: tuple[Port, ...] = ()
+    ports: tuple[ServicePort, ...] = ()
     waits: str = ""
 
 
 @frozen
-class Service:
-    """``networks`` has the names of its tasks' overlays by id, without the routing mesh's. ``virtual`` has
-    its addresses by the same ids, and none with dnsrr. ``replicas`` is 0 for a global service or a job."""
+class SwarmService:
+    """A swarm service with its networks, virtual addresses, ports and tasks.
+
+    ``networks`` has the names of its tasks' overlays by id, without the routing mesh's. ``virtual`` has
+    its addresses by the same ids, and none with dnsrr. ``replicas`` is 0 for a global service or a job.
+    """
 
     name: str
     networks: Mapping[str, str] = field(default_factory=dict)
     virtual: Mapping[str, str] = field(default_factory=dict)
-    ports: tuple[Port, ...] = ()
-    tasks: tuple[Task, ...] = ()
+    ports: tuple[ServicePort, ...] = ()
+    tasks: tuple[ServiceTask, ...] = ()
     replicas: int = 0
 
     @property
-    def running(self) -> tuple[Task, ...]:
+    def running(self) -> tuple[ServiceTask, ...]:
+        """The tasks that are running."""
         return tuple(task for task in self.tasks if not task.waits)
 
-    def on(self, network: str) -> dict[str, str]:
-        """The names of the tasks that run on a network, by address."""
+    def map_tasks_by_address(self, network: str) -> dict[str, str]:
+        """Return the names of the tasks that run on a network, by address."""
         return {task.addresses[network]: task.name for task in self.running if network in task.addresses}
 
-    def name_on(self, network: str) -> str:
-        """The name that resolves on this network, whichever others a client shares with the service."""
+    def format_dns_name(self, network: str) -> str:
+        """Return the DNS name that resolves on this network, whichever other networks a client shares with
+        the service."""
         return f"{self.name}.{self.networks[network]}"
 
 
-def listing(engine: EngineReader) -> dict[str, str]:
-    """The ids of the users' services by name. Raises `EngineError`."""
-    with reading_answer(*UNREADABLE):
+def list_service_ids(engine: EngineReader) -> dict[str, str]:
+    """Return the ids of the users' services by name. Raises `EngineError`."""
+    with translate_parse_errors(*PARSE_ERROR_CONTEXT):
         return {
-            text(raw["Spec"]["Name"]): text(raw["ID"])
+            require_text(raw["Spec"]["Name"]): require_text(raw["ID"])
             for raw in engine.services()
             if PROBE_LABEL not in (raw["Spec"].get("Labels") or {})
         }
 
 
-def inspect(engine: EngineReader, id_: str) -> Service:
-    """Raises `EngineError`, with status 404 if the service is gone."""
-    raw, tasks = engine.service(id_), engine.tasks(id_)
-    with reading_answer(*UNREADABLE):
-        name, endpoint = text(raw["Spec"]["Name"]), raw.get("Endpoint") or {}
-        networks = [its["Network"] for task in tasks for its in objects(task.get("NetworksAttachments"))]
-        virtual = objects(endpoint.get("VirtualIPs"))
-        return Service(
+def inspect_service(engine: EngineReader, service_id: str) -> SwarmService:
+    """Fetch a service and its tasks from a manager. Raises `EngineError`, with status 404 if the service is
+    gone."""
+    raw, tasks = engine.service(service_id), engine.tasks(service_id)
+    with translate_parse_errors(*PARSE_ERROR_CONTEXT):
+        name, endpoint = require_text(raw["Spec"]["Name"]), raw.get("Endpoint") or {}
+        networks = [
+            entry["Network"] for task in tasks for entry in require_list(task.get("NetworksAttachments"))
+        ]
+        virtual_ips = require_list(endpoint.get("VirtualIPs"))
+        return SwarmService(
             name,
             networks={
-                text(network["ID"]): text(network["Spec"]["Name"])
+                require_text(network["ID"]): require_text(network["Spec"]["Name"])
                 for network in networks
-                if nested(network, "DriverState", "Name") == "overlay" and not network["Spec"].get("Ingress")
+                if get_nested(network, "DriverState", "Name") == "overlay"
+                and not network["Spec"].get("Ingress")
             },
-            virtual={text(its["NetworkID"]): _address(its["Addr"]) for its in virtual if its.get("Addr")},
-            ports=_ports(endpoint),
-            tasks=tuple(sorted((_task(name, task) for task in tasks), key=lambda task: task.name)),
-            replicas=whole(nested(raw["Spec"], "Mode", "Replicated", "Replicas") or 0),
+            virtual={
+                require_text(entry["NetworkID"]): _extract_ipv4_address(entry["Addr"])
+                for entry in virtual_ips
+                if entry.get("Addr")
+            },
+            ports=_parse_ports(endpoint),
+            tasks=tuple(sorted((_parse_task(name, task) for task in tasks), key=lambda task: task.name)),
+            replicas=require_uint(get_nested(raw["Spec"], "Mode", "Replicated", "Replicas") or 0),
         )
 
 
-def _task(service: str, raw: Json) -> Task:
-    status, node = raw.get("Status") or {}, text_at(raw, "NodeID")
+def _parse_task(service: str, raw: Json) -> ServiceTask:
+    status, node = raw.get("Status") or {}, get_text_at(raw, "NodeID")
     state = status.get("State") or "new"
-    return Task(
-        name=f"{service}.{whole(raw.get('Slot') or 0) or node}",
+    return ServiceTask(
+        name=f"{service}.{require_uint(raw.get('Slot') or 0) or node}",
         node=node,
-        container=text_at(status, "ContainerStatus", "ContainerID"),
-        addresses=addresses_of(raw),
-        ports=_ports(status.get("PortStatus") or {}),
-        waits="" if state == "running" else one_line(status.get("Err") or state, 200),
+        container=get_text_at(status, "ContainerStatus", "ContainerID"),
+        addresses=parse_task_addresses(raw),
+        ports=_parse_ports(status.get("PortStatus") or {}),
+        waits="" if state == "running" else to_safe_line(status.get("Err") or state, 200),
     )
 
 
-def _ports(raw: Json) -> tuple[Port, ...]:
+def _parse_ports(raw: Json) -> tuple[ServicePort, ...]:
     ports = (
-        Port(
-            text(port.get("Protocol") or "tcp"),
-            whole(port.get("TargetPort") or 0),
-            whole(port.get("PublishedPort") or 0),
+        ServicePort(
+            require_text(port.get("Protocol") or "tcp"),
+            require_uint(port.get("TargetPort") or 0),
+            require_uint(port.get("PublishedPort") or 0),
             mesh=port.get("PublishMode") != "host",
         )
-        for port in objects(raw.get("Ports"))
+        for port in require_list(raw.get("Ports"))
     )
     # A node lists a port for IPv4, and again for IPv6.
     return tuple(dict.fromkeys(ports))
 
 
-def _address(interface: Json) -> str:
-    return ipv4(text(interface).partition("/")[0])
+def _extract_ipv4_address(cidr: Json) -> str:
+    return normalize_ipv4(require_text(cidr).partition("/")[0])

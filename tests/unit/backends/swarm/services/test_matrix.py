@@ -1,4 +1,4 @@
-"""What a service answers, and what is made of it."""
+"""Tests of how the replies of a service are turned into verdicts."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import pytest
 
 from overweave.backends.swarm.services.matrix import (
     HOST_PORT,
-    KINDS,
     MESH_PORT,
-    ROBIN,
-    VIRTUAL,
+    PATH_KINDS,
+    ROUND_ROBIN,
+    VIRTUAL_ADDRESS,
     ServiceProof,
     judge_ports,
     judge_round_robin,
@@ -36,7 +36,7 @@ RED = Verdict(False, "no answer")
         ),
     ],
 )
-def test_each_replica_has_to_answer_at_an_address_of_its_own(answers, verdict):
+def test_round_robin_requires_reply_from_every_replica(answers, verdict):
     assert judge_round_robin(answers, NODES) == verdict
 
 
@@ -53,12 +53,12 @@ def test_each_replica_has_to_answer_at_an_address_of_its_own(answers, verdict):
         ),
     ],
 )
-def test_one_address_has_to_lead_to_all_replicas(answers, verdict):
-    assert judge_virtual_address(answers, NODES, least=3) == verdict
+def test_virtual_ip_must_be_unique_and_reach_all_replicas(answers, verdict):
+    assert judge_virtual_address(answers, NODES, min_replicas=3) == verdict
 
 
-def test_of_many_replicas_some_are_enough():
-    assert judge_virtual_address({"10.0.0.9": ("n1", "n3")}, NODES, least=2) == Verdict(
+def test_virtual_ip_passes_with_minimum_replica_count():
+    assert judge_virtual_address({"10.0.0.9": ("n1", "n3")}, NODES, min_replicas=2) == Verdict(
         True, "2 replicas answer at 10.0.0.9"
     )
 
@@ -73,28 +73,33 @@ def test_of_many_replicas_some_are_enough():
         ({"a": "", "b": "n2"}, False, Verdict(False, "no answer at a")),
     ],
 )
-def test_a_published_port_is_answered_by_its_own_host_or_by_any(heard, own, verdict):
-    assert judge_ports(heard, NODES, own=own) == verdict
+def test_host_port_needs_local_replica_and_mesh_port_accepts_any(heard, own, verdict):
+    assert judge_ports(heard, NODES, needs_local_replica=own) == verdict
 
 
-def proof(**red):
-    checks = {kind: RED if kind in red.get("kinds", ()) else OK for kind in KINDS}
+def make_service_proof(**red):
+    checks = {kind: RED if kind in red.get("kinds", ()) else OK for kind in PATH_KINDS}
     return ServiceProof("blue", ("a", "b"), {"a": checks, "b": checks}, red.get("without", ()))
 
 
-def test_what_was_not_seen_to_work_is_red_and_has_a_cause():
-    assert (proof().green, proof().causes) == (True, ())
-    assert not ServiceProof("blue", ("a",), {"a": {ROBIN: OK}}).green, "what was not asked is not green"
-    found = proof(kinds=(VIRTUAL, MESH_PORT), without=("b",))
-    assert found.red == (("a", VIRTUAL), ("a", MESH_PORT), ("b", VIRTUAL), ("b", MESH_PORT))
-    assert found.causes == (
+def test_failed_or_missing_service_check_is_red_and_failure_has_cause():
+    assert (make_service_proof().green, make_service_proof().causes) == (True, ())
+    assert not ServiceProof("blue", ("a",), {"a": {ROUND_ROBIN: OK}}).green, "what was not asked is not green"
+    failed_proof = make_service_proof(kinds=(VIRTUAL_ADDRESS, MESH_PORT), without=("b",))
+    assert failed_proof.red == (
+        ("a", VIRTUAL_ADDRESS),
+        ("a", MESH_PORT),
+        ("b", VIRTUAL_ADDRESS),
+        ("b", MESH_PORT),
+    )
+    assert failed_proof.causes == (
         "the kernel of b has no IPVS, which virtual addresses and the routing mesh need: run `modprobe "
         "ip_vs`, or install a kernel that has it; --endpoint-mode dnsrr and --publish mode=host work "
         "without it",
     )
-    under = (
+    overlay_hint = (
         "run `fab validate-overlay` to test the network below the services, and `fab preflight` to find "
         "firewall rules that drop a port"
     )
-    assert proof(kinds=(HOST_PORT,), without=("b",)).causes == (under,)
-    assert proof(kinds=(VIRTUAL,)).causes == (under,)
+    assert make_service_proof(kinds=(HOST_PORT,), without=("b",)).causes == (overlay_hint,)
+    assert make_service_proof(kinds=(VIRTUAL_ADDRESS,)).causes == (overlay_hint,)

@@ -1,4 +1,4 @@
-"""Services that are there for one proof, on fake engines."""
+"""Tests of the temporary probe services of a proof, on fake engines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from overweave.backends.swarm.services import probe as services
 from overweave.backends.swarm.services.matrix import judge_ports
 from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.core.model import PROBE_LABEL, Fleet
-from overweave.core.parallel import Cancel
+from overweave.core.parallel import CancelFlag
 
 
 @pytest.fixture
@@ -22,40 +22,40 @@ def engine():
     return found
 
 
-def running(engine):
+def run_probe_services(engine):
     session = SimpleNamespace(
         hosts={"a": SimpleNamespace(engine=engine)},
         fleet=Fleet(()),
         clock=FakeClock(),
-        cancel=Cancel(),
+        cancel=CancelFlag(),
         turn=nullcontext,
         progress=lambda host, what: None,
     )
-    return services.running(session, "a", {engine.node: "a"}, "abc", mesh=True, besides=())
+    return services.run_probe_services(session, "a", {engine.node: "a"}, "abc", mesh=True, excluded_nodes=())
 
 
-def test_they_are_told_with_their_ports_and_removed(engine):
-    with running(engine) as found:
-        there = {its["Spec"]["Name"]: its["Spec"] for its in engine.services()}
-        assert tuple(there) == found.names
-        assert [its["EndpointSpec"]["Mode"] for its in there.values()] == ["dnsrr", "vip"]
-        assert (found.ports, found.mesh) == ({"a": 32768}, 30000)
+def test_probe_services_report_ports_and_are_removed_afterwards(engine):
+    with run_probe_services(engine) as probes:
+        specs = {service["Spec"]["Name"]: service["Spec"] for service in engine.services()}
+        assert tuple(specs) == probes.names
+        assert [service["EndpointSpec"]["Mode"] for service in specs.values()] == ["dnsrr", "vip"]
+        assert (probes.ports, probes.mesh) == ({"a": 32768}, 30000)
     assert engine.services() == []
 
 
-def test_what_a_killed_run_left_goes_first_and_others_services_stay(engine):
+def test_leftover_probe_services_are_removed_and_user_services_kept(engine):
     for name, run in (("left", "12ab"), ("theirs", "")):
-        spec = services.spec(name, "busybox", "abc", run, mode="vip")
+        spec = services.build_probe_spec(name, "busybox", "abc", run, mode="vip")
         engine.create_service(spec if run else spec | {"Labels": {}})
-    with running(engine):
+    with run_probe_services(engine):
         pass
-    assert [its["Spec"]["Name"] for its in engine.services()] == ["theirs"]
+    assert [service["Spec"]["Name"] for service in engine.services()] == ["theirs"]
     assert PROBE_LABEL == "io.overweave.probe"
 
 
-def test_a_replica_that_does_not_run_is_told_with_the_engines_reason_and_nothing_stays(engine):
+def test_failed_replica_reports_engine_reason_and_services_are_removed(engine):
     engine.swarm.refuses_tasks = "No such image: busybox"
-    with pytest.raises(DeadlineExceeded) as caught, running(engine):
+    with pytest.raises(DeadlineExceeded) as caught, run_probe_services(engine):
         pass
     assert str(caught.value).splitlines()[0] == (
         "a: not all replicas run after 60 s: a: No such image: busybox"
@@ -64,12 +64,12 @@ def test_a_replica_that_does_not_run_is_told_with_the_engines_reason_and_nothing
     assert engine.services() == []
 
 
-def test_a_port_that_could_not_be_asked_has_not_answered():
-    """Whatever the reason: what did not run is not green."""
+def test_engine_error_on_port_probe_counts_as_no_answer():
+    """A check that did not run must not pass, whatever the reason."""
 
     def stream(address, port):
         raise EngineError("something else")
 
-    heard = services._call_ports(SimpleNamespace(stream=stream), {"a": ("10.0.0.1", 80)}, Cancel())
+    heard = services._call_ports(SimpleNamespace(stream=stream), {"a": ("10.0.0.1", 80)}, CancelFlag())
     assert heard == {"a": ""}
-    assert not judge_ports(heard, {"id": "a"}, own=True).ok
+    assert not judge_ports(heard, {"id": "a"}, needs_local_replica=True).ok

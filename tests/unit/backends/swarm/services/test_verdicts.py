@@ -1,17 +1,23 @@
-"""What names, probes and large answers prove."""
+"""Tests of the verdicts on DNS names, SYN probes and large responses."""
 
 from __future__ import annotations
 
 import pytest
 
-from overweave.backends.swarm.services.large import judge_answer
+from overweave.backends.swarm.services.large_response import judge_answer
+from overweave.overlay.probing.service_tasks import PlacedService
+from overweave.overlay.probing.syn_probes import CLOSED, OPEN, SynProbe
+from overweave.overlay.probing.syn_verdicts import (
+    NotChecked,
+    combine_verdicts,
+    is_failed_verdict,
+    judge_name,
+    judge_probes,
+)
 from overweave.overlay.proof.matrix import Verdict
-from overweave.overlay.service_tasks import Placed
-from overweave.overlay.syn_probes import CLOSED, OPEN, SynProbe
-from overweave.overlay.syn_verdicts import NotChecked, is_red, judge_name, judge_probes, worst
-from overweave.remote.facts.swarm.services import Service, Task
+from overweave.remote.facts.swarm.services import ServiceTask, SwarmService
 
-WEB = Placed(Service("web", tasks=(Task("a", "n1"), Task("b", "n2"))))
+WEB = PlacedService(SwarmService("web", tasks=(ServiceTask("a", "n1"), ServiceTask("b", "n2"))))
 A, B = SynProbe(OPEN, task="a"), SynProbe(OPEN, task="b")
 
 
@@ -28,35 +34,35 @@ A, B = SynProbe(OPEN, task="a"), SynProbe(OPEN, task="b")
         ([A, SynProbe(CLOSED, task="b")], "nothing listens at the port in b"),
     ],
 )
-def test_a_balancer_must_lead_every_call_to_a_task_and_some_to_each(probes, detail):
+def test_balancer_fails_unless_all_probes_succeed_and_cover_all_tasks(probes, detail):
     assert judge_probes(probes, WEB, {"a", "b"}) == Verdict(False, detail)
 
 
-def test_an_answer_counts_only_if_the_right_task_saw_the_call():
+def test_reply_counts_only_if_expected_task_saw_probe():
     assert judge_probes([A, B], WEB, {"a", "b"}).ok
-    assert judge_probes([SynProbe(CLOSED, task="a")], WEB, {"a"}, only="a", listens=False).ok
-    assert not judge_probes([B], WEB, {"a", "b"}, only="a", every=False).ok
+    assert judge_probes([SynProbe(CLOSED, task="a")], WEB, {"a"}, only_task="a", listens=False).ok
+    assert not judge_probes([B], WEB, {"a", "b"}, only_task="a", must_reach_all=False).ok
     assert isinstance(judge_probes([A, SynProbe(OPEN)], WEB, {"a"}), NotChecked)
 
 
-def test_an_answer_over_ipv6_that_no_task_saw_is_the_engines_and_proves_nothing():
+def test_ipv6_reply_unseen_by_any_task_counts_as_not_checked():
     assert isinstance(judge_probes([SynProbe(OPEN, "fd00::1")], WEB, {"a", "b"}), NotChecked)
     for probe in (SynProbe(), SynProbe(CLOSED, "fd00::1"), SynProbe(OPEN, "fd00::1", task="b")):
-        assert is_red(judge_probes([probe], WEB, {"a", "b"}, only="a"))
+        assert is_failed_verdict(judge_probes([probe], WEB, {"a", "b"}, only_task="a"))
 
 
-def test_a_name_has_all_addresses_and_no_others():
+def test_dns_name_fails_with_missing_or_stale_addresses():
     assert judge_name({"1", "3"}, {"1", "2"}) == Verdict(False, "the name lacks 2 and has the stale 3")
     assert not judge_name((), ()).ok
 
 
-def test_red_goes_before_not_checked_and_that_before_green():
+def test_worst_verdict_ranks_red_over_not_checked_over_green():
     verdicts = {"a": Verdict(True, ""), "b": NotChecked(detail="why")}
-    assert worst(verdicts) == NotChecked(detail="at b: why")
-    assert worst(verdicts | {"c": Verdict(False, "no")}) == Verdict(False, "at c: no")
+    assert combine_verdicts(verdicts) == NotChecked(detail="at b: why")
+    assert combine_verdicts(verdicts | {"c": Verdict(False, "no")}) == Verdict(False, "at c: no")
 
 
-def test_a_large_answer_is_whole_and_large():
+def test_large_response_passes_only_if_complete_and_big_enough():
     head = b"HTTP/1.1 200 OK\r\nContent-Length: 20000\r\n\r\n"
     assert judge_answer(head + bytes(20000)) == Verdict(True, "20000 bytes")
     assert judge_answer(head + bytes(15000)) == Verdict(

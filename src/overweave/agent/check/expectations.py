@@ -1,0 +1,171 @@
+"""Predicts which probes the policy deployed on a host allows, and which it denies."""
+
+from __future__ import annotations
+
+import os
+import time
+from binascii import crc32
+from functools import lru_cache
+from ipaddress import ip_address, ip_network
+from typing import TYPE_CHECKING
+
+from overweave.agent.model.policy import (
+    CONTAINERS,
+    EGRESS,
+    ICMP,
+    POLICY_FILE,
+    TCP,
+    UDP,
+    ConnectionEnd,
+    Denial,
+    Policy,
+    read_policy,
+)
+from overweave.agent.model.records import Endpoint
+from overweave.agent.model.routed_config import parse_routed_config
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+CONFIG_FILE = "/var/lib/overweave/routed/config.json"
+DNS_PORT, MAX_RULE_PORTS = 53, 3
+UNTESTED = Denial(EGRESS, ())
+"""The verdict for a probe that must not be sent, because its answer would prove nothing."""
+
+
+class PolicyExpectations:
+    """The verdicts that a policy is expected to give on probes.
+
+    Two hosts have the same rules if they have the same ``digest``.
+    """
+
+    def __init__(self, policy: Policy) -> None:
+        self.policy, self.digest = policy, f"{crc32(repr(policy.rules).encode()):08x}"
+        self._range = ip_network(policy.config.subnet)
+        # Only its terms give a container rights, so one verdict serves all that have the same.
+        self._anywhere = str(self._range.network_address)
+        self._denial = lru_cache(maxsize=1 << 14)(policy.find_denial)
+        self.named = lru_cache(maxsize=1 << 12)(self._list_rule_ports)
+
+    def host(self, name: str) -> Endpoint:
+        """Return an endpoint for this host as its containers see it, with the gateway addresses."""
+        config = self.policy.config
+        address, address6, *_ = (*config.gateways(config.number), "")
+        return Endpoint(name, name, network=config.network, address=address, address6=address6)
+
+    def filter_selector_terms(self, container_terms: Iterable[str]) -> tuple[str, ...]:
+        """Return those of a container's terms that a selector of the policy uses. Only these leave the host,
+        because labels may be secret."""
+        return tuple(sorted(self.policy.terms.intersection(container_terms)))
+
+    def find_denial(
+        self, client: Endpoint | str, server: Endpoint | str, port: int, kind: str = TCP
+    ) -> Denial | None:
+        """Return why the policy denies a connection, or None if it is allowed.
+
+        Each end is a container, the host, or an address. ``kind`` is the protocol.
+        """
+        return self._denial(self._to_policy_end(client), self._to_policy_end(server), kind, port)
+
+    def _to_policy_end(self, end: Endpoint | str) -> ConnectionEnd:
+        if isinstance(end, str):
+            return ConnectionEnd(end)
+        return (
+            ConnectionEnd(self._anywhere, frozenset(end.terms))
+            if end.container
+            else ConnectionEnd(end.address)
+        )
+
+    def find_outbound_denial(self, client: Endpoint, address: str, port: int) -> Denial | None:
+        """Return the expected denial of a container's SYN to a host or to a target of the inventory, or None
+        if it is allowed. Port 0 means a ping."""
+        if ip_address(address) in self._range:
+            return UNTESTED
+        denial = self.find_denial(client, address, port, TCP if port else ICMP)
+        # A dropped ping would be among the policy's drops, and name servers may be exempt.
+        return UNTESTED if denial and port in (0, DNS_PORT) else denial
+
+    def find_published_port_denial(
+        self, server: Endpoint, port: int, address: str, is_proxy_running: Callable[[], object]
+    ) -> Denial | None:
+        """Return the expected denial of a host's SYN to a container ``port`` that the same host publishes at
+        ``address``, or None if it is allowed.
+
+        If docker-proxy runs, it connects from the gateway. It serves loopback, and IPv6 before Docker 27.
+        """
+        by_proxy, by_nat = (
+            self.find_denial(self.host(""), server, port),
+            self.find_denial(address, server, port),
+        )
+        is_loopback = ip_address(address).is_loopback
+        if by_proxy == by_nat or not (is_loopback or ":" in address) or not is_proxy_running():
+            return by_nat
+        return by_proxy if is_loopback else UNTESTED
+
+    def can_query_name_servers(self, client: Endpoint, servers: Iterable[str]) -> bool:
+        """Return whether a container may query these name servers, judging by their addresses."""
+        remote_servers = (server for server in servers if not ip_address(server).is_loopback)
+        return not any(
+            ip_address(address) in self._range or self.find_denial(client, address, DNS_PORT, UDP)
+            for address in remote_servers
+        )
+
+    def _list_rule_ports(
+        self, direction: str, terms: tuple[str, ...], peer_terms: tuple[str, ...], protocol: str = TCP
+    ) -> list[int]:
+        """Return a few ports that the rules for one container allow, starting with those allowed for its
+        peer. Port 0 stands for all of UDP or ICMP."""
+        allows = sorted(
+            self.policy.list_allowed_peers(direction, frozenset(terms)) or (),
+            key=lambda allow: allow.kind == CONTAINERS and not set(allow.values).issubset(peer_terms),
+        )
+        ports = (
+            span.first
+            for allow in allows
+            for span in allow.ports
+            if span.protocol == protocol and (span.first or protocol != TCP)
+        )
+        return list(dict.fromkeys(ports))[:MAX_RULE_PORTS]
+
+
+def find_policy_endpoint(endpoints: Iterable[Endpoint], address: str) -> Endpoint | None:
+    """Return the endpoint with this address if a policy covers it, or else None.
+
+    A container may use another network for egress, and have its published ports there. No policy applies
+    then.
+    """
+    return next((endpoint for endpoint in endpoints if endpoint.policy and endpoint.address == address), None)
+
+
+class DeployedPolicy:
+    """The policy in the host's files, reloaded when they change. ``changed`` is the time when different rules
+    were last seen."""
+
+    def __init__(self, policy_file: str = POLICY_FILE, config_file: str = CONFIG_FILE) -> None:
+        self.changed = float("-inf")
+        self._files = policy_file, config_file
+        self._written: list[int] | None = None
+        self._expected: PolicyExpectations | None = None
+
+    def read(self) -> PolicyExpectations | None:
+        """Return the expectations for the current policy, or None if no policy is deployed."""
+        try:
+            change_times = [os.stat(path).st_ctime_ns for path in self._files]
+        except OSError:
+            change_times = []
+        if change_times != self._written:
+            before, self._expected = self._expected, self._load_expectations() if change_times else None
+            if self._written is not None and (before and before.digest) != (
+                self._expected and self._expected.digest
+            ):
+                self.changed = time.monotonic()
+            self._written = change_times
+        return self._expected
+
+    def _load_expectations(self) -> PolicyExpectations | None:
+        rules = read_policy(self._files[0])[1]
+        try:
+            with open(self._files[1], "rb") as file:
+                return PolicyExpectations(Policy(rules, parse_routed_config(file.read()))) if rules else None
+        except (OSError, ValueError):
+            return None

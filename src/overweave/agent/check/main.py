@@ -1,0 +1,120 @@
+"""The hosts' part of `fab check`. Each line of input is a request and its arguments, as JSON. The answer is
+``answer JSON``, or ``failed WHY``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import sys
+from typing import Any
+
+from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
+from overweave.agent.model.records import (
+    Hop,
+    Listing,
+    ProbeSettings,
+    Result,
+    encode_json_word,
+    load_json_text,
+)
+from overweave.agent.probe.hops import HopCapture
+from overweave.agent.probe.sender import Probe, open_syn_watcher, read_syn_arrivals, send_probes
+from overweave.agent.runtime.engine import EngineError
+from overweave.agent.runtime.protocol import report
+
+from .rounds import RoundRunner
+from .survey import ContainerSurveyor
+
+ENGINE_SECONDS = 30
+"""The timeout for the engine's API.
+
+A busy engine answers late about a container that starts or stops, and a check has no next round.
+"""
+
+
+class CheckRequestHandler:
+    """The handler of a check's requests on one host. Each request names the method to call."""
+
+    def start(self, settings: Any, label: str, kinds: list[str]) -> object:
+        """Take the first survey, and return its listing and what it skipped. The check measures only these
+        ``kinds``, from the containers that have this ``label``."""
+        decoded = ProbeSettings.decode(settings)
+        self._surveyor, self._rounds = (
+            ContainerSurveyor(decoded.host, label, ENGINE_SECONDS),
+            RoundRunner(decoded, kinds),
+        )
+        self._survey = self._surveyor.survey()
+        return self._survey.listing, self._survey.skipped
+
+    def survey(self) -> Listing:
+        """Survey the host's containers again, and return the new listing.
+
+        Containers that started after the first survey are left out, so that a check comes to an end.
+        """
+        known = {endpoint.id for endpoint in self._survey.listing.endpoints}
+        current = self._surveyor.survey()
+        kept = tuple(
+            container for container in current.containers if any(e.id in known for e in container.endpoints)
+        )
+        self._survey = current._replace(containers=kept)
+        return self._survey.listing
+
+    def measure(self, others: dict[str, Any]) -> list[Result]:
+        """Run one round of probes, given the other hosts' encoded listings, and return the results."""
+        return self._rounds.run(
+            self._survey, {host: Listing.decode(listing) for host, listing in others.items()}
+        )
+
+    def capture(self, run: int, paths: list[str]) -> None:
+        """Start capturing the probes of a run in the network namespaces at ``paths``."""
+        self._capture = HopCapture(run, paths)
+
+    def resend(self, probes: list[dict[str, Any]]) -> list[str]:
+        """Send the probes again, and return the kind of each answer."""
+        sent = [Probe(**probe)._replace(watch=()) for probe in probes]
+        answers = send_probes(sent, 0.6)
+        return [answers[probe].kind for probe in sent]
+
+    def expect(self, run: int) -> None:
+        """Start watching for SYN probes to the published ports. Each probe's number is its port."""
+        self._run, self._watchers = run, {}
+        for path in (
+            HOST_NAMESPACE,
+            *(
+                container.endpoints[0].namespace
+                for container in self._survey.containers
+                if container.published
+            ),
+        ):
+            with contextlib.suppress(OSError), enter_namespace(path):
+                self._watchers[path] = open_syn_watcher(socket.AF_INET, run)
+
+    def missed(self) -> list[int]:
+        """Return the published ports whose SYN has reached neither their container nor docker-proxy."""
+        seen = {}
+        for path, sock in self._watchers.items():
+            with sock:
+                sock.setblocking(False)
+                seen[path] = read_syn_arrivals(sock, self._run)
+        return [
+            published.port
+            for container in self._survey.containers
+            for published in container.published
+            if published.port not in seen.get(container.endpoints[0].namespace, (published.port,))
+            and seen.get(HOST_NAMESPACE, {}).get(published.port) != published.port
+        ]
+
+    def hops(self) -> list[Hop]:
+        """Return where the capture last saw each probe on this host."""
+        return self._capture.read_last_hops()
+
+
+def main(token: str) -> None:
+    requests = CheckRequestHandler()
+    for line in sys.stdin:
+        name, *arguments = load_json_text(line)
+        try:
+            report(token, "answer", encode_json_word(getattr(requests, name)(*arguments)))
+        except EngineError as e:
+            report(token, "failed", e)

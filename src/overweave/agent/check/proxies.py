@@ -1,0 +1,67 @@
+"""Where docker-proxy sends the connections to a published port."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING
+
+from overweave.agent.model.records import Published, Target, is_ip
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+
+class DockerProxyCache:
+    """A cache of where docker-proxy forwards each published port. It scans the processes at most once in a
+    round, and only for a new port."""
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[str, str, int], Target] = {}
+        self._running: dict[tuple[str, int], Target] | None = None
+
+    def start_round(self, ports: Iterable[Published]) -> None:
+        """Forget the containers that no longer publish a port, and allow a new scan of the processes."""
+        ids = {port.id for port in ports}
+        self._known, self._running = (
+            {key: target for key, target in self._known.items() if key[0] in ids},
+            None,
+        )
+
+    def find_target(self, port: Published) -> Target | None:
+        """Return the address and port to which docker-proxy forwards a published port, or None if no proxy
+        serves it."""
+        key = port.id, port.address, port.port
+        if key not in self._known:
+            if self._running is None:
+                self._running = _scan_docker_proxies()
+            if target := self._running.get((port.address, port.port)):
+                self._known[key] = target
+        return self._known.get(key)
+
+
+def _scan_docker_proxies() -> dict[tuple[str, int], Target]:
+    """Return the target of each running TCP docker-proxy, by the host's address and port."""
+    found = {}
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError, KeyError, ValueError), open(f"/proc/{pid}/cmdline", "rb") as file:
+            program, *words = file.read(1024).decode().split("\0")
+            flags = dict(zip(words, words[1:]))
+            if (
+                program.endswith("docker-proxy")
+                and flags["-proto"] == "tcp"
+                and is_ip(flags["-container-ip"])
+                and _is_in_host_network(pid)
+            ):
+                target = Target(flags["-container-ip"], int(flags["-container-port"]) & 0xFFFF)
+                found[flags["-host-ip"], int(flags["-host-port"])] = target
+    return found
+
+
+def _is_in_host_network(pid: str) -> bool:
+    """Return whether a process is in the host's network namespace.
+
+    Tell the host's proxies from those of an engine inside a container. Each network namespace has its
+    own inode for this file, which needs no right to trace the process, as /proc/PID/ns/net would.
+    """
+    return os.path.samefile(f"/proc/{pid}/net/dev", "/proc/thread-self/net/dev")

@@ -1,0 +1,395 @@
+"""Finds the running containers on networks that span the fleet, and what to expect of each."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import stat
+import time
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from overweave.agent.linux.listeners import ANY_ADDRESS, list_tcp_listeners, list_udp_ports
+from overweave.agent.linux.namespaces import enter_namespace
+from overweave.agent.linux.routing import find_source_and_mtu
+from overweave.agent.model.policy import OVERWEAVE_LABELS, build_container_terms
+from overweave.agent.model.records import (
+    PROBE_LABEL,
+    ROUTED_LABEL,
+    SWARM_TASK_LABEL,
+    UNKNOWN_PORTS,
+    Endpoint,
+    Listing,
+    Published,
+    is_ip,
+)
+from overweave.agent.probe.dns import RESOLVER
+from overweave.agent.probe.sender import Probe, send_probes
+from overweave.agent.runtime.engine import EngineClient, EngineError
+from overweave.agent.runtime.resolv_conf import (
+    ResolverOptions,
+    list_default_upstream,
+    parse_name_servers,
+    parse_resolver_options,
+)
+
+from .expectations import DeployedPolicy, PolicyExpectations
+from .host_survey import HostSurvey, HostSurveyor
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+ENGINE_SECONDS, HOST_SECONDS = 4, 8
+SERVICE_LABEL = "com.docker.swarm.service.name"
+MAX_ALIASES, MAX_UDP_PORTS = 5, 50
+YOUNG_SECONDS = 15
+MAX_PROBED_PORTS = 3
+"""So many of a container's listening ports are probed."""
+MAX_FILE_BYTES = 1 << 16
+GENERATED_NAME = re.compile(r"[a-z]+_[a-z]+\d?")
+SANDBOXED_RUNTIME = re.compile(r"runsc|gvisor|kata")
+"""Runtimes whose containers don't use the host's network stack, so that no probe can be sent from them."""
+DEFAULT_ROUTE_TARGET = "192.0.2.1"
+"""An address for documentation, which only a default route covers. Nothing is sent to it."""
+
+
+class SurveyedContainer(NamedTuple):
+    """A running local container, with what is needed to probe it.
+
+    ``egress``: its host routes it to the outside. ``resolvers`` are the name servers of its resolv.conf.
+    ``pinned`` are names with their addresses that somebody other than Docker has put into its /etc/hosts.
+    On a routed network, ``outward`` is the address of its default route, and ``upstream`` its --dns.
+    """
+
+    endpoints: tuple[Endpoint, ...]
+    published: tuple[Published, ...]
+    egress: bool
+    resolvers: tuple[str, ...] = ()
+    pinned: tuple[tuple[str, str], ...] = ()
+    outward: str = ""
+    upstream: tuple[str, ...] = ()
+    options: ResolverOptions = ResolverOptions()
+
+
+class Survey(NamedTuple):
+    """What there is to probe on one host.
+
+    ``skipped`` are containers that are not probed, each with the reason. ``expected`` is None on a host
+    without a policy.
+    """
+
+    containers: tuple[SurveyedContainer, ...] = ()
+    skipped: tuple[tuple[str, str], ...] = ()
+    host: HostSurvey = HostSurvey()
+    expected: PolicyExpectations | None = None
+
+    @property
+    def listing(self) -> Listing:
+        """The endpoints and published ports of all containers, as reported to other hosts."""
+        return Listing(
+            tuple(endpoint for container in self.containers for endpoint in container.endpoints),
+            tuple(port for container in self.containers for port in container.published),
+        )
+
+
+class _NetworkInfo(NamedTuple):
+    """What a survey needs to know about a Docker network.
+
+    ``id`` is the same on all hosts, and ``spans`` means that the network spans the fleet. ``routed_by_host``
+    and ``bypasses_host`` say how its egress leaves. ``described`` holds the engine's name and IPAM data.
+    """
+
+    id: str
+    spans: bool
+    routed_by_host: bool
+    bypasses_host: bool
+    described: Any
+    is_routed: bool
+
+
+class _InspectedContainer(NamedTuple):
+    """The facts about a container that stay valid for as long as it has the same name and endpoints."""
+
+    container: SurveyedContainer
+    pid: int
+    started: float
+    resolv_conf: str
+    hosts_file: str
+    declared: frozenset[str]
+    exposed: frozenset[int]
+    is_task: bool
+    own_kernel: bool
+    terms: frozenset[str]
+
+
+class ContainerSurveyor:
+    """Inspects each container and network once, so that a survey of the same containers is one request."""
+
+    def __init__(self, host: str, label: str = "", seconds: float = ENGINE_SECONDS) -> None:
+        """``label``: only containers that have it. ``seconds``: how long the engine may be silent."""
+        self._host, self._label, self._engine = host, label, EngineClient(seconds)
+        self._inspected: dict[tuple[str, ...], _InspectedContainer | None] = {}
+        self._networks: dict[str, _NetworkInfo] = {}
+        self._deployed, self._of_host = DeployedPolicy(), HostSurveyor(min(seconds, HOST_SECONDS))
+
+    def survey(self) -> Survey:
+        """Return the containers to probe and the host's other network state. Raises `EngineError`."""
+        try:
+            return self._build_survey(self._engine.get("/containers/json"))
+        except (LookupError, TypeError, AttributeError, ValueError) as e:
+            raise EngineError(f"the engine's answer makes no sense: {type(e).__name__}: {e}") from e
+
+    def _build_survey(self, listed: list[Any]) -> Survey:
+        known, self._inspected = self._inspected, {}
+        inspected, running, skipped = [], [], []
+        for entry in listed:
+            labels = entry.get("Labels") or {}
+            if PROBE_LABEL in labels or (self._label and self._label not in labels):
+                continue
+            attached = ((entry.get("NetworkSettings") or {}).get("Networks") or {}).values()
+            key = (entry["Id"], *entry["Names"], *sorted(endpoint["EndpointID"] for endpoint in attached))
+            self._inspected[key] = one = (
+                known[key] if key in known else self._inspect_container(entry["Id"], attached)
+            )
+            inspected.append((entry, one))
+        for entry, one in inspected:
+            # An engine lists a container as running until it has taken its network down. This test comes
+            # after all inspections, which wait while a container starts.
+            if one is None or not os.path.exists(f"/proc/{one.pid}"):
+                continue
+            name = one.container.endpoints[0].container
+            if entry["State"] == "paused" or one.own_kernel:
+                skipped.append((name, "it has its own kernel" if one.own_kernel else "it is paused"))
+            else:
+                running.append(one)
+        if len(self._networks) > 2 * len(listed) + 100:
+            self._networks.clear()
+        running.sort(key=lambda details: details.container.endpoints[0].container)
+        inactive_tasks = _find_inactive_tasks(running)
+        expected = self._deployed.read()
+        is_new = time.monotonic() - self._deployed.changed < YOUNG_SECONDS
+        upstream = list_default_upstream()
+        containers = tuple(
+            _add_live_state(details, inactive_tasks, expected, upstream, new_policy=is_new)
+            for details in running
+        )
+        host = (
+            HostSurvey()
+            if self._label
+            else self._survey_host([entry for entry, details in inspected if details])
+        )
+        return Survey(containers, (*skipped, *host.skipped), host, expected)
+
+    def _survey_host(self, entries: list[Any]) -> HostSurvey:
+        used = {
+            network["NetworkID"]
+            for entry in entries
+            for network in entry["NetworkSettings"]["Networks"].values()
+        }
+        networks = {
+            key: network.described for key, network in self._networks.items() if network.spans and key in used
+        }
+        return self._of_host.survey(
+            networks, {name.lstrip("/") for e in entries for name in (e["Id"], *e["Names"])}
+        )
+
+    def _inspect_network(self, network_id: str) -> _NetworkInfo:
+        if network_id not in self._networks:
+            raw = self._engine.get(f"/networks/{network_id}") or {}
+            driver, is_open = raw.get("Driver"), not raw.get("Internal")
+            routed = (raw.get("Labels") or {}).get(ROUTED_LABEL)
+            self._networks[network_id] = _NetworkInfo(
+                id=routed or network_id,
+                spans=bool(routed) or (driver == "overlay" and not raw.get("Ingress")),
+                routed_by_host=driver in ("overlay", "bridge") and is_open,
+                bypasses_host=driver in ("macvlan", "ipvlan") and is_open,
+                described={key: raw.get(key) for key in ("Name", "IPAM")},
+                is_routed=bool(routed),
+            )
+        return self._networks[network_id]
+
+    def _inspect_container(self, container_id: str, attached: Iterable[Any]) -> _InspectedContainer | None:
+        """Inspect a container. Return None if it is gone, or is on no network that spans the fleet."""
+        if not any(self._inspect_network(e["NetworkID"]).spans for e in attached if e["EndpointID"]):
+            return None
+        raw = self._engine.get(f"/containers/{container_id}/json")
+        if not raw or not raw["State"]["Running"]:
+            return None
+        settings, name = raw["NetworkSettings"], raw["Name"].lstrip("/")
+        joined = {network: e for network, e in sorted(settings["Networks"].items()) if e["EndpointID"]}
+        networks = {network: self._inspect_network(e["NetworkID"]) for network, e in joined.items()}
+        sysctls = (raw["HostConfig"].get("Sysctls") or {}).items()
+        has_ipv6 = not any(key.endswith("disable_ipv6") and value != "0" for key, value in sysctls)
+        labels = raw["Config"]["Labels"] or {}
+        service = labels.get(SERVICE_LABEL, "")[:63] if SWARM_TASK_LABEL in labels else ""
+        endpoints = tuple(
+            Endpoint(
+                e["EndpointID"][:12],
+                self._host,
+                name,
+                settings["SandboxKey"],
+                network,
+                networks[network].id,
+                e["IPAddress"],
+                choose_dns_name(name, container_id, network, knows_all_names="DNSNames" in e),
+                address6=e["GlobalIPv6Address"] if networks[network].is_routed and has_ipv6 else "",
+                aliases=_list_short_names(raw, e, service),
+                service=service,
+            )
+            for network, e in joined.items()
+            if networks[network].spans and e["IPAddress"]
+        )
+        if not endpoints:
+            return None
+        kinds, exposed = networks.values(), (settings["Ports"] or {}).items()
+        egress = any(n.routed_by_host for n in kinds) and not any(n.bypasses_host for n in kinds)
+        ports = {int(key[:-4]): bindings or () for key, bindings in exposed if key.endswith("/tcp")}
+        extra = (re.split("[:=]", entry)[0] for entry in raw["HostConfig"].get("ExtraHosts") or ())
+        is_routed = any(n.is_routed for n in kinds)
+        outward = _find_egress_address(endpoints[0]) if is_routed or any(ports.values()) else ""
+        published = tuple(_list_published_ports(endpoints[0], ports, outward))
+        upstream = tuple(filter(is_ip, raw["HostConfig"].get("Dns") or ()))
+        return _InspectedContainer(
+            SurveyedContainer(endpoints, published, egress, outward=outward, upstream=upstream),
+            raw["State"]["Pid"],
+            datetime.fromisoformat(raw["State"]["StartedAt"][:19] + "+00:00").timestamp(),
+            raw["ResolvConfPath"],
+            # For links, Docker writes entries with addresses of another network.
+            "" if raw["HostConfig"].get("Links") else raw["HostsPath"],
+            frozenset((raw["Config"]["Hostname"], "localhost", *extra)),
+            frozenset(ports),
+            SWARM_TASK_LABEL in labels,
+            bool(SANDBOXED_RUNTIME.search(raw["HostConfig"].get("Runtime") or "")),
+            build_container_terms(name, labels) if is_routed else frozenset(),
+        )
+
+
+def choose_dns_name(name: str, container_id: str, network: str, *, knows_all_names: bool) -> str:
+    """Return the name to resolve for a container, or "" if it has no valid one.
+
+    The network is appended where possible, so that no container elsewhere can shadow the name. Before Docker
+    25, a container with a generated name is known only by its short id.
+    """
+    if not knows_all_names and GENERATED_NAME.fullmatch(name):
+        name = container_id[:12]
+    choices = (f"{name}.{network}", name)
+    return next((n for n in choices if _is_dns_name(n)), "")
+
+
+def _is_dns_name(name: str) -> bool:
+    return len(name) < 254 and bool(re.fullmatch(r"([\w-]{1,63}\.)+", f"{name}.", re.ASCII))
+
+
+def _list_short_names(container: Any, endpoint: Any, service: str) -> tuple[str, ...]:
+    """List the names that a user has chosen. Before Docker 25, aliases include the id and the host name."""
+    name, config = container["Name"].lstrip("/"), container["Config"]
+    if not set(OVERWEAVE_LABELS).isdisjoint(config["Labels"] or ()):
+        return ()
+    primary_name = service or ("" if "DNSNames" not in endpoint and GENERATED_NAME.fullmatch(name) else name)
+    added = (container["Id"][:12], "localhost", "" if "DNSNames" in endpoint else config["Hostname"])
+    aliases = (alias for alias in endpoint.get("Aliases") or () if alias not in added)
+    return tuple(filter(_is_dns_name, dict.fromkeys((primary_name, *aliases))))[:MAX_ALIASES]
+
+
+def _find_egress_address(endpoint: Endpoint) -> str:
+    """Return the source address of a container's default route, or "" if it has none."""
+    with contextlib.suppress(OSError), enter_namespace(endpoint.namespace):
+        return find_source_and_mtu(DEFAULT_ROUTE_TARGET)[0]
+    return ""
+
+
+def _list_published_ports(
+    endpoint: Endpoint, ports: dict[int, Any], egress_address: str
+) -> Iterator[Published]:
+    """Yield a container's published TCP ports.
+
+    The engine maps ports to ``egress_address``, the address of the container's default route.
+    """
+    for inner_port, bindings in sorted(ports.items()):
+        bound = {
+            (binding["HostIp"] or ANY_ADDRESS, int(binding["HostPort"]))
+            for binding in bindings
+            if binding["HostPort"]
+        }
+        for address, port in sorted(bound):
+            if address != "::" or all(other != ANY_ADDRESS for other, _ in bound):
+                yield Published(
+                    endpoint.id, endpoint.host, endpoint.container, address, port, egress_address, inner_port
+                )
+
+
+def _find_inactive_tasks(running: Iterable[_InspectedContainer]) -> set[str]:
+    """Return the endpoint ids of swarm tasks that their own engine does not resolve.
+
+    A swarm publishes a task's name only when the task is healthy, and withdraws it before the task stops.
+    """
+    probes = {
+        endpoint: Probe(endpoint.namespace, *RESOLVER, endpoint.name)
+        for inspected in running
+        for endpoint in inspected.container.endpoints
+        if inspected.is_task and endpoint.name
+    }
+    answers = send_probes(probes.values(), 0.5)
+    return {endpoint.id for endpoint, probe in probes.items() if not answers[probe].addresses}
+
+
+def _add_live_state(
+    inspected: _InspectedContainer,
+    inactive_tasks: set[str],
+    expected: PolicyExpectations | None,
+    upstream: list[str],
+    *,
+    new_policy: bool,
+) -> SurveyedContainer:
+    """Return an inspected container with its current listening ports, resolver settings, /etc/hosts entries
+    and policy terms."""
+    listening: list[tuple[str, int]] = []
+    udp_ports: tuple[int, ...] = (UNKNOWN_PORTS,)
+    with contextlib.suppress(OSError), enter_namespace(inspected.container.endpoints[0].namespace):
+        listening = list_tcp_listeners()
+        if expected and len(bound := list_udp_ports()) <= MAX_UDP_PORTS:
+            udp_ports = tuple(sorted(bound))
+    resolv_conf = _read_untrusted_file(inspected.resolv_conf, f"nameserver {RESOLVER[0]}")
+    young = new_policy or abs(time.time() - inspected.started) < YOUNG_SECONDS
+
+    def refresh_endpoint(endpoint: Endpoint) -> Endpoint:
+        ports = {port for address, port in listening if address in (ANY_ADDRESS, endpoint.address)}
+        probed_ports = tuple(
+            sorted(ports, key=lambda port: (port not in inspected.exposed, port))[:MAX_PROBED_PORTS]
+        )
+        name = "" if endpoint.id in inactive_tasks else endpoint.name
+        if expected and endpoint.network == expected.policy.config.network:
+            endpoint = endpoint._replace(
+                policy=expected.digest, terms=expected.filter_selector_terms(inspected.terms)
+            )
+        return endpoint._replace(name=name, ports=probed_ports, young=young, udp_ports=udp_ports)
+
+    return inspected.container._replace(
+        endpoints=tuple(map(refresh_endpoint, inspected.container.endpoints)),
+        published=tuple(port._replace(young=young) for port in inspected.container.published),
+        resolvers=parse_name_servers(resolv_conf),
+        options=parse_resolver_options(resolv_conf, inspected.container.upstream or upstream),
+        pinned=tuple(
+            entry
+            for entry in parse_etc_hosts(_read_untrusted_file(inspected.hosts_file))
+            if entry[0] not in inspected.declared
+        ),
+    )
+
+
+def _read_untrusted_file(path: str, default: str = "") -> bytes:
+    """Return the start of a regular file without blocking, or else the default.
+
+    The container can write this file, and a user may have mounted anything in its place.
+    """
+    with contextlib.suppress(OSError), open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+        if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            return file.read(MAX_FILE_BYTES)
+    return default.encode()
+
+
+def parse_etc_hosts(hosts_file: bytes) -> Iterator[tuple[str, str]]:
+    """Yield each name of an /etc/hosts file with its IPv4 address."""
+    for address, names in re.findall(r"(?m)^[ \t]*([\d.]+)[ \t]([^#\n]*)", hosts_file.decode("latin-1")):
+        yield from ((name, address) for name in names.split() if is_ip(address))

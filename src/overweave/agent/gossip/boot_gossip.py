@@ -1,0 +1,182 @@
+"""Repairs the gossip of engines with a cluster store after a boot. finish-boot.sh runs it.
+
+Arguments: an action, the engine's ``--cluster-store`` and its ``kv.certfile`` (both may be empty), its gossip
+address, and those of the action.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import re
+import socket
+import ssl
+import sys
+from collections import Counter
+from collections.abc import Collection, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from ipaddress import IPv4Interface
+
+from .memberlist import MAX_ANSWER_BYTES, PORT, GossipMember, GossipState, push_pull
+from .serf import SerfEndpoint, encode_serf_event, parse_event_clock
+
+EXIT_SILENT, EXIT_MERGED = 2, 3
+"""Exit codes. A crash has 1."""
+CONNECT_SECONDS, STORE_SECONDS = 2, 5
+ENGINE_ENV_FILE = "/etc/overweave/engine.env"
+ENDPOINT_KEY_PREFIX = "docker/network/v1.0/endpoint/"
+
+
+def exchange_gossip_state(address: str, push: Iterable[GossipMember] = ()) -> GossipState | None:
+    """Do a memberlist push/pull with an engine, and return its state, or None if it does not answer."""
+    port = int(os.environ.get("OVERWEAVE_GOSSIP_PORT") or PORT)
+    with contextlib.suppress(OSError, ValueError):  # noqa: SIM117
+        with socket.create_connection((address, port), CONNECT_SECONDS) as connection:
+            return push_pull(connection, push)
+    return None
+
+
+def index_members_by_address(state: GossipState | None) -> dict[str, GossipMember]:
+    return {str(member.address): member for member in state.members} if state else {}
+
+
+def announce_endpoints(
+    local_address: str, state: GossipState, action: str, endpoints: Iterable[SerfEndpoint]
+) -> None:
+    """Send a Serf join or leave event for each endpoint to this host's engine, ignoring errors."""
+    with contextlib.suppress(OSError, ValueError), socket.socket(type=socket.SOCK_DGRAM) as datagrams:
+        time = parse_event_clock(state)
+        for endpoint in endpoints:
+            datagrams.sendto(encode_serf_event(action, endpoint, time, tcp=False), (local_address, PORT))
+
+
+def parse_endpoint(vtep: str, network: str, endpoint: str, cidr: str, mac: str) -> SerfEndpoint:
+    """Build an endpoint from its text fields. Raises `ValueError` for values that no engine would send."""
+    if not re.fullmatch(
+        r"[0-9.]{7,15}( [0-9a-f]{64}){2} [0-9a-f:]{17}", f"{vtep} {network} {endpoint} {mac}"
+    ):
+        raise ValueError("no endpoint")
+    interface = IPv4Interface(cidr)
+    return SerfEndpoint(vtep, network, endpoint, str(interface.ip), str(interface.netmask), mac)
+
+
+def parse_local_endpoints(local_address: str, lines: Iterable[str]) -> list[SerfEndpoint]:
+    """Parse this host's endpoints, skipping malformed lines.
+
+    Each line has the ids of the network and the endpoint, the address, the prefix length and the MAC.
+    """
+    endpoints = []
+    for line in lines:
+        with contextlib.suppress(ValueError):
+            network, endpoint, address, length, mac = line.split()
+            endpoints.append(parse_endpoint(local_address, network, endpoint, f"{address}/{length}", mac))
+    return endpoints
+
+
+def read_stored_endpoints(store: str, certificate: str) -> dict[SerfEndpoint, str]:
+    """Return the endpoints in Consul, each with its container's name. The result is empty if the store does
+    not answer, or is etcd.
+
+    ``certificate`` is a file with the key, the certificate and the CA.
+    """
+    url = re.match(r"consul://([0-9.]+:\d+)", store)
+    if not url:
+        return {}
+    headers = {}
+    with contextlib.suppress(OSError), open(ENGINE_ENV_FILE) as file:
+        for token in re.findall(r"^CONSUL_HTTP_TOKEN=(\S+)", file.read(), re.MULTILINE):
+            headers["X-Consul-Token"] = token
+    try:
+        connection = http.client.HTTPConnection(url[1], timeout=STORE_SECONDS)
+        if certificate:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.load_verify_locations(certificate)
+            context.load_cert_chain(certificate)
+            connection = http.client.HTTPSConnection(url[1], timeout=STORE_SECONDS, context=context)
+        connection.request("GET", f"/v1/kv/{ENDPOINT_KEY_PREFIX}?recurse=true", headers=headers)
+        keys = json.loads(connection.getresponse().read(16 * MAX_ANSWER_BYTES))
+    except (OSError, ValueError, http.client.HTTPException):
+        return {}
+    endpoints = {}
+    for key in keys if isinstance(keys, list) else ():
+        with contextlib.suppress(ValueError, LookupError, TypeError):
+            network, endpoint, _ = key["Key"][len(ENDPOINT_KEY_PREFIX) :].split("/")
+            value = json.loads(base64.b64decode(key["Value"]))
+            interface = value["ep_iface"]
+            found = parse_endpoint(value["locator"], network, endpoint, interface["addr"], interface["mac"])
+            endpoints[found] = value.get("name", "")
+    return endpoints
+
+
+def select_peer_endpoints(stored: Collection[SerfEndpoint], peers: Collection[str]) -> list[SerfEndpoint]:
+    """Return the peers' stored endpoints, except those whose address is recorded more than once."""
+    # Of two records of one address, one is of a container that is gone.
+    record_counts = Counter((endpoint.network, endpoint.address) for endpoint in stored)
+    return [
+        endpoint
+        for endpoint in stored
+        if endpoint.vtep in peers and record_counts[endpoint.network, endpoint.address] == 1
+    ]
+
+
+def merge_split_gossip(store: str, certificate: str, local_address: str, *peers: str) -> int:
+    """Make this engine and the peers that answer see each other. An engine joins the gossip through one
+    neighbour, once, so engines that start together end up in islands (moby#35807).
+
+    If the gossip is whole, announce again this host's endpoints, which standard input has, and those of the
+    peers that it sees. An engine that puts a container on an overlay before it is in the gossip announces
+    nothing, and answers all later queries for it with "vtep:<nil>" (measured with 20.10, after reboots).
+    """
+    state = exchange_gossip_state(local_address)
+    known = index_members_by_address(state)
+    if state is None or local_address not in known:
+        return EXIT_SILENT
+    seen = {peer for peer in peers if peer in known and known[peer].alive}
+    unseen = [peer for peer in peers if peer not in seen]
+    # All at once, since most of them may be off.
+    with ThreadPoolExecutor(len(unseen) or 1) as pool:
+        views = dict(zip(unseen, map(index_members_by_address, pool.map(exchange_gossip_state, unseen))))
+    answering = {peer: view for peer, view in views.items() if peer in view}
+    if not answering:
+        remote = select_peer_endpoints(read_stored_endpoints(store, certificate), seen)
+        announce_endpoints(
+            local_address, state, "join", parse_local_endpoints(local_address, sys.stdin) + remote
+        )
+        return 0
+    for peer, view in answering.items():
+        if not (local_address in view and view[local_address].alive):
+            exchange_gossip_state(peer, [known[local_address].build_alive_record(view.get(local_address))])
+    exchange_gossip_state(
+        local_address, [view[peer].build_alive_record(known.get(peer)) for peer, view in answering.items()]
+    )
+    print(f"the gossip was split: introduced this engine to those at {' '.join(answering)}")
+    return EXIT_MERGED
+
+
+def print_peer_endpoints(store: str, certificate: str, local_address: str, *peers: str) -> int:
+    """Print the peers' endpoints as the cluster store records them."""
+    for endpoint in select_peer_endpoints(read_stored_endpoints(store, certificate), peers):
+        print(endpoint.vtep, endpoint.network, endpoint.address, endpoint.mac)
+    return 0
+
+
+def announce_leave(store: str, certificate: str, local_address: str, network: str, name: str) -> int:
+    """Announce that a container's endpoint is gone, as its engine would have. Fails unless it is this
+    host's."""
+    stored = read_stored_endpoints(store, certificate)
+    endpoints = [endpoint for endpoint in stored if endpoint.network == network and stored[endpoint] == name]
+    if {endpoint.vtep for endpoint in endpoints} != {local_address}:
+        return 1
+    # Without gossip, no peer has stale FDB entries.
+    if state := exchange_gossip_state(local_address):
+        announce_endpoints(local_address, state, "leave", endpoints)
+    return 0
+
+
+def main(action: str, *arguments: str) -> int:
+    if action == "leave":
+        return announce_leave(*arguments)
+    return merge_split_gossip(*arguments) if action == "merge" else print_peer_endpoints(*arguments)

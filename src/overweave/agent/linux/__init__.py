@@ -1,0 +1,1 @@
+"""Access to the kernel: sockets, packets, netlink, namespaces and commands."""

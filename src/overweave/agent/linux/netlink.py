@@ -1,0 +1,103 @@
+"""Sends netlink requests to the kernel, and reads its change notifications."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+NETFILTER, NFTABLES, NFTABLES_GROUP = 12, 10, 1 << 6
+REQUEST, ACK, DUMP, CREATE = 1, 4, 0x300, 0x400
+ERROR, DONE, BATCH_BEGIN, BATCH_END = 2, 3, 16, 17
+MESSAGE_HEADER = struct.Struct("=IHH8x")
+NESTED, INET = 0x8000, 1
+
+
+def open_netlink_socket(protocol: int, groups: int = 0) -> socket.socket:
+    """Open a netlink socket. With multicast ``groups``, it is non-blocking and meant for
+    `drain_notifications`."""
+    sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
+    sock.bind((0, groups))
+    sock.settimeout(0 if groups else 10)
+    return sock
+
+
+def pack_attribute(kind: int, value: bytes) -> bytes:
+    return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def parse_attributes(data: bytes) -> dict[int, bytes]:
+    by_type, offset = {}, 0
+    while offset + 4 <= len(data):
+        size, kind = struct.unpack_from("=HH", data, offset)
+        by_type[kind & 0x3FFF] = data[offset + 4 : offset + size]
+        offset += max(size + -size % 4, 4)
+    return by_type
+
+
+def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+    offset = 0
+    while offset + MESSAGE_HEADER.size <= len(data):
+        size, kind, _ = MESSAGE_HEADER.unpack_from(data, offset)
+        yield kind, data[offset + MESSAGE_HEADER.size : offset + size]
+        offset += max(size + -size % 4, MESSAGE_HEADER.size)
+
+
+def send_netlink_request(sock: socket.socket, kind: int, body: bytes, flags: int = ACK) -> Iterator[bytes]:
+    """Send a request, and return an iterator over the reply's messages. Read them all before the next
+    request. Raises `OSError`."""
+    sock.send(_pack_message(kind, body, flags))
+    return _read_reply(sock)
+
+
+def pack_nft_set_header(table: str, name: str) -> bytes:
+    """Build the start of a message about the elements of an nftables set: family, table and set name."""
+    names = pack_attribute(1, f"{table}\0".encode()) + pack_attribute(2, f"{name}\0".encode())
+    return struct.pack("B3x", INET) + names
+
+
+def change_nftables(*changes: tuple[int, bytes, int]) -> None:
+    """Make changes in one transaction. Each has its kind, its body and its flags. Raises `OSError`."""
+    begin, end = (_pack_message(mark, struct.pack("!2xH", NFTABLES), 0) for mark in (BATCH_BEGIN, BATCH_END))
+    with open_netlink_socket(NETFILTER) as sock:
+        messages = (_pack_message(NFTABLES << 8 | kind, body, flags | ACK) for kind, body, flags in changes)
+        sock.send(begin + b"".join(messages) + end)
+        for _ in changes:
+            list(_read_reply(sock))
+
+
+def _pack_message(kind: int, body: bytes, flags: int) -> bytes:
+    return MESSAGE_HEADER.pack(MESSAGE_HEADER.size + len(body), kind, REQUEST | flags) + body
+
+
+def _read_reply(sock: socket.socket) -> Iterator[bytes]:
+    while True:
+        for kind, message in split_messages(sock.recv(1 << 16)):
+            if kind not in (ERROR, DONE):
+                yield message
+            elif code := -struct.unpack_from("=i", message)[0]:
+                raise OSError(code, os.strerror(code))
+            else:
+                return
+
+
+def drain_notifications(
+    sock: socket.socket, matters: Callable[[int, bytes], bool] = lambda kind, message: True
+) -> bool:
+    """Read all pending notifications, and return whether any was relevant. Those lost to an overflow count as
+    relevant."""
+    has_relevant = False
+    while True:
+        try:
+            data = sock.recv(1 << 16)
+        except OSError as e:
+            if e.errno != errno.ENOBUFS:
+                return has_relevant
+            has_relevant = True
+        else:
+            has_relevant = has_relevant or any(matters(*message) for message in split_messages(data))

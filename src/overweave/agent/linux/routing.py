@@ -1,0 +1,38 @@
+"""Asks the kernel how this network namespace sends to an address."""
+
+from __future__ import annotations
+
+import socket
+import struct
+
+from .netlink import pack_attribute, send_netlink_request
+from .sockets import get_address_family
+
+IP_MTU, IPV6_MTU = 14, 24
+RTM_GETROUTE = 26
+RTA_DST, RTA_IP_PROTO, RTA_DPORT = 1, 27, 29
+
+
+def find_source_and_mtu(address: str) -> tuple[str, int]:
+    """Return the source address and the MTU of the route to an address. Raises `OSError`."""
+    with socket.socket(get_address_family(address), socket.SOCK_DGRAM) as sock:
+        sock.connect((address, 9))
+        option = (
+            (socket.IPPROTO_IP, IP_MTU) if sock.family == socket.AF_INET else (socket.IPPROTO_IPV6, IPV6_MTU)
+        )
+        return sock.getsockname()[0], sock.getsockopt(*option)
+
+
+def check_tcp_route(sock: socket.socket, address: str, port: int) -> None:
+    """Check that a TCP connection to this address and port has a route.
+
+    Raises the `OSError` that a TCP connection to an IPv4 address would get from the routing. An `ip rule`
+    may select by port, and the kernel routes a raw socket's packets without theirs.
+    """
+    body = (
+        struct.pack("BB10x", socket.AF_INET, 32)
+        + pack_attribute(RTA_DST, socket.inet_aton(address))
+        + pack_attribute(RTA_IP_PROTO, bytes([socket.IPPROTO_TCP]))
+        + pack_attribute(RTA_DPORT, port.to_bytes(2, "big"))
+    )
+    next(send_netlink_request(sock, RTM_GETROUTE, body, flags=0), None)

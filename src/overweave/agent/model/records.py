@@ -1,0 +1,301 @@
+"""What `check` and the monitor know of containers and what they measure. The tool shares these types.
+
+Records travel as JSON arrays, between hosts and to the tool. Each field has a default, which gives its type.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import json
+import socket
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from overweave.agent.linux.sockets import get_address_family
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+PROBE_LABEL = "io.overweave.probe"
+"""The label of the containers that a proof starts for a moment."""
+ROUTED_LABEL = "io.overweave.routed"
+"""The label of each host's bridge of a routed network. Its value is the range."""
+SWARM_TASK_LABEL = "com.docker.swarm.task.id"
+"""The label of a container that a swarm created. The swarm replaces it by itself, and an old one that is
+started again would run beside the new one."""
+KINDS = PEERS, NAMES, EGRESS, PORTS, POLICY = "peers", "names", "egress", "ports", "policy"
+"""What a user depends on. The name of each check begins with one of these."""
+REACH, SIZE, LOOKUP = "peers.reach", "peers.size", "names.lookup"
+TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeasured"
+EGRESS_SIZE, OUTSIDE_NAMES = "egress.size", "egress.names"
+SERVICE_CHECKS = SERVICE_NAME, VIRTUAL_ADDRESS, MESH_PORT = "names.service", "peers.service", "ports.mesh"
+NOT_STARTED, POOL_FULL = "containers.start", "addresses.use"
+LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
+ALLOWED, FORBIDDEN, OTHER_POLICY = "policy.allowed", "policy.forbidden", "policy.differs"
+NO_ENGINE, NO_PEER, AGENT_ERROR = "monitor.engine", "monitor.peer", "monitor.agent"
+STATES = PASSED, SUSPECT, FAILED, ACCEPTED = "passed", "suspect", "failed", "accepted"
+"""A suspect has failed, but not for long enough: its container may be starting or stopping."""
+RESERVED_ADDRESSES = 3
+"""How many addresses of a subnet no container can have: its own address, its gateway and its broadcast."""
+UNKNOWN_PORTS = 0
+"""In place of a list of ports: any may be in use."""
+MAX_RECORDS, MAX_TEXT_LENGTH, MAX_FIELD_ITEMS = 100_000, 1000, 1000
+"""Limits of what is decoded: records in a list, characters of a text, and items in a field."""
+
+
+class Endpoint(NamedTuple):
+    """A running container on a network that spans the fleet.
+
+    ``id`` changes when the container restarts. ``name`` is what other containers resolve, "" for nothing.
+    ``ports`` are TCP ports at which it accepts connections. ``young``: it or its policy is new, and the other
+    hosts may not know that yet. On a network with a policy, ``policy`` is the digest of its host's rules, and
+    ``terms`` are those of its terms that these rules have, and ``udp_ports`` those that it has bound.
+    ``aliases`` are the short names that applications ask for. ``service`` is the swarm service of a task.
+    """
+
+    id: str = ""
+    host: str = ""
+    container: str = ""
+    namespace: str = ""
+    network: str = ""
+    network_id: str = ""
+    address: str = ""
+    name: str = ""
+    ports: tuple[int, ...] = ()
+    young: bool = False
+    address6: str = ""
+    policy: str = ""
+    terms: tuple[str, ...] = ()
+    aliases: tuple[str, ...] = ()
+    service: str = ""
+    udp_ports: tuple[int, ...] = (UNKNOWN_PORTS,)
+
+
+class Published(NamedTuple):
+    """A TCP port of a host, bound at ``address``, that should lead to a container. ``id`` is that of the
+    container's first endpoint."""
+
+    id: str = ""
+    host: str = ""
+    container: str = ""
+    address: str = ""
+    port: int = 0
+    inner_address: str = ""
+    inner_port: int = 0
+    young: bool = False
+
+
+class Result(NamedTuple):
+    """One measurement, from a container or from a host itself (``source`` is "").
+
+    ``target`` is a container, or what the inventory lists. ``problem`` is "" if it passed. ``address`` and
+    ``port`` are where its SYN went, if that failed or was for a host, a published port or a policy.
+    ``protocol`` is "" for a SYN.
+    """
+
+    check: str = ""
+    state: str = PASSED
+    network: str = ""
+    source_host: str = ""
+    source: str = ""
+    source_id: str = ""
+    target_host: str = ""
+    target: str = ""
+    target_id: str = ""
+    problem: str = ""
+    address: str = ""
+    port: int = 0
+    protocol: str = ""
+
+    @property
+    def kind(self) -> str:
+        """The part of the check's name before the dot, such as "peers"."""
+        return self.check.partition(".")[0]
+
+    @property
+    def direction(self) -> str:
+        """The source and the target as text, as in "web (host1) -> db (host2)"."""
+        ends = ((self.source, self.source_host), (self.target, self.target_host))
+        return " -> ".join(f"{n} ({host})" if n and host else n or host for n, host in ends if n or host)
+
+    @property
+    def line(self) -> str:
+        """A one-line summary with the direction, the network and the problem."""
+        network = f" on {self.network}" if self.network else ""
+        return f"{self.direction}{network}: {self.problem or 'ok'}"
+
+
+class Hop(NamedTuple):
+    """Where a packet of a trace was seen: the SYN, or the ``reply`` to it."""
+
+    trace: int = 0
+    reply: bool = False
+    namespace: str = ""
+    interface: str = ""
+    outgoing: bool = False
+    in_vxlan: bool = False
+
+
+class Accept(NamedTuple):
+    """A finding that the operator accepts as intended.
+
+    ``finding`` is the name of a check, or its part before a dot. Without ``hosts`` or ``containers`` it
+    applies to all; containers may have wildcards.
+    """
+
+    finding: str = ""
+    hosts: tuple[str, ...] = ()
+    containers: tuple[str, ...] = ()
+    reason: str = ""
+
+    def covers(self, check: str, hosts: Iterable[str], containers: Iterable[str] = ()) -> bool:
+        """Return whether this entry accepts a finding of the check that involves these hosts and
+        containers."""
+        name_matches = (
+            fnmatch.fnmatchcase(name, pattern) for name in containers for pattern in self.containers
+        )
+        return (
+            f"{check}.".startswith(f"{self.finding}.")
+            and (not self.hosts or not set(self.hosts).isdisjoint(hosts))
+            and (not self.containers or any(name_matches))
+        )
+
+    def covers_result(self, result: Result) -> bool:
+        # Egress is a matter of the sender's host alone.
+        hosts = (result.source_host, *([result.target_host] if result.kind != EGRESS else []))
+        return self.covers(result.check, hosts, filter(None, (result.source, result.target)))
+
+
+class Host(NamedTuple):
+    """A host of the fleet, with the addresses at which probes reach it.
+
+    ``address`` is its IPv4 address outside any tunnel, "" for none. Other hosts get an answer there at
+    ``port``, unless a firewall drops it. ``inner_address`` is the one inside the tunnel; without a tunnel,
+    the one that it advertises.
+    """
+
+    name: str = ""
+    address: str = ""
+    port: int = 0
+    inner_address: str = ""
+
+
+class Target(NamedTuple):
+    """What containers must reach outside: a name or an address, and a TCP port; 0 for a ping."""
+
+    host: str = ""
+    port: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}" if self.port else self.host
+
+
+class Listing(NamedTuple):
+    """The container endpoints and published ports that a host reports to the other hosts."""
+
+    endpoints: tuple[Endpoint, ...] = ()
+    published: tuple[Published, ...] = ()
+
+    @classmethod
+    def decode(cls, value: Any) -> Listing:
+        """Build a listing from untrusted JSON data. Raises `ValueError`."""
+        endpoints, published = _require_array(value, 2)
+        return cls(decode_records(Endpoint, endpoints), decode_records(Published, published))
+
+
+class ProbeSettings(NamedTuple):
+    """The settings for one host's rounds of probes. ``host`` is its name, and ``hosts`` are all hosts of the
+    fleet, in the order of the ring."""
+
+    host: str = ""
+    hosts: tuple[Host, ...] = ()
+    targets: tuple[Target, ...] = ()
+    accepts: tuple[Accept, ...] = ()
+
+    @classmethod
+    def decode(cls, value: Any) -> ProbeSettings:
+        """Build settings from untrusted JSON data. Raises `ValueError`."""
+        host, hosts, targets, accepts = _require_array(value, 4)
+        return cls(
+            str(host),
+            decode_records(Host, hosts),
+            decode_records(Target, targets),
+            decode_records(Accept, accepts),
+        )
+
+    @property
+    def local_host(self) -> Host:
+        """This host's entry in ``hosts``."""
+        return next(host for host in self.hosts if host.name == self.host)
+
+    @property
+    def other_hosts(self) -> tuple[Host, ...]:
+        """The other hosts, beginning with the next one in the ring."""
+        index = self.hosts.index(self.local_host)
+        return self.hosts[index + 1 :] + self.hosts[:index]
+
+
+FIELDS_IN_FORMAT_1: dict[type, int] = {Endpoint: 13, Result: 12}
+"""Monitors of that format write so many fields, and accept no more."""
+R = TypeVar("R", Endpoint, Published, Result, Hop, Accept, Host, Target)
+
+
+def encode_json_word(value: object) -> str:
+    """Encode a value as JSON without spaces, so that it is one word of a line."""
+    return json.dumps(value, separators=(",", ":")).replace(" ", "\\u0020")
+
+
+def load_json_text(text: str | bytes) -> Any:
+    """Parse JSON. Raises `ValueError`, also if it is nested too deeply."""
+    try:
+        return json.loads(text)
+    except RecursionError:
+        raise ValueError("JSON is nested too deeply") from None
+
+
+def decode_records(kind: type[R], rows: Any) -> tuple[R, ...]:
+    """Validate untrusted JSON rows, and return them as records of this type. Raises `ValueError`."""
+    if not isinstance(rows, list) or len(rows) > MAX_RECORDS:
+        raise ValueError(f"expected at most {MAX_RECORDS} of {kind.__name__}")
+    fields = kind._field_defaults.items()
+    return tuple(
+        kind._make(_validate_field(name, default, value) for (name, default), value in zip(fields, row))
+        for row in (_require_array(_upgrade_format_1_row(kind, row), len(fields)) for row in rows)
+    )
+
+
+def _upgrade_format_1_row(kind: type[R], row: Any) -> Any:
+    """Pad a row of format 1 with the defaults of the newer fields."""
+    if isinstance(row, list) and len(row) == FIELDS_IN_FORMAT_1.get(kind):
+        return row + [
+            list(default) if isinstance(default, tuple) else default for default in kind()[len(row) :]
+        ]
+    return row
+
+
+def _require_array(value: Any, length: int) -> list[Any]:
+    if not isinstance(value, list) or len(value) != length:
+        raise ValueError(f"expected an array of {length}")
+    return value
+
+
+def _validate_field(name: str, default: object, value: Any) -> object:
+    if isinstance(default, tuple) and isinstance(value, list) and len(value) <= MAX_FIELD_ITEMS:
+        return tuple(_validate_field(name, 0 if name.endswith("ports") else "", item) for item in value)
+    if type(value) is type(default):
+        if isinstance(value, int) and 0 <= value <= 0xFFFF:
+            return value
+        # A socket would take anything but an address for a name, and resolve it.
+        is_text = not value or "address" not in name
+        # A term is a text of the inventory behind a prefix.
+        max_length = 2 * MAX_TEXT_LENGTH if name == "terms" else MAX_TEXT_LENGTH
+        if isinstance(value, str) and len(value) <= max_length and (is_text or is_ip(value)):
+            return value
+    raise ValueError(f"{name} is not valid")
+
+
+def is_ip(text: str) -> bool:
+    try:
+        socket.inet_pton(get_address_family(text), text)
+    except (OSError, ValueError):
+        return False
+    return True

@@ -1,0 +1,123 @@
+"""What each host of a routed network knows of it. The tool shares these types.
+
+All addresses follow from the number of a host's slice, so hosts exchange nothing for the data path.
+"""
+
+from __future__ import annotations
+
+import json
+from ipaddress import IPv4Network, IPv6Network, ip_address
+from typing import NamedTuple
+
+from .records import load_json_text
+from .routed_bgp import BgpConfig, parse_bgp
+
+BRIDGE, DEVICE, TUNNEL_DEVICE = "ow-bridge", "ow-vxlan", "overweave0"
+VXLAN, DIRECT, TUNNEL, FLANNEL = "vxlan", "direct", "tunnel", "flannel"
+VNI, ROUTE_PROTOCOL = 20311, "87"
+PEER_PORT, DNS_PORT = 9791, 5354
+MARK = 1 << 27
+"""A bit of the packet mark that Kubernetes, Tailscale and wg-quick leave alone."""
+PREFIX6 = "fd4f:57"
+"""How each IPv6 range begins."""
+GUARD_TABLE, NAMES_TABLE, POLICY_TABLE = "overweave_routed", "overweave_names", "overweave_policy"
+
+
+class RoutedMember(NamedTuple):
+    """A host with the ``number`` of its slice. ``address6`` is its next hop for direct IPv6 routes."""
+
+    number: int
+    name: str
+    address: str
+    address6: str = ""
+
+    @property
+    def mac(self) -> str:
+        """The MAC address of the host's VXLAN device, derived from its slice number."""
+        return f"02:4f:57:00:{self.number >> 8:02x}:{self.number & 255:02x}"
+
+
+class RoutedConfig(NamedTuple):
+    """The configuration of a routed network, as one host has it. ``number`` is that host's slice.
+
+    ``length`` is the prefix length of a slice, and ``subnet6`` is "" without IPv6. ``mtu`` is that of
+    containers. ``serial`` grows with each change of the ``members``, so the newest list can be told from that
+    of a host that was away. ``retired`` hosts were removed while they were dead, and may return.
+    """
+
+    network: str
+    subnet: str
+    subnet6: str
+    length: int
+    mode: str
+    port: int
+    mtu: int
+    serial: int
+    members: tuple[RoutedMember, ...]
+    retired: tuple[RoutedMember, ...] = ()
+    number: int = 0
+    interface: str = ""
+    bgp: BgpConfig | None = None
+
+    @property
+    def local_member(self) -> RoutedMember:
+        """This host's entry in ``members``."""
+        return next(member for member in self.members if member.number == self.number)
+
+    @property
+    def peers(self) -> tuple[RoutedMember, ...]:
+        return tuple(member for member in self.members if member.number != self.number)
+
+    @property
+    def ranges(self) -> tuple[str, ...]:
+        """The network's IPv4 range, then its IPv6 range if it has one. `slices` and `gateways` have the same
+        order."""
+        return (self.subnet, self.subnet6) if self.subnet6 else (self.subnet,)
+
+    @property
+    def guarded_ranges(self) -> tuple[str, ...]:
+        """The ranges whose packets this host's firewall may block. With flannel that is only its own slice,
+        because flannel's range has other users."""
+        return tuple(map(str, self.slices(self.number))) if self.mode == FLANNEL else self.ranges
+
+    @property
+    def device(self) -> str:
+        """The interface by which packets go to other hosts; "" where flannel chooses it."""
+        return {VXLAN: DEVICE, TUNNEL: TUNNEL_DEVICE}.get(self.mode, self.interface)
+
+    def slices(self, number: int) -> tuple[IPv4Network | IPv6Network, ...]:
+        """Return the subnets of the host with this slice number: IPv4, then IPv6 if the network has it."""
+        ipv4_base, *ipv6_bases = (int(ip_address(cidr.partition("/")[0])) for cidr in self.ranges)
+        ipv6_slices = (IPv6Network((ipv6_base + (number << 64), 64)) for ipv6_base in ipv6_bases)
+        return (IPv4Network((ipv4_base + (number << (32 - self.length)), self.length)), *ipv6_slices)
+
+    def gateways(self, number: int) -> tuple[str, ...]:
+        """Return the gateway addresses of the host with this slice number: the first address of each of its
+        subnets."""
+        return tuple(str(subnet.network_address + 1) for subnet in self.slices(number))
+
+    def text(self) -> str:
+        """Return the configuration as the JSON text of its file."""
+        return json.dumps(self._asdict()) + "\n"
+
+
+def parse_routed_config(text: str | bytes) -> RoutedConfig:
+    """Parse and validate the JSON configuration of a routed network. Raises `ValueError`."""
+    try:
+        raw = load_json_text(text)
+        lists = {key: tuple(RoutedMember(*fields) for fields in raw[key]) for key in ("members", "retired")}
+        config = RoutedConfig(**{**raw, **lists, "bgp": parse_bgp(raw.get("bgp"))})
+        subnet = IPv4Network(config.subnet)
+        words = (config.network, config.subnet6, config.interface)
+        numbers = (config.length, config.port, config.mtu, config.serial)
+        valid = all(type(word) is str for word in words) and all(type(number) is int for number in numbers)
+        for member in (*config.members, *config.retired):
+            ip_address(member.address), ip_address(member.address6 or "::")
+            # Other hosts get these addresses, and Python takes any text for the zone of one.
+            valid &= "%" not in member.address + member.address6
+            valid &= type(member.name) is str and config.slices(member.number)[0].overlaps(subnet)
+        if valid and config.mode in (VXLAN, DIRECT, TUNNEL, FLANNEL) and config.local_member:
+            return config
+    except (TypeError, LookupError, AttributeError, StopIteration):
+        pass
+    raise ValueError("these are not the settings of a routed network")

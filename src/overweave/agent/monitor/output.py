@@ -1,0 +1,103 @@
+"""Keeps the monitor's verdict, and publishes it: to the journal, for `fab watch`, and for node_exporter."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from typing import TYPE_CHECKING
+
+from overweave.agent.model.records import Result, encode_json_word
+
+from .state import (
+    HANGS,
+    STALE_SECONDS,
+    STOPPED,
+    WARNING,
+    MonitorState,
+    format_monitor_metrics,
+    format_state_changes,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+HOLD_SECONDS = 20
+"""So long after its start or its last failure, a suspect keeps a monitor from turning healthy."""
+
+
+class VerdictPublisher:
+    """Holds the monitor's state, and publishes each change to the journal, the state file and the metrics
+    file.
+
+    It is timed by a monotonic ``clock``. The time of day may jump, so it only dates the rounds.
+    """
+
+    def __init__(
+        self, host: str, state_file: str, textfile: str, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        """A file that is "" is not written."""
+        self.state = MonitorState(host)
+        self._state_file, self._textfile, self._clock = state_file, textfile, clock
+        self._last_round = self._last_red = clock()
+        self._lock = threading.Lock()
+        self._unwritten: set[str] = set()
+
+    def start(self) -> None:
+        """Publish the initial state."""
+        with self._lock:
+            self._publish(self.state)
+
+    def end_round(
+        self, results: Sequence[Result], containers: int, date: float, seconds: float, pool_use: float = 0.0
+    ) -> None:
+        """Update the state with a finished round's results, and publish it."""
+        with self._lock:
+            self._last_round = now = self._clock()
+            holding = now - self._last_red < HOLD_SECONDS
+            state = self.state.apply_round(results, containers, date, seconds, holding=holding)
+            self._publish(state._replace(pool_use=pool_use))
+            if self.state.failed:
+                self._last_red = now
+
+    def report_if_hung(self) -> None:
+        """Publish that the monitor hangs if no round has finished in time. Call this often, from a thread
+        that does not measure."""
+        with self._lock:
+            if self._clock() - self._last_round > STALE_SECONDS and self.state.why not in (HANGS, STOPPED):
+                self._publish(self.state._replace(why=HANGS))
+
+    def stop(self) -> None:
+        """Publish that the monitor is stopped."""
+        with self._lock:
+            self._publish(self.state._replace(why=STOPPED))
+
+    def _publish(self, state: MonitorState) -> None:
+        for line in format_state_changes(self.state, state):
+            print(line, flush=True)
+        self.state = state
+        if self._state_file:
+            self._write_atomically(self._state_file, encode_json_word(state))
+        if self._textfile:
+            self._write_atomically(self._textfile, format_monitor_metrics(state))
+
+    def _write_atomically(self, path: str, text: str) -> None:
+        """Replace a file atomically, or remove it if that fails. The folder may belong to node_exporter, so
+        no link is followed."""
+        temporary_path = f"{path}.new"
+        try:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(temporary_path)
+            with open(temporary_path, "x", encoding="utf-8") as file:
+                os.fchmod(file.fileno(), 0o644)
+                file.write(text)
+            os.replace(temporary_path, path)
+            self._unwritten.discard(path)
+        except OSError as e:
+            if path not in self._unwritten:
+                print(f"{WARNING}can't write {path}: {e.strerror}", flush=True)
+            self._unwritten.add(path)
+            # On a full disk, an old verdict would stay.
+            with contextlib.suppress(OSError):
+                os.unlink(path)

@@ -1,0 +1,129 @@
+"""How monitors tell each other of their containers, and which of them a monitor asks.
+
+Each host is the only authority for its own containers. A request is the line ``NONCE SECONDS MAC``, which
+asks for a listing of at most this age. The answer is a line with its MAC, then the listing as JSON; null if
+the host's engine does not answer. The MACs prove the fleet's key, and that of an answer also its host.
+A monitor that reads format 2 begins its nonce with "2-", which one of format 1 ignores.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import socket
+import time
+from typing import TYPE_CHECKING
+
+from overweave.agent.model.records import (
+    FIELDS_IN_FORMAT_1,
+    Endpoint,
+    Host,
+    Listing,
+    encode_json_word,
+    load_json_text,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping, Sequence
+
+CONNECT_SECONDS, ANSWER_SECONDS = 1.5, 8.0
+MAX_LISTING_BYTES = 2 << 20
+"""The size limit of an answer, which has room for 10,000 endpoints."""
+RING_NEIGHBOURS, MAX_KEPT_HOSTS = 2, 5
+
+
+def _compute_hmac(key: bytes, *parts: bytes) -> bytes:
+    return hmac.digest(key, b"\0".join(parts), "sha256").hex().encode()
+
+
+def answer_listing_request(
+    key: bytes, host: str, get_listing: Callable[[int], Listing | None], request: bytes
+) -> bytes | None:
+    """Return this host's signed listing for another monitor, or None while the request is incomplete. An
+    unauthorized client gets an empty answer."""
+    if b"\n" not in request:
+        return None
+    signed_part, _, mac = request.rstrip(b"\n").rpartition(b" ")
+    seconds = signed_part.partition(b" ")[2]
+    if not (
+        hmac.compare_digest(mac, _compute_hmac(key, b"ask", signed_part))
+        and seconds.isdigit()
+        and len(seconds) < 5
+    ):
+        return b""
+    found = get_listing(int(seconds))
+    fields = None if signed_part.startswith(b"2-") else FIELDS_IN_FORMAT_1[Endpoint]
+    body = encode_json_word(
+        found and ([endpoint[:fields] for endpoint in found.endpoints], found.published)
+    ).encode()
+    return _compute_hmac(key, b"answer", signed_part, host.encode(), body) + b"\n" + body
+
+
+def fetch_peer_listing(
+    key: bytes, host: Host, port: int, seconds: int, timeout: float = ANSWER_SECONDS
+) -> Listing | None:
+    """Fetch and verify the listing of another host's monitor. Return None if that host's engine does not
+    answer.
+
+    Raises `OSError`, and `ValueError` for an invalid answer.
+    """
+    signed_part = f"2-{os.urandom(16).hex()} {seconds}".encode()
+    deadline, data = time.monotonic() + timeout, bytearray()
+    with socket.create_connection((host.inner_address, port), CONNECT_SECONDS) as sock:
+        sock.sendall(signed_part + b" " + _compute_hmac(key, b"ask", signed_part) + b"\n")
+        while len(data) <= MAX_LISTING_BYTES:
+            sock.settimeout(max(deadline - time.monotonic(), 0.001))
+            if not (chunk := sock.recv(1 << 16)):
+                break
+            data += chunk
+        else:
+            raise ValueError(f"its answer has more than {MAX_LISTING_BYTES >> 20} MiB")
+    mac, _, body = bytes(data).partition(b"\n")
+    if not hmac.compare_digest(mac, _compute_hmac(key, b"answer", signed_part, host.name.encode(), body)):
+        raise ValueError("it has another key, or is another host")
+    if (value := load_json_text(body)) is None:
+        return None
+    listing = Listing.decode(value)
+    if {e.host for e in listing.endpoints}.union(port.host for port in listing.published) - {host.name}:
+        raise ValueError("it lists containers of another host")
+    return listing
+
+
+class PeerRotation:
+    """Chooses the hosts to probe in each round, so that a host's work does not grow with the fleet.
+
+    Each round has the next `RING_NEIGHBOURS` hosts, and one of the others in turn. A few of those others are
+    kept for later rounds: while probes to them fail, or while they alone share one of this host's networks.
+    """
+
+    def __init__(self, others: Sequence[Host]) -> None:
+        self._ring, self._turns = others[:RING_NEIGHBOURS], others[RING_NEIGHBOURS:]
+        self._kept: list[Host] = []
+        self._turn = 0
+
+    @property
+    def now(self) -> list[Host]:
+        """The hosts to probe in this round."""
+        return [*self._ring, *self._kept, *filter(None, [self.rotating_host])]
+
+    @property
+    def rotating_host(self) -> Host | None:
+        """The host that is probed in this round only, if any."""
+        host = self._turns[self._turn % len(self._turns)] if self._turns else None
+        return None if host in self._kept else host
+
+    def advance(
+        self, local_listing: Listing, others: Mapping[str, Listing], failing: Collection[str]
+    ) -> None:
+        """Decide which hosts to keep probing, and move on to the next host in turn."""
+        uncovered_networks = {endpoint.network_id for endpoint in local_listing.endpoints}
+        kept = []
+        for host in self.now:
+            shared = uncovered_networks.intersection(
+                e.network_id for e in others.get(host.name, Listing()).endpoints
+            )
+            uncovered_networks -= shared
+            if host not in self._ring and (shared or host.name in failing):
+                kept.append(host)
+        self._kept = sorted(kept, key=lambda host: host.name not in failing)[:MAX_KEPT_HOSTS]
+        self._turn += 1

@@ -1,0 +1,97 @@
+"""The monitor's rounds and their pace. `fab watch` runs them, too, on a host without a monitor."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from overweave.agent.check.grace import GRACE_SECONDS
+from overweave.agent.check.rounds import RoundRunner
+from overweave.agent.model.records import (
+    AGENT_ERROR,
+    FAILED,
+    NO_ENGINE,
+    POOL_FULL,
+    SUSPECT,
+    Host,
+    Listing,
+    ProbeSettings,
+    Result,
+)
+from overweave.agent.routed.errors import read_errors
+
+from .output import VerdictPublisher
+from .peers import PeerRotation
+from .surveys import SurveyCache
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+INTERVAL_SECONDS = 9
+"""From the start of a round to the next one. To confirm a failure takes up to 9 s more, so it is red within
+20 s. A shorter interval costs processor time: a round with 50 containers takes about 0.1 s."""
+RETRY_SECONDS = 1
+"""The greatest age of the listings that confirm a failure, and the pause after a round that took long."""
+
+
+class RoundScheduler:
+    """Runs the monitor's rounds and sets their pace. ``suspects`` are the failures of the last round that are
+    not yet confirmed."""
+
+    def __init__(self, settings: ProbeSettings, surveys: SurveyCache, output: VerdictPublisher) -> None:
+        self.suspects: list[Result] = []
+        self._host, self._surveys, self._output = settings.host, surveys, output
+        self._rounds, self._neighbours = (
+            RoundRunner(settings, in_turns=True),
+            PeerRotation(settings.other_hosts),
+        )
+        self._started = 0.0
+
+    def apply_settings(self, settings: ProbeSettings) -> None:
+        """Use new settings from the next round on."""
+        self._rounds.apply_settings(settings)
+        self._neighbours = PeerRotation(settings.other_hosts)
+
+    def begin(self) -> tuple[list[Host], int]:
+        """Start a round, and return the hosts whose listings it needs and the maximum age of those listings
+        in seconds."""
+        self._started = time.monotonic()
+        return self._neighbours.now, RETRY_SECONDS if self.suspects else INTERVAL_SECONDS + 1
+
+    def finish_round(self, others: Mapping[str, Listing], more: Iterable[Result] = ()) -> float:
+        """Send the round's probes, publish their results together with the caller's ``more``, and return the
+        seconds until the next round."""
+        survey, problem = self._surveys.get(RETRY_SECONDS)
+        if problem:
+            more = (*more, Result(NO_ENGINE, source_host=self._host, problem=problem))
+        agent_error = Result(AGENT_ERROR, source_host=self._host)
+        more = (
+            *more,
+            *(agent_error._replace(source_id=part, problem=reason) for part, reason in read_errors().items()),
+            *(
+                Result(
+                    POOL_FULL,
+                    network=name,
+                    source_host=self._host,
+                    source_id=name,
+                    problem=f"all {size} addresses are in use",
+                )
+                for name, used, size in survey.host.pools
+                if used >= size
+            ),
+        )
+        probe_start = time.monotonic()
+        in_turn = self._neighbours.rotating_host
+        results = self._rounds.run(survey, others, more, in_turn.name if in_turn else "")
+        failing = {result.target_host for result in results if result.state in (SUSPECT, FAILED)}
+        self._neighbours.advance(survey.listing, others, failing)
+        self.suspects = [result for result in results if result.state == SUSPECT]
+        now = time.monotonic()
+        fullest = max((pool.used / pool.size for pool in survey.host.pools), default=0.0)
+        self._output.end_round(results, len(survey.containers), time.time(), now - self._started, fullest)
+        # Failures of a young container don't count yet, so one in a restart loop must not hurry the rounds.
+        young = {e.id for listing in (survey.listing, *others.values()) for e in listing.endpoints if e.young}
+        if any(young.isdisjoint((result.source_id, result.target_id)) for result in self.suspects):
+            # To wait for an engine that hangs takes longer than the grace.
+            return RETRY_SECONDS if problem else max(probe_start + GRACE_SECONDS - now, 0)
+        return max(self._started + INTERVAL_SECONDS - now, RETRY_SECONDS)

@@ -1,0 +1,103 @@
+"""The hosts' part of `fab watch`. It reads the host's monitor, or measures as a monitor would.
+
+Requests and answers are those of `check`. Answers have the host's time, by which their age is judged.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import time
+from typing import Any
+
+from overweave.agent.check.survey import ContainerSurveyor
+from overweave.agent.linux.commands import run_command
+from overweave.agent.model.records import Listing, ProbeSettings, encode_json_word, load_json_text
+from overweave.agent.runtime.protocol import report
+
+from .main import STATE_FILE
+from .output import VerdictPublisher
+from .rounds import RoundScheduler
+from .state import MonitorState
+from .surveys import SurveyCache
+
+MAX_JOURNAL_LINES = 500
+IDLE_SECONDS = 300
+"""The program ends if no request arrives for this long. sshd may take hours to notice that a laptop is
+gone."""
+
+
+class WatchRequestHandler:
+    """The handler of the requests of `fab watch` on one host. Each request names the method to call."""
+
+    def __init__(self, host: str, unit_file: str, folder: str) -> None:
+        """``unit_file`` and ``folder`` are those of the monitor, which may not be installed."""
+        self._unit_file, self._unit, self._folder = unit_file, os.path.basename(unit_file), folder
+        # What the output prints for a journal has no token, so the tool ignores it.
+        self._surveys, self._output = (
+            SurveyCache(ContainerSurveyor(host).survey),
+            VerdictPublisher(host, "", ""),
+        )
+        self._sent = ""
+
+    def monitor(self) -> tuple[float, bool, str | None]:
+        """Return the host's time, whether a monitor is installed, and the text of its state: "" if it has
+        none, None if it is unchanged."""
+        text = ""
+        with contextlib.suppress(FileNotFoundError), open(f"{self._folder}/{STATE_FILE}", "rb") as file:
+            text = file.read().decode(errors="replace")
+        same, self._sent = text == self._sent, text
+        return time.time(), os.path.exists(self._unit_file), None if same else text
+
+    def journal(self, seconds: float) -> tuple[list[tuple[float, int, str]], str]:
+        """Return the monitor's journal lines of the last ``seconds``, newest first, and the reason if some
+        are missing."""
+        # With --since, older versions of journalctl take the first lines, and newer ones the last.
+        options = ("--priority=notice", f"--lines={MAX_JOURNAL_LINES + 1}", "--reverse", "--output=json")
+        try:
+            output = run_command("journalctl", f"--unit={self._unit}", *options)
+        except OSError as e:
+            return [], f"journalctl failed: {e}"
+        entries, lines, when, since = output.splitlines(), [], 0.0, time.time() - seconds
+        for line in entries:
+            with contextlib.suppress(ValueError, LookupError, TypeError):
+                entry = load_json_text(line)
+                when = int(entry["__REALTIME_TIMESTAMP"]) / 1e6
+                # systemd gives an id to its lines that say why the monitor died, and none to its chatter.
+                if when >= since and (entry.get("_PID") != "1" or "MESSAGE_ID" in entry):
+                    lines.append((when, int(entry["PRIORITY"]), str(entry["MESSAGE"])))
+        more = f"older changes are left out: `journalctl -u {self._unit}` has them"
+        return lines[:MAX_JOURNAL_LINES], more if len(entries) > MAX_JOURNAL_LINES and when >= since else ""
+
+    def survey(self, seconds: float) -> tuple[Listing, str]:
+        """Return a listing that is at most ``seconds`` old, and the engine's error, if any."""
+        survey, problem = self._surveys.get(seconds)
+        return survey.listing, problem
+
+    def start(self, settings: Any) -> None:
+        """Prepare to run rounds of probes with these settings, as a monitor would."""
+        self._prober = RoundScheduler(ProbeSettings.decode(settings), self._surveys, self._output)
+
+    def begin(self) -> tuple[list[str], int]:
+        """Start a round, and return the names of the hosts whose listings it needs and the maximum age of
+        those listings in seconds."""
+        hosts, seconds = self._prober.begin()
+        return [host.name for host in hosts], seconds
+
+    def measure(self, listings: dict[str, Any]) -> tuple[float, MonitorState, bool, float]:
+        """Finish the round. Return the host's time, the new state, whether a failure is still unconfirmed,
+        and the seconds until the next round."""
+        pause = self._prober.finish_round(
+            {host: Listing.decode(listing) for host, listing in listings.items()}
+        )
+        return time.time(), self._output.state, bool(self._prober.suspects), pause
+
+
+def main(token: str, *arguments: str) -> None:
+    requests = WatchRequestHandler(*arguments)
+    for line in sys.stdin:
+        signal.alarm(IDLE_SECONDS)
+        name, *values = load_json_text(line)
+        report(token, "answer", encode_json_word(getattr(requests, name)(*values)))

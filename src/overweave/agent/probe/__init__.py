@@ -1,0 +1,1 @@
+"""Programs and parts that send test packets and watch them arrive."""

@@ -1,0 +1,92 @@
+"""Sees how far marked SYNs and their answers get on a host, plain or inside VXLAN."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import socket
+import struct
+from typing import TYPE_CHECKING
+
+from overweave.agent.linux.capture import (
+    ETHER_IPV4,
+    ETHER_IPV6,
+    SNAP_BYTES,
+    TCP,
+    UDP,
+    IpPacket,
+    apply_mask,
+    load_payload,
+    match_ip,
+    match_one_of,
+    open_packet_socket,
+    read_big_endian,
+)
+from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
+from overweave.agent.model.records import Hop
+
+from .syn_probe import ACK, SYN
+from .syn_watch import RUN_ID_MASK
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+OVERLAY_NAMESPACE_GLOB = "/var/run/docker/netns/*-*"
+SO_TIMESTAMPNS = 35
+SEQUENCE_OFFSET, ACK_NUMBER_OFFSET = 4, 8
+"""Offsets in a TCP header."""
+INNER_TCP_OFFSETS = {ETHER_IPV4: 50, ETHER_IPV6: 70}
+"""The offset of an inner TCP header after the outer IP header."""
+
+
+def compute_trace_sequence(run: int, trace: int) -> int:
+    """Return the TCP sequence number that marks the SYN of one of at most 16 traces. An answer adds up to 64
+    KiB to it."""
+    return run + (trace << 16)
+
+
+class HopCapture:
+    """A capture of marked SYNs and their answers on all interfaces of the host, of its overlays, and of the
+    containers at ``paths``."""
+
+    def __init__(self, run: int, paths: Iterable[str]) -> None:
+        self._run = run
+        self._sockets: dict[str, socket.socket] = {}
+        filters = [
+            match_ip(version, protocol)
+            + load_payload(start + field)
+            + apply_mask(RUN_ID_MASK)
+            + match_one_of(run)
+            for version in (4, 6)
+            for protocol, start in ((TCP, 0), *((UDP, start) for start in INNER_TCP_OFFSETS.values()))
+            for field in (SEQUENCE_OFFSET, ACK_NUMBER_OFFSET)
+        ]
+        for path in {HOST_NAMESPACE, *glob.glob(OVERLAY_NAMESPACE_GLOB), *paths}:
+            with contextlib.suppress(OSError), enter_namespace(path):
+                self._sockets[path] = open_packet_socket(*filters)
+                self._sockets[path].setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
+
+    def read_last_hops(self) -> list[Hop]:
+        """Return, for each trace, where its SYN and its answer were last seen."""
+        seen = sorted(
+            timed_hop
+            for path, sock in self._sockets.items()
+            for timed_hop in self._read_timestamped_hops(path, sock)
+        )
+        return list({(hop.trace, hop.reply): hop for _, hop in seen}.values())
+
+    def _read_timestamped_hops(self, path: str, sock: socket.socket) -> Iterator[tuple[tuple[int, ...], Hop]]:
+        with contextlib.suppress(OSError):
+            while True:
+                data, stamps, _, (interface, _, kind, *_) = sock.recvmsg(SNAP_BYTES, 64, socket.MSG_DONTWAIT)
+                packet = IpPacket(data)
+                start = INNER_TCP_OFFSETS.get(packet.decode_vxlan()[1], 0) if packet.protocol == UDP else 0
+                header = packet.payload[start:]
+                flags = read_big_endian(header, 13, 1)
+                # Only the SYN itself lacks an ACK, and the reset with which the sender ends the connection.
+                reply = bool(flags & ACK)
+                number = read_big_endian(header, ACK_NUMBER_OFFSET if reply else SEQUENCE_OFFSET, 4)
+                if number & RUN_ID_MASK == self._run and (reply or flags == SYN):
+                    trace, outgoing = (number - self._run) >> 16, kind == socket.PACKET_OUTGOING
+                    hop = Hop(trace, reply, path, interface, outgoing, packet.protocol == UDP)
+                    yield struct.unpack("ll", stamps[0][2]), hop

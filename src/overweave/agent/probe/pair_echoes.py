@@ -1,0 +1,184 @@
+"""ICMP echo requests between hosts: round trip, loss, and the largest packet that passes unfragmented.
+
+The receiver's kernel answers them. Its program counts them, so that loss has a direction.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+import time
+from functools import partial
+
+from overweave.agent.linux.packets import IPV4_HEADER, IPV6_HEADER, build_echo_request
+from overweave.agent.linux.sockets import (
+    disable_fragmentation,
+    enlarge_receive_buffer,
+    format_errno_name,
+    read_pending_payloads,
+)
+from overweave.agent.runtime.loop import EventLoop
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+SMALL_BYTES, FIRST_COUNT, COUNT_ON_LOSS = 84, 10, 30
+FULL_SIZE_SEQUENCE, MTU_SEARCH_SEQUENCE = 100, 200
+"""Where the sequence numbers begin of full-size requests, and of those that search for a smaller MTU."""
+RETRY_SECONDS, DEADLINE_SECONDS, READ_PAUSE_SECONDS = 0.3, 0.9, 0.5
+"""Seconds."""
+COMMON_MTUS = (
+    *(8951, 8901, 8500, 4352, 2304, 1550, 1500, 1492, 1484, 1480, 1476, 1472, 1468, 1464, 1460, 1454, 1450),
+    *(1446, 1442, 1438, 1434, 1430, 1426, 1422, 1420, 1418, 1414, 1412, 1410, 1406, 1402, 1400, 1398, 1396),
+    *(1392, 1390, 1384, 1380, 1372, 1370, 1360, 1350, 1342, 1330, 1320, 1310, 1300, 1280, 1250, 1230, 1200),
+    *(1100, 1000, 576),
+)
+ECHO_BODY = struct.Struct("!H8sHH")
+"""Sequence number, token, sender, receiver. It follows the type, code, checksum and identifier."""
+ECHO_BODY_OFFSET = 6
+FAMILIES = {socket.AF_INET: (8, 0, IPV4_HEADER), socket.AF_INET6: (128, 129, IPV6_HEADER)}
+"""The types of request and reply, and the bytes of the IP header."""
+
+
+class PeerEchoSeries:
+    """The echo requests sent to one peer. ``sent`` and ``round_trips`` (in seconds) cover only the small
+    requests."""
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        self.sent = 0
+        self.round_trips: list[float] = []
+        self.full_passes = False
+        self.error = ""
+        self._unanswered: dict[int, float] = {}
+
+    def send(self, sequence: int, now: float) -> None:
+        """Record that a request was sent at the time ``now``."""
+        self.sent += sequence < FULL_SIZE_SEQUENCE
+        self._unanswered[sequence] = now
+
+    def answer(self, sequence: int, now: float) -> None:
+        """Record a reply: the round trip of a small request, or that a full-size request got through."""
+        if (sent_at := self._unanswered.pop(sequence, None)) is None:
+            return
+        if sequence < FULL_SIZE_SEQUENCE:
+            self.round_trips.append(now - sent_at)
+        elif sequence < MTU_SEARCH_SEQUENCE:
+            self.full_passes = True
+
+    def is_lossy(self) -> bool:
+        return len(self.round_trips) < self.sent
+
+    def is_complete(self) -> bool:
+        return self.sent >= FIRST_COUNT and self.full_passes and not self.is_lossy()
+
+    def should_send(self, sequence: int) -> bool:
+        """Return whether the scheduled request with this sequence number is still needed."""
+        if sequence < FIRST_COUNT:
+            return True
+        if sequence < FULL_SIZE_SEQUENCE:
+            return self.is_lossy() if sequence == FIRST_COUNT else self.sent > FIRST_COUNT
+        return not self.full_passes and (sequence < MTU_SEARCH_SEQUENCE or bool(self.round_trips))
+
+
+class ReceivedEchoes:
+    """The echo requests received from one peer: the sequence numbers of the small requests, and the size of
+    the largest in bytes."""
+
+    def __init__(self) -> None:
+        self.small: set[int] = set()
+        self.largest = 0
+
+
+def build_echo_schedule(mtu: int) -> list[tuple[float, int, int]]:
+    """Return the delay, sequence number and size in bytes of each request that a peer may get."""
+    sizes = [mtu, *(size for size in COMMON_MTUS if size < mtu)]
+    extra_requests = range(COUNT_ON_LOSS - FIRST_COUNT)
+    return [
+        *((n * 0.008, n, SMALL_BYTES) for n in range(FIRST_COUNT)),
+        *((0.004 + n * 0.08, FULL_SIZE_SEQUENCE + n, mtu) for n in range(3)),
+        *((RETRY_SECONDS + n * 0.012, FIRST_COUNT + n, SMALL_BYTES) for n in extra_requests),
+        *(
+            (RETRY_SECONDS + attempt * 0.2, MTU_SEARCH_SEQUENCE + 100 * attempt + n, size)
+            for attempt in (0, 1)
+            for n, size in enumerate(sizes)
+        ),
+    ]
+
+
+class HostPairPinger:
+    """Sends and counts requests on a raw ICMP socket."""
+
+    def __init__(self, loop: EventLoop, sock: socket.socket, token: str, number: int, mtu: int) -> None:
+        self.arrived: dict[int, ReceivedEchoes] = {}
+        self._loop, self._sock, self._number, self._mtu = loop, sock, number, mtu
+        self._token = bytes.fromhex(token)
+        self._request, self._reply, self._header = FAMILIES[sock.family]
+        self._series: dict[int, PeerEchoSeries] = {}
+        self._expired = False
+        disable_fragmentation(sock)
+        sock.setblocking(False)
+        self._may_rest = enlarge_receive_buffer(sock)
+        self._watch_socket()
+
+    def start(self, peers: Mapping[int, str], delay: float = 0) -> None:
+        """Schedule the echo requests to all peers, which are given as addresses by host number."""
+        self._series = {peer: PeerEchoSeries(address) for peer, address in peers.items()}
+        self._watch_socket()
+        for offset_seconds, sequence, size in build_echo_schedule(self._mtu):
+            self._loop.call_later(delay + offset_seconds, partial(self._send_to_peers, sequence, size))
+        self._loop.call_later(DEADLINE_SECONDS, self._expire)
+
+    def is_done(self) -> bool:
+        return self._expired or all(series.is_complete() for series in self._series.values())
+
+    def stop(self) -> dict[int, PeerEchoSeries]:
+        """Stop sending, and return each peer's series."""
+        series, self._series = self._series, {}
+        return series
+
+    def read(self) -> None:
+        """Read all pending packets, counting the peers' requests and recording the replies to ours."""
+        for packet in read_pending_payloads(self._sock):
+            if len(packet) < ECHO_BODY_OFFSET + ECHO_BODY.size:
+                continue
+            sequence, token, sender, receiver = ECHO_BODY.unpack_from(packet, ECHO_BODY_OFFSET)
+            if token != self._token:
+                continue
+            if packet[0] == self._request and receiver == self._number:
+                arrived = self.arrived.setdefault(sender, ReceivedEchoes())
+                arrived.largest = max(arrived.largest, self._header + len(packet))
+                if sequence < FULL_SIZE_SEQUENCE:
+                    arrived.small.add(sequence)
+            elif packet[0] == self._reply and sender == self._number and receiver in self._series:
+                self._series[receiver].answer(sequence, time.monotonic())
+
+    def _expire(self) -> None:
+        self._expired = True
+
+    def _watch_socket(self) -> None:
+        self._loop.on_readable(self._sock, self._on_readable)
+
+    def _on_readable(self) -> None:
+        self.read()
+        # Outside its own turn it only counts, and need not wake up for each packet.
+        if self._may_rest and not self._series:
+            self._loop.on_readable(self._sock, None)
+            self._loop.call_later(READ_PAUSE_SECONDS, self._watch_socket)
+
+    def _send_to_peers(self, sequence: int, size: int) -> None:
+        for peer, series in self._series.items():
+            if not series.should_send(sequence):
+                continue
+            body = ECHO_BODY.pack(sequence, self._token, self._number, peer)
+            # The kernel writes the checksum of ICMPv6.
+            packet = bytes([self._request]) + build_echo_request(body, size - self._header + IPV4_HEADER)[1:]
+            series.send(sequence, time.monotonic())
+            try:
+                self._sock.sendto(packet, (series.address, 0))
+            except OSError as error:
+                if sequence < FULL_SIZE_SEQUENCE:
+                    series.error = format_errno_name(error)
+            # Otherwise a round trip would include the requests to all other peers.
+            self.read()

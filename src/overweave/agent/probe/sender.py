@@ -1,0 +1,411 @@
+"""Sends probes from many network namespaces at once: SYNs, pings, datagrams and DNS queries.
+
+Kernels answer SYNs and pings, and the sender's kernel resets a connection when the answer comes. So no
+application accepts one, and no image needs a tool.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import struct
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from overweave.agent.linux.capture import (
+    ICMP,
+    TCP,
+    UDP,
+    apply_mask,
+    load_payload,
+    match_one_of,
+    open_raw_socket,
+    read_big_endian,
+)
+from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
+from overweave.agent.linux.netlink import open_netlink_socket
+from overweave.agent.linux.packets import (
+    IPV4_HEADER,
+    IPV6_HEADER,
+    PROBE_PORT,
+    build_echo_request,
+    build_empty_datagram,
+    strip_ipv4_header,
+)
+from overweave.agent.linux.routing import check_tcp_route, find_source_and_mtu
+from overweave.agent.linux.sockets import (
+    disable_fragmentation,
+    get_address_family,
+    read_pending_packets,
+    read_pending_payloads,
+)
+from overweave.agent.runtime.loop import EventLoop
+
+from .dns import HEADER_BYTES, RECURSE, TYPE_A, TYPE_PTR, build_dns_query, parse_answer_addresses
+from .ping import ECHO_REPLY, SMALL_PING_BYTES
+from .syn_probe import CLOSED, OPEN, RST, SYN, build_syn_segment
+from .syn_watch import RUN_ID_MASK
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+WAIT_SHARES = (0.2, 0.3, 0.5)
+"""The wait after each try of a probe, as a share of its timeout."""
+PROBE_TIMEOUT_SECONDS = 1.5
+REPLY = "reply"
+TRUNCATED, PORT_UNREACHABLE = 2, 0x0303
+RCODES = {0: "no address", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
+MAX_BATCH_NAMESPACES, MAX_PROBES_PER_NAMESPACE = 100, 100
+"""Of one batch. A process may have only 1024 files, and a longer burst overflows the resolver's socket."""
+SMALL_SYNS_PER_PROBE = 5
+"""How many small SYNs count as one probe towards a batch's limit. Each batch waits its full timeout for those
+that a policy drops."""
+
+
+class Probe(NamedTuple):
+    """One packet to send from a network namespace.
+
+    A SYN to ``port``; a ping without one; a DNS query if it has a ``name``.
+
+    ``full``: as large as the route allows, and never fragmented. ``watch`` are namespaces in which its
+    arrival is noticed. ``sequence`` is that of the SYN, 0 for any. ``by_tcp`` is for a query.
+    ``by_udp``: an empty datagram in place of the SYN, over IPv4. If that is watched, no program gets it.
+    """
+
+    namespace: str
+    address: str
+    port: int = 0
+    name: str = ""
+    full: bool = False
+    watch: tuple[str, ...] = ()
+    sequence: int = 0
+    by_tcp: bool = False
+    by_udp: bool = False
+
+
+class ProbeAnswer:
+    """What happened to one probe.
+
+    ``kind`` is `OPEN`, `CLOSED`, `REPLY`, or "" for none. ``error`` says why the probe could not be sent,
+    or why a reply has no ``addresses``. It left from the address ``source`` with ``size`` bytes, and
+    ``arrived`` in these of the watched namespaces, at these ports.
+    """
+
+    def __init__(self) -> None:
+        self.kind = self.error = self.source = ""
+        self.size = 0
+        self.addresses: list[str] = []
+        self.truncated = False
+        self.arrived: dict[str, int] = {}
+
+
+def send_probes(probes: Iterable[Probe], seconds: float = PROBE_TIMEOUT_SECONDS) -> dict[Probe, ProbeAnswer]:
+    """Send the probes in batches, waiting up to ``seconds`` for each batch, and return each probe's answer.
+    Equal probes are sent once."""
+    answers = {probe: ProbeAnswer() for probe in probes}
+    for batch in split_into_batches(answers):
+        with contextlib.ExitStack() as sockets:
+            _ProbeBatch({probe: answers[probe] for probe in batch}, sockets).run(seconds)
+    return answers
+
+
+def split_into_batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
+    waiting = list(probes)
+    while waiting:
+        batch, later = [], []
+        load: Counter[str] = Counter()
+        for probe in waiting:
+            new_namespaces = [path for path in (probe.namespace, *probe.watch) if path not in load]
+            is_full = len(load) + len(new_namespaces) > MAX_BATCH_NAMESPACES
+            if is_full or load[probe.namespace] >= MAX_PROBES_PER_NAMESPACE * SMALL_SYNS_PER_PROBE:
+                later.append(probe)
+            else:
+                batch.append(probe)
+                is_small = probe.port and not (probe.name or probe.full)
+                load.update(dict.fromkeys(new_namespaces, 0))
+                load[probe.namespace] += 1 if is_small else SMALL_SYNS_PER_PROBE
+        yield batch
+        waiting = later
+
+
+def open_syn_watcher(family: int, run: int) -> socket.socket:
+    """Open a socket that gets the SYNs of a run that this namespace's firewall admits. Raises `OSError`."""
+    syn_filter = (
+        load_payload(13, 1)
+        + match_one_of(SYN)
+        + load_payload(4)
+        + apply_mask(RUN_ID_MASK)
+        + match_one_of(run)
+    )
+    return open_raw_socket(family, TCP, syn_filter)
+
+
+def read_syn_arrivals(sock: socket.socket, run: int) -> dict[int, int]:
+    """Return the destination port of each SYN that a socket from `open_syn_watcher` has received, by the
+    SYN's number."""
+    return {
+        read_big_endian(header, 4, 4) - run: read_big_endian(header, 2, 2)
+        for header in read_pending_payloads(sock)
+    }
+
+
+def _describe_os_error(error: OSError) -> str:
+    return (error.strerror or str(error)).lower()
+
+
+class _ProbeBatch:
+    """A set of probes that are sent and awaited together.
+
+    Sockets live only as long as a batch: one that stays open keeps a container's namespace alive.
+    """
+
+    def __init__(self, answers: dict[Probe, ProbeAnswer], sockets: contextlib.ExitStack) -> None:
+        self._answers, self._sockets, self._loop = answers, sockets, EventLoop()
+        self._run = int.from_bytes(os.urandom(4), "big") & RUN_ID_MASK
+        self._numbered = list(answers)
+        self._unanswered: dict[Probe, Callable[[], object]] = {}
+        self._watchers: list[tuple[str, socket.socket]] = []
+
+    def run(self, seconds: float) -> None:
+        """Open the sockets, send the probes with retries, and fill in their answers."""
+        by_namespace: dict[str, dict[int, Probe]] = {}
+        for number, probe in enumerate(self._numbered):
+            by_namespace.setdefault(probe.namespace, {})[number] = probe
+        for path, probes in by_namespace.items():
+            try:
+                with enter_namespace(path):
+                    self._prepare_syn_probes(
+                        {n: p for n, p in probes.items() if p.port and not (p.name or p.by_udp)}
+                    )
+                    self._prepare_udp_probes({n: p for n, p in probes.items() if p.by_udp})
+                    self._prepare_pings({n: p for n, p in probes.items() if not p.port})
+                    self._prepare_dns_queries({n: p for n, p in probes.items() if p.name})
+            except OSError as e:
+                for probe in probes.values():
+                    self._mark_unsendable(
+                        probe, f"no socket in its network namespace: {_describe_os_error(e)}"
+                    )
+        for path, family in {
+            (path, get_address_family(p.address)) for p in self._answers for path in p.watch
+        }:
+            with contextlib.suppress(OSError), enter_namespace(path):
+                self._watchers.append((path, self._register_socket(open_syn_watcher(family, self._run))))
+        for path in {path for probe in self._answers if probe.by_udp for path in probe.watch}:
+            with contextlib.suppress(OSError), enter_namespace(path):
+                self._watch_datagrams(path)
+        self._send_unanswered([share * seconds for share in WAIT_SHARES])
+        self._loop.run()
+        for path, sock in self._watchers:
+            for number, port in read_syn_arrivals(sock, self._run).items():
+                if number < len(self._numbered) and path in self._numbered[number].watch:
+                    self._answers[self._numbered[number]].arrived[path] = port
+
+    def _register_socket(self, sock: socket.socket) -> socket.socket:
+        """Make a socket non-blocking, and close it when the batch ends."""
+        sock.setblocking(False)
+        return self._sockets.enter_context(sock)
+
+    def _send_unanswered(self, waits: list[float]) -> None:
+        """Send all unanswered probes, and schedule the next try or the end of the batch.
+
+        Each wait begins when all is sent. On a busy host, sending alone may take as long as the waits.
+        """
+        for probe, transmit in list(self._unanswered.items()):
+            try:
+                transmit()
+            except OSError as e:
+                if probe in self._unanswered:
+                    self._answers[probe].error = _describe_os_error(e)
+        self._loop.call_later(
+            waits[0], partial(self._send_unanswered, waits[1:]) if waits[1:] else self._loop.stop
+        )
+        if not self._unanswered:
+            self._loop.stop()
+
+    def _mark_unsendable(self, probe: Probe, reason: str) -> None:
+        self._answers[probe].error = reason
+        self._unanswered.pop(probe, None)
+
+    def _record_answer(self, probe: Probe | None, kind: str) -> ProbeAnswer | None:
+        """Record and return the first answer to a probe. Return None for an unknown probe or a later
+        answer."""
+        if probe is None or not self._unanswered.pop(probe, None):
+            return None
+        answer = self._answers[probe]
+        answer.kind, answer.error = kind, ""
+        if not self._unanswered:
+            self._loop.stop()
+        return answer
+
+    def _select_routable(self, probes: dict[int, Probe]) -> Iterator[tuple[int, Probe, ProbeAnswer]]:
+        """Yield the probes that have a route, with their source address and size recorded. Mark the others as
+        failed."""
+        with open_netlink_socket(socket.NETLINK_ROUTE) as routing:
+            for number, probe in probes.items():
+                answer = self._answers[probe]
+                try:
+                    answer.source, mtu = find_source_and_mtu(probe.address)
+                    if probe.port and not probe.by_udp and ":" not in probe.address:
+                        check_tcp_route(routing, probe.address, probe.port)
+                except OSError as e:
+                    self._mark_unsendable(probe, _describe_os_error(e))
+                else:
+                    answer.size = mtu if probe.full else 0
+                    yield number, probe, answer
+
+    def _prepare_syn_probes(self, probes: dict[int, Probe]) -> None:
+        for family in {get_address_family(probe.address) for probe in probes.values()}:
+            header = IPV4_HEADER if family == socket.AF_INET else IPV6_HEADER
+            ports: list[int] = []
+            packets: dict[Probe, bytes] = {}
+            by_ends: dict[tuple[str, int, int], Probe] = {}
+            family_probes = {n: p for n, p in probes.items() if get_address_family(p.address) == family}
+            for number, probe, answer in self._select_routable(family_probes):
+                target = probe.address, probe.port
+                if not (port := next((port for port in ports if (*target, port) not in by_ends), 0)):
+                    # A bound port belongs to no real connection, which the probe would disturb.
+                    port_holder = self._register_socket(socket.socket(family))
+                    port_holder.bind(("", 0))
+                    ports.append(port := port_holder.getsockname()[1])
+                by_ends[(*target, port)] = probe
+                sequence = probe.sequence or self._run + number
+                packets[probe] = build_syn_segment(
+                    (answer.source, port), target, sequence, answer.size - header
+                )
+            raw = self._register_socket(
+                open_raw_socket(family, TCP, load_payload(2, 2) + match_one_of(*ports), before_traffic=True)
+            )
+            disable_fragmentation(raw)
+            self._loop.on_readable(raw, partial(self._read_syn_answers, raw, by_ends))
+            self._unanswered.update({p: partial(raw.sendto, packets[p], (p.address, 0)) for p in packets})
+
+    def _read_syn_answers(self, raw: socket.socket, by_ends: dict[tuple[str, int, int], Probe]) -> None:
+        for packet, (sender, *_) in read_pending_packets(raw):
+            header = strip_ipv4_header(packet) if raw.family == socket.AF_INET else packet
+            # A bare ACK is of an old connection with these ports. The kernel resets that for the next try.
+            if (flags := read_big_endian(header, 13, 1)) & (SYN | RST):
+                ends = sender, read_big_endian(header, 0, 2), read_big_endian(header, 2, 2)
+                self._record_answer(by_ends.get(ends), OPEN if flags & SYN else CLOSED)
+
+    def _prepare_udp_probes(self, probes: dict[int, Probe]) -> None:
+        if not probes:
+            return
+        # An ICMP error quotes the datagram from its byte 8 on, beginning with the IP header.
+        tests = (
+            load_payload(0, 2)
+            + match_one_of(PORT_UNREACHABLE)
+            + load_payload(28, 2)
+            + match_one_of(PROBE_PORT)
+        )
+        errors = self._register_socket(open_raw_socket(socket.AF_INET, ICMP, tests, before_traffic=True))
+        raw = self._register_socket(open_raw_socket(socket.AF_INET, UDP, match_one_of(), before_traffic=True))
+        for _, probe, answer in self._select_routable(probes):
+            packet = build_empty_datagram(
+                answer.source, probe.address, probe.port, deliverable=not probe.watch
+            )
+            self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
+        by_target = {(probe.address, probe.port): probe for probe in probes.values()}
+
+        def read_port_unreachables() -> None:
+            for packet, (sender, _) in read_pending_packets(errors):
+                self._record_answer(
+                    by_target.get((sender, read_big_endian(strip_ipv4_header(packet), 30, 2))), CLOSED
+                )
+
+        self._loop.on_readable(errors, read_port_unreachables)
+
+    def _watch_datagrams(self, path: str) -> None:
+        """Record which UDP probes arrive in the current namespace, which is at ``path``."""
+        raw = self._register_socket(
+            open_raw_socket(socket.AF_INET, UDP, load_payload(0, 2) + match_one_of(PROBE_PORT))
+        )
+        expected = {(a.source, p.port): p for p, a in self._answers.items() if p.by_udp and path in p.watch}
+
+        def read_arrivals() -> None:
+            for packet, (sender, _) in read_pending_packets(raw):
+                port = read_big_endian(strip_ipv4_header(packet), 2, 2)
+                if answer := self._record_answer(expected.get((sender, port)), OPEN):
+                    answer.arrived[path] = port
+
+        self._loop.on_readable(raw, read_arrivals)
+
+    def _prepare_pings(self, probes: dict[int, Probe]) -> None:
+        if not probes:
+            return
+        tests = load_payload(0, 1) + match_one_of(ECHO_REPLY) + load_payload(8) + match_one_of(self._run)
+        raw = self._register_socket(open_raw_socket(socket.AF_INET, ICMP, tests, before_traffic=True))
+        for number, probe, _ in self._select_routable(probes):
+            packet = build_echo_request(struct.pack("!HI", number, self._run), SMALL_PING_BYTES, PROBE_PORT)
+            self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
+
+        def read_echo_replies() -> None:
+            for message in read_pending_payloads(raw):
+                self._record_answer(probes.get(read_big_endian(message, 6, 2)), REPLY)
+
+        self._loop.on_readable(raw, read_echo_replies)
+
+    def _prepare_dns_queries(self, probes: dict[int, Probe]) -> None:
+        for address, port, by_tcp in {(p.address, p.port, p.by_tcp) for p in probes.values()}:
+            queries = {
+                n: p for n, p in probes.items() if (p.address, p.port, p.by_tcp) == (address, port, by_tcp)
+            }
+            sock = self._register_socket(
+                socket.socket(
+                    get_address_family(address), socket.SOCK_STREAM if by_tcp else socket.SOCK_DGRAM
+                )
+            )
+            if (code := sock.connect_ex((address, port))) not in (0, errno.EINPROGRESS):
+                for probe in queries.values():
+                    self._mark_unsendable(probe, os.strerror(code).lower())
+                continue
+            read = partial(self._read_tcp_dns_replies, bytearray()) if by_tcp else self._read_udp_dns_replies
+            self._loop.on_readable(sock, partial(read, sock, queries))
+            for number, probe in queries.items():
+                kind = TYPE_PTR if probe.name.endswith(".in-addr.arpa") else TYPE_A
+                packet = build_dns_query(number, probe.name, RECURSE, kind)
+                framed = struct.pack("!H", len(packet)) + packet if by_tcp else packet
+                self._unanswered[probe] = partial(self._send_dns_query, sock, queries, framed)
+
+    def _send_dns_query(self, sock: socket.socket, queries: dict[int, Probe], packet: bytes) -> None:
+        try:
+            sock.send(packet)
+        except ConnectionRefusedError:
+            # That is the answer to an earlier query, which the socket reports only once.
+            self._mark_queries_refused(queries)
+
+    def _mark_queries_refused(self, queries: dict[int, Probe]) -> None:
+        for probe in self._unanswered.keys() & queries.values():
+            # Only a container's resolver may be just starting, and only a datagram can be sent again.
+            if probe.namespace == HOST_NAMESPACE or probe.by_tcp:
+                self._record_answer(probe, "")
+            self._answers[probe].error = "connection refused"
+
+    def _read_udp_dns_replies(self, sock: socket.socket, queries: dict[int, Probe]) -> None:
+        if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
+            self._mark_queries_refused(queries)
+        for reply, _ in read_pending_packets(sock):
+            self._record_dns_reply(reply, queries)
+
+    def _read_tcp_dns_replies(
+        self, unread: bytearray, sock: socket.socket, queries: dict[int, Probe]
+    ) -> None:
+        chunk = b""
+        with contextlib.suppress(OSError):
+            chunk = sock.recv(1 << 16)
+        if not chunk:
+            self._loop.on_readable(sock, None)
+            self._mark_queries_refused(queries)
+        unread += chunk
+        while len(unread) >= (end := 2 + int.from_bytes(unread[:2], "big")):
+            self._record_dns_reply(bytes(unread[2:end]), queries)
+            del unread[:end]
+
+    def _record_dns_reply(self, reply: bytes, queries: dict[int, Probe]) -> None:
+        if len(reply) >= HEADER_BYTES and (
+            answer := self._record_answer(queries.get(read_big_endian(reply, 0, 2)), REPLY)
+        ):
+            answer.addresses, answer.truncated = parse_answer_addresses(reply), bool(reply[2] & TRUNCATED)
+            answer.error = "" if answer.addresses else RCODES.get(reply[3] & 15, "an error")

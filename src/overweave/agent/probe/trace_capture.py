@@ -1,0 +1,83 @@
+"""Captures the pings of `trace_echo` on all interfaces of a network namespace, plain or inside VXLAN.
+
+Input: ``end``. Output: ``ready``, ``failed WHY``, ``bye``, and for each packet
+``saw IFINDEX SECONDS request|reply BYTES TTL``, with ``OUTER-FROM OUTER-TO VNI`` in VXLAN.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+
+from overweave.agent.linux.capture import (
+    ETHER_IPV4,
+    ICMP,
+    SNAP_BYTES,
+    UDP,
+    IpPacket,
+    match_ip,
+    match_target_port,
+    open_packet_socket,
+)
+from overweave.agent.runtime.loop import EventLoop
+from overweave.agent.runtime.protocol import report
+
+from .ping import ECHO_REPLY, ECHO_REQUEST
+
+SO_TIMESTAMP = 29
+MAX_PACKETS, BATCH_PACKETS = 500, 10000
+ECHO_TYPE_NAMES = {ECHO_REQUEST: "request", ECHO_REPLY: "reply"}
+
+
+def describe_traced_ping(packet: IpPacket, token: bytes) -> str:
+    """Return the last fields of a ``saw`` line, or "" unless the packet is a ping with the token, plain or
+    inside VXLAN."""
+    outer = ""
+    if packet.protocol == UDP:
+        vni, ethertype, inner = packet.decode_vxlan()
+        if ethertype != ETHER_IPV4:
+            return ""
+        outer, packet = f" {packet.source} {packet.target} {vni}", IpPacket(inner)
+    if (
+        packet.protocol != ICMP
+        or not packet.payload.startswith(token, 8)
+        or packet.payload[0] not in ECHO_TYPE_NAMES
+    ):
+        return ""
+    return f"{ECHO_TYPE_NAMES[packet.payload[0]]} {packet.length} {packet.ttl}{outer}"
+
+
+def main(token: str, vxlan_port: str) -> None:
+    try:
+        sock = open_packet_socket(
+            match_ip(4, ICMP),
+            *(match_ip(version, UDP) + match_target_port(int(vxlan_port)) for version in (4, 6)),
+        )
+    except OSError as e:
+        return report(token, "failed", f"no packet socket: {e.strerror}")
+    sock.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMP, 1)
+    reported = 0
+
+    def report_captured_pings() -> None:
+        nonlocal reported
+        with contextlib.suppress(OSError):
+            for _ in range(BATCH_PACKETS):
+                data, stamps, _, (interface, *_) = sock.recvmsg(SNAP_BYTES, 64, socket.MSG_DONTWAIT)
+                ping = describe_traced_ping(IpPacket(data), bytes.fromhex(token))
+                if ping and reported < MAX_PACKETS:
+                    reported += 1
+                    seconds, microseconds = struct.unpack("ll", stamps[0][2])
+                    report(
+                        token, "saw", socket.if_nametoindex(interface), f"{seconds}.{microseconds:06}", ping
+                    )
+
+    def flush_and_say_bye(*_: str) -> None:
+        report_captured_pings()
+        report(token, "bye")
+
+    loop = EventLoop()
+    loop.on_readable(sock, report_captured_pings)
+    loop.on_line(flush_and_say_bye)
+    report(token, "ready")
+    return loop.run()

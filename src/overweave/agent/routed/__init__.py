@@ -1,0 +1,1 @@
+"""The daemon of a routed network: its data path, names and policy."""

@@ -1,0 +1,260 @@
+"""Gives each container of a routed network its route to the other slices, and its DNS sockets.
+
+This runs in the agent's privileged process. It follows the kernel and not the engine, which reports a
+container only when that has started. The kernel reports the route to the slice as soon as the container's
+interface is up, some milliseconds before its program starts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import os
+import re
+import socket
+import struct
+from typing import TYPE_CHECKING, NamedTuple
+
+from overweave.agent.linux.namespaces import enter_namespace
+from overweave.agent.linux.netlink import (
+    ACK,
+    CREATE,
+    DUMP,
+    open_netlink_socket,
+    pack_attribute,
+    parse_attributes,
+    send_netlink_request,
+    split_messages,
+)
+from overweave.agent.model.routed_config import ROUTE_PROTOCOL, RoutedConfig
+from overweave.agent.probe.dns import RESOLVER
+from overweave.agent.runtime.service import notify_systemd, take_inherited_sockets
+
+from .bridge_ports import find_namespace_id, list_bridge_ports
+from .dns_redirect import (
+    has_redirect,
+    install_redirect,
+    open_bypass_socket,
+    open_redirect_listener,
+    remove_redirect,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from overweave.agent.runtime.loop import EventLoop
+
+FD_STORE_NAME = "container-resolvers"
+"""Under this name, systemd keeps the sockets open while the agent restarts."""
+NEW_ROUTE, GET_ROUTE, DELETE_ADDRESS = 24, 26, 21
+ROUTE_HEADER = struct.Struct("=BBxxBBBB4x")
+"""Family, length of the prefix, table, protocol, scope and type."""
+DESTINATION, INTERFACE, GATEWAY = 1, 4, 5
+MAIN_TABLE, UNICAST, EXCLUSIVE = 254, 1, 0x200
+NETLINK_GROUPS = 0x10 | 0x40 | 0x400
+"""Changes of IPv4 addresses, and of the routes of both families."""
+SOL_NETLINK, LISTEN_TO_ALL_NAMESPACES, SIOCGSKNS = 270, 8, 0x894C
+SWEEP_SECONDS, RETRY_SECONDS = 30.0, 1.0
+
+
+class Attachment(NamedTuple):
+    """A container's ``namespace`` as a descriptor, and our sockets in it."""
+
+    namespace: int
+    udp: socket.socket
+    tcp: socket.socket
+
+    @property
+    def path(self) -> str:
+        return f"/proc/self/fd/{self.namespace}"
+
+
+class NamespaceFollower:
+    """Watches containers' network namespaces come and go, and sets up routes and DNS sockets in each.
+
+    ``attachments`` are by the container's port of the bridge. A namespace counts only if it has such a
+    port, so a container can't get the names by giving itself an address of the slice.
+    """
+
+    def __init__(
+        self, loop: EventLoop, config: RoutedConfig, send: Callable[[str, Sequence[int]], None]
+    ) -> None:
+        """``send`` passes a message with descriptors to the agent's main process."""
+        self.attachments: dict[str, Attachment] = {}
+        self._loop, self._config, self._send = loop, config, send
+        self._slices = config.slices(config.number)
+        self._error, self._is_retrying = "", False
+        self._events = open_netlink_socket(socket.NETLINK_ROUTE, NETLINK_GROUPS)
+        self._events.setsockopt(SOL_NETLINK, LISTEN_TO_ALL_NAMESPACES, 1)
+
+    def start(self) -> None:
+        """Take over the sockets of the previous agent, and attach to all containers that run."""
+        self._adopt_sockets()
+        self._loop.on_readable(self._events, self._read_events)
+        self._resync_periodically()
+
+    def _adopt_sockets(self) -> None:
+        """Pass the previous agent's sockets to the main process. This comes before anything slow, because
+        queries are waiting in them."""
+        by_id: dict[bytes, dict[int, socket.socket]] = {}
+        for sock in take_inherited_sockets(lambda sock: sock.getsockname()[0] == RESOLVER[0]):
+            namespace = fcntl.ioctl(sock, SIOCGSKNS)
+            by_id.setdefault(find_namespace_id(descriptor=namespace), {})[sock.type] = sock
+            os.close(namespace)
+        names = list_bridge_ports()
+        for namespace_id, sockets in by_id.items():
+            if namespace_id in names and len(sockets) == 2:
+                udp, tcp = sockets[socket.SOCK_DGRAM], sockets[socket.SOCK_STREAM]
+                self._pass_sockets_to_main(
+                    names[namespace_id], Attachment(fcntl.ioctl(udp, SIOCGSKNS), udp, tcp)
+                )
+            else:
+                for sock in sockets.values():
+                    release_socket(sock)
+
+    def _resync_periodically(self) -> None:
+        """Check all containers now and at intervals, in case an event was missed or a container has removed
+        our rules."""
+        self._sync_namespaces(None)
+        self._loop.call_later(SWEEP_SECONDS, self._resync_periodically)
+
+    def _retry_sync(self) -> None:
+        self._is_retrying = False
+        self._sync_namespaces(None)
+
+    def _read_events(self) -> None:
+        changed: set[bytes] = set()
+        has_left = False
+        while True:
+            try:
+                data, control, _, _ = self._events.recvmsg(1 << 16, 64)
+            except OSError as e:
+                if e.errno == errno.ENOBUFS:
+                    self._sync_namespaces(None)
+                    continue
+                break
+            # The host's own events come without the id of a namespace.
+            for kind, message in split_messages(data) if control else ():
+                if kind == NEW_ROUTE and self._find_slice(message) is not None:
+                    changed.add(control[0][2])
+                has_left |= kind == DELETE_ADDRESS
+        if changed or has_left:
+            self._sync_namespaces(changed)
+        if has_left:
+            # The port outlives the address for a moment.
+            self._loop.call_later(RETRY_SECONDS, lambda: self._sync_namespaces(set()))
+
+    def _find_slice(self, route: bytes) -> int | None:
+        """Return the position in `RoutedConfig.slices` of a route's destination, if that is this host's
+        slice."""
+        destination = parse_attributes(route[ROUTE_HEADER.size :]).get(DESTINATION)
+        for position, subnet in enumerate(self._slices):
+            if (destination, route[1]) == (subnet.network_address.packed, subnet.prefixlen):
+                return position
+        return None
+
+    def _sync_namespaces(self, changed: set[bytes] | None) -> None:
+        """Set up the namespaces with these ids (None for all), and let go of those that have left."""
+        names, error = list_bridge_ports(), ""
+        wanted = {key: port for key, port in names.items() if changed is None or key in changed}
+        unknown = {key for key, port in wanted.items() if port not in self.attachments}
+        paths = dict(_find_namespace_files(unknown))
+        # A container that is connected again has a new port, and the same namespace.
+        for port in self.attachments.keys() - names.values():
+            self._detach(port)
+        for key, port in wanted.items():
+            try:
+                if port in self.attachments:
+                    self._restore_routes_and_redirect(self.attachments[port])
+                elif key in paths:
+                    self._attach(port, paths[key])
+            except OSError as e:
+                # A container that has just stopped is no fault.
+                if port in list_bridge_ports().values():
+                    error = f"can't give the container at {port} its route and its names: {e.strerror or e}"
+        if error and not self._is_retrying:
+            self._is_retrying = True
+            self._loop.call_later(RETRY_SECONDS, self._retry_sync)
+        if error != self._error and (error or changed is None):
+            self._error = error
+            self._send(f"error {error}", ())
+
+    def _attach(self, port: str, path: str) -> None:
+        """Add the routes, the DNS sockets and the redirect in a new container's namespace."""
+        with enter_namespace(path):
+            self._add_routes()
+            udp, tcp = open_redirect_listener(socket.SOCK_DGRAM), open_redirect_listener(socket.SOCK_STREAM)
+            install_redirect(udp.getsockname()[1], tcp.getsockname()[1])
+        self._pass_sockets_to_main(port, Attachment(fcntl.ioctl(udp, SIOCGSKNS), udp, tcp))
+        notify_systemd(f"FDSTORE=1\nFDNAME={FD_STORE_NAME}", udp.fileno(), tcp.fileno())
+
+    def _restore_routes_and_redirect(self, attachment: Attachment) -> None:
+        with enter_namespace(attachment.path):
+            self._add_routes()
+            if not has_redirect():
+                install_redirect(attachment.udp.getsockname()[1], attachment.tcp.getsockname()[1])
+
+    def _pass_sockets_to_main(self, port: str, attachment: Attachment) -> None:
+        with enter_namespace(attachment.path), open_bypass_socket(socket.SOCK_RAW) as raw:
+            self._send(f"attach {port}", (attachment.udp.fileno(), attachment.tcp.fileno(), raw.fileno()))
+        self.attachments[port] = attachment
+
+    def _detach(self, port: str) -> None:
+        """Remove a container's redirect, and release its sockets and its namespace."""
+        attachment = self.attachments.pop(port)
+        self._send(f"detach {port}", ())
+        with contextlib.suppress(OSError), enter_namespace(attachment.path):
+            remove_redirect()
+        release_socket(attachment.udp)
+        release_socket(attachment.tcp)
+        os.close(attachment.namespace)
+
+    def _add_routes(self) -> None:
+        """Route the whole range by the gateway of the slice. Docker gives the default route to only one of a
+        container's networks. The routes go with the interface."""
+        with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
+            for route in list(send_netlink_request(sock, GET_ROUTE, bytes(ROUTE_HEADER.size), DUMP)):
+                interface = parse_attributes(route[ROUTE_HEADER.size :]).get(INTERFACE)
+                if interface and (position := self._find_slice(route)) is not None:
+                    with contextlib.suppress(FileExistsError):
+                        request = self._encode_route(route[0], position) + pack_attribute(
+                            INTERFACE, interface
+                        )
+                        list(send_netlink_request(sock, NEW_ROUTE, request, ACK | CREATE | EXCLUSIVE))
+
+    def _encode_route(self, family: int, position: int) -> bytes:
+        address, _, length = self._config.ranges[position].partition("/")
+        return (
+            ROUTE_HEADER.pack(family, int(length), MAIN_TABLE, int(ROUTE_PROTOCOL), 0, UNICAST)
+            + pack_attribute(DESTINATION, socket.inet_pton(family, address))
+            + pack_attribute(GATEWAY, (self._slices[position].network_address + 1).packed)
+        )
+
+
+def release_socket(sock: socket.socket) -> None:
+    """Close a socket, and make systemd drop its copy: it does that when a socket hangs up."""
+    with contextlib.suppress(OSError):
+        sock.shutdown(socket.SHUT_RDWR)
+    sock.close()
+
+
+def _find_namespace_files(wanted: set[bytes]) -> Iterator[tuple[bytes, str]]:
+    """Yield the id and the path of the wanted namespaces. Engines mount them, in a folder that may be
+    configured. The newest come first, since it is usually the newest that is wanted."""
+    if not wanted:
+        return
+    with open("/proc/self/mountinfo", errors="replace") as file:
+        paths = re.findall(r" net:\[\d+\] (\S+)", file.read())
+    missing = set(wanted)
+    for path in reversed(paths):
+        try:
+            with open(path, "rb", 0) as namespace:
+                namespace_id = find_namespace_id(descriptor=namespace.fileno())
+        except OSError:
+            continue
+        if namespace_id in missing:
+            missing.remove(namespace_id)
+            yield namespace_id, path
+            if not missing:
+                return

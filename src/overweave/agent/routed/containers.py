@@ -1,0 +1,272 @@
+"""Follows the containers that run on this host's part of a routed network."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import time
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from overweave.agent.model.policy import build_container_terms
+from overweave.agent.model.records import is_ip, load_json_text
+from overweave.agent.runtime.engine import EngineClient, EngineError
+
+from .bridge_ports import find_namespace_id, list_bridge_ports
+from .dns_server import encode_name
+from .names import RoutedContainer, select_valid_names
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Iterator
+
+WATCHED_EVENTS = (
+    "start",
+    "kill",
+    "die",
+    "rename",
+    "connect",
+    "disconnect",
+    "health_status",
+    "pause",
+    "unpause",
+)
+EVENTS_PATH = (
+    "/events?filters={%22event%22:[" + ",".join(f"%22{action}%22" for action in WATCHED_EVENTS) + "]}"
+)
+ENGINE_SECONDS = 10
+RELIST_SECONDS, DOWN_SECONDS, IDLE_SECONDS = 0.15, 0.5, 30
+"""Until the next listing: after an event, which an engine may send before it lists the change; while the
+engine is down; and else."""
+STOP_SECONDS = 60
+"""A container that outlives its stop signal by this and its own timeout is not stopping after all."""
+
+
+class LocalState(NamedTuple):
+    """This host's ``containers`` on the network, and the names on the other networks that those are on."""
+
+    containers: list[RoutedContainer]
+    other_names: dict[str, frozenset[bytes]]
+
+
+class _RunningContainer(NamedTuple):
+    """A running container that the agent watches.
+
+    ``container`` is None if it only shares another network with one of ours. ``ends`` is a pidfd, which
+    becomes readable when the process has ended, up to a second before the engine says so. It is -1 before
+    Python 3.9 and Linux 5.3.
+    """
+
+    container: RoutedContainer | None
+    other_names: dict[str, frozenset[bytes]]
+    pid: int
+    ends: int
+    has_health_check: bool
+    stop_signal: int
+    stop_seconds: int
+
+
+class ContainerWatcher:
+    """Watches the engine, and reports each change of this host's containers to a callback.
+
+    Containers that outlive their engine, as with live-restore, keep their names.
+    """
+
+    def __init__(self, network: str, tell: Callable[[LocalState], None]) -> None:
+        self._network, self._tell = network, tell
+        self._engine = EngineClient(ENGINE_SECONDS)
+        # A key has the container's id, and all else that needs a new inspection when it changes.
+        self._known: dict[tuple[str, ...], _RunningContainer | None] = {}
+        self._healthy: set[str] = set()
+        self._stopping_until: dict[int, float] = {}
+        self._networks: dict[str, Any] = {}
+        self._unread = b""
+        self._told: LocalState | None = None
+
+    def run(self) -> None:
+        events: socket.socket | None = None
+        changed = True
+        while True:
+            try:
+                events = events or self._engine.stream(EVENTS_PATH)
+                self._refresh_containers()
+            except (EngineError, LookupError, TypeError, AttributeError):
+                if events:
+                    events.close()
+                events = None
+            self._report_state_if_changed()
+            seconds = DOWN_SECONDS if not events else RELIST_SECONDS if changed else IDLE_SECONDS
+            ready = self._wait_for_event_or_exit(events, seconds)
+            changed = bool(ready)
+            if events and events.fileno() in ready and not self._read_events(events):
+                events.close()
+                events = None
+            for key, running in self._known.items():
+                if running and (running.ends in ready or not os.path.exists(f"/proc/{running.pid}")):
+                    self._mark_container_ended(key)
+            self._report_state_if_changed()
+
+    def _wait_for_event_or_exit(self, events: socket.socket | None, seconds: float) -> set[int]:
+        """Wait for an engine event or for a container's exit, and return the readable descriptors."""
+        poll = select.poll()
+        for descriptor in (
+            events.fileno() if events else -1,
+            *(running.ends for running in self._known.values() if running),
+        ):
+            if descriptor >= 0:
+                poll.register(descriptor, select.POLLIN)
+        return {descriptor for descriptor, _ in poll.poll(1000 * seconds)}
+
+    def _read_events(self, events: socket.socket) -> bool:
+        """Record the containers that were told to stop, and return whether the event stream is still open.
+        The next listing shows all other changes."""
+        try:
+            chunk = events.recv(1 << 20)
+        except OSError:
+            chunk = b""
+        *lines, self._unread = (self._unread + chunk).split(b"\n")
+        for line in (line for line in lines if b'"kill"' in line):
+            with contextlib.suppress(ValueError, LookupError, TypeError):
+                actor = load_json_text(line)["Actor"]
+                self._record_stop_signal(actor["ID"], int(actor["Attributes"]["signal"]))
+        return bool(chunk)
+
+    def _record_stop_signal(self, container_id: str, number: int) -> None:
+        now = time.monotonic()
+        self._stopping_until = {pid: until for pid, until in self._stopping_until.items() if until > now}
+        for key, running in self._known.items():
+            if running and key[0] == container_id and number in (running.stop_signal, signal.SIGKILL):
+                self._stopping_until[running.pid] = now + running.stop_seconds
+
+    def _report_state_if_changed(self) -> None:
+        containers: list[RoutedContainer] = []
+        other_names: dict[str, frozenset[bytes]] = {}
+        now = time.monotonic()
+        for key, running in self._known.items():
+            if running and running.container:
+                is_healthy = key[0] in self._healthy or not running.has_health_check
+                is_ready = is_healthy and self._stopping_until.get(running.pid, 0) < now
+                containers.append(running.container._replace(is_ready=is_ready))
+            for network, names in running.other_names.items() if running else ():
+                other_names[network] = other_names.get(network, frozenset()) | names
+        if (state := LocalState(sorted(containers), other_names)) != self._told:
+            self._told = state
+            self._tell(state)
+
+    def _mark_container_ended(self, key: tuple[str, ...]) -> None:
+        """Drop a container's data and close its pidfd. Its key stays while the engine still lists it."""
+        running, self._known[key] = self._known[key], None
+        if running and running.ends >= 0:
+            os.close(running.ends)
+
+    def _refresh_containers(self) -> None:
+        listed = [(entry, _find_endpoints(entry)) for entry in self._engine.get("/containers/json")]
+        self._healthy = {entry["Id"] for entry, _ in listed if "(healthy)" in entry["Status"]}
+        shared = {network for _, endpoints in listed if self._network in endpoints for network in endpoints}
+        keys = {
+            (entry["Id"], *sorted(endpoint["EndpointID"] for endpoint in endpoints.values()), *entry["Names"])
+            for entry, endpoints in listed
+            if not shared.isdisjoint(endpoints)
+        }
+        new = {key: self._engine.get(f"/containers/{key[0]}/json") for key in keys - self._known.keys()}
+        port_names = {}
+        with contextlib.suppress(OSError):
+            port_names = list_bridge_ports() if new else {}
+        for key, inspected in new.items():
+            self._known[key] = (
+                self._parse_inspected_container(inspected, port_names)
+                if inspected and inspected["State"]["Pid"]
+                else None
+            )
+        for key in self._known.keys() - keys:
+            self._mark_container_ended(key)
+            del self._known[key]
+        if len(self._networks) > 2 * len(shared) + 100:
+            self._networks.clear()
+
+    def _parse_inspected_container(self, inspected: Any, port_names: dict[bytes, str]) -> _RunningContainer:
+        pid, config, endpoints = inspected["State"]["Pid"], inspected["Config"], _find_endpoints(inspected)
+        container, pidfd = None, -1
+        if (endpoint := endpoints.get(self._network)) and endpoint["IPAddress"]:
+            port = ""
+            with contextlib.suppress(OSError):
+                port = port_names.get(find_namespace_id(pid=pid), "")
+            networks = self._sort_networks(endpoints)
+            container = RoutedContainer(
+                tuple(filter(None, (endpoint["IPAddress"], endpoint.get("GlobalIPv6Address")))),
+                _list_dns_names(inspected, endpoint),
+                tuple(sorted(build_container_terms(inspected["Name"].lstrip("/"), config["Labels"] or {}))),
+                port,
+                tuple(_parse_published_ports(inspected["NetworkSettings"]["Ports"] or {})),
+                networks=networks,
+                links=tuple(link for name in networks for link in _parse_links(name, endpoints[name])),
+            )
+        other_names = {
+            network: frozenset(map(encode_name, _list_dns_names(inspected, endpoint)))
+            for network, endpoint in endpoints.items()
+            if network != self._network
+        }
+        with contextlib.suppress(OSError, AttributeError):
+            pidfd = os.pidfd_open(pid)
+        stop_signal = parse_signal(config.get("StopSignal") or "TERM")
+        stop_seconds = STOP_SECONDS + (config.get("StopTimeout") or 0)
+        has_check = bool(inspected["State"].get("Health"))
+        return _RunningContainer(container, other_names, pid, pidfd, has_check, stop_signal, stop_seconds)
+
+    def _sort_networks(self, endpoints: dict[str, Any]) -> tuple[str, ...]:
+        """Sort a container's networks as the engine does for names: a swarm's first, then by priority, those
+        that are not internal, those with both address families, and by name."""
+
+        def rank_network(name: str) -> tuple[bool, int, bool, bool, str]:
+            endpoint = endpoints[name]
+            if (key := endpoint["NetworkID"]) not in self._networks:
+                raw = self._engine.get(f"/networks/{key}") or {}
+                self._networks[key] = raw.get("Scope") == "swarm", bool(raw.get("Internal"))
+            is_swarms, is_internal = self._networks[key]
+            is_dual = bool(endpoint.get("Gateway") and endpoint.get("IPv6Gateway"))
+            return not is_swarms, -(endpoint.get("GwPriority") or 0), is_internal, not is_dual, name
+
+        return tuple(sorted(endpoints, key=rank_network) if len(endpoints) > 1 else endpoints)
+
+
+def parse_signal(text: str) -> int:
+    """Return the number of a signal as Docker writes it, such as SIGQUIT, quit, 3 or SIGRTMIN+3; else 0."""
+    name = text.upper()[3:] if text.upper().startswith("SIG") else text.upper()
+    base, offset = (name[:5], name[5:]) if name.startswith("RT") else (name, "")
+    try:
+        return int(name) if name.isdigit() else signal.Signals[f"SIG{base}"] + int(offset or 0)
+    except (KeyError, ValueError):
+        return 0
+
+
+def _find_endpoints(container: Any) -> dict[str, Any]:
+    """Return a container's endpoints by network, but for the default bridge, which has no names."""
+    networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
+    return {
+        name: endpoint for name, endpoint in networks.items() if endpoint["EndpointID"] and name != "bridge"
+    }
+
+
+def _list_dns_names(container: Any, endpoint: Any) -> tuple[str, ...]:
+    aliases = (*(endpoint.get("Aliases") or ()), *(endpoint.get("DNSNames") or ()))
+    return select_valid_names((container["Name"].lstrip("/"), *aliases, container["Id"][:12]))
+
+
+def _parse_links(network: str, endpoint: Any) -> Iterator[tuple[str, str, str]]:
+    """Yield alias, network and name of each link. The engine writes NAME:ALIAS or /NAME:/OWN/ALIAS."""
+    for link in endpoint.get("Links") or ():
+        names = select_valid_names(part.rpartition("/")[2] for part in link.split(":"))
+        if len(names) == 2:
+            yield names[1], network, names[0]
+
+
+def _parse_published_ports(port_bindings: dict[str, Any]) -> Iterator[tuple[str, str, int, int]]:
+    for key, bindings in port_bindings.items():
+        container_port, _, protocol = key.partition("/")
+        for binding in bindings or ():
+            if protocol in ("tcp", "udp", "sctp") and binding["HostPort"].isdigit():
+                address = (
+                    binding["HostIp"] if is_ip(binding["HostIp"]) and binding["HostIp"].strip("0.:") else ""
+                )
+                yield protocol, address, int(binding["HostPort"]), int(container_port)

@@ -1,0 +1,429 @@
+"""Sets up the kernel state of a routed network, or removes it. Packets then need no program of ours.
+
+Each part compares what the kernel has with what is wanted, and yields the commands that fix the drift. So
+correct entries are never touched. Everything of ours has a name or a number of its own, so a removal needs no
+settings.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from overweave.agent.linux.commands import run_command
+from overweave.agent.linux.conntrack import delete_unanswered_connections
+from overweave.agent.model.records import load_json_text
+from overweave.agent.model.routed_config import (
+    DEVICE,
+    DIRECT,
+    FLANNEL,
+    GUARD_TABLE,
+    NAMES_TABLE,
+    POLICY_TABLE,
+    PREFIX6,
+    ROUTE_PROTOCOL,
+    TUNNEL,
+    TUNNEL_DEVICE,
+    VNI,
+    VXLAN,
+    RoutedConfig,
+    RoutedMember,
+)
+
+from .errors import RUN_FOLDER
+from .guard import (
+    ALLOW_PRIORITY,
+    BLOCK_PRIORITY,
+    IPTABLES_CHAIN,
+    build_firewalld_sources,
+    build_iptables_accepts,
+    build_xfrm_policies,
+    render_delete_policy_tables,
+    render_delete_table,
+    render_guard_table,
+)
+from .run_files import read_run_file, save_run_file
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+GUARD_RECORD_FILE, FIREWALLD_RECORD_FILE = f"{RUN_FOLDER}/guard", f"{RUN_FOLDER}/firewalld"
+TUNNEL_SCRIPT = "/etc/overweave/tunnel/tunnel.sh"
+ADDRESS_LABEL = "lo:ow"
+CORRECTED_PREFIX = "corrected: "
+USER_JUMP, OWN_JUMP = "FORWARD -j DOCKER-USER", f"FORWARD -j {IPTABLES_CHAIN}"
+OLD_COMMENT = "--comment overweave-routed"
+"""Earlier versions had rules with this comment in INPUT and FORWARD."""
+IP_BATCH, BRIDGE_BATCH, NFT_BATCH = (
+    ("ip", "-force", "-batch", "-"),
+    ("bridge", "-force", "-batch", "-"),
+    ("nft", "-f", "-"),
+)
+FIREWALLD = "org.fedoraproject.FirewallD1"
+FIREWALLD_ZONE_CALL = (
+    "busctl",
+    "--auto-start=no",
+    "call",
+    FIREWALLD,
+    "/org/fedoraproject/FirewallD1",
+    f"{FIREWALLD}.zone",
+)
+
+
+class Drift(NamedTuple):
+    """A difference from the wanted kernel state, and the command that fixes it.
+
+    ``what`` describes the difference, and ``text`` is the command's input. If the fix is ``vital``, its
+    failure is fatal.
+    """
+
+    what: str
+    command: tuple[str, ...]
+    text: str = ""
+    vital: bool = False
+
+
+def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield each difference between the kernel and the configuration, where None stands for no network.
+
+    Each part is inspected only after the caller has handled the earlier parts. Packet filters are set up
+    first and removed last.
+    """
+    finders = [
+        _find_guard_table_drift,
+        _find_xfrm_policy_drift,
+        _find_iptables_drift,
+        _find_firewalld_drift,
+        _find_gateway_address_drift,
+        _find_vxlan_device_drift,
+        _find_fdb_neighbour_drift,
+        _find_allowed_ips_drift,
+        _find_route_drift,
+    ]
+    for find_drift in finders if config else reversed(finders):
+        yield from find_drift(config)
+
+
+def converge_data_path(config: RoutedConfig | None) -> list[str]:
+    """Fix all drift, and return a message for each difference. Raises `OSError` if a vital command fails."""
+    messages = []
+    for drift in find_kernel_drift(config):
+        try:
+            run_command(*drift.command, text=drift.text)
+            messages.append(CORRECTED_PREFIX + drift.what)
+        except OSError as e:
+            if drift.vital:
+                raise OSError(f"{drift.what}, and {drift.command[0]} fails: {e}") from e
+            messages.append(f"{drift.what}, and {drift.command[0]} fails: {e}")
+        if config and drift.command == NFT_BATCH:
+            save_run_file(GUARD_RECORD_FILE, drift.text + _list_guard_table())
+            # A flow that began without the table has no NAT, and its entry lasts as long as it keeps sending.
+            with contextlib.suppress(OSError):
+                delete_unanswered_connections(config.slices(config.number), config.ranges)
+        if drift.command[: len(FIREWALLD_ZONE_CALL)] == FIREWALLD_ZONE_CALL:
+            save_run_file(
+                FIREWALLD_RECORD_FILE,
+                " ".join(
+                    source for sources in build_firewalld_sources(config).values() for source in sources
+                ),
+            )
+    return messages
+
+
+def _read_command_output(*command: str) -> str:
+    """Return a command's output, or "" if it fails, as for a program or an object that does not exist."""
+    try:
+        return run_command(*command)
+    except OSError:
+        return ""
+
+
+def _read_json_objects(*command: str) -> list[Any]:
+    """Run an iproute2 command with ``-json``, and return the objects that it lists."""
+    printed = _read_command_output(command[0], "-json", *command[1:])
+    return (
+        [entry for entry in load_json_text(printed[printed.find("[") :]) if entry] if "[" in printed else []
+    )
+
+
+def _diff_entries(
+    entry_kind: str,
+    tool: tuple[str, ...],
+    found: Collection[str],
+    wanted: Collection[str],
+    add_template: str,
+    delete_template: str,
+) -> Iterator[Drift]:
+    """Yield one batch of commands that turns the found entries into the wanted entries, if they differ.
+
+    An old entry with the same address as a new entry is not deleted, because adding the new entry replaces
+    it.
+    """
+
+    def find_address(entry: str) -> str:
+        return entry.replace("unreachable ", "").split()[0]
+
+    missing = [entry for entry in wanted if entry not in found]
+    replaced = set(map(find_address, missing))
+    extra = [entry for entry in found if entry not in wanted and find_address(entry) not in replaced]
+    if missing or extra:
+        lines = [*map(delete_template.format, extra), *map(add_template.format, missing)]
+        first = f"{missing[0]} is missing" if missing else f"{extra[0]} is not wanted"
+        more = f", and {len(lines) - 1} more differ" if lines[1:] else ""
+        yield Drift(f"the {entry_kind} {first}{more}", tool, "\n".join(lines) + "\n")
+
+
+def _list_guard_table() -> str:
+    return _read_command_output("nft", "-s", "-nn", "list", "table", "inet", GUARD_TABLE)
+
+
+def _find_guard_table_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    if not config:
+        if tables := _read_command_output("nft", "list", "tables"):
+            # A kernel may lack the family bridge.
+            policy_removal = render_delete_policy_tables() if POLICY_TABLE in tables else ""
+            yield Drift(
+                "its tables of nftables remain",
+                NFT_BATCH,
+                render_delete_table(NAMES_TABLE) + render_delete_table(GUARD_TABLE) + policy_removal,
+            )
+    elif read_run_file(GUARD_RECORD_FILE) != render_guard_table(config) + _list_guard_table():
+        yield Drift(
+            f"the table {GUARD_TABLE} of nftables is missing or changed",
+            NFT_BATCH,
+            render_guard_table(config),
+            vital=True,
+        )
+
+
+def _find_xfrm_policy_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    found = {}
+    for line in _read_command_output("ip", "-o", "xfrm", "policy", "list", "dir", "fwd").splitlines():
+        if priority := re.search(rf" priority ({ALLOW_PRIORITY}|{BLOCK_PRIORITY})\b", line):
+            selector = " ".join(line.split()[:4]) + " dir fwd"
+            if mark := re.search(r"mark (\w+)/(\w+)", line):
+                selector += mark.expand(r" mark \1 mask \2")
+            found[selector] = f"action {'block' if 'action block' in line else 'allow'}{priority[0]}"
+    wanted = build_xfrm_policies(config) if config else {}
+    lines = [
+        f"xfrm policy update {policy_selector} {action}\n"
+        for policy_selector, action in wanted.items()
+        if found.get(policy_selector) != action
+    ]
+    lines += [
+        f"xfrm policy delete {policy_selector}\n" for policy_selector in sorted(found.keys() - wanted.keys())
+    ]
+    # A kernel without them still has the first layer.
+    if lines and (found or not _lacks_xfrm()):
+        # It stops at the first error, so nothing is blocked unless the rest is allowed.
+        yield Drift("its IPsec policies are missing or changed", ("ip", "-batch", "-"), "".join(lines))
+
+
+def _lacks_xfrm() -> bool:
+    return not _read_command_output("ip", "xfrm", "policy", "count")
+
+
+def _list_iptables_rules(tool: str, chain: str) -> list[str] | None:
+    """List the rules of a chain of iptables in their order. None without the tool or the chain."""
+    lines = _read_command_output(tool, "-w", "10", "-S", chain).splitlines()
+    return [line[3:].replace('"', "") for line in lines if line.startswith("-A ")] if lines else None
+
+
+def _split_at_user_jump(forward: list[str]) -> tuple[list[str], list[str]]:
+    """Return the rules of FORWARD up to its jump to DOCKER-USER, and those after it. Without that jump, all
+    count as after it: an engine that starts puts it first."""
+    end = forward.index(USER_JUMP) + 1 if USER_JUMP in forward else 0
+    return forward[:end], forward[end:]
+
+
+def _find_iptables_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    for family_index, tool in enumerate(("iptables", "ip6tables")):
+        yield from _find_forward_chain_drift(
+            tool,
+            build_iptables_accepts(config, family_index) if config and config.ranges[family_index:] else [],
+        )
+
+
+def _find_forward_chain_drift(tool: str, wanted: list[str]) -> Iterator[Drift]:
+    """Yield the fixes for our chain and the jump to it, in iptables or ip6tables.
+
+    FORWARD jumps to our chain after DOCKER-USER, so that the user's rules come first. A misplaced rule is
+    deleted only when its successor exists, so no packet is lost.
+    """
+
+    def make_drift(description: str, words: str) -> Drift:
+        return Drift(f"{tool} {description}", (tool, "-w", "10", *words.split()))
+
+    if (forward := _list_iptables_rules(tool, "FORWARD")) is None:
+        return
+    found = _list_iptables_rules(tool, IPTABLES_CHAIN)
+    if wanted and found is None:
+        yield make_drift(f"lacks the chain {IPTABLES_CHAIN}", f"-N {IPTABLES_CHAIN}")
+    for rule in (rule for rule in wanted if rule not in (found or ())):
+        yield make_drift(f"lacks a rule in {IPTABLES_CHAIN}", f"-A {rule}")
+    before, after = _split_at_user_jump(forward)
+    if wanted and OWN_JUMP not in after:
+        description = "has our rule before DOCKER-USER" if OWN_JUMP in before else "lacks a rule in FORWARD"
+        yield make_drift(description, f"-I FORWARD {len(before) + 1} -j {IPTABLES_CHAIN}")
+        before, after = _split_at_user_jump(_list_iptables_rules(tool, "FORWARD") or [])
+        if OWN_JUMP not in after:
+            return
+    # Of two equal rules, iptables deletes the first.
+    old = [rule for rule in (before if wanted else forward) if rule == OWN_JUMP]
+    old += [
+        rule
+        for rule in (*before, *after, *(_list_iptables_rules(tool, "INPUT") or ()))
+        if OLD_COMMENT in rule
+    ]
+    for rule in (*old, *(rule for rule in found or () if rule not in wanted)):
+        yield make_drift(f"has an old rule in {rule.split()[0]}", f"-D {rule}")
+    if found is not None and not wanted:
+        yield make_drift(f"still has the chain {IPTABLES_CHAIN}", f"-X {IPTABLES_CHAIN}")
+
+
+def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield the fixes for the source ranges of firewalld's zones.
+
+    firewalld rejects what is forwarded from one zone to another. Only its running state changes.
+    """
+    recorded = read_run_file(FIREWALLD_RECORD_FILE).split()
+    for zone, wanted in build_firewalld_sources(config).items() if os.path.isdir("/etc/firewalld") else ():
+        if listed := _read_command_output(*FIREWALLD_ZONE_CALL, "getSources", "s", zone):
+            found = re.findall(r'"([^"]+)"', listed)
+            for old in (source for source in recorded if source in found and source not in wanted):
+                yield Drift(
+                    f"firewalld still trusts {old}", (*FIREWALLD_ZONE_CALL, "removeSource", "ss", zone, old)
+                )
+            for new in (source for source in wanted if source not in found):
+                yield Drift(
+                    f"firewalld does not trust {new}", (*FIREWALLD_ZONE_CALL, "addSource", "ss", zone, new)
+                )
+
+
+def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield the fix for the gateway addresses on the loopback interface.
+
+    They are the host's source towards containers. The bridge has them too, but only while the engine runs.
+    """
+
+    def format_address_entry(address: str) -> str:
+        return (
+            f"{address}/128 dev lo"
+            if ":" in address
+            else f"{address}/32 dev lo scope host label {ADDRESS_LABEL}"
+        )
+
+    assigned = (
+        info
+        for link in _read_json_objects("ip", "address", "show", "dev", "lo")
+        for info in link["addr_info"]
+    )
+    found = [
+        format_address_entry(a["local"])
+        for a in assigned
+        if a.get("label") == ADDRESS_LABEL or a["local"].startswith(PREFIX6)
+    ]
+    wanted = [format_address_entry(gateway) for gateway in config.gateways(config.number)] if config else []
+    yield from _diff_entries("address", IP_BATCH, found, wanted, "address add {}", "address delete {}")
+
+
+def _find_vxlan_device_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    link: dict[str, Any] = next(iter(_read_json_objects("ip", "-details", "link", "show", "dev", DEVICE)), {})
+    delete = f"link delete {DEVICE}\n" if link else ""
+    if not config or config.mode != VXLAN:
+        if link:
+            yield Drift(f"the interface {DEVICE} is not wanted", IP_BATCH, delete)
+        return
+    local, data = config.local_member, link.get("linkinfo", {}).get("info_data", {})
+    found = (link.get("address"), data.get("id"), data.get("port"), data.get("local") or data.get("local6"))
+    up = f"link set {DEVICE} mtu {config.mtu} up\n"
+    if found != (local.mac, VNI, config.port, local.address):
+        vxlan = f"type vxlan id {VNI} dstport {config.port} local {local.address} nolearning"
+        add = f"link add {DEVICE} address {local.mac} {vxlan}\n"
+        yield Drift(f"the interface {DEVICE} is missing or changed", IP_BATCH, delete + add + up, vital=True)
+    elif link["mtu"] != config.mtu or "UP" not in link["flags"]:
+        yield Drift(f"the interface {DEVICE} is down or has another MTU", IP_BATCH, up)
+
+
+def _list_next_hops(config: RoutedConfig, peer: RoutedMember) -> tuple[str, ...]:
+    """Return the IPv4 and the IPv6 next hop towards a peer's slice."""
+    if config.mode == DIRECT:
+        return peer.address, peer.address6
+    return config.gateways(peer.number)[0], f"fe80::{peer.number + 1:x}"
+
+
+def _find_fdb_neighbour_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    if not config or config.mode != VXLAN:
+        return
+    found = {
+        f"{entry['mac']} dst {entry['dst']}"
+        for entry in _read_json_objects("bridge", "fdb", "show", "dev", DEVICE)
+        if "dst" in entry
+    }
+    wanted = {f"{peer.mac} dst {peer.address}" for peer in config.peers}
+    yield from _diff_entries(
+        "FDB entry",
+        BRIDGE_BATCH,
+        found,
+        wanted,
+        *(f"fdb {verb} {{}} dev {DEVICE}" for verb in ("replace", "del")),
+    )
+    listed = _read_json_objects("ip", "neigh", "show", "dev", DEVICE, "nud", "permanent")
+    found = {f"{entry['dst']} lladdr {entry.get('lladdr')}" for entry in listed}
+    hops = (
+        (hop, peer) for peer in config.peers for hop in _list_next_hops(config, peer)[: len(config.ranges)]
+    )
+    wanted = {f"{hop} lladdr {peer.mac}" for hop, peer in hops}
+    add = f"neigh replace {{}} dev {DEVICE} nud permanent"
+    yield from _diff_entries(
+        "neighbour entry", IP_BATCH, found, wanted, add, f"neigh delete {{}} dev {DEVICE}"
+    )
+
+
+def _find_allowed_ips_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield a reload of the tunnel if WireGuard's allowed IPs lack a peer's slice. The tunnel adds the slices
+    whenever it loads its peers."""
+    if (
+        config
+        and config.mode == TUNNEL
+        and (words := _read_command_output("wg", "show", TUNNEL_DEVICE, "allowed-ips").split())
+    ):
+        known = set(words)
+        peers = (peer for peer in config.peers if f"{peer.address}/32" in known)
+        if missing := [
+            subnet for peer in peers for subnet in config.slices(peer.number) if str(subnet) not in known
+        ]:
+            yield Drift(f"the tunnel does not carry {missing[0]}", ("sh", TUNNEL_SCRIPT, "load"))
+
+
+def _find_route_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    found = set()
+    for route in _read_json_objects("ip", "route", "show", "table", "all", "proto", ROUTE_PROTOCOL):
+        via = f" via {route['gateway']}" if "gateway" in route else ""
+        source = f" src {route['prefsrc']}" if "prefsrc" in route else ""
+        onlink = " onlink" if "onlink" in route.get("flags", ()) else ""
+        unicast = f"{route['dst']}{via} dev {route.get('dev')}{source}{onlink}"
+        scope = " scope link" if route.get("scope") == "link" else ""
+        found.add(f"unreachable {route['dst']}{scope}" if route.get("type") == "unreachable" else unicast)
+    commands = (f"route {verb} {{}} proto {ROUTE_PROTOCOL}" for verb in ("replace", "delete"))
+    yield from _diff_entries(
+        "route", IP_BATCH, found, dict.fromkeys(_list_wanted_routes(config) if config else ()), *commands
+    )
+
+
+def _list_wanted_routes(config: RoutedConfig) -> Iterator[str]:
+    if config.mode == FLANNEL:
+        return
+    # Without these, packets for a slice that has no route would leave by the default route. When it picks a
+    # subnet for a new bridge, an engine from 23 on avoids only the IPv4 routes that have the scope `link`.
+    yield from (f"unreachable {subnet}{'' if ':' in subnet else ' scope link'}" for subnet in config.ranges)
+    sources = config.gateways(config.number)
+    for peer in config.peers:
+        for destination, hop, source in zip(
+            config.slices(peer.number), _list_next_hops(config, peer), sources
+        ):
+            via = "" if config.mode == TUNNEL else f" via {hop}"
+            onlink = " onlink" if config.mode == VXLAN and destination.version == 4 else ""
+            yield f"{destination}{via} dev {config.device} src {source}{onlink}"

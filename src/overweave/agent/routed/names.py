@@ -1,0 +1,187 @@
+"""The containers of a routed network, as hosts announce them, and the names that they have."""
+
+from __future__ import annotations
+
+import json
+import re
+from ipaddress import IPv4Network, IPv6Network, ip_address
+from typing import TYPE_CHECKING, NamedTuple
+
+from overweave.agent.model.records import load_json_text
+
+from .dns_server import AAAA, MX, PTR, A, DnsQuestion, Record, encode_name, is_single_label
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from .policy_digests import TermDigests
+
+MAX_NAME_BYTES, MAX_HOST_NAME_BYTES = 254, 128
+"""Bytes of a name in a question, without its last zero: for containers, and for hosts."""
+MAX_CONTAINERS, MAX_NAMES = 20_000, 100
+"""Of one host, and of one container."""
+VALID_DNS_NAME = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
+NOT_READY_TERM = "!ready"
+"""Announced among a container's terms, where an older agent ignores it: no policy has such a term."""
+
+
+class RoutedContainer(NamedTuple):
+    """A container on a routed network.
+
+    The first of its ``names`` is its own. ``terms`` are for the selectors of a policy. It ``is_ready``
+    unless it is stopping, or has a health check that it does not pass.
+
+    Only its own host knows the rest: its ``port`` of the bridge; what it has ``published`` (protocol, address
+    or "" for all, port, and the port inside); its ``networks``, in the order in which Docker searches them
+    for a name; and its ``links`` (alias, network, name).
+    """
+
+    addresses: tuple[str, ...]
+    names: tuple[str, ...]
+    terms: tuple[str, ...] = ()
+    port: str = ""
+    published: tuple[tuple[str, str, int, int], ...] = ()
+    is_ready: bool = True
+    networks: tuple[str, ...] = ()
+    links: tuple[tuple[str, str, str], ...] = ()
+
+
+def select_valid_names(names: Iterable[str]) -> tuple[str, ...]:
+    """Return the names that DNS can carry, in lower case. An alias may be any text."""
+    lower = dict.fromkeys(name.lower() for name in names if len(name) < MAX_NAME_BYTES)
+    return tuple(name for name in lower if VALID_DNS_NAME.fullmatch(name) and name != "localhost")[:MAX_NAMES]
+
+
+def encode_containers(
+    containers: Iterable[RoutedContainer], terms: frozenset[str], digests: TermDigests | None = None
+) -> bytes:
+    """Encode a host's list, with the ``terms`` that the policy has, and only the ``digests`` of others."""
+    listed = []
+    for container in containers:
+        announced = [term for term in container.terms if term in terms]
+        if digests and container.terms:
+            announced.append(digests.conceal(container.terms))
+        listed.append(
+            (
+                container.addresses,
+                container.names,
+                *announced,
+                *(() if container.is_ready else (NOT_READY_TERM,)),
+            )
+        )
+    return json.dumps(listed, separators=(",", ":")).encode()
+
+
+def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -> list[RoutedContainer]:
+    """Parse a host's list. Raises `ValueError`, also for an address outside of its ``slices``."""
+    try:
+        listed = load_json_text(body)
+        if not isinstance(listed, list) or len(listed) > MAX_CONTAINERS:
+            raise ValueError(f"it is no list of at most {MAX_CONTAINERS} containers")
+        containers = [
+            RoutedContainer(
+                tuple(map(str, addresses)),
+                select_valid_names(names),
+                tuple(str(term) for term in terms if term != NOT_READY_TERM),
+                is_ready=NOT_READY_TERM not in terms,
+            )
+            for addresses, names, *terms in listed
+        ]
+    except (TypeError, AttributeError) as e:
+        raise ValueError("it is no list of containers") from e
+    for text in (text for container in containers for text in container.addresses):
+        # Packet filters get this text, and Python takes any for the zone of an address.
+        address = ip_address(text.replace("%", "?"))
+        if str(address) != text or not any(address in subnet for subnet in slices):
+            raise ValueError(f"{address} is not in its slice")
+    return containers
+
+
+class _NameOwner(NamedTuple):
+    """A container that has a name, with the records that it adds to the answer."""
+
+    records: tuple[Record, ...]
+    is_ready: bool
+
+
+class _HostNames(NamedTuple):
+    """The DNS data of one host's containers: the owners of each name, and the PTR record of each reverse
+    name."""
+
+    owners: dict[bytes, list[_NameOwner]]
+    pointers: dict[bytes, Record]
+
+
+class DnsZone:
+    """The names on one network that spans the fleet. One thread changes it, and any may read."""
+
+    def __init__(self, network: str) -> None:
+        self.suffix = encode_name(network)
+        self._hosts: dict[int, _HostNames] = {}
+
+    def replace_host(self, number: int, containers: Iterable[RoutedContainer]) -> None:
+        """Replace the records of the host with this slice number by those of these containers."""
+        names = _HostNames({}, {})
+        for container in containers:
+            addresses = [ip_address(address) for address in container.addresses]
+            records = tuple((A if address.version == 4 else AAAA, address.packed) for address in addresses)
+            owner, encoded = _NameOwner(records, container.is_ready), list(map(encode_name, container.names))
+            for name in encoded:
+                names.owners.setdefault(name, []).append(owner)
+            if encoded and len(qualified_name := encoded[0] + self.suffix) <= MAX_NAME_BYTES:
+                names.pointers.update(
+                    {encode_name(a.reverse_pointer): (PTR, qualified_name + b"\0") for a in addresses}
+                )
+        self._hosts = {**self._hosts, number: names}
+
+    def find(self, name: bytes) -> list[Record]:
+        """Return the addresses of a container's name or alias. If no replica is ready, all count: members
+        of a cluster become healthy only when they have found each other."""
+        owners = [owner for host in self._hosts.values() for owner in host.owners.get(name, ())]
+        ready = [owner for owner in owners if owner.is_ready]
+        return [record for owner in ready or owners for record in owner.records]
+
+    def find_qualified(self, name: bytes) -> list[Record]:
+        """Return the records of NAME.NETWORK, or of the reverse name of an address."""
+        if name.endswith(self.suffix) and (records := self.find(name[: -len(self.suffix)])):
+            return records
+        return [host.pointers[name] for host in self._hosts.values() if name in host.pointers]
+
+    def find_for_host(self, name: bytes) -> list[Record]:
+        """Return the records that a host may see: a dotted alias would take a public name from it."""
+        return self.find(name) if name and is_single_label(name) else self.find_qualified(name)
+
+    def list_host_names(self, number: int) -> Iterator[bytes]:
+        """Yield the names of one host's containers for which `find_for_host` has records."""
+        owners, pointers = self._hosts[number]
+        names = (*filter(is_single_label, owners), *(name + self.suffix for name in owners), *pointers)
+        return (name for name in names if len(name) <= MAX_HOST_NAME_BYTES)
+
+
+class NameDirectory:
+    """Decides which names a container sees. ``zones`` are by network. ``local_names`` are those on this
+    host's other networks, which the engine answers."""
+
+    def __init__(self, zones: Mapping[str, DnsZone]) -> None:
+        self.zones = zones
+        self.local_names: Mapping[str, frozenset[bytes]] = {}
+
+    def resolve(self, client: RoutedContainer, question: DnsQuestion) -> list[Record]:
+        """Return the records of a name, or none if the engine is to answer. The order is Docker's: the
+        client's links, the name on each of its networks, and then NAME.NETWORK."""
+        name, networks = question.name, client.networks
+        for alias, network, target in client.links:
+            if name in (encode_name(alias), encode_name(f"{alias}.{network}")):
+                name, networks = encode_name(target), (network,)
+                break
+        for network in networks:
+            if network not in self.zones:
+                if name in self.local_names.get(network, ()):
+                    return []
+            elif records := self.zones[network].find(name):
+                # As in Docker, an alias such as example.com hides only the addresses of that domain.
+                return records if is_single_label(name) or question.kind in (A, AAAA, MX) else []
+        for network in networks:
+            if network in self.zones and (records := self.zones[network].find_qualified(name)):
+                return records
+        return []

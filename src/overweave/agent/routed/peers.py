@@ -1,0 +1,297 @@
+"""How the agents of a routed network tell each other of their containers.
+
+Each host is the only authority for its slice, so there is nothing to agree on: an agent subscribes to every
+other one, and gets its whole list at each change. The kernel's keepalives notice a dead host, so an idle
+agent does no work.
+
+    publisher    CHALLENGE
+    subscriber   NUMBER NONCE MAC
+    publisher    SIZE MAC LIST, at each change
+
+The MACs prove the fleet's key. Those of a list also cover the connection, the publisher's slice and the
+list's place in the stream, so that none can be replayed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import hashlib
+import hmac
+import os
+import socket
+import struct
+from functools import partial
+from typing import TYPE_CHECKING
+
+from overweave.agent.linux.sockets import get_address_family
+from overweave.agent.model.routed_config import RoutedMember
+from overweave.agent.runtime.loop import MAX_BURST, EventLoop
+from overweave.agent.runtime.server import open_server_socket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    ReadKeys = Callable[[], Sequence[bytes]]
+
+NONCE_BYTES, MAC_BYTES = 16, 32
+REQUEST = struct.Struct(f"!H{NONCE_BYTES}s{MAC_BYTES}s")
+LIST_HEADER = struct.Struct(f"!I{MAC_BYTES}s")
+MAX_LIST_BYTES = 4 << 20
+"""The size limit of a list, which has room for 20,000 containers."""
+MAX_UNAUTHENTICATED = 512
+"""The limit on connections that have not proven the key yet. The oldest is closed to make room."""
+CONNECT_SECONDS, MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 4.0, 0.1, 5.0
+KEEP_LIST_SECONDS = 60.0
+"""How long a peer's list is kept after it closes or refuses the connection. Such a host is alive, and so are
+its containers."""
+HOST_ALIVE_ERRNOS = (0, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE)
+
+
+def _compute_hmac(key: bytes, purpose: bytes, publisher: int, *parts: bytes) -> bytes:
+    """Compute the HMAC of a message. Its parts need no separators, because they have fixed sizes for each
+    purpose."""
+    return hmac.digest(key, b"".join((purpose, struct.pack("!H", publisher), *parts)), "sha256")
+
+
+def build_subscribe_request(
+    key: bytes, publisher: int, challenge: bytes, subscriber: int, nonce: bytes
+) -> bytes:
+    proof = _compute_hmac(key, b"subscribe", publisher, challenge, nonce, struct.pack("!H", subscriber))
+    return REQUEST.pack(subscriber, nonce, proof)
+
+
+class SignedListStream:
+    """Signs or verifies the lists that one publisher sends on one connection. Each end has its own
+    instance."""
+
+    def __init__(self, key: bytes, publisher: int, challenge: bytes, nonce: bytes) -> None:
+        self.key = key
+        self._sign = partial(_compute_hmac, key, b"list", publisher, challenge, nonce)
+        self._count = 0
+        self._buffer = bytearray()
+
+    def _compute_next_mac(self, body: bytes) -> bytes:
+        self._count += 1
+        return self._sign(struct.pack("!Q", self._count), hashlib.sha256(body).digest())
+
+    def build_frame(self, body: bytes) -> bytes:
+        """Return the next list with its size and MAC in front."""
+        return LIST_HEADER.pack(len(body), self._compute_next_mac(body)) + body
+
+    def read(self, chunk: bytes) -> Iterator[bytes]:
+        """Buffer received bytes, and yield each list that is now complete and verified. Raises
+        `ValueError`."""
+        self._buffer += chunk
+        while len(self._buffer) >= LIST_HEADER.size:
+            size, mac = LIST_HEADER.unpack_from(self._buffer)
+            if size > MAX_LIST_BYTES:
+                raise ValueError(f"its list has more than {MAX_LIST_BYTES >> 20} MiB")
+            if len(self._buffer) < LIST_HEADER.size + size:
+                return
+            body = bytes(self._buffer[LIST_HEADER.size : LIST_HEADER.size + size])
+            del self._buffer[: LIST_HEADER.size + size]
+            if not hmac.compare_digest(mac, self._compute_next_mac(body)):
+                raise ValueError("it has another key, or another slice")
+            yield body
+
+
+class _Subscriber:
+    """The publisher's connection to one subscriber. A subscriber that reads slowly gets only the latest
+    list."""
+
+    def __init__(self, loop: EventLoop, sock: socket.socket, stream: SignedListStream) -> None:
+        self._loop, self._socket, self.stream = loop, sock, stream
+        self._unsent, self._next = b"", b""
+        loop.on_readable(sock, self.close)
+
+    def send(self, body: bytes) -> None:
+        self._next = body
+        if self._socket.fileno() >= 0:
+            self._write_pending()
+
+    def _write_pending(self) -> None:
+        if self._next and not self._unsent:
+            self._unsent, self._next = self.stream.build_frame(self._next), b""
+        try:
+            with contextlib.suppress(BlockingIOError):
+                self._unsent = self._unsent[self._socket.send(self._unsent) :]
+        except OSError:
+            return self.close()
+        return self._loop.on_writable(
+            self._socket, self._write_pending if self._unsent or self._next else None
+        )
+
+    def close(self) -> None:
+        self._loop.close(self._socket)
+
+
+class ContainerListPublisher:
+    """Accepts authenticated subscribers, and sends them this host's container list at each change."""
+
+    def __init__(
+        self,
+        loop: EventLoop,
+        read_keys: ReadKeys,
+        own: RoutedMember,
+        port: int,
+        greeted: Callable[[int], bool],
+    ) -> None:
+        """``greeted`` gets the number of each subscriber, and says whether it is a member. Raises `OSError`
+        if the port is taken."""
+        self._loop, self._read_keys, self._number, self._greeted = loop, read_keys, own.number, greeted
+        self._strangers: dict[socket.socket, bytes] = {}
+        self._subscribers: dict[int, _Subscriber] = {}
+        self._body = b""
+        self.socket = open_server_socket(own.address, port)
+        loop.on_readable(self.socket, self._accept_and_challenge)
+
+    def publish(self, body: bytes) -> None:
+        self._body = body
+        for subscriber in self._subscribers.values():
+            subscriber.send(body)
+
+    def close_retired(self, keys: Sequence[bytes]) -> None:
+        """End the subscriptions that began with another key than these. Members subscribe again."""
+        for number in [
+            number for number, subscriber in self._subscribers.items() if subscriber.stream.key not in keys
+        ]:
+            self._subscribers.pop(number).close()
+
+    def _accept_and_challenge(self) -> None:
+        for _ in range(MAX_BURST):
+            try:
+                sock = self.socket.accept()[0]
+            except OSError:
+                return
+            if len(self._strangers) >= MAX_UNAUTHENTICATED:
+                oldest = next(iter(self._strangers))
+                del self._strangers[oldest]
+                self._loop.close(oldest)
+            sock.setblocking(False)
+            self._strangers[sock] = challenge = os.urandom(NONCE_BYTES)
+            self._loop.on_readable(sock, partial(self._authenticate_subscriber, sock))
+            with contextlib.suppress(OSError):
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                sock.send(challenge)
+
+    def _authenticate_subscriber(self, sock: socket.socket) -> None:
+        """Verify a subscription request, and send the current list or close the connection. A request is one
+        small segment, so one read is enough."""
+        challenge = self._strangers.pop(sock)
+        try:
+            received = sock.recv(REQUEST.size + 1)
+            number, nonce, _ = REQUEST.unpack(received)
+        except (OSError, struct.error):
+            return self._loop.close(sock)
+        expected = {
+            key: build_subscribe_request(key, self._number, challenge, number, nonce)
+            for key in self._read_keys()
+        }
+        key = next(
+            (key for key, valid_request in expected.items() if hmac.compare_digest(received, valid_request)),
+            None,
+        )
+        if not (key and self._greeted(number)):
+            return self._loop.close(sock)
+        if number in self._subscribers:
+            self._subscribers[number].close()
+        self._subscribers[number] = _Subscriber(
+            self._loop, sock, SignedListStream(key, self._number, challenge, nonce)
+        )
+        return self._subscribers[number].send(self._body) if self._body else None
+
+
+class PeerSubscription:
+    """A subscription to one peer's container lists, which reconnects by itself.
+
+    The callback gets each list, or None when the peer's names must be dropped, and raises `ValueError` for an
+    invalid list. ``problem`` is empty while the subscription works.
+    """
+
+    def __init__(
+        self,
+        loop: EventLoop,
+        read_keys: ReadKeys,
+        own: int,
+        peer: RoutedMember,
+        port: int,
+        idle: int,
+        tell: Callable[[bytes | None], None],
+    ) -> None:
+        """``idle``: seconds between keepalives."""
+        self._loop, self._read_keys, self._own, self._peer, self._port = loop, read_keys, own, peer, port
+        self._idle, self._tell = idle, tell
+        self._socket: socket.socket | None = None
+        self._stream: SignedListStream | None = None
+        self._retry, self._lists = MIN_RETRY_SECONDS, 0
+        self.problem = "it has not answered yet"
+
+    def connect(self) -> None:
+        """Start a new attempt to connect, unless the peer has already answered. Also call this at a sign of
+        life from the peer, because a pending attempt may wait for long."""
+        if self._stream:
+            return
+        if self._socket:
+            self._loop.close(self._socket)
+        self._socket = sock = socket.socket(get_address_family(self._peer.address))
+        sock.setblocking(False)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option, value in (
+            (socket.TCP_KEEPIDLE, self._idle),
+            (socket.TCP_KEEPINTVL, 1),
+            (socket.TCP_KEEPCNT, 4),
+        ):
+            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+        self._loop.on_readable(sock, partial(self._read_challenge_or_lists, sock))
+        self._loop.call_later(CONNECT_SECONDS, partial(self._on_connect_timeout, sock))
+        if (error := sock.connect_ex((self._peer.address, self._port))) not in (0, errno.EINPROGRESS):
+            self._disconnect_and_retry(error, os.strerror(error))
+
+    def close_retired(self, keys: Sequence[bytes]) -> None:
+        """Subscribe again if the connection began with another key than these."""
+        if self._stream and self._stream.key not in keys:
+            self._disconnect_and_retry(0, "the key has changed")
+
+    def _on_connect_timeout(self, sock: socket.socket) -> None:
+        if sock is self._socket and not self._stream:
+            self._disconnect_and_retry(errno.ETIMEDOUT, "no answer")
+
+    def _read_challenge_or_lists(self, sock: socket.socket) -> None:
+        try:
+            if not (chunk := sock.recv(1 << 18)):
+                return self._disconnect_and_retry(0, "it has closed the connection")
+            if not self._stream:
+                key, nonce, number = self._read_keys()[0], os.urandom(NONCE_BYTES), self._peer.number
+                self._stream = SignedListStream(key, number, chunk, nonce)
+                return sock.sendall(build_subscribe_request(key, number, chunk, self._own, nonce))
+            for body in self._stream.read(chunk):
+                self.problem, self._retry, self._lists = "", MIN_RETRY_SECONDS, self._lists + 1
+                self._tell(body)
+        except BlockingIOError:
+            pass
+        except OSError as e:
+            self._disconnect_and_retry(e.errno or 0, e.strerror or "")
+        except ValueError as e:
+            self._disconnect_and_retry(0, str(e))
+        return None
+
+    def _disconnect_and_retry(self, error: int, reason: str) -> None:
+        if self._socket:
+            self._loop.close(self._socket)
+        was_heard, self._socket, self._stream, self.problem = not self.problem, None, None, reason.lower()
+        if error not in HOST_ALIVE_ERRNOS:
+            self._tell(None)
+        elif was_heard:
+            self._loop.call_later(KEEP_LIST_SECONDS, partial(self._expire_list, self._lists))
+        self._loop.call_later(self._retry, lambda: None if self._socket else self.connect())
+        self._retry = min(2 * self._retry, MAX_RETRY_SECONDS)
+
+    def expire_saved_list(self, seconds: float) -> None:
+        """Drop the list that the previous agent has saved, unless the peer is heard within ``seconds``."""
+        self._loop.call_later(seconds, partial(self._expire_list, self._lists))
+
+    def _expire_list(self, list_count: int) -> None:
+        """Drop the peer's list unless a newer one has arrived since the count was taken."""
+        if list_count == self._lists:
+            self._tell(None)

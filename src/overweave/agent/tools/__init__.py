@@ -1,0 +1,1 @@
+"""The hosts' part of `fab bench-overlay`, `fab flows` and `fab forward`."""

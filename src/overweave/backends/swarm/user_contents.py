@@ -1,0 +1,201 @@
+"""What users have in a swarm: it keeps a network in use, and hosts in the swarm after a teardown. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from overweave.core.errors import Refused
+from overweave.core.grouping import group_by_key
+from overweave.core.model import PROBE_LABEL, SPEC_LABEL, Fleet
+from overweave.remote.facts.docker.engine import SWARM_TASK_LABEL
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.swarm.contents import SwarmContents
+from overweave.remote.facts.swarm.nodes import READY, Node
+from overweave.remote.steps import abbreviate_names
+
+from . import nodes as swarm_nodes
+from .managers import list_active_managers
+
+
+def check_hosts_can_leave(facts: FleetFacts) -> list[Refused]:
+    """Return the refusals that keep hosts from leaving the swarm that they joined by a deployment."""
+    joined = list_hosts_joined_by_deploy(facts)
+    if not joined:
+        return []
+    if facts.led_swarm is None or facts.led_swarm.contents is None:
+        return [_make_unknown_use_refusal(facts, joined)]
+    if list_preexisting_managers(facts):
+        return []
+    return [
+        make_dead_node_refusal(facts.fleet, node)
+        for node in swarm_nodes.list_foreign_nodes(facts)
+        if node.state != READY
+    ]
+
+
+def _make_unknown_use_refusal(facts: FleetFacts, joined: Sequence[str]) -> Refused:
+    """Build the refusal for a teardown when no manager can say what users have in the swarm."""
+    managers = [name for name in facts.fleet.names if facts.hosts[name].member.manager]
+    if not managers:
+        return Refused(
+            f"{abbreviate_names(joined)} can't find out what users have in the swarm: "
+            "none of its managers answers",
+            hint="name all hosts of the overlay; `fab unlock-swarm` unlocks managers that are locked",
+        )
+    command = f"fab runbook.recover-lost-swarm --from {managers[0]} -H {','.join(facts.fleet.names)}"
+    return Refused(
+        "the swarm has no leader, so nobody knows what users have in it",
+        hint=f"`{command}` gives it one; `docker swarm leave --force` on each host ends it with all it has",
+    )
+
+
+def find_staying_hosts(facts: FleetFacts) -> dict[str, str]:
+    """Return the hosts that stay in the swarm after a teardown, each with the reason.
+
+    If the swarm is older than the deployment, or its managers are dead, all hosts leave it on which no user
+    needs it. If a deployment has created the swarm, no host leaves while users have anything in it.
+    """
+    joined = list_hosts_joined_by_deploy(facts)
+    if list_preexisting_managers(facts) or not any(host.member.manager for host in facts.hosts.values()):
+        users = {name: _list_swarm_containers(facts.hosts[name]) for name in joined}
+        return {
+            name: f": it runs {abbreviate_names(containers)}"
+            for name, containers in users.items()
+            if containers
+        }
+    contents = _list_user_contents(facts)
+    return dict.fromkeys(joined, f", which has {'; '.join(contents)}") if contents else {}
+
+
+def describe_staying(facts: FleetFacts) -> list[str]:
+    """One sentence for each reason, with the hosts that stay."""
+    hosts_by_reason = group_by_key((why, name) for name, why in find_staying_hosts(facts).items())
+    return [
+        f"{', '.join(names)} stay{'s' if len(names) == 1 else ''} in the swarm{why}"
+        for why, names in hosts_by_reason.items()
+    ]
+
+
+def list_contents(contents: SwarmContents, networks: Sequence[str], nodes: Sequence[str]) -> list[str]:
+    """Return a phrase for each kind of object in the swarm, with the objects' names."""
+    kinds = {
+        "service": [service.name for service in contents.services],
+        "secret": contents.secrets,
+        "config": contents.configs,
+        "volume": contents.volumes,
+        "network": networks,
+        "node": nodes,
+    }
+    return [
+        f"{kind}{'s' if len(names) > 1 else ''} {abbreviate_names(names)}"
+        for kind, names in kinds.items()
+        if names
+    ]
+
+
+def list_user_networks(facts: FleetFacts) -> list[str]:
+    """The names of the swarm's networks, without ours and the swarm's own."""
+    networks = (network for host in facts.hosts.values() for network in host.networks)
+    return sorted(
+        {n.name for n in networks if n.scope == "swarm" and not n.is_ingress} - {facts.fleet.network.name}
+    )
+
+
+def list_hosts_joined_by_deploy(facts: FleetFacts) -> list[str]:
+    hosts = (facts.hosts[name] for name in facts.fleet.names)
+    return [host.name for host in hosts if host.member.there and host.before and not host.before.swarm]
+
+
+def list_preexisting_managers(facts: FleetFacts) -> list[str]:
+    """Managers of a swarm that is older than the deployment. They stay, and remove the nodes of the
+    others."""
+    joined = list_hosts_joined_by_deploy(facts)
+    return [name for name in list_active_managers(facts) if name not in joined]
+
+
+def _list_user_contents(facts: FleetFacts) -> list[str]:
+    """What users have in the swarm, and would lose with its last manager."""
+    contents = (facts.swarm.contents if facts.swarm else None) or SwarmContents()
+    joined = list_hosts_joined_by_deploy(facts)
+    nodes = [name for name in swarm_nodes.map_nodes_to_hosts(facts).values() if name not in joined]
+    nodes += [node.name for node in swarm_nodes.list_foreign_nodes(facts)]
+    return list_contents(contents, list_user_networks(facts), nodes)
+
+
+def _list_swarm_containers(host: HostFacts) -> list[str]:
+    """Users' containers on one host that need the swarm: tasks of services, and those on its networks."""
+    networks = {network.name for network in host.networks if network.scope == "swarm"}
+    return [
+        c.name
+        for c in host.containers
+        if not {PROBE_LABEL, SPEC_LABEL} & c.labels.keys()
+        and (c.running if SWARM_TASK_LABEL in c.labels else networks.intersection(c.networks))
+    ]
+
+
+def check_network_unused(facts: FleetFacts, network: str) -> list[Refused]:
+    """Return refusals for what keeps a swarm's network in use: services, and nodes that are down or were not
+    named."""
+    contents = facts.swarm.contents if facts.swarm else None
+    if contents is None:
+        return []
+    # The swarm's records know a network by its name or by its id.
+    ids = frozenset({network, *(n.id for host in facts.hosts.values() if (n := host.network(network)))})
+    return [
+        *_check_no_services_attached(network, ids, contents),
+        *_check_no_nodes_attached(facts, network, ids, contents),
+    ]
+
+
+def _check_no_services_attached(
+    network: str, ids: frozenset[str], contents: SwarmContents
+) -> Iterator[Refused]:
+    """Yield a refusal if services are on the network.
+
+    A service keeps the network in use even while none of its tasks runs.
+    """
+    names = [service.name for service in contents.services if ids & service.networks]
+    if names:
+        yield Refused(
+            f"services are on the overlay {network}: {abbreviate_names(names)}",
+            hint=f"on a manager, `docker service rm {names[0]}`, or take it off the overlay: "
+            f"`docker service update --network-rm {network} {names[0]}`",
+        )
+
+
+def _check_no_nodes_attached(
+    facts: FleetFacts, network: str, ids: frozenset[str], contents: SwarmContents
+) -> Iterator[Refused]:
+    """Yield a refusal for each down or unnamed node with containers on the network.
+
+    The managers remember the containers of a node that is down, and keep their network.
+    """
+    holding = {joined.node for joined in contents.joined if joined.network in ids}
+    nodes = facts.nodes
+    for id_, name in swarm_nodes.map_nodes_to_hosts(facts).items():
+        if id_ in holding and id_ in nodes and nodes[id_].state != READY:
+            yield Refused(
+                f"the swarm keeps the overlay for this host, whose node is {nodes[id_].state}",
+                host=name,
+                hint="`fab doctor` shows why the managers don't reach it",
+            )
+    for node in swarm_nodes.list_foreign_nodes(facts):
+        if node.id not in holding:
+            continue
+        if node.state == READY:
+            yield Refused(
+                f"containers of {node.name} ({node.address}) are on the overlay {network}, and that host "
+                "was not named",
+                hint="name all hosts of the overlay, or remove those containers there",
+            )
+        else:
+            yield make_dead_node_refusal(facts.fleet, node)
+
+
+def make_dead_node_refusal(fleet: Fleet, node: Node) -> Refused:
+    return Refused(
+        f"the swarm keeps the overlay for {node.name} ({node.address}), whose node is {node.state}",
+        hint=f"if it is gone for good, run `fab remove-host {node.name} --dead -H {','.join(fleet.names)}`; "
+        "otherwise start it, and name it too",
+    )

@@ -1,0 +1,1 @@
+"""The Fabric tasks, one module for each subject."""

@@ -1,0 +1,21 @@
+"""The task that prints the alert rules."""
+
+from __future__ import annotations
+
+import sys
+
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.core.render import read_bundled_script
+
+
+@cluster_task(section=Section.INSPECT, read_only=True)
+def alert_rules(c: FleetContext) -> None:
+    """
+    Print alert rules for Prometheus.
+
+    They fit the monitors, whether Prometheus scrapes them or their textfiles, and the file that `fab check`
+    writes from cron. Needs no hosts.
+
+    Example: fab alert-rules > /etc/prometheus/overweave.yml
+    """
+    sys.stdout.write(read_bundled_script("cli/commands/alerts.yml"))

@@ -1,0 +1,108 @@
+"""The task that measures how fast an overlay is, and tunes it."""
+
+from __future__ import annotations
+
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHANGING_NETWORK, Options, exit_unless
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.report import bench_data, bench_text
+from overweave.core.errors import UsageError
+from overweave.overlay.bench.figures import Benchmark
+from overweave.overlay.bench.measure import BenchOptions
+from overweave.overlay.bench.run import Bench
+from overweave.overlay.bench.settings import list_tuning_candidates
+from overweave.overlay.bench.untune import apply_untuning, plan_untuning
+from overweave.remote.steps import Stage, make_plan
+
+TUNE_WARNING = "Each setting goes on and off several times, and some NICs drop their link for seconds then."
+
+
+@cluster_task(
+    section=Section.INSPECT,
+    help={
+        "seconds": "seconds for each of the 8 measurements of a pair (default: 1)",
+        "streams": "number of parallel TCP streams (default: 4)",
+        "port": "TCP and UDP port of the underlay that firewalls let through (default: any free one)",
+        "all-pairs": "measure every pair, not only the first 5 rounds",
+        "tune": "try offloads, GRO and queue lengths of the hosts' interfaces, and keep what helps",
+        "untune": "undo what --tune has kept, and measure nothing",
+        "dry-run": "with --tune or --untune: print the plan, and change nothing",
+        "yes": "don't ask before --tune changes interfaces",
+    },
+)
+def bench_overlay(
+    c: FleetContext,
+    options: Options = CHANGING_NETWORK,
+    seconds: float = 1.0,
+    streams: int = 4,
+    port: int = 0,
+    all_pairs: bool = False,
+    tune: bool = False,
+    untune: bool = False,
+) -> None:
+    """
+    Measure the overlay's speed, and what limits it.
+
+    Compares the overlay with the network below it: throughput of one and of many TCP streams, requests and
+    datagrams, with percentiles of their round trips, and the CPU in use. Says what would make it faster. No
+    host is in two measurements at once. Loads the network and the hosts while it runs. Exit code 1 if the
+    overlay failed a measurement.
+
+    Only --tune and --untune change hosts. --tune measures each setting six times on and six times off, and
+    keeps it where it helps beyond noise, also across boots.
+
+    Example: fab bench-overlay -H host1,host2 --seconds 2
+    """
+    if tune and untune:
+        raise UsageError("--tune and --untune contradict each other", hint="choose one of them")
+    _check_range("--seconds", seconds, 0.1, 60)
+    _check_range("--streams", streams, 1, 64)
+    _check_range("--port", port, 0, 65535)
+    wanted = BenchOptions(seconds, streams, port, all_pairs)
+    with start_run(c, options, read_only=options.dry_run or not (tune or untune)) as run:
+        if untune:
+            _undo_tuning(run)
+        elif tune:
+            _run_tuning_trials(run, Bench(run.session, wanted))
+        else:
+            _show_benchmark(run, Bench(run.session, wanted).measure())
+
+
+def _undo_tuning(run: TaskRun) -> None:
+    plan = plan_untuning(run.session, run.session.fleet.names)
+    run.show_plan(plan)
+    if not run.options.dry_run:
+        apply_untuning(run.session, plan)
+
+
+def _run_tuning_trials(run: TaskRun, bench: Bench) -> None:
+    settings = list_tuning_candidates(bench.gather_links())
+    plan = make_plan(*(Stage(f"try {kind}", tuple(steps)) for kind, steps in settings.items()))
+    if run.options.dry_run:
+        run.show_plan(plan)
+        return
+    if plan:
+        run.ask(run.render_plan(plan), TUNE_WARNING)
+    before = bench.measure(settings)
+    if before.failed:
+        run.progress("", "nothing is tried on an overlay that fails: `fab validate-overlay` says why")
+        _show_benchmark(run, before)
+    trials = [bench.tune(kind, steps) for kind, steps in settings.items()]
+    after = bench.measure(settings) if any(trial.kept for trial in trials) else before
+    run.show(
+        bench_text.render_tuning(before, trials, after), bench_data.tuning_to_json(before, trials, after)
+    )
+    exit_unless(not after.failed)
+
+
+def _show_benchmark(run: TaskRun, result: Benchmark) -> None:
+    """Show the benchmark. Raises `Exit` if a measurement of the overlay failed."""
+    run.show(bench_text.render_benchmark(result), bench_data.benchmark_to_json(result))
+    exit_unless(not result.failed)
+
+
+def _check_range(option: str, value: float, lowest: float, highest: float) -> None:
+    if not lowest <= value <= highest:
+        raise UsageError(
+            f"{option} {value}: not between {lowest:g} and {highest:g}", hint="give a number in this range"
+        )

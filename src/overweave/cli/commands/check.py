@@ -1,0 +1,89 @@
+"""The task that says whether the network is fine."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+from invoke.exceptions import Exit
+
+from overweave.cli.execution import called_as, output_files
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHECKING_NETWORK, PROOF_REPORT_HELP, Options, exit_unless
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.report import not_asked
+from overweave.cli.report.check import check_text
+from overweave.core.not_asked import UnreachableHosts
+from overweave.overlay.check.run import run_check
+from overweave.overlay.check.verdict import CheckVerdict
+from overweave.overlay.proof.matrix import Matrix
+
+CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
+
+
+@cluster_task(
+    section=Section.START,
+    featured=1,
+    read_only=True,
+    help={option: words.replace("the proof", "the result") for option, words in PROOF_REPORT_HELP.items()},
+)
+def check(c: FleetContext, options: Options = CHECK_OPTIONS) -> None:
+    """
+    Is my network fine? Measure it from each container.
+
+    Probes from the network namespace of every running container on every overlay: its peers, also with
+    full-size packets, their names, its egress, and its published ports. With a policy, what it allows must
+    arrive, and what it forbids must not. Applications notice nothing. Adds the findings of `fab doctor` and
+    the proof of `fab validate-overlay`. Exit code 0 if everything was measured and passed.
+
+    Example: fab check -H host1,host2
+    """
+    with (
+        contextlib.ExitStack() as last,
+        _print_log_path_early(),
+        start_run(c, options, skip_unreachable=True) as run,
+    ):
+        verdict = run.gather(run_check)
+        if run.files.on_stdout:
+            last.callback(run.progress, "", verdict.summary)
+        else:
+            last.callback(run.print, check_text.render_verdict(verdict))
+        if run.files.files:
+            _write_reports(run, verdict)
+        exit_unless(verdict.healthy)
+
+
+@contextlib.contextmanager
+def _print_log_path_early() -> Iterator[None]:
+    """Print the path of a failed run's log as the block ends. It would otherwise be the last line, which
+    belongs to the verdict."""
+    try:
+        yield
+    except Exit as e:
+        for note in vars(e).pop("__notes__", ()):
+            print(called_as.format_for_stderr(note), file=sys.stderr)
+        raise
+
+
+def _write_reports(run: TaskRun, verdict: CheckVerdict) -> None:
+    # Imported late: most runs write no file.
+    from overweave.cli.report import data
+    from overweave.cli.report.check import check_data, check_junit, check_metrics, check_page
+
+    now, network = datetime.now(UTC), run.session.fleet.network.name
+    missing = run.session.not_asked or UnreachableHosts()
+    proof = not_asked.add_hosts_to_proof(verdict.proof or Matrix(network, verdict.hosts, (), {}), missing)
+    extra_json = not_asked.not_asked_to_json(missing) | (
+        {"proof": data.proof_to_json(proof)} if verdict.proof and missing else {}
+    )
+    why = not_asked.format_reasons(missing)
+    run.files.write(
+        json=lambda: output_files.format_json(check_data.verdict_to_json(verdict) | extra_json),
+        junit=lambda: check_junit.render_check_junit(verdict, network, now, missing.names),
+        prometheus=lambda: check_metrics.format_check_metrics(
+            verdict, network, now, reason="unreachable" if why else "", message=why
+        ),
+        html=lambda: check_page.render_check_page(verdict, proof, now),
+    )

@@ -1,0 +1,186 @@
+"""Tasks for networks in use: find what is wrong, and fix it."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from ipaddress import IPv4Address
+
+from rich.console import Group
+from rich.text import Text
+
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHANGING_NETWORK, CHECKING_NETWORK, Options, exit_unless
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.session import confirm, prompt_yes_no, show_report
+from overweave.cli.report import data, not_asked, text
+from overweave.core.errors import UsageError
+from overweave.core.not_asked import UnreachableHosts
+from overweave.core.wording import format_count, split_comma_list
+from overweave.overlay import changes
+from overweave.overlay.doctor import examine
+from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT
+from overweave.overlay.doctor.fault import Checkup
+from overweave.overlay.doctor.plan import find_rejoining_host, group_lost_host_steps, list_unfixable_errors
+from overweave.overlay.doctor.repair import plan_next_repair
+from overweave.overlay.doctor.repair import repair as repair_faults
+from overweave.overlay.doctor.silent import add_silent_host_faults
+from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork
+
+UNCONFIRMED_MESSAGE = "what needs a yes was not changed"
+
+
+@cluster_task(section=Section.START, featured=5, read_only=True)
+def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
+    """
+    Find what is wrong with networks in use.
+
+    Finds a split gossip, engines that the store does not know, stale endpoints, addresses that two containers
+    have, FDB and neighbour entries that are missing or wrong, and VXLAN interfaces that a killed engine left.
+    Read-only. Probes the paths between hosts only if they have lost each other. Exit code 1 if something is
+    wrong; `fab repair` fixes what has a known cause.
+
+    It finds known causes only. `fab check` also sends packets from each container, so it notices a fault
+    whatever its cause.
+
+    Example: fab doctor -H host1,host2
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        checkup, _ = run.gather(examine.examine)
+        missing = run.session.not_asked or UnreachableHosts()
+        faults = add_silent_host_faults(checkup.faults, missing, run.session.fleet.control_plane)
+        checkup = replace(checkup, faults=faults)
+        show_report(
+            text.render_checkup(checkup),
+            data.checkup_to_json(checkup) | not_asked.not_asked_to_json(missing),
+            options.json,
+        )
+        exit_unless(checkup.healthy)
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    featured=1,
+    help={
+        "yes": "don't ask before engines restart",
+        "gone": "address of a host that won't come back, to remove its endpoints; repeatable, or with commas",
+    },
+    iterable=["gone"],
+)
+def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str] | None = None) -> None:
+    """
+    Fix what doctor finds, and check again.
+
+    Begins with what disturbs least: heals the gossip without a restart, fixes FDB and neighbour entries,
+    disconnects stale endpoints, removes leftover VXLAN interfaces. What stops containers for a moment comes
+    last, and only after a yes; after a no, the earlier fixes stay. Faults without a known cause are reported
+    and left alone.
+
+    A host that does not answer may return with its containers. Its endpoints are removed only if you say that
+    it won't, when asked or with --gone. Exit code 0 only if nothing is left; with --dry-run, only if
+    it has a repair for every error.
+
+    Example: fab repair -H host1,host2 --dry-run
+    """
+    console = text.console(stderr=options.json == "-")
+    lost = GoneHosts(
+        gone or (), yes=options.yes, report=lambda found: console.print(text.render_checkup(found))
+    )
+    with start_run(c, options) as run:
+        if options.dry_run:
+            _show_repair_plan(run, lost.named)
+            return
+        result = repair_faults(
+            run.session,
+            changes.step_context(run.session),
+            lambda checkup, plan: run.print(Group(text.render_checkup(checkup), run.render_plan(plan))),
+            lambda plan: confirm(
+                describe_interruptions(plan), yes=options.yes, otherwise=UNCONFIRMED_MESSAGE
+            ),
+            lost,
+        )
+        seconds = run.progress.seconds
+        if steps := len(result.done.steps):
+            failed = ", then it failed" if result.failed else ""
+            headline = Text(
+                f"{format_count(steps, 'step')} done in {seconds:.1f} s{failed}; now:", style="bold"
+            )
+        elif result.failed:
+            headline = Text("failed before any step was done; as it was seen last:", style="bold")
+        elif result.refused:
+            headline = Text("nothing was changed; now:", style="bold")
+        else:
+            headline = Text("nothing to do" if result.after.healthy else "nothing that could be repaired")
+        values = data.repair_to_json(
+            result.before, result.plan, result.done, result.after, seconds, result.failed
+        )
+        run.show(Group(headline, text.render_checkup(result.after)), values)
+        if stopped := result.failed or result.refused:
+            raise stopped
+        exit_unless(result.after.healthy)
+
+
+def _show_repair_plan(run: TaskRun, gone_addresses: frozenset[str]) -> None:
+    checkup, facts = examine.examine(run.session)
+    plan = plan_next_repair(run.session, facts, checkup, gone_addresses)
+    unfixed = list_unfixable_errors(checkup, plan, gone_addresses)
+    parts = [text.render_checkup(checkup)]
+    if plan or not unfixed:
+        parts.append(run.render_plan(plan))
+    if unfixed:
+        errors = format_count(len(unfixed), "error")
+        parts.append(Text(f"`fab repair` can't fix {errors}: see `fix:` above", style="bold red"))
+    run.show(Group(*parts), data.plan(plan, findings=checkup.faults))
+    exit_unless(not unfixed)
+
+
+def describe_interruptions(plan: Plan) -> str:
+    """Describe what a repair plan interrupts, for the confirmation prompt."""
+    if host := find_rejoining_host(plan):
+        return f"This changes the node of {host} in the swarm, and the networks of its containers."
+    rejoins = [step for step in plan.steps if isinstance(step, RejoinNetwork)]
+    return text.describe_interruptions(
+        plan, *(f"the connections of {s.container} on {s.host}" for s in rejoins)
+    )
+
+
+def _parse_gone_addresses(words: Iterable[str]) -> frozenset[str]:
+    addresses = frozenset(split_comma_list(*words))
+    for address in sorted(addresses):
+        try:
+            IPv4Address(address)
+        except ValueError:
+            raise UsageError(
+                f"--gone {address}: this is not an IPv4 address",
+                hint="give the address that the host's engine advertised: `fab doctor` names it",
+            ) from None
+    return addresses
+
+
+class GoneHosts:
+    """Hosts that won't come back: those that ``--gone`` names, and those that somebody confirms when
+    asked, after ``report`` has shown the findings. Raises `UsageError` for a wrong address."""
+
+    def __init__(self, words: Iterable[str], *, yes: bool, report: Callable[[Checkup], None]) -> None:
+        self.named, self._yes, self._report = _parse_gone_addresses(words), yes, report
+        self._asked: dict[str, bool] = {}
+
+    def __call__(self, checkup: Checkup) -> frozenset[str]:
+        for address, steps in group_lost_host_steps(checkup.faults).items():
+            if address in self.named or address in self._asked:
+                continue
+            # --yes agrees to short interruptions. It does not say that a host is gone.
+            asks = sys.stdin.isatty() and not self._yes
+            if asks and not self._asked:
+                self._report(checkup)
+            self._asked[address] = asks and prompt_yes_no(format_gone_host_prompt(address, steps))
+        return self.named | {address for address, said in self._asked.items() if said}
+
+
+def format_gone_host_prompt(address: str, steps: Sequence[DisconnectEndpoint]) -> str:
+    names = ", ".join(f"{step.name} ({step.network_name})" for step in steps)
+    return (
+        f"The host at {address} was not asked, and neither the store nor the gossip knows it now. "
+        f"Disconnect its endpoints {names}{RETURNING_HOST_HINT}. Is it true that {steps[0].asks}?"
+    )

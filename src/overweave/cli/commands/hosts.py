@@ -1,0 +1,261 @@
+"""Tasks that add, remove and replace hosts."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from rich.console import Group
+from rich.text import Text
+
+from overweave.backends.swarm.managers import list_promoted_hosts
+from overweave.cli.execution import fleet
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.inventory_file import find_inventory_file
+from overweave.cli.execution.options import CHANGING_NETWORK, GONE, Options
+from overweave.cli.execution.runner import TaskRun, find_fleet_host, start_run
+from overweave.cli.execution.session import Progress, refuse_if_alive
+from overweave.cli.report import data, text
+from overweave.core.errors import UsageError
+from overweave.core.model import Fleet, Host
+from overweave.core.wording import split_comma_list
+from overweave.hosts import membership
+from overweave.hosts.membership import MembershipChange
+from overweave.inventory.decode import decode_text
+from overweave.inventory.hosts_option import parse_host
+from overweave.inventory.yaml_text import find_host_lines
+from overweave.overlay.bench.untune import apply_untuning, plan_untuning
+from overweave.remote.facts.base.parsing import normalize_ip
+from overweave.remote.steps import LeaveNetwork, Plan
+
+from .overlay import end_with
+
+NEW_HOST_OPTIONS = CHANGING_NETWORK.plus("install_docker", "open_firewall")
+ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable")
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    featured=2,
+    help={"host": "name of a host of the inventory, or several with commas"},
+)
+def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) -> None:
+    """
+    Add a host to a deployed overlay.
+
+    Works as deploy-overlay does, on the new host alone: only faults of that host stop it. The other hosts get
+    one new entry in the list of peers of their boot unit and their monitor. If an engine or a container there
+    had to restart, the task refuses. At the end all pairs are tested in both directions.
+
+    Example: fab add-host web4
+    """
+    typed = {parse_host(word).name: word for word in split_comma_list(host)}
+    # The fleet has the new hosts, even if -H names only the others.
+    named = fleet.parse_host_names(c.host_names)
+    chosen = c.host_names and [*c.host_names, *(word for name, word in typed.items() if name not in named)]
+    wanted = fleet.load_fleet(
+        chosen,
+        options.inventory,
+        may_be_lab=not c.own_ssh_config,
+        network=options.network,
+        install_docker=options.install_docker,
+        open_firewall=options.open_firewall,
+    )
+    found = {name: fleet.find_host(wanted, name) for name in typed}
+    names = tuple(dict.fromkeys(known.name for known in found.values() if known))
+    missing = [name for name, known in found.items() if known is None]
+    if missing or not names:
+        raise UsageError(
+            f"add-host {host}: the inventory has no host {', '.join(missing)}",
+            hint="write it under `hosts:` of the inventory first, or name all hosts with -H",
+        )
+    with start_run(c, options, among=wanted) as run:
+        if run.skipped and (silent := [name for name in names if name in run.skipped.errors]):
+            raise run.skipped.errors[silent[0]]
+        if options.dry_run:
+            run.show_plan(membership.plan_add_hosts(run.session, names))
+            return
+
+        def confirm_plan(plan: Plan) -> None:
+            if plan:
+                run.ask(run.render_plan(plan), text.describe_interruptions(plan))
+
+        result = membership.add_hosts(run.session, names, confirm_plan)
+        listed = ", ".join(names)
+        done = f"added: {listed}" if result.plan else f"nothing to do: {listed} is up to date, and proven"
+        _show_host_change(run, "host-added", names, result, done)
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    featured=3,
+    help=GONE
+    | {
+        "host": "its name in the inventory, or its address",
+        "dead": "the host is gone for good: don't contact it",
+        "disconnect": "disconnect your containers there from the overlay",
+    },
+)
+def remove_host(
+    c: FleetContext,
+    host: str,
+    options: Options = CHANGING_NETWORK,
+    dead: bool = False,
+    disconnect: bool = False,
+    address: str = "",
+) -> None:
+    """
+    Take a host out of the overlay, and leave it as it was.
+
+    Refuses while a container of yours is on the overlay there. Removes what Overweave has put on the host,
+    and makes the other hosts forget it; nothing restarts there. With a cluster store, the host's engine
+    restarts without the cluster flags, and its registration and endpoints are removed from the store. With
+    --dead, only the other hosts change; if the host answers, the task refuses. At the end the other hosts
+    are tested.
+
+    Example: fab remove-host web4
+    """
+    wanted, known = find_fleet_host(c, options, host)
+    _check_address(address, dead=dead)
+    leaving = known or parse_host(host)
+    name, progress = leaving.name, Progress()
+    if dead:
+        among = _require_other_hosts(wanted, leaving)
+        refuse_if_alive(c, wanted, leaving, progress, hint=f"`fab remove-host {name}` removes it properly")
+    else:
+        among = wanted if known else replace(wanted, hosts=(*wanted.hosts, leaving))
+    with start_run(c, options, progress, among=among) as run:
+        session = run.session
+        untuning = Plan() if dead else plan_untuning(session, [name])
+        if options.dry_run:
+            plan, _ = (
+                membership.plan_remove_dead_host(session, name, known, address=address)
+                if dead
+                else membership.plan_remove_live_host(session, name, disconnect=disconnect)
+            )
+            plan = Plan(untuning.stages + plan.stages)
+            run.show(text.plan(plan, among.names), data.plan(plan))
+            return
+
+        def confirm_and_untune(plan: Plan) -> None:
+            if plan := Plan(untuning.stages + plan.stages):
+                run.ask(text.plan(plan, among.names), _format_removal_prompt(name, plan, dead=dead))
+                apply_untuning(session, untuning)
+
+        result = (
+            membership.remove_dead_host(session, name, known, confirm_and_untune, address=address)
+            if dead
+            else membership.remove_live_host(session, name, confirm_and_untune, disconnect=disconnect)
+        )
+        result = replace(result, plan=Plan(untuning.stages + result.plan.stages))
+        done = f"{name} is out of the overlay" if result.plan else f"nothing to do: no host knows {name}"
+        if any(other.manager for other in wanted.hosts):
+            # Otherwise the next deployment demotes it.
+            new = [other for other in list_promoted_hosts(result.plan) if not wanted.host(other).manager]
+            done += "".join(f"; set `manager: true` for {other}, which took its place" for other in new)
+        if dead and result.plan:
+            _recommend_rotation(run, name)
+        file = find_inventory_file(c.host_names, options.inventory, may_be_lab=not c.own_ssh_config)
+        _show_host_change(
+            run, "host-removed", (name,), result, done + _format_inventory_edit_hint(file, known)
+        )
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    help=GONE | {"host": "its name in the inventory, which the new machine has now"},
+)
+def replace_host(c: FleetContext, host: str, options: Options = NEW_HOST_OPTIONS, address: str = "") -> None:
+    """
+    Replace a dead host with a new machine.
+
+    Does in one run what remove-host with --dead does for the old machine, and add-host for the new one. The
+    new machine may have the old address or another one. It must not have an overlay of Overweave yet.
+
+    Example: fab replace-host web4
+    """
+    wanted, known = find_fleet_host(c, options, host)
+    _check_address(address, dead=True)
+    if known is None:
+        raise UsageError(
+            f"replace-host {host}: the inventory has no host {host}",
+            hint="the new machine takes the old one's name: give it its address there",
+        )
+    _require_other_hosts(wanted, known)
+    with start_run(c, options, among=wanted) as run:
+        if options.dry_run:
+            gone, added, _ = membership.plan_replace_host(run.session, known.name, address=address)
+            run.show_plan(Plan(gone.stages + added.stages))
+            return
+
+        def confirm_plan(plan: Plan) -> None:
+            if plan:
+                run.ask(run.render_plan(plan), _format_removal_prompt(known.name, plan, dead=True))
+
+        result = membership.replace_dead_host(run.session, known.name, confirm_plan, address=address)
+        _recommend_rotation(run, f"the old {known.name}")
+        _show_host_change(run, "host-replaced", (known.name,), result, f"replaced: {known.name}")
+
+
+def _recommend_rotation(run: TaskRun, machine: str) -> None:
+    run.progress(
+        "", f"the disk of {machine} has the fleet's secrets: `fab runbook.rotate-secrets` replaces them"
+    )
+
+
+def _require_other_hosts(wanted: Fleet, host: Host) -> Fleet:
+    """Return the fleet without this host. Raises `UsageError` if no host is left."""
+    if others := tuple(other for other in wanted.hosts if other != host):
+        return replace(wanted, hosts=others)
+    raise UsageError(
+        f"{host.name} is the only host here: the task needs another one", hint="name all hosts of the overlay"
+    )
+
+
+def _check_address(address: str, *, dead: bool) -> None:
+    if address and not normalize_ip(address):
+        raise UsageError(
+            f"--address {address}: this is not an IP address",
+            hint="give the address that the host's engine advertised: `fab doctor` names it",
+        )
+    if address and not dead:
+        raise UsageError("--address is for a dead host", hint="add --dead if the host is gone for good")
+
+
+def _format_removal_prompt(name: str, plan: Plan, *, dead: bool) -> str:
+    parts = [f"This removes {name} from the overlay."]
+    if dead:
+        parts = [f"Continue only if the old machine {name} does not come back."]
+    if disconnected := [
+        f"{s.container} ({s.network_name})" for s in plan.steps if isinstance(s, LeaveNetwork)
+    ]:
+        parts.append(f"These containers are disconnected: {', '.join(disconnected)}.")
+    return " ".join([*parts, text.describe_interruptions(plan)]).strip()
+
+
+def _format_inventory_edit_hint(file: Path | None, removed_host: Host | None) -> str:
+    """Says which lines of the inventory name a removed host. We never edit a user's YAML."""
+    if file is None or removed_host is None:
+        return ""
+    lines = find_host_lines(decode_text(file.read_bytes()), removed_host.name) if file.is_file() else None
+    if lines is None:
+        return f"; remove it from {file}"
+    line_range = (
+        f"line {lines.first}" if lines.first == lines.last else f"lines {lines.first} to {lines.last}"
+    )
+    if lines.shared:
+        return f"; remove {removed_host.name} from {line_range} of {file}"
+    return f"; remove {line_range} of {file}, which name{'s' if lines.first == lines.last else ''} it"
+
+
+def _show_host_change(
+    run: TaskRun, kind: str, names: tuple[str, ...], result: MembershipChange, summary: str
+) -> None:
+    """Show the result of a change of hosts. Raises `Exit` if its proof failed."""
+    values = data.host_change_to_json(
+        kind, names, result.address, result.plan, result.matrix, run.progress.seconds
+    )
+    proof = [] if result.matrix is None else [text.render_proof(result.matrix)]
+    run.show(Group(*proof, Text(summary)), values)
+    if result.matrix is not None:
+        end_with(result.matrix, run.progress)

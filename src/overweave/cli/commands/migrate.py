@@ -1,0 +1,133 @@
+"""The task that moves a fleet from a cluster store to a swarm."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHANGING_NETWORK, Options, make_runbook_options
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.session import Progress
+from overweave.cli.report import migration, text
+from overweave.core.errors import UsageError
+from overweave.core.model import CONSUL, SWARM
+from overweave.hosts.migrate.run import (
+    apply_migration,
+    finish_migration,
+    plan_finish_migration,
+    plan_migration,
+)
+from overweave.hosts.migrate.turn import MigrationTurn
+from overweave.overlay.session import Session
+
+from .overlay import end_with
+
+MOVED_MESSAGES = {
+    SWARM: "all hosts are in the swarm, and the store still exists: `fab migrate --finish` removes it, "
+    "`fab migrate --to consul` moves the hosts back",
+    CONSUL: "all hosts use the store again, as before",
+}
+STORE_REMOVED_MESSAGE = "the store is removed; if the inventory says `backend: consul`, change it to swarm"
+
+
+@cluster_task(
+    section=Section.SWARM,
+    help={
+        "to": "swarm, or consul to roll back, which is possible until --finish",
+        "finish": "remove the store when all hosts are in the swarm",
+        "yes": "don't ask before containers stop",
+        "dry-run": "print what would be done, host by host, and end",
+    },
+)
+def migrate(c: FleetContext, to: str = "", finish: bool = False, options: Options = CHANGING_NETWORK) -> None:
+    """
+    Move a fleet from Consul to a swarm, in place.
+
+    First --to swarm, then --finish. Each host moves in turn: its engine restarts without the cluster flags
+    and joins the swarm, which has all networks of the store with the same names and subnets. The host's
+    containers join them with their aliases and addresses, and run again. Then all moved hosts are tested.
+
+    Until the last host has moved, containers on moved hosts can't reach those on the others. If the run is
+    interrupted, run the same command again. --to consul moves the hosts back, as long as the store exists;
+    --finish removes it.
+
+    Example: fab migrate --to swarm -H host1,host2,host3
+    """
+    if finish == bool(to) or to not in ("", SWARM, CONSUL):
+        raise UsageError(
+            f"--to {to}: there is no such move" if to and not finish else "say either --to or --finish",
+            hint=f"use --to {SWARM}, or --to {CONSUL} to roll back, or --finish",
+        )
+    with start_run(c, options) as run:
+        if finish:
+            _remove_store(run)
+        else:
+            _migrate_hosts(run, to)
+
+
+def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
+    """Show each host's migration plan, ask, and apply the plans in turn. Raises `Exit` if a proof is red."""
+    moves = plan_migration(run.session, target_backend)
+    shown = migration.render_migration_plan(moves.findings, moves.turns, run.session.fleet.names)
+    if run.options.dry_run:
+        run.show(shown, migration.migration_plan_to_json(target_backend, moves.findings, moves.turns))
+        return
+    stops = ", ".join(f"{name} on {turn.host}" for turn in moves.turns for name in turn.stops)
+    run.ask(shown, stops and f"These containers stop, when their host's turn comes: {stops}.")
+    hosts = [turn.host for turn in moves.turns if turn.host]
+
+    def announce_turn(turn: MigrationTurn) -> None:
+        if turn.host in hosts:
+            run.progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
+
+    matrix = apply_migration(run.session, moves, announce_turn)
+    parts: list[RenderableType] = [text.render_proof(matrix)] if matrix else []
+    if moves.turns:
+        parts.append(Text(MOVED_MESSAGES[target_backend]))
+    run.show(
+        Group(*parts), migration.migration_to_json(target_backend, moves.turns, matrix, run.progress.seconds)
+    )
+    if matrix is not None:
+        end_with(matrix, run.progress)
+
+
+def _remove_store(run: TaskRun) -> None:
+    """Show the plan, ask, and remove the store. Raises `Exit` if the proof is red."""
+    plan = plan_finish_migration(run.session)
+    question = "This removes the store with all its data. The fleet can't go back to it."
+    if run.confirm_plan(
+        plan,
+        question,
+        run.render_plan(plan),
+        migration.migration_end_to_json(plan, None, run.progress.seconds),
+    ):
+        matrix = finish_migration(run.session, plan)
+        values = migration.migration_end_to_json(plan, matrix, run.progress.seconds)
+        run.show(Group(text.render_proof(matrix), Text(STORE_REMOVED_MESSAGE)), values)
+        end_with(matrix, run.progress)
+
+
+def move(session: Session, to: str, progress: Progress, json: str | None = None, **options: Any) -> None:
+    """Migrate the hosts to the backend ``to``. Kept for runbooks of 0.1.0, which have a session of their
+    own."""
+    _migrate_hosts(TaskRun(session, progress, Options(json=json, **options)), to)
+
+
+def take_away(session: Session, progress: Progress, json: str | None = None, **options: Any) -> None:
+    """Remove the store after a migration. Kept for runbooks of 0.1.0."""
+    _remove_store(TaskRun(session, progress, Options(json=json, **options)))
+
+
+def leave_store(
+    c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
+) -> None:
+    """Move all hosts to a swarm, and then remove the store. Raises `Exit` if a proof is red."""
+    with start_run(c, make_runbook_options("leave-cluster-store", inventory, yes, dry_run)) as run:
+        _migrate_hosts(run, SWARM)
+        if dry_run:
+            run.print("then the store goes, with all that it holds")
+        else:
+            _remove_store(run)

@@ -1,0 +1,108 @@
+"""Tasks for networks: `networks` shows them, `apply-networks` makes those of the inventory."""
+
+from __future__ import annotations
+
+from rich.console import Group
+
+from overweave.cli.execution import output_files
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
+from overweave.cli.execution.runner import start_run
+from overweave.cli.report import text
+from overweave.networks.declared.plan import Reconciliation
+from overweave.remote.steps import LeaveNetwork, RemoveNetwork
+
+NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    help={
+        "yes": "don't ask before networks are removed and containers disconnected",
+        "dry-run": "print the differences and the plan, and end",
+        "replace": "replace networks that differ; their listed containers are disconnected for a moment",
+    },
+)
+def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool = False) -> None:
+    """
+    Make the networks that the inventory lists.
+
+    Makes every network under `networks:`, connects and disconnects its containers without a restart, and
+    removes networks that Overweave made and the inventory no longer lists. Networks and connections that
+    somebody else made stay. Prints the differences first, and tests the new networks between hosts.
+
+    Example: fab apply-networks --inventory fleet.yml
+    """
+    # Imported late: each of the two tasks would wait for the modules of the other.
+    from overweave.cli.report.networks import declared_networks
+    from overweave.networks.declared.run import apply_networks, gather_network_state, plan_and_check_networks
+
+    with start_run(c, options) as run:
+        names = run.session.fleet.names
+        if options.dry_run:
+            decided, _ = plan_and_check_networks(
+                run.session, gather_network_state(run.session), replaces=replace
+            )
+            run.show(
+                declared_networks.render_reconciliation(decided, names),
+                declared_networks.networks_plan_to_json(decided),
+            )
+            return
+
+        def confirm_changes(decided: Reconciliation) -> None:
+            nothing = Group(*declared_networks.render_missing_containers(decided), NOTHING_TO_DO)
+            run.ask(
+                declared_networks.render_reconciliation(decided, names) if decided.plan else nothing,
+                _describe_losses(decided),
+            )
+
+        outcome = apply_networks(run.session, replaces=replace, before=confirm_changes)
+        for matrix in outcome.proofs.values():
+            run.print(text.render_proof(matrix))
+        output_files.write_json(
+            declared_networks.applied_networks_to_json(outcome.first, outcome.proofs), options.json
+        )
+        if not outcome.green:
+            run.progress("", "NOT proven")
+        elif not outcome.proofs:
+            run.progress("", "nothing was tested now; `fab validate-overlay --network NAME` tests a network")
+        if outcome.first.harmed:
+            run.progress("", "next: `fab repair` restarts the engines that have left an overlay")
+        exit_unless(outcome.green)
+
+
+def _describe_losses(reconciliation: Reconciliation) -> str:
+    """Says which networks are removed, and which containers are disconnected; "" for none."""
+    steps = reconciliation.plan.steps
+    removed = [f"{s.name} on {s.host}" for s in steps if isinstance(s, RemoveNetwork)]
+    disconnected = [f"{s.container} from {s.network_name}" for s in steps if isinstance(s, LeaveNetwork)]
+    losses = {"These networks are removed": removed, "These containers are disconnected": disconnected}
+    return " ".join(f"{heading}: {', '.join(names)}." for heading, names in losses.items() if names)
+
+
+@cluster_task(
+    section=Section.INSPECT,
+    featured=2,
+    help={
+        "network": "show only this network: its name, or the beginning of its id",
+        "tree": "show how each host has them: bridges, endpoints, veth pairs, sandboxes",
+    },
+    read_only=True,
+)
+def networks(c: FleetContext, options: Options = READING, network: str = "", tree: bool = False) -> None:
+    """
+    List the networks of all hosts in one table.
+
+    Shows driver, scope, subnets, VNI, and the number of endpoints on each host. With --tree, shows for each
+    host how the kernel has them: bridges or overlay namespaces, endpoints, veth pairs, sandboxes. Marks what
+    is wrong. Changes nothing. Exit code 1 if a host did not report everything.
+
+    Example: fab networks -H host1,host2 --tree
+    """
+    from overweave.cli.report.networks import networks_data, networks_text
+    from overweave.networks import overview
+
+    with start_run(c, options, skip_unreachable=True) as run:
+        listing = run.gather(overview.list_networks, network=network, devices=tree or bool(options.json))
+        run.show(networks_text.render_networks(listing, tree=tree), networks_data.networks_to_json(listing))
+        exit_unless(listing.complete)

@@ -1,0 +1,289 @@
+"""Tasks that deploy and prove an overlay. A task's docstring is its help."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from invoke.exceptions import Exit
+
+from overweave.cli.execution import fleet, output_files
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import (
+    CHECKING_NETWORK,
+    PROOF_REPORT_HELP,
+    Options,
+    exit_unless,
+    make_runbook_options,
+)
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.execution.session import Progress, confirm, show_report
+from overweave.cli.report import access, cuts, data, not_asked, text
+from overweave.cli.report.serialise import build_json_report, to_json_value
+from overweave.core.errors import Refused, UsageError
+from overweave.core.model import Batch
+from overweave.core.not_asked import UnreachableHosts, format_not_asked
+from overweave.core.wording import join_first_items
+from overweave.overlay import deploy
+from overweave.overlay.doctor.silent import report_silent_hosts
+from overweave.overlay.engines import restarts
+from overweave.overlay.layers import fold_effects
+from overweave.overlay.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.overlay.underlay.underlay_choices import collect_underlay_choices
+from overweave.remote.steps import Plan, RemoveNetwork
+from overweave.remote.steps.endpoints import DetachContainer
+
+PLAN_OPTIONS = CHECKING_NETWORK.plus(
+    "subnet",
+    "mtu",
+    "backend",
+    "ipv6",
+    "mode",
+    "encrypt",
+    "install_docker",
+    "open_firewall",
+    "monitor",
+    "no_monitor",
+    "replace_network",
+)
+DEPLOY_OPTIONS = PLAN_OPTIONS.plus("dry_run", "yes", *PROOF_REPORT_HELP, "skip_unreachable")
+VALIDATE_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
+
+
+@cluster_task(
+    section=Section.START,
+    featured=3,
+    help={
+        "yes": "don't ask before containers stop, or a policy cuts connections or allows more",
+        "timeline": "draw where the time went into this file, as SVG",
+    },
+)
+def deploy_overlay(
+    c: FleetContext, options: Options = DEPLOY_OPTIONS, batch: str = "", timeline: str | None = None
+) -> None:
+    """
+    Make one proven overlay network across all hosts.
+
+    Runs preflight and prints the plan. Then changes only what differs, with a health gate after each batch:
+    a host that fails it is rolled back. At the end, tests every pair of hosts in both directions, and that
+    containers reach the outside. A second run on the same hosts changes nothing.
+
+    Example: fab deploy-overlay -H host1,host2
+    """
+    batches = fleet.parse_batch(batch)
+    if timeline == output_files.STDOUT:
+        raise UsageError("--timeline can't go to standard output", hint="name a file, as in deploy.svg")
+    files = output_files.Reports(options.files)
+    if options.dry_run:
+        output_files.refuse_without_proof(files, "dry-run")
+    progress = Progress()
+    with progress.drawn(options.task, timeline), start_run(c, options, progress) as run:
+        session = run.session
+        if options.dry_run:
+            show_deployment(run, batches)
+            return
+        ask = asking(session, yes=options.yes, stderr=files.on_stdout)
+        deployed = deploy.deploy(session, replace_network=options.replace_network, batch=batches, before=ask)
+        matrix = deployed.matrix
+        if deployed.done.islands and matrix and matrix.green:
+            progress("", f"{len(deployed.done.islands)} gossip islands were healed, without a restart")
+        if matrix is None and files.need_proof:
+            # Imported late: a run with nothing to do would wait for sixty modules.
+            from overweave.overlay.changes import prove_with_egress
+
+            matrix = prove_with_egress(session, deployed.facts)
+        if matrix is None:
+            note = "nothing to do: everything is as wanted, and proven since the engines last started"
+            files.show_no_proof(
+                note,
+                build_json_report("deployment", changed=False, chosen=deployed.chosen, **run.skipped_data),
+            )
+            return
+        conclude_change(run, deployed.plan, matrix, chosen=to_json_value(deployed.chosen), **run.skipped_data)
+        name = session.fleet.network.name
+        progress("", f"next: start containers with `docker run --network {name} IMAGE`, on any of the hosts")
+
+
+def show_deployment(run: TaskRun, batch: Batch, then: Plan | None = None) -> None:
+    """Show what a deployment would do, and ``then`` what follows it."""
+    replaces = run.options.replace_network
+    checked, facts = deploy.run_preflight(run.session, replace_network=replaces)
+    if not checked.passed:
+        output_files.write_json(data.preflight_to_json(checked), run.options.json)
+    plan = deploy.build_deployment_plan(
+        run.session, facts, replace_network=replaces, batch=batch, checked=checked
+    )
+    plan = Plan(plan.stages + then.stages) if then else plan
+    run.show(
+        run.render_plan(plan),
+        data.plan(plan, findings=checked.findings, chosen=collect_underlay_choices(facts)),
+    )
+
+
+def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any) -> None:
+    """Show the proof after a plan was applied. Raises `Exit` if it is red."""
+    conclude(
+        matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"], **extra_json
+    )
+
+
+def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
+    """Returns a function that shows a plan, and asks before it stops containers or changes their access."""
+
+    def confirm_plan(plan: Plan) -> None:
+        if plan:
+            text.console(stderr=stderr).print(text.plan(plan, session.fleet.names))
+        if question := restarts.format_restart_prompt(plan):
+            # Imported late: only a deployment with a store asks.
+            from overweave.backends.choice import suggest_swarm_backend
+
+            alternative = suggest_swarm_backend(session.wanted, session.found.hosts)
+            confirm(f"{question} {alternative}".rstrip(), yes=yes)
+        if detached := [f"{s.container} on {s.host}" for s in plan.steps if isinstance(s, DetachContainer)]:
+            detach_warning = "These lose their connections on the network, and may get other addresses"
+            confirm(f"{detach_warning}: {join_first_items(detached, 30)}.", yes=yes)
+        if widening := access.describe_widening(plan):
+            if yes or not sys.stdin.isatty():
+                # Scripts have always widened a policy without --yes.
+                session.progress("", f"warning: {widening}")
+            else:
+                confirm(widening, yes=False)
+        if question := cuts.format_cut_warning(plan):
+            confirm(question, yes=yes)
+
+    return confirm_plan
+
+
+def conclude(
+    matrix: Matrix,
+    files: output_files.Reports,
+    progress: Progress,
+    missing: UnreachableHosts | None = None,
+    **extra_json: Any,
+) -> None:
+    """Show a proof, and the hosts that it lacks. Raises `Exit` if it is red."""
+    if matrix.alone and not missing and not matrix.failed:
+        files.show_no_proof(matrix.summary, data.proof_to_json(matrix) | extra_json)
+    else:
+        files.show(matrix, missing, **extra_json)
+    end_with(matrix, progress, format_not_asked(missing.names) if missing else "")
+
+
+def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
+    """Sum up a proof. ``left_out`` says which hosts had no part in it. Raises `Exit` if it is red."""
+    if left_out and matrix.green:
+        others = f"{len(matrix.hosts)} other hosts reach each other"
+        progress("", ", ".join(filter(None, (f"incomplete: {left_out}; the {others}", matrix.without))))
+    else:
+        progress("", "; ".join(filter(None, (matrix.summary, left_out))))
+    exit_unless(not matrix.failed)
+
+
+@cluster_task(section=Section.START, featured=2, read_only=True)
+def preflight(c: FleetContext, options: Options = PLAN_OPTIONS) -> None:
+    """
+    Find what would break a deployment.
+
+    Sends real VXLAN frames and tries every port that is needed, between all hosts in both directions. Checks
+    identity, engine, kernel, firewall, addresses, store and clock of each host. Changes nothing. Exit code 4
+    if a deployment would be refused.
+
+    Example: fab preflight -H host1,host2
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        result, facts = run.gather(deploy.run_preflight, replace_network=options.replace_network)
+        missing = run.session.not_asked or UnreachableHosts()
+        unanswered = report_silent_hosts(missing, run.session.fleet.control_plane)
+        whole = replace(result, findings=tuple(fold_effects((*unanswered, *result.findings))))
+        values = (
+            data.preflight_to_json(whole)
+            | {"chosen": to_json_value(collect_underlay_choices(facts))}
+            | not_asked.not_asked_to_json(missing)
+        )
+        show_report(text.render_preflight(whole), values, options.json)
+        if not result.passed:
+            raise Exit(code=Refused.exit_code)
+
+
+@cluster_task(section=Section.START, featured=4, read_only=True)
+def validate_overlay(
+    c: FleetContext,
+    options: Options = VALIDATE_OPTIONS,
+    check: str = "",
+    exclude: str = "",
+    timeout: float = DEFAULT_CHECK_TIMEOUT,
+    repeat: int = 1,
+    new_containers: bool = False,
+) -> None:
+    """
+    Test the overlay network between all hosts.
+
+    Tests each pair in both directions: between containers (name, ping, UDP, TCP, 1 MiB over TCP, a full-size
+    packet that must not be fragmented, the FDB entries), and between their hosts. Names the cause and the
+    remedy of each failure. Changes nothing. Exit code 1 if a test fails.
+
+    It tests between Overweave's own containers. `fab check` also measures from yours: their peers, names,
+    egress and published ports.
+
+    Example: fab validate-overlay -H host1,host2 --check 'dns|icmp'
+    """
+    # Imported late: a deployment with nothing to do would wait for them.
+    from overweave.networks.declared import run
+    from overweave.overlay.validate import validate
+
+    def prove_network(session: Session) -> Matrix:
+        if listed := run.find_declared_non_overlay(session.fleet):
+            return run.validate_macvlan_network(session, listed, chosen)
+        return validate(session, chosen)
+
+    chosen = select_checks(check, exclude, timeout=timeout, repeat=repeat, fresh=new_containers)
+    with start_run(c, options, skip_unreachable=True) as task:
+        conclude(task.gather(prove_network), task.files, task.progress, task.session.not_asked)
+        if not task.session.not_asked:
+            task.progress("", "next: `fab check` also tests your own containers, egress and published ports")
+
+
+@cluster_task(section=Section.INSPECT, read_only=True)
+def plan_overlay(c: FleetContext, options: Options = PLAN_OPTIONS, batch: str = "") -> None:
+    """
+    Show what deploy-overlay would change and restart.
+
+    The same as `fab deploy-overlay --dry-run`.
+
+    Example: fab plan-overlay -H host1,host2
+    """
+    batches = fleet.parse_batch(batch)
+    with start_run(c, options) as run:
+        show_deployment(run, batches)
+
+
+def change_network(
+    c: FleetContext,
+    inventory: str | None = None,
+    *,
+    network: str | None = None,
+    subnet: str | None = None,
+    mtu: int = 0,
+    yes: bool = False,
+) -> None:
+    """Ask, remove the overlay network, create it with another subnet or MTU, and prove it."""
+    options = replace(
+        make_runbook_options("change-network", inventory, yes), network=network, subnet=subnet, mtu=mtu
+    )
+    with start_run(c, options) as run:
+        wanted = run.session.fleet.network
+
+        def confirm_replacement(plan: Plan) -> None:
+            asking(run.session, yes=yes, stderr=False)(plan)
+            if any(isinstance(step, RemoveNetwork) for step in plan.steps):
+                confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
+
+        deployed = deploy.deploy(run.session, replace_network=True, before=confirm_replacement)
+        if deployed.matrix is None:
+            run.print(f"nothing to do: network {wanted.name} is as wanted, and proven")
+        else:
+            conclude_change(run, deployed.plan, deployed.matrix)

@@ -1,0 +1,124 @@
+"""Tasks that show the state of a fleet, who changed what on it, and Consul's own page."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from rich.console import Group
+
+from overweave.backends.cluster_store.gather import gather_for_consul
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import HOSTS, READING, READING_NETWORK, Options, exit_unless
+from overweave.cli.execution.runner import start_run
+from overweave.cli.execution.session import open_session, show_report
+from overweave.cli.report import data, not_asked, status_verdict, text
+from overweave.core.errors import Refused
+from overweave.core.not_asked import UnreachableHosts
+from overweave.core.parallel import run_parallel
+from overweave.overlay.gather import await_engines, gather_facts
+from overweave.overlay.session import Session
+from overweave.overlay.status import summarize
+from overweave.remote.facts.system import audit_log
+
+
+@cluster_task(section=Section.INSPECT, featured=1, read_only=True)
+def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
+    """
+    Show engines, swarm or store, gossip and networks.
+
+    Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader, a peer
+    of the tunnel or a monitor; or if an address pool is full. Sends no packets between containers:
+    `fab validate-overlay` does.
+
+    Example: fab status -H host1,host2
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        state, missing = summarize(run.gather(gather_facts)), run.session.not_asked or UnreachableHosts()
+        if missing:
+            # A member that seems unknown is most likely a host that does not answer.
+            state = replace(state, unlisted=())
+        elif state.led_elsewhere and not c.host_names:
+            state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
+        full_pools = tuple(str(pool) for pool in state.addresses if pool.used >= pool.size)
+        state = replace(state, down=state.down + state.monitors_down + full_pools)
+        verdict_keys = {
+            "healthy": state.healthy and not missing,
+            "verdict": status_verdict.format_status_verdict(state, missing),
+        }
+        report = Group(text.render_status(state), *status_verdict.render_status_footer(state, missing))
+        show_report(
+            report,
+            data.status_to_json(state) | verdict_keys | not_asked.not_asked_to_json(missing),
+            options.json,
+        )
+        exit_unless(not state.down)
+
+
+def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: float = 120.0) -> bool:
+    """Wait until all engines run, are registered and see each other. Returns False if that takes too long."""
+    with open_session(c, inventory) as session:
+        return await_engines(session, seconds)
+
+
+@cluster_task(
+    section=Section.INSPECT,
+    help={"last": "how many of the newest lines to show; 0 for all", "run": "show only this run"},
+    read_only=True,
+)
+def audit(c: FleetContext, options: Options = READING, last: int = 100, run: str | None = None) -> None:
+    """
+    Show who changed what on the hosts, and when.
+
+    Each host keeps its own log in /var/log/overweave/audit.jsonl: the start of a run, each step with its
+    outcome, and the end. A run without an end was interrupted.
+
+    Example: fab audit -H host1,host2 --last 20
+    """
+
+    def read_logs(session: Session) -> dict[str, audit_log.AuditLog]:
+        return run_parallel(
+            session.fleet.names,
+            lambda name: audit_log.read_audit_log(session.hosts[name], run or ""),
+            cancel=session.cancel,
+        ).all()
+
+    with start_run(c, options, skip_unreachable=True) as task:
+        logs = task.gather(read_logs)
+        entries = audit_log.merge_audit_logs(logs.values())
+        shown = entries[-last:] if last > 0 else entries
+        task.show(text.render_audit_log(shown, logs), data.audit_to_json(shown, logs))
+
+
+@cluster_task(
+    section=Section.STORE,
+    help={"port": "local port; default: any free one"},
+    read_only=True,
+)
+def consul_ui(c: FleetContext, options: Options = HOSTS, port: int = 0) -> None:
+    """
+    Open Consul's web page through ssh, until Ctrl-C.
+
+    Consul's page listens on the host's own addresses only. The task forwards a local port to it.
+
+    Example: fab consul-ui -H host1
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        facts, session = run.gather(gather_for_consul), run.session
+        host = session.hosts[session.fleet.store_host.name]
+        store = session.fleet.store
+        if store.external:
+            raise Refused(
+                "the store is not Overweave's, so its page can't be opened from here",
+                hint=f"its page may be at http://{store.external_endpoint}/ui/",
+            )
+        if not facts.store or not facts.store.leader:
+            raise Refused(
+                "no Consul answers here", host=host.host.name, hint="`fab status` shows where the store is"
+            )
+        with host.forward(port, store.port) as local:
+            run.print(f"http://127.0.0.1:{local}/ui/")
+            log_in = "log in with the token that `fab store-token FILE` writes"
+            text.console(stderr=True).print(f"{log_in}; Ctrl-C ends it", style="dim")
+            with suppress(KeyboardInterrupt):
+                session.wait_for_ever()

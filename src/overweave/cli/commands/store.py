@@ -1,0 +1,173 @@
+"""Tasks for the store: status, backup, restore and rebuild."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from rich.console import Group
+
+from overweave.backends.cluster_store import store_facts
+from overweave.backends.cluster_store.backup import on_hosts, restore, save
+from overweave.backends.cluster_store.backup.file import (
+    check_backup_writable,
+    read_backup,
+    write_automatic_backup,
+    write_backup,
+)
+from overweave.backends.cluster_store.backup.format import Backup
+from overweave.backends.cluster_store.gather import gather_for_store
+from overweave.backends.cluster_store.rebuild.rebuild import gather_and_plan_rebuild, write_lost_records
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
+from overweave.cli.execution.runner import start_run
+from overweave.cli.report import data, store_data, store_text, text
+from overweave.overlay import changes
+from overweave.overlay.doctor.fault import Checkup
+from overweave.overlay.session import Session
+from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import Plan
+
+NOTHING_TO_REBUILD = "nothing to do: the store has the records of all overlays in use"
+
+
+@cluster_task(section=Section.STORE, help={"yes": "don't ask before the store is written to"})
+def store_rebuild(c: FleetContext, options: Options = CHANGING) -> None:
+    """
+    Write lost records of the store from what the hosts know.
+
+    For a store that lost its data, or has older data than what is running, without a backup at hand. Networks
+    keep their ids and VNIs, containers their addresses and connections. No engine and no container restarts.
+    Writes only what is missing, and overwrites nothing.
+
+    Example: fab store-rebuild -H host1,host2 --dry-run
+    """
+    with start_run(c, options) as run:
+        session, progress = run.session, run.progress
+        if options.dry_run:
+            plan, _ = gather_and_plan_rebuild(session)
+            run.show(run.render_plan(plan) if plan else NOTHING_TO_REBUILD, data.plan(plan))
+            return
+
+        def confirm_rebuild(plan: Plan) -> bool:
+            return run.ask(run.render_plan(plan), "This will be written to the store.")
+
+        result = write_lost_records(session, changes.step_context(session), confirm_rebuild)
+        if not result.plan:
+            run.show(NOTHING_TO_REBUILD, data.store_rebuild_to_json(result.plan, progress.seconds))
+            return
+        progress("", "the store has all its records again")
+        matrix = changes.proven(session, result.facts) if _has_network_on_all_hosts(result.facts) else None
+        unproven = f"network {session.fleet.network.name} is not among them: not proven"
+        values = data.store_rebuild_to_json(result.plan, progress.seconds, matrix)
+        run.show(text.render_proof(matrix) if matrix else unproven, values)
+        exit_unless(not (matrix and matrix.failed))
+
+
+def _has_network_on_all_hosts(facts: FleetFacts) -> bool:
+    engines = [host.engine for host in facts.hosts.values()]
+    return all(isinstance(engine, Engine) and engine.network(facts.fleet.network.name) for engine in engines)
+
+
+@cluster_task(section=Section.STORE, read_only=True)
+def store_status(c: FleetContext, options: Options = READING) -> None:
+    """
+    Show the store: servers, leader, engines, networks.
+
+    Exit code 1 if something is wrong: no leader, a server that is missing or does not vote, an even number of
+    voters, an engine without a session (in etcd, without its key).
+
+    Example: fab store-status -H host1,host2
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        state = run.gather(store_facts.gather_store_state)
+        run.show(store_text.state(state), store_data.store_status_to_json(state))
+        exit_unless(state.healthy)
+
+
+@cluster_task(
+    section=Section.STORE,
+    help={"file": "the file to write; an existing one is not replaced", "force": "replace an existing file"},
+)
+def store_backup(c: FleetContext, file: str, options: Options = READING, force: bool = False) -> None:
+    """
+    Back up the store into a file on this machine.
+
+    The file is a plain tar. It holds backup.json, which lists the networks, and the data: snapshot.tgz, a
+    Consul snapshot with verified checksums, or keys.json, what engines keep in an etcd. `fab store-restore
+    FILE` restores it. Changes nothing on the hosts.
+
+    Example: fab store-backup store.tar -H host1,host2
+    """
+
+    def back_up(session: Session) -> Backup:
+        gather_for_store(session)
+        return save.take_store_backup(session)
+
+    check_backup_writable(Path(file), replace=force)
+    with start_run(c, options, skip_unreachable=True) as run:
+        saved = run.gather(back_up)
+        write_backup(Path(file), saved)
+        run.show(store_text.render_backup(saved.about, file), store_data.backup_to_json(saved.about, file))
+
+
+@cluster_task(section=Section.STORE, read_only=True)
+def store_backups(c: FleetContext, options: Options = READING) -> None:
+    """
+    List the backups that hosts made by themselves.
+
+    Hosts with a server of the store make one a day and keep seven, unless the inventory says otherwise
+    (store: backup:). The newest is first. `fab store-restore HOST:NAME` restores one.
+
+    Example: fab store-backups -H host1,host2
+    """
+    with start_run(c, options, skip_unreachable=True) as run:
+        backups = run.gather(on_hosts.list_backups)
+        folder = run.session.fleet.store.backup.folder
+        run.show(
+            store_text.render_backup_list(backups, folder), store_data.backup_list_to_json(backups, folder)
+        )
+
+
+@cluster_task(
+    section=Section.STORE,
+    help={
+        "file": "a file that store-backup wrote, a Consul snapshot, or HOST:NAME as store-backups lists it",
+        "force": "also if unused networks would be lost, or the backup is of other hosts",
+    },
+)
+def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force: bool = False) -> None:
+    """
+    Restore the store from a backup.
+
+    FILE is a file that `fab store-backup` wrote, or HOST:NAME or HOST:newest for one that a host made. If the
+    store is gone with its data, starts an empty one. Refuses if running containers would collide with the
+    backup. Backs up the current store onto this machine first. No engine restarts, and no container stops.
+    Repairs what joined or left since the backup, as far as that needs no restart, and tests all pairs. Exit
+    code 1 if something is left.
+
+    Example: fab store-restore store.tar -H host1,host2 --dry-run
+    """
+    remote_backup = on_hosts.parse_backup_location(file)
+    local_backup = None if remote_backup else read_backup(Path(file))
+    with start_run(c, options) as run:
+        backup = local_backup or on_hosts.fetch_host_backup(run.session, *remote_backup or ("", ""))
+        findings, plan = restore.prepare_store_restore(run.session, backup, force=force)
+        preview = Group(store_text.render_backup(backup.about, file), run.render_plan(plan, findings))
+        if options.dry_run:
+            run.show(preview, store_data.restore_plan_to_json(backup.about, file, findings, plan))
+            return
+        run.ask(preview, f"This replaces all data of the store by the backup {backup.about.summary}.")
+
+        def show_repair(checked: Checkup, repair: Plan) -> None:
+            run.print(Group(text.render_checkup(checked), run.render_plan(repair)))
+
+        result = restore.restore_backup(run.session, plan, write_automatic_backup, show_repair)
+        seconds = run.progress.seconds
+        restored = store_text.render_restore_result(result.before, seconds)
+        report = Group(text.render_checkup(result.repair.after), text.render_proof(result.matrix), restored)
+        run.show(report, store_data.restore_result_to_json(backup.about, file, result, seconds))
+        run.progress(
+            "", "restored, and proven" if result.is_healthy else "restored, but something is still wrong"
+        )
+        exit_unless(result.is_healthy)

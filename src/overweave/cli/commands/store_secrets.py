@@ -1,0 +1,171 @@
+"""Tasks for the store's tokens, keys and certificates."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from overweave.backends.cluster_store import rotation
+from overweave.backends.cluster_store.gather import gather_for_consul
+from overweave.cli.execution import fleet
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import CHANGING, HOSTS, ROTATING, Options, make_runbook_options
+from overweave.cli.execution.runner import TaskRun, start_run
+from overweave.cli.report import data
+from overweave.core.command import Secret
+from overweave.core.errors import Refused, UsageError
+from overweave.core.files import write_atomically
+from overweave.overlay import changes
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.proof.proof_target import refuse_without_network
+from overweave.overlay.rotate_certificates import deploy_new_ca
+from overweave.overlay.rotate_keys import plan_new_keys
+from overweave.overlay.tunnel.phases import plan_tunnel_key_rotation
+from overweave.remote.apply.run import apply
+from overweave.remote.steps import Plan
+
+from .overlay import asking, conclude_change, show_deployment
+
+UNLOCK_KEY_PREFIX = "SWMKEY-1-"
+
+
+@cluster_task(section=Section.STORE)
+def rotate_gossip_key(c: FleetContext, options: Options = ROTATING) -> None:
+    """
+    Replace the key of the store's gossip.
+
+    All agents learn the new key, use it, and forget the old one. Nothing restarts, and no container notices.
+    The key is never shown; each host keeps it in a file that only root can read.
+
+    Example: fab rotate-gossip-key -H host1,host2
+    """
+    with start_run(c, options) as run:
+        plan = rotation.plan_gossip_key_rotation(gather_for_consul(run.session))
+        apply_secret_plan(run, plan, "the gossip key is replaced on all agents of the store")
+
+
+@cluster_task(
+    section=Section.CHANGE,
+    help={"yes": "don't ask before containers stop", "dry-run": "print the plan of the first round and end"},
+)
+def rotate_certificates(c: FleetContext, options: Options = CHANGING, batch: str = "") -> None:
+    """
+    Replace the CA and all certificates.
+
+    Works in rounds: all hosts trust both CAs; each gets a certificate of the new one; all forget the
+    old one. Agents read their new certificates while they run. Engines restart only if they use HTTPS
+    themselves, with a single server or with `store: tls: true`; they do so in batches, with health gates.
+    If the run is interrupted, `fab deploy-overlay` finishes it.
+
+    A swarm replaces its certificates by itself, and no engine restarts. The task starts that, waits for it,
+    and tests the overlay. If it is interrupted, the swarm continues; run the same command to wait for it
+    again.
+
+    An encrypted tunnel gets new keys, too, as by `fab rotate-tunnel-keys`.
+
+    Example: fab rotate-certificates -H host1,host2 --batch 1
+    """
+    batches = fleet.parse_batch(batch)
+    with start_run(c, options) as run:
+        session = run.session
+        facts = gather_facts(session)
+        tunnel_key_plan = plan_tunnel_key_rotation(facts)
+        if tunnel_key_plan:
+            # Begin nothing that could not be proven afterwards.
+            refuse_without_network(session, facts)
+        if new_ca := backend_of(facts.fleet).plan_new_ca(session, facts):
+            plan = Plan(tunnel_key_plan.stages + new_ca.stages)
+            if options.dry_run:
+                run.show_plan(plan)
+                return
+            run.print(run.render_plan(plan))
+            apply(plan, changes.step_context(session))
+            matrix = changes.proven(session, gather_facts(session))
+        else:
+            if options.dry_run:
+                show_deployment(run, batches, then=tunnel_key_plan)
+                return
+            ask = asking(session, yes=options.yes, stderr=run.files.on_stdout)
+            plan, matrix = deploy_new_ca(session, batches, ask, tunnel=bool(tunnel_key_plan))
+        conclude_change(run, plan, matrix)
+
+
+@cluster_task(section=Section.STORE, help={"file": "the file to write"})
+def store_token(c: FleetContext, file: str, options: Options = HOSTS) -> None:
+    """
+    Write the store's management token into a file.
+
+    For Consul's web page, and for work by hand: `CONSUL_HTTP_TOKEN_FILE=FILE consul members`. The token gives
+    full access to the overlay. Only you can read the file; remove it when you no longer need it.
+
+    Example: fab store-token consul.token -H host1,host2
+    """
+    path = require_new_file(file)
+    with start_run(c, options, skip_unreachable=True) as run:
+        known = (host.credentials.known for host in run.gather(gather_for_consul).hosts.values())
+        token = next(
+            (credentials.management for credentials in known if credentials and credentials.management), None
+        )
+        if token is None:
+            raise Refused(
+                "no host here has the store's management token",
+                hint="`fab deploy-overlay` makes one; it is on the hosts with a server",
+            )
+        write_secret(path, token)
+        run.show(f"{file}: the store's management token, which only you can read", {})
+
+
+def rotate_agent_keys(c: FleetContext, inventory: str | None = None, *, tunnel: bool = False) -> None:
+    """Replace the keys of the monitors and of a routed network's agents, and those of the ``tunnel``, as far
+    as the fleet has them."""
+    with start_run(c, make_runbook_options("rotate-secrets", inventory, yes=True)) as run:
+        facts = gather_facts(run.session)
+        tunnel_plan = plan_tunnel_key_rotation(facts) if tunnel else Plan()
+        if plan := plan_new_keys(facts):
+            apply_secret_plan(
+                run, plan, "the keys of Overweave's agents and monitors are replaced on all hosts"
+            )
+        if tunnel_plan:
+            apply_secret_plan(run, tunnel_plan, "the tunnel's keys are replaced on all hosts")
+
+
+def apply_secret_plan(run: TaskRun, plan: Plan, message: str) -> None:
+    """Apply a plan that replaces or uses a secret, and print ``message``. A dry run only shows the plan.
+
+    Nobody is asked, because nothing restarts.
+    """
+    if run.options.dry_run:
+        run.show_plan(plan)
+        return
+    apply(plan, changes.step_context(run.session))
+    run.show(message, data.plan(plan))
+
+
+def require_new_file(file: str) -> Path:
+    """Return the path of a file that does not exist yet. Raises `UsageError` if it exists."""
+    path = Path(file)
+    if path.exists() or path.is_symlink():
+        raise UsageError(f"{path} is there already", hint="name another file")
+    return path
+
+
+def write_secret(path: Path, secret: Secret) -> None:
+    """Write a secret to a file that only its owner can read. Raises `UsageError` if that fails."""
+    try:
+        write_atomically(path, f"{secret.reveal()}\n", mode=0o600)
+    except OSError as e:
+        raise UsageError(f"{path}: {e.strerror}", hint="name another file") from e
+
+
+def read_unlock_key_file(path: Path) -> Secret:
+    """Read a swarm's unlock key from a file. Raises `UsageError` if the file has none."""
+    hint = "give the file that `fab swarm-unlock-key` wrote"
+    try:
+        words = path.read_text().split()
+    except (OSError, UnicodeError) as e:
+        raise UsageError(f"{path}: {getattr(e, 'strerror', None) or 'no text'}", hint=hint) from e
+    if len(words) != 1 or not words[0].startswith(UNLOCK_KEY_PREFIX):
+        raise UsageError(
+            f"{path} holds no unlock key of a swarm, which begins with {UNLOCK_KEY_PREFIX}", hint=hint
+        )
+    return Secret(words[0])

@@ -1,0 +1,65 @@
+"""The task that follows a packet between two containers."""
+
+from __future__ import annotations
+
+from overweave.cli.execution import output_files
+from overweave.cli.execution.executor import FleetContext, Section, cluster_task
+from overweave.cli.execution.options import READING, Options, exit_unless
+from overweave.cli.execution.runner import start_run
+from overweave.cli.report.trace import trace_data, trace_svg, trace_text
+from overweave.networks.trace import run
+from overweave.networks.trace.lower_layers import add_root_cause
+from overweave.networks.trace.model import Trace
+from overweave.networks.trace.port import parse_port
+from overweave.overlay.session import Session
+
+TRACE_OPTIONS = READING.plus("svg")
+
+
+@cluster_task(
+    section=Section.INSPECT,
+    featured=3,
+    help={
+        "source": "a container: its name, the beginning of its id, its Compose service, or HOST:NAME",
+        "target": "the container that the packet goes to, named in the same way or by an alias; or a service",
+        "port": "also try this port of the target, as in 5432 or 53/udp",
+        "network": "the network to follow, if they share several",
+        "capture": "capture the packet at each hop",
+        "svg": "draw the path into this file; - for stdout",
+    },
+    read_only=True,
+)
+def trace(
+    c: FleetContext,
+    source: str,
+    target: str,
+    options: Options = TRACE_OPTIONS,
+    network: str = "",
+    capture: bool = False,
+    port: str = "",
+) -> None:
+    """
+    Follow a packet between two containers, hop by hop.
+
+    Shows names, addresses and state of every hop as the hosts have them, and sends real packets in both
+    directions. Marks the first broken hop with its remedy. Changes nothing. Exit code 1 if the packet does
+    not arrive in both directions, or nothing listens at --port.
+
+    Names the rules of a policy that drop a packet. If they drop the pings, --port decides the exit code.
+
+    If the target is a service of the swarm, the path leads through its virtual address to one of its tasks.
+
+    Example: fab trace web db -H host1,host2 --capture
+    """
+    target_port = parse_port(port) if port else None
+
+    def trace_with_cause(session: Session) -> Trace:
+        found = run.run_trace(session, source, target, network=network, watch=capture, port=target_port)
+        return add_root_cause(session, found)
+
+    with start_run(c, options, skip_unreachable=True) as task:
+        result = task.gather(trace_with_cause)
+        if options.svg:
+            output_files.write_report("svg", options.svg, trace_svg.render_trace_svg(result))
+        task.show(trace_text.render_trace(result), trace_data.trace_to_json(result))
+        exit_unless(result.ok)

@@ -1,0 +1,1 @@
+"""What runs a task: its options, fleet and session, its progress, log and report files."""

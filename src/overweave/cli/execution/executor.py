@@ -1,0 +1,276 @@
+"""How tasks meet hosts: a cluster task once for the whole ``-H`` list, any other once per host.
+
+Users' fabric.yaml files name `FleetExecutor` in ``tasks.executor_class``.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+from collections.abc import Callable
+from dataclasses import replace
+from enum import StrEnum
+from typing import Any, NoReturn
+
+import fabric
+from fabric.executor import Executor
+from invoke.collection import Collection
+from invoke.context import Context
+from invoke.exceptions import Exit
+from invoke.parser.argument import Argument
+from invoke.tasks import Call, Task
+
+from overweave.core.errors import Interrupted, OverweaveError, UsageError
+from overweave.core.wording import split_comma_list
+
+from . import called_as
+from .inventory_file import STDIN, VAGRANT_PREFIX
+from .options import HELP, PROOF_REPORT_HELP, VERBOSITY, Options, Verbosity
+from .signals import install_interrupt_handlers
+
+
+class FleetContext(Context):
+    """What a cluster task gets instead of a connection.
+
+    ``task_name`` is the task's name on the command line, ``host_names`` the ``-H`` list as it was typed, and
+    ``remainder`` everything after ``--``, for a shell. ``own_ssh_config``: ``-S`` gave an ssh configuration.
+    """
+
+    def __init__(self, config: fabric.Config, **attributes: Any) -> None:
+        super().__init__(config=config)
+        # Context keeps unknown attributes in its configuration; _set avoids that.
+        self._set(**attributes)
+
+
+class FleetCall(Call):
+    """A call that is made once, for all hosts."""
+
+    def __init__(self, *args: Any, attributes: dict[str, Any], **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.attributes = attributes
+
+    def make_context(self, config: fabric.Config) -> FleetContext:
+        return FleetContext(config, **self.attributes)
+
+
+OUTPUT_OPTIONS = {
+    "quiet": "show only the result and errors, no progress",
+    "verbose": "also show each command on a host with its exit code, and diffs of files in plans",
+    "no-color": "no colour; the same as NO_COLOR in the environment",
+}
+"""Options of every cluster task."""
+SHORT_FLAGS = {"quiet": ("q",), "verbose": ("v",)}
+VAGRANT_OPTION = {"vagrant": "use a checkout's Vagrant machines as hosts; --inventory has the other settings"}
+"""The option of every cluster task that takes an inventory."""
+REPORT_OPTIONS = (*PROOF_REPORT_HELP, "svg", "timeline")
+"""Options that name the file of a report."""
+
+
+class Section(StrEnum):
+    """The headings of ``--list``, in their order."""
+
+    START = "Start here"
+    INSPECT = "See what is there"
+    CHANGE = "Change the overlay"
+    TUNNEL = "Encrypted tunnel"
+    INVENTORY = "Inventory"
+    SWARM = "Swarm"
+    STORE = "Store of engines up to Docker 20.10"
+    RUNBOOKS = "Runbooks"
+    LAB = "Lab on this machine"
+    OTHERS = "Your own"
+
+
+class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
+    """A task for the whole fleet.
+
+    It has the options of `OUTPUT_OPTIONS`, and with an inventory also that of `VAGRANT_OPTION`. Fabric's
+    ``--dry`` means its ``--dry-run``. A task that has none refuses to run with ``--dry``, unless it is
+    ``read_only``.
+    """
+
+    help: dict[str, str]
+
+    def __init__(
+        self,
+        body: Callable[..., Any],
+        *args: Any,
+        read_only: bool = False,
+        section: Section = Section.OTHERS,
+        featured: int = 0,
+        **kwargs: Any,
+    ) -> None:
+        default = getattr(inspect.signature(body).parameters.get("options"), "default", None)
+        self.shared = default if isinstance(default, Options) else None
+        # Runbooks for earlier versions say `only_looks`.
+        self.read_only = kwargs.pop("only_looks", read_only)
+        self.section, self.featured = section, featured
+        kwargs.setdefault("name", Collection().transform(body.__name__))
+        super().__init__(body, *args, **kwargs)
+        named = {name.replace("_", "-") for name in self.argspec(body).parameters}
+        own_help = {name.replace("_", "-"): words for name, words in self.help.items()}
+        self.help = {name: words for name, words in HELP.items() if name in named} | own_help
+
+    def argspec(self, body: Callable[..., Any]) -> inspect.Signature:
+        """The parameters that become options. The shared ones take the place of ``options``."""
+        signature: inspect.Signature = super().argspec(body)
+        parameters: list[inspect.Parameter] = []
+        for parameter in signature.parameters.values():
+            if self.shared and parameter.name == "options":
+                defaults = {name: getattr(self.shared, name) for name in self.shared.names}
+                parameters += (parameter.replace(name=name, default=it) for name, it in defaults.items())
+            else:
+                parameters.append(parameter)
+        return signature.replace(parameters=parameters)
+
+    def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
+        # Invoke uses the help up: a second call would find none.
+        help_words = dict(self.help)
+        own: list[Argument] = super().get_arguments(ignore_unknown_help)
+        self.help = help_words
+        takes_inventory = any(arg.name == "inventory" for arg in own)
+        return own + [
+            # Invoke refuses an alias that equals the name.
+            Argument(
+                names=(name, *SHORT_FLAGS.get(name, ())),
+                kind=bool,
+                default=False,
+                help=words,
+                attr_name=name.replace("-", "_") if "-" in name else None,
+            )
+            for name, words in (OUTPUT_OPTIONS | (VAGRANT_OPTION if takes_inventory else {})).items()
+        ]
+
+    def __call__(self, c: Context, /, *args: Any, **kwargs: Any) -> Any:
+        if not isinstance(c, FleetContext):
+            _refuse_plain_context(self.name)
+        files = {option: kwargs[option] for option in REPORT_OPTIONS if kwargs.get(option)}
+        # In somebody's runbook, an option of such a name may mean anything.
+        if not files or not self.body.__module__.startswith("overweave.cli."):
+            return self._run_with_shared_options(c, *args, **kwargs)
+        # Imported late: most commands write no report.
+        from .required_reports import ensure_reports_written
+
+        dry_run = kwargs.get("dry_run") or (self._is_dry_run(c) and self.has_dry_run)
+        with ensure_reports_written(self.name, files, kwargs | {"dry_run": dry_run}):
+            return self._run_with_shared_options(c, *args, **kwargs)
+
+    def _is_dry_run(self, c: Context) -> bool:
+        """Whether Fabric's ``--dry`` keeps this task from changing something."""
+        return isinstance(c, Context) and c.config.run.dry and not self.read_only
+
+    def _run_with_shared_options(
+        self,
+        c: Context,
+        /,
+        *args: Any,
+        quiet: bool = False,
+        verbose: bool = False,
+        no_color: bool = False,
+        vagrant: bool = False,
+        **kwargs: Any,
+    ) -> Any:
+        if quiet and verbose:
+            raise UsageError("--quiet and --verbose contradict each other", hint="choose one of them")
+        # Runbooks call tasks without these options, and tasks then show as much as the runbook does.
+        if quiet or verbose:
+            VERBOSITY.set(Verbosity.QUIET if quiet else Verbosity.VERBOSE)
+        if no_color:
+            os.environ["NO_COLOR"] = "1"
+        if vagrant:
+            if kwargs.get("inventory") == STDIN:
+                raise UsageError(
+                    "--vagrant takes no inventory from standard input", hint="name a file with --inventory"
+                )
+            kwargs["inventory"] = VAGRANT_PREFIX + (kwargs.get("inventory") or "")
+        call = self.argspec(self.body).bind_partial(*args, **kwargs)
+        if self._is_dry_run(c):
+            self._refuse_without_dry_run(c)
+            call.arguments["dry_run"] = True
+        if not self.shared:
+            return super().__call__(c, *call.args, **call.kwargs)
+        shared_values = {
+            name: call.arguments.pop(name) for name in self.shared.names if name in call.arguments
+        }
+        return super().__call__(
+            c, options=replace(self.shared, task=self.name, **shared_values), **call.arguments
+        )
+
+    @property
+    def has_dry_run(self) -> bool:
+        return "dry_run" in self.argspec(self.body).parameters
+
+    def _refuse_without_dry_run(self, c: Context) -> None:
+        if not self.has_dry_run:
+            typed = getattr(c, "task_name", "")
+            name = typed if typed.rpartition(".")[2] == self.name else self.name
+            raise UsageError(
+                f"{name} has no dry run, so it was not run with --dry",
+                hint="its --help says what it does; leave --dry out to run it",
+            )
+
+
+def _refuse_plain_context(name: str) -> NoReturn:
+    """Exit with a usage error, because a cluster task was called without a `FleetContext`."""
+    # Not a `UsageError`: another executor would show it with a traceback.
+    error = UsageError(
+        f"{name} works on all hosts at once, and was called as a plain task",
+        hint="put `import overweave.cli.fabfile` into the fabfile, set no other `tasks.executor_class`, and "
+        "call it only from a `@cluster_task`",
+    )
+    raise Exit(message=called_as.format_for_stderr(f"overweave: {error}"), code=error.exit_code)
+
+
+def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
+    """Like `fabric.task`, for a task that takes the whole fleet at once. Its first parameter is a
+    `FleetContext`.
+
+    ``section`` is its heading in ``--list``. ``featured`` puts it on the first screen, at this position in
+    its section. A ``read_only`` task also runs with Fabric's ``--dry``. Options get
+    no short forms from their names, because these would hide Fabric's own, such as -i for a key.
+    """
+    kwargs.setdefault("auto_shortflags", False)
+    decorator: Callable[..., Any] = fabric.task(*args, klass=ClusterTask, **kwargs)
+    return decorator
+
+
+class FleetExecutor(Executor):  # type: ignore[misc]
+    """Fabric's executor with cluster tasks. It turns our errors into messages and exit codes."""
+
+    def expand_calls(self, calls: list[Any], apply_hosts: bool = True) -> list[Any]:
+        names = tuple(split_comma_list(self.core[0].args.hosts.value or ""))
+        # Fabric runs what follows -- on every host. With a cluster task, it belongs to the task.
+        expanded: list[Any] = [] if calls else super().expand_calls([], apply_hosts)
+        for task in calls:
+            call = Call(task=task) if isinstance(task, Task) else task
+            if isinstance(call.task, ClusterTask):
+                attributes = {
+                    "task_name": call.called_as or call.task.name,
+                    "host_names": names,
+                    # With a fabfile that does not `adopt` Fabric's program, only Invoke has read the words.
+                    "remainder": getattr(self.core, "command", self.core.remainder),
+                    "own_ssh_config": bool(self.core[0].args["ssh-config"].value),
+                }
+                expanded += self.expand_calls(call.pre, False) if call.pre else ()
+                expanded.append(call.clone(into=FleetCall, with_={"attributes": attributes}))
+                expanded += self.expand_calls(call.post, False) if call.post else ()
+            else:
+                expanded += super().expand_calls([call], apply_hosts)
+        return expanded
+
+    def execute(self, *tasks: Any) -> Any:
+        install_interrupt_handlers()
+        try:
+            return super().execute(*tasks)
+        except OverweaveError as e:
+            raise Exit(message=_format_with_notes(f"overweave: {e}", e), code=e.exit_code) from e
+        except Exit as e:
+            e.message = _format_with_notes(e.message or "", e) or None
+            raise
+        except KeyboardInterrupt as e:
+            message = _format_with_notes("overweave: interrupted", e)
+            raise Exit(message=message, code=Interrupted.exit_code) from None
+
+
+def _format_with_notes(message: str, error: BaseException) -> str:
+    return called_as.format_for_stderr("\n".join(filter(None, [message, *getattr(error, "__notes__", ())])))

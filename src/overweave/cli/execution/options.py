@@ -1,0 +1,140 @@
+"""Options that many tasks share: their values, their groups and their help."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from dataclasses import replace
+from enum import Enum
+
+from invoke.exceptions import Exit
+
+from overweave.core.frozen import frozen
+from overweave.overlay.proof.choice import ALL_CHECK_NAMES, DEFAULT_CHECK_TIMEOUT
+
+EXIT_NOT_PROVEN = 1
+"""Exit code if the work was done, and its result is a failure."""
+PROOF_REPORT_HELP = {
+    "json": "write the result as JSON to this file; - for stdout",
+    "junit": "write the proof as JUnit's XML to this file, for CI; - for stdout",
+    "prometheus": "write the proof as metrics to this file, for node_exporter's textfile collector; "
+    "- for stdout",
+    "html": "write the proof as a page to this file, for a browser; - for stdout",
+}
+
+INVENTORY = {
+    "inventory": (
+        "inventory file, or - for standard input; default: $OVERWEAVE_INVENTORY, else that of a running lab, "
+        "else inventory/overweave.yml"
+    )
+}
+FLEET = INVENTORY | {"yes": "don't ask for confirmation"}
+WANTED = {
+    "network": "name of the overlay network (default: overweave)",
+    "subnet": "its IPv4 subnet, as in 10.211.0.0/16",
+    "mtu": "MTU of the underlay in bytes; containers get that less the headers, 50 for plain VXLAN",
+    "replace-network": "replace a network of this name that has other attributes",
+    "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
+    "install-docker": "install Docker with the package manager on hosts that have no engine; it stays",
+    "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
+    "no-monitor": "remove the hosts' monitors",
+    "open-firewall": "add the rules that the fleet needs to each host's firewall, and keep them up to date",
+    "ipv6": "give containers IPv6 addresses, too; needs the routed backend",
+    "mode": "a routed network's path: vxlan, direct or flannel (default: flannel where it runs, else vxlan)",
+    "backend": "consul, etcd, swarm, routed, or auto for what all hosts support (default: auto)",
+}
+GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
+BATCH = {"batch": "how many engines restart at once, as in 1 or 25%, with a health gate after each batch"}
+HELP = {
+    **FLEET,
+    **WANTED,
+    **BATCH,
+    **PROOF_REPORT_HELP,
+    "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
+    "wait-lock": "seconds to wait for another run on these hosts (default: a change waits 120 for readers)",
+    "skip-unreachable": "on a routed network, change the hosts that answer; a later run updates the others",
+    "dry-run": "print the plan, and change nothing",
+    "from-step": "start at this step; a runbook that stops names the step to continue with",
+    "check": f"only checks whose name matches this regular expression: {', '.join(ALL_CHECK_NAMES)}",
+    "exclude": "skip checks whose name matches this regular expression",
+    "timeout": f"seconds that one check waits for an answer (default: {DEFAULT_CHECK_TIMEOUT:g})",
+    "repeat": "how many times to test; every time must be green (default: 1)",
+    "new-containers": "test between new containers instead of the anchors",
+}
+"""The help of options with these names, for tasks that have no other."""
+
+
+class Verbosity(Enum):
+    """How much a run prints besides its result and its errors, as --quiet and --verbose say."""
+
+    QUIET = 0
+    PROGRESS = 1
+    VERBOSE = 2
+
+
+VERBOSITY = ContextVar("LOUDNESS", default=Verbosity.PROGRESS)
+
+
+@frozen
+class Options:
+    """A group of shared command-line options, and their values in a run.
+
+    If a task's parameter ``options`` has one of the groups below as its default, the task offers the
+    group's ``names`` as options, and gets their values here. ``task`` is its name.
+    """
+
+    names: tuple[str, ...] = ()
+    task: str = ""
+    inventory: str | None = None
+    accept_new_host_keys: bool = False
+    wait_lock: float = 0.0
+    network: str | None = None
+    subnet: str | None = None
+    mtu: int = 0
+    backend: str = ""
+    ipv6: bool = False
+    mode: str = ""
+    encrypt: bool = False
+    install_docker: bool = False
+    monitor: bool = False
+    no_monitor: bool = False
+    replace_network: bool = False
+    open_firewall: bool = False
+    skip_unreachable: bool = False
+    dry_run: bool = False
+    yes: bool = False
+    json: str | None = None
+    junit: str | None = None
+    prometheus: str | None = None
+    html: str | None = None
+    svg: str | None = None
+
+    def plus(self, *names: str) -> Options:
+        """Return a group with this group's options and these."""
+        return Options(tuple(dict.fromkeys(self.names + names)))
+
+    @property
+    def files(self) -> dict[str, str]:
+        """The files for reports, by option."""
+        return {name: file for name in (*PROOF_REPORT_HELP, "svg") if (file := getattr(self, name))}
+
+
+HOSTS = Options(("inventory", "accept_new_host_keys"))
+READING = HOSTS.plus("json")
+READING_NETWORK = READING.plus("network")
+CHECKING = READING.plus("wait_lock")
+"""The options of a task that locks the hosts, as every task with ``--wait-lock`` does."""
+ROTATING = CHECKING.plus("dry_run")
+"""The options of a change that disturbs nothing, and so needs no confirmation."""
+CHANGING = ROTATING.plus("yes")
+CHECKING_NETWORK, CHANGING_NETWORK = CHECKING.plus("network"), CHANGING.plus("network")
+
+
+def make_runbook_options(task: str, inventory: str | None, yes: bool, dry_run: bool = False) -> Options:
+    """The options of a runbook's step that changes hosts, and is no task."""
+    return replace(CHANGING, task=task, inventory=inventory, yes=yes, dry_run=dry_run)
+
+
+def exit_unless(passed: object) -> None:
+    """Exit with the code `EXIT_NOT_PROVEN` unless ``passed`` is true."""
+    if not passed:
+        raise Exit(code=EXIT_NOT_PROVEN)

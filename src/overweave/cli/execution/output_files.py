@@ -1,0 +1,198 @@
+"""Files for results. They are checked before the work starts, and written at its end."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from rich.console import Group
+from rich.text import Text
+
+from overweave.cli.report import not_asked, terminal
+from overweave.core.errors import UsageError
+from overweave.core.files import check_file_writable, write_atomically
+from overweave.core.frozen import frozen
+from overweave.core.model import Fleet
+from overweave.core.not_asked import UnreachableHosts
+from overweave.overlay.proof.matrix import Matrix
+
+STDOUT = "-"
+PROOF_ONLY_OPTIONS = ("junit", "prometheus", "html")
+"""Options whose files can show nothing but a proof or a check."""
+
+
+@dataclass
+class PendingReports:
+    """The files that the running task has yet to write, by option. If it never does, `ensure_reports_written`
+    fills them from the ``fleet``, and from the error or the ``note`` that says why there is no result."""
+
+    files: dict[str, str]
+    fleet: Fleet | None = None
+    note: str = "the task had nothing to report"
+
+
+PENDING_REPORTS: ContextVar[PendingReports | None] = ContextVar("pending", default=None)
+
+
+@frozen
+class Reports:
+    """The files for a result, by option."""
+
+    files: Mapping[str, str]
+
+    @property
+    def on_stdout(self) -> bool:
+        """Whether standard output goes to a program, and must have no text for people."""
+        return STDOUT in self.files.values()
+
+    @property
+    def need_proof(self) -> bool:
+        """Whether one of the reports can show nothing but a proof or a check."""
+        return any(option in PROOF_ONLY_OPTIONS for option in self.files)
+
+    def show(self, result: Matrix, missing: UnreachableHosts | None = None, **extra_json: Any) -> None:
+        """Print the matrix, and write every report. ``extra_json`` is added to the JSON. If the task
+        continued without ``missing`` hosts, their pairs are in all reports as not measured.
+
+        Raises `UsageError` if a file can't be written.
+        """
+        # Imported late: every other command would wait for these imports at its start.
+        from overweave.cli.report import data
+        from overweave.cli.report.proof.html import render_proof_page
+        from overweave.cli.report.proof.junit import format_proof_junit
+        from overweave.cli.report.proof.matrix import matrix
+        from overweave.cli.report.proof.prometheus import format_proof_metrics
+
+        now = datetime.now(UTC)
+        silent = missing or UnreachableHosts()
+        why = not_asked.format_reasons(silent)
+        if missing is not None:
+            result = not_asked.add_hosts_to_proof(result, missing)
+            extra_json |= not_asked.not_asked_to_json(missing)
+        if not self.on_stdout:
+            shown = matrix(result, terminal.width(), not_asked=silent.names)
+            terminal.console().print(Group(shown, *not_asked.render_unreachable_hosts(silent)))
+        self.write(
+            json=lambda: format_json(data.proof_to_json(result) | extra_json),
+            junit=lambda: format_proof_junit(result, now),
+            prometheus=lambda: format_proof_metrics(
+                result, now, reason="unreachable" if why else "", message=why
+            ),
+            html=lambda: render_proof_page(result, now),
+        )
+
+    def write(self, **formats: Callable[[], str]) -> None:
+        """Write each file in the format of its option. Raises `UsageError` if one can't be written."""
+        for option, target in self.files.items():
+            write_report(option, target, formats[option]())
+
+    def show_no_proof(self, note: str, report_data: Mapping[str, Any]) -> None:
+        """Report a run that made no proof.
+
+        ``report_data`` goes into the JSON, and the ``note`` into the other files.
+        """
+        if not self.on_stdout:
+            terminal.console().print(Text(note))
+        if pending := PENDING_REPORTS.get():
+            pending.note = note
+        write_json(report_data, self.files.get("json"))
+
+
+def wanted(**files: str | None) -> Reports:
+    """Check and return the report files that options name. Raises `UsageError` if one can't be written, or
+    two are the same."""
+    chosen = {option: target for option, target in files.items() if target}
+    option_by_path: dict[str, str] = {}
+    for option, target in chosen.items():
+        real_path = STDOUT if target == STDOUT else os.path.realpath(target)
+        if real_path in option_by_path:
+            shared_target = "standard output" if target == STDOUT else target
+            raise UsageError(
+                f"--{option_by_path[real_path]} and --{option} are both {shared_target}",
+                hint="name a file for each",
+            )
+        option_by_path[real_path] = option
+        if target != STDOUT:
+            _check_writable(option, target)
+    return Reports(chosen)
+
+
+def refuse_without_proof(reports: Reports, option: str) -> None:
+    """Refuse reports of a proof if an ``option`` skips the proof. Raises `UsageError`."""
+    for name in reports.files:
+        if name != "json":
+            raise UsageError(
+                f"--{name} needs a proof, and --{option} makes none", hint="leave one of them out"
+            )
+
+
+def format_json(report_data: Mapping[str, Any]) -> str:
+    return json.dumps(report_data, indent=2) + "\n"
+
+
+def write_json(report_data: Mapping[str, Any], target: str | None) -> None:
+    if target:
+        write_report("json", target, format_json(report_data))
+
+
+def write_report(option: str, target: str, content: str) -> None:
+    """Write a report; "-" is stdout. Raises `UsageError` if it can't be written."""
+    if pending := PENDING_REPORTS.get():
+        pending.files.pop(option, None)
+    if target == STDOUT:
+        sys.stdout.write(content)
+        return
+    with _resolve_report_path(option, target) as path:
+        if _is_stream(path):
+            path.write_text(content, encoding="utf-8")
+        elif not path.parent.is_dir():
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+        else:
+            write_atomically(path, content)
+
+
+def open_report_stream(option: str, target: str) -> Callable[[str], None]:
+    """Start an empty report that others read while it grows, and return the function that appends to it.
+    Raises like `write_report`."""
+    write_report(option, target, "")
+
+    def append_text(content: str) -> None:
+        if target == STDOUT:
+            print(content, end="", flush=True)
+            return
+        with _resolve_report_path(option, target) as path, path.open("a", encoding="utf-8") as file:
+            file.write(content)
+
+    return append_text
+
+
+def _check_writable(option: str, target: str) -> None:
+    with _resolve_report_path(option, target) as path:
+        if path.is_dir():
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
+        if not _is_stream(path):
+            check_file_writable(path)
+
+
+def _is_stream(path: Path) -> bool:
+    """Return whether the path is a device or a pipe. Replacing one, such as /dev/null, would break the
+    machine."""
+    return path.exists() and not path.is_file() and not path.is_dir()
+
+
+@contextmanager
+def _resolve_report_path(option: str, target: str) -> Iterator[Path]:
+    """The file that a link leads to, so that the link stays. Errors in the block name the option."""
+    try:
+        yield Path(os.path.realpath(target))
+    except OSError as e:
+        raise UsageError(f"--{option} {target}: {e.strerror}", hint="name a file that can be written") from e

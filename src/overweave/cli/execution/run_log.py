@@ -1,0 +1,219 @@
+"""The log of a run on the operator's machine: every command and its answer, without secrets."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
+from enum import StrEnum
+from pathlib import Path
+
+from invoke.exceptions import Exit
+
+from overweave import __version__
+from overweave.core.errors import OverweaveError, UsageError
+from overweave.core.files import get_state_folder
+from overweave.core.printable import escape_unprintable
+from overweave.core.protocols import STEP_DONE, CallRecord, Progress
+
+OUTPUT_LIMIT = 64 << 10
+"""The maximum number of characters logged of a command, and of its output."""
+SIZE_LIMIT = 64 << 20
+"""A log of more bytes loses its middle."""
+LOG_NAME_PATTERN = re.compile(
+    r"(?P<began>\d{8}T\d{6})\.\d{3}Z-(?P<task>[\w.-]+)-\d+(?P<kind>(\.[a-z]+)?\.log)"
+)
+REPEAT_WINDOW = timedelta(hours=1)
+"""For so long after a task has failed, its further failures are `LogKind.REPEATED`."""
+
+
+class LogKind(StrEnum):
+    """The suffix of a log's file name, which says how the run went.
+
+    `OPEN` means that the run is still going, was killed, or is of an earlier version.
+    """
+
+    CHANGED = ".changed.log"
+    FAILED = ".failed.log"
+    REPEATED = ".repeated.log"
+    ROUTINE = ".ok.log"
+    OPEN = ".log"
+
+
+RETENTION_LIMITS = {
+    LogKind.CHANGED: (200, 512 << 20),
+    LogKind.FAILED: (200, 256 << 20),
+    LogKind.REPEATED: (100, 128 << 20),
+    LogKind.ROUTINE: (50, 128 << 20),
+    LogKind.OPEN: (100, 256 << 20),
+}
+"""The maximum number of logs, and their total bytes, for each kind. A log only displaces older logs of its
+own kind."""
+
+
+def get_log_folder() -> Path:
+    """Return the folder of the logs. Raises `OSError` if there is no home folder."""
+    return get_state_folder() / "runs"
+
+
+class RunLog:
+    """The log file of one run, which begins with the line ``head``.
+
+    Threads may write at the same time. If the log can't be written, the run continues, and ``warn`` is called
+    once. If the run ``may_change`` hosts, its first step makes the log `LogKind.CHANGED`.
+    """
+
+    def __init__(
+        self, task: str, head: str, warn: Callable[[str], None], *, may_change: bool = False
+    ) -> None:
+        self._task = re.sub(r"[^\w.-]+", "_", task, flags=re.ASCII) or "run"
+        self._warn = warn
+        self._may_change = may_change
+        self._kind = LogKind.OPEN
+        self._lock = threading.RLock()
+        self._started = time.monotonic()
+        self._file: int | None = None
+        self.path: Path | None = None
+        try:
+            self._open()
+        except OSError as e:
+            self._close_with_warning(e)
+        self._write(head)
+
+    def __call__(self, record: CallRecord) -> None:
+        seconds = f", {record.seconds:.3f} s" if record.seconds else ""
+        output = _truncate_output(record.output.rstrip("\n"))
+        self._write_entry(
+            record.host, f"{_truncate_output(record.what)}\n  = {record.outcome}{seconds}", output
+        )
+        if self._may_change and record.outcome == STEP_DONE:
+            self._rename_to_kind(LogKind.CHANGED)
+
+    def note(self, host: str, text: str) -> None:
+        """Log what the user sees, and whatever else is worth a line."""
+        self._write_entry(host, f"# {_truncate_output(text)}", "")
+
+    def end(self, *, failed: bool) -> None:
+        """Mark the log as failed or routine, unless it already has a kind, and close it."""
+        self._rename_to_kind(LogKind.FAILED if failed else LogKind.ROUTINE)
+        self.close()
+
+    def close(self) -> None:
+        with self._lock:
+            if self._file is not None:
+                os.close(self._file)
+                self._file = None
+
+    def _rename_to_kind(self, kind: LogKind) -> None:
+        """Give the log its kind's suffix, unless it already has a kind. If renaming fails, the file keeps its
+        name."""
+        with self._lock, contextlib.suppress(OSError):
+            if self.path is None or self._kind is not LogKind.OPEN:
+                return
+            if kind is LogKind.FAILED and _has_failed_recently(self.path.parent, self._task):
+                kind = LogKind.REPEATED
+            self._kind = kind
+            self.path = self.path.rename(self.path.with_suffix(kind))
+            _prune_old_logs(self.path, kind)
+
+    def _write_entry(self, host: str, text: str, output: str) -> None:
+        body = "".join(f"\n  | {line}" for line in output.split("\n")) if output else ""
+        elapsed = time.monotonic() - self._started
+        self._write(f"{elapsed:8.3f} s  {host or '-'}  {text}{body}")
+
+    def _write(self, text: str) -> None:
+        data = f"{escape_unprintable(text)}\n".encode()
+        with self._lock:
+            try:
+                # Written at once, because the log matters most if the run is killed.
+                while data and self._file is not None:
+                    data = data[os.write(self._file, data) :]
+                if self._file is not None and os.fstat(self._file).st_size > SIZE_LIMIT:
+                    _cut_middle(self._file)
+            except OSError as e:
+                self._close_with_warning(e)
+
+    def _open(self) -> None:
+        logs = get_log_folder()
+        logs.mkdir(parents=True, exist_ok=True, mode=0o700)
+        logs.chmod(0o700)
+        began = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%f")[:-3]
+        path = logs / f"{began}Z-{self._task}-{os.getpid()}.log"
+        self._file = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600)
+        self.path = path
+        _prune_old_logs(path, LogKind.OPEN)
+
+    def _close_with_warning(self, error: OSError) -> None:
+        self.close()
+        self._warn(f"warning: no log of this run can be written: {error}")
+
+
+def _list_logs(log_folder: Path, kind: LogKind) -> list[re.Match[str]]:
+    """Return the parsed names of the logs of one kind, newest first."""
+    names = map(LOG_NAME_PATTERN.fullmatch, sorted(os.listdir(log_folder), reverse=True))
+    return [name for name in names if name and name["kind"] == kind]
+
+
+def _has_failed_recently(log_folder: Path, task: str) -> bool:
+    since = (datetime.now(UTC) - REPEAT_WINDOW).strftime("%Y%m%dT%H%M%S")
+    return any(
+        name["task"] == task and name["began"] > since for name in _list_logs(log_folder, LogKind.FAILED)
+    )
+
+
+def _prune_old_logs(current_log: Path, kind: LogKind) -> None:
+    """Remove the oldest logs of a kind that exceeds its limits, but never ``current_log``."""
+    max_count, bytes_left = RETENTION_LIMITS[kind]
+    others = (
+        current_log.with_name(name[0])
+        for name in _list_logs(current_log.parent, kind)
+        if name[0] != current_log.name
+    )
+    for number, path in enumerate((current_log, *others)):
+        # Another run may remove or rename it just now.
+        with contextlib.suppress(FileNotFoundError):
+            bytes_left -= path.lstat().st_size
+            if number and (number >= max_count or bytes_left < 0):
+                path.unlink()
+
+
+def _cut_middle(file: int) -> None:
+    """Keep the first and the last quarter: how a run began, and how it ended."""
+    quarter = SIZE_LIMIT // 4
+    last = os.pread(file, quarter, os.fstat(file).st_size - quarter).partition(b"\n")[2]
+    os.ftruncate(file, os.pread(file, quarter, 0).rfind(b"\n") + 1)
+    os.write(file, "… the middle of this log was removed, because it grew too large\n".encode() + last)
+
+
+def _truncate_output(text: str) -> str:
+    if len(text) <= OUTPUT_LIMIT:
+        return text
+    return f"{text[:OUTPUT_LIMIT]}\n… {len(text[OUTPUT_LIMIT:].encode(errors='replace'))} bytes more"
+
+
+@contextlib.contextmanager
+def open_run_log(task: str, warn: Progress, *, may_change: bool = False) -> Iterator[RunLog]:
+    """Yield a log for the run, and record how the run ended.
+
+    Any error except a usage error gets a note with the log's path.
+    """
+    header = f"overweave {__version__}, in {os.getcwd()}: {shlex.join(sys.argv)}"
+    log = RunLog(task, header, lambda message: warn("", message), may_change=may_change)
+    try:
+        yield log
+    except BaseException as e:
+        ended = f"exit code {e.code}" if isinstance(e, Exit) else "" if str(e) else "interrupted"
+        log.note("", f"ended by {type(e).__name__}: {ended or e}")
+        code = e.code if isinstance(e, Exit) else e.exit_code if isinstance(e, OverweaveError) else 1
+        failed = code not in (0, UsageError.exit_code)
+        log.end(failed=failed)
+        if log.path and failed:
+            e.add_note(f"log: {log.path}")
+        raise
+    log.end(failed=False)

@@ -1,0 +1,169 @@
+"""What tasks have in common: connect, lock, show the plan, ask, and report."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from rich.console import Group, RenderableType
+
+from overweave.cli.report import data, not_asked, terminal, text
+from overweave.core.errors import Refused
+from overweave.core.findings import Finding
+from overweave.core.frozen import frozen
+from overweave.core.model import Fleet, Host
+from overweave.core.not_asked import UnreachableHosts
+from overweave.inventory.hosts_option import parse_host
+from overweave.overlay.gather import gather_facts
+from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.session import Session
+from overweave.remote.steps import Plan
+
+from . import fleet, output_files
+from .executor import FleetContext
+from .options import Options
+from .session import Progress, confirm, open_session
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+@frozen
+class TaskRun:
+    """A task's session, with its options. ``skipped`` are the hosts that ``--skip-unreachable`` left out."""
+
+    session: Session
+    progress: Progress
+    options: Options
+    skipped: UnreachableHosts | None = None
+
+    @property
+    def skipped_data(self) -> dict[str, Any]:
+        """The key that names the skipped hosts in a report."""
+        return {} if self.skipped is None else not_asked.not_asked_to_json(self.skipped)
+
+    @property
+    def files(self) -> output_files.Reports:
+        """The report files that the task's options ask for."""
+        return output_files.Reports(self.options.files)
+
+    def gather(self, work: Callable[Concatenate[Session, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Do read-only work in the session. If hosts stop answering, it is repeated without them."""
+        return self.session.read_only(lambda: work(self.session, *args, **kwargs))
+
+    def render_plan(self, plan: Plan, findings: Iterable[Finding] = ()) -> RenderableType:
+        """Render the findings, followed by the plan."""
+        return Group(*text.findings(findings), text.plan(plan, self.session.fleet.names))
+
+    def print(self, renderable: RenderableType) -> None:
+        """Print for people: on stderr if stdout has a report for a program."""
+        terminal.console(stderr=self.files.on_stdout).print(renderable)
+
+    def show(self, report: RenderableType, values: Mapping[str, Any]) -> None:
+        """Print the task's result and write its ``--json`` report, both with the hosts that the task
+        skipped."""
+        if (missing := self.session.not_asked) is not None:
+            report, values = (
+                Group(report, *not_asked.render_unreachable_hosts(missing)),
+                not_asked.add_to_report(values, missing),
+            )
+        if not self.files.on_stdout:
+            self.print(report)
+        output_files.write_json({**values, **self.skipped_data}, self.options.json)
+
+    def show_plan(self, plan: Plan) -> None:
+        self.show(self.render_plan(plan), data.plan(plan))
+
+    def ask(self, preview: RenderableType, question: str = "") -> bool:
+        """Print what is about to happen, and `confirm` it if there is a question. Return whether somebody had
+        to answer."""
+        self.print(preview)
+        return bool(question) and confirm(question, yes=self.options.yes)
+
+    def confirm_plan(
+        self, plan: object, question: str, preview: RenderableType, values: Mapping[str, Any]
+    ) -> bool:
+        """Show a plan, ask for confirmation, and return whether to apply it.
+
+        In a dry run, or if the plan is empty, the plan is reported as the task's result instead.
+        """
+        if self.options.dry_run or not plan:
+            self.show(preview, values)
+            return False
+        self.ask(preview, question)
+        return True
+
+
+@contextlib.contextmanager
+def start_run(
+    c: FleetContext, options: Options, progress: Progress | None = None, **session_options: Any
+) -> Iterator[TaskRun]:
+    """Connect to the hosts, and lock them if the task has ``--wait-lock``. Only a task that has ``--dry-run``
+    may change them. ``session_options`` is for `open_session`."""
+    progress = progress or Progress()
+    session_options.setdefault("read_only", options.dry_run or "dry_run" not in options.names)
+    session_options.setdefault("skip_unreachable", options.skip_unreachable)
+    with open_session(
+        c,
+        options.inventory,
+        accept_new_host_keys=options.accept_new_host_keys,
+        progress=progress,
+        task=options.task if "wait_lock" in options.names else "",
+        wait_lock=options.wait_lock,
+        network=options.network,
+        subnet=options.subnet,
+        mtu=options.mtu,
+        backend=options.backend,
+        ipv6=options.ipv6,
+        mode=options.mode,
+        encrypt=options.encrypt,
+        install_docker=options.install_docker,
+        monitor=options.monitor,
+        no_monitor=options.no_monitor,
+        open_firewall=options.open_firewall,
+        **session_options,
+    ) as session:
+        skipped = _skip_unreachable(session) if options.skip_unreachable else None
+        yield TaskRun(session, progress, options, skipped)
+        for name in skipped.names if skipped else ():
+            progress(name, "warning: it was skipped; when it is back, `fab deploy-overlay` updates it")
+
+
+def _skip_unreachable(session: Session) -> UnreachableHosts:
+    """Leave out the hosts that don't answer. Raises `Refused` if the backend needs them."""
+    facts = session.read_only(lambda: gather_facts(session))
+    backend = backend_of(facts.fleet)
+    if session.not_asked and not (
+        backend.skips_unreachable and any(map(backend.is_member, facts.hosts.values()))
+    ):
+        raise Refused(
+            "--skip-unreachable needs a routed network that the other hosts have already",
+            hint=f"name the hosts that answer: -H {','.join(session.fleet.names)}",
+        )
+    skipped = session.require_remaining_hosts()
+    for name, reason, _ in skipped.list_reasons():
+        session.progress(name, f"skipped: {reason}")
+    return skipped
+
+
+def find_fleet_host(c: FleetContext, options: Options, name: str) -> tuple[Fleet, Host | None]:
+    """Return the command line's fleet, and its host with this name or address, if there is one.
+
+    The name may have a user and a port, as in ``-H``.
+    """
+    wanted = fleet.load_fleet(
+        c.host_names,
+        options.inventory,
+        may_be_lab=not c.own_ssh_config,
+        network=options.network,
+        install_docker=options.install_docker,
+        open_firewall=options.open_firewall,
+    )
+    return wanted, fleet.find_host(wanted, name) or fleet.find_host(wanted, parse_host(name).name)
+
+
+def find_backend(c: FleetContext, inventory: str | None = None) -> str:
+    """Return the name of the backend that the hosts use."""
+    with open_session(c, inventory) as session:
+        return gather_facts(session).fleet.backend

@@ -1,0 +1,205 @@
+"""What every cluster task does around its own work: connect to hosts, ask, write JSON."""
+
+from __future__ import annotations
+
+import contextlib
+import getpass
+import os
+import socket
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from secrets import token_hex
+from typing import TYPE_CHECKING, Any
+
+import fabric
+from invoke.exceptions import Exit
+from rich.console import RenderableType
+
+from overweave import __version__
+from overweave.cli.report import terminal
+from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
+from overweave.core.model import Fleet, Host
+from overweave.core.not_asked import find_unresponsive_hosts
+from overweave.core.protocols import CallRecord
+
+from . import called_as, output_files
+from .executor import FleetContext
+from .fleet import load_fleet
+from .inventory_file import VAGRANT_PREFIX
+from .progress import Progress as Progress
+from .run_log import open_run_log
+
+if TYPE_CHECKING:
+    # Tasks that contact no host, and those that refuse to start, need not wait for these.
+    from overweave.overlay.session import Session
+    from overweave.remote.audit import Run
+
+ALIVE_CHECK_SECONDS = 4
+UNREACHABLE_EXIT_CODE = ConnectionProblem.exit_code
+"""Exit code of a check if some hosts don't answer, unless the others lead to a higher one."""
+
+
+@contextlib.contextmanager
+def open_session(
+    c: FleetContext,
+    inventory: str | None,
+    *,
+    accept_new_host_keys: bool = False,
+    progress: Progress | None = None,
+    task: str = "",
+    wait_lock: float = 0,
+    read_only: bool = False,
+    skip_unreachable: bool = False,
+    among: Fleet | None = None,
+    **changes: Any,
+) -> Iterator[Session]:
+    """Connect to the hosts that the command line names, and yield the session.
+
+    ``task`` is the name of a task that no change may disturb: it locks the hosts, together with other readers
+    if it is ``read_only``. ``wait_lock`` is how many seconds to wait for another run. With
+    ``skip_unreachable``, the task continues without hosts that don't answer, and ends with
+    `UNREACHABLE_EXIT_CODE`. ``among`` replaces the fleet of the command line.
+    """
+    from overweave.overlay.session import connect
+    from overweave.remote.apply.containers import report_unstarted_on_exit
+
+    # Runbooks for earlier versions have other names for these two.
+    read_only = changes.pop("only_looks", read_only)
+    skip_unreachable = changes.pop("goes_on", skip_unreachable)
+    progress = progress or Progress()
+    wanted = load_task_fleet(c, inventory, progress, **changes) if among is None else among
+    if pending := output_files.PENDING_REPORTS.get():
+        pending.fleet = wanted
+    exclusive = bool(task) and not read_only
+    with contextlib.ExitStack() as stack:
+        log = stack.enter_context(open_run_log(c.task_name, progress, may_change=exclusive))
+        progress.also = log.note
+
+        def record(entry: CallRecord) -> None:
+            log(entry)
+            progress.sent(entry)
+
+        opened = stack.enter_context(
+            connect(
+                wanted,
+                c.config,
+                progress=progress,
+                accept_new_host_keys=accept_new_host_keys,
+                record=record,
+                skip_unreachable=skip_unreachable,
+            )
+        )
+        stack.enter_context(report_unstarted_on_exit(opened.unstarted, progress))
+        stack.enter_context(report_unreachable_on_exit(opened))
+        run = describe_current_run(task or c.task_name)
+        if not exclusive:
+            opened.take_turns(run)
+        if task:
+            opened.read_only(lambda: stack.enter_context(opened.locked(run, wait_lock, changes=exclusive)))
+        yield opened
+
+
+session = open_session
+"""The name of `open_session` in runbooks."""
+
+
+def load_task_fleet(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:
+    if inventory and inventory.startswith(VAGRANT_PREFIX):
+        progress("", "asking Vagrant for its machines")
+    # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.
+    return load_fleet(c.host_names, inventory, may_be_lab=not c.own_ssh_config, **changes)
+
+
+@contextlib.contextmanager
+def report_unreachable_on_exit(opened: Session) -> Iterator[None]:
+    """End with `UNREACHABLE_EXIT_CODE` if the task continued without some hosts, and name them in its
+    error."""
+    try:
+        yield
+    except Exit as e:
+        if opened.not_asked and e.code < UNREACHABLE_EXIT_CODE:
+            raise Exit(e.message, code=UNREACHABLE_EXIT_CODE) from None
+        raise
+    except OverweaveError as e:
+        if opened.not_asked:
+            e.exit_code = max(e.exit_code, UNREACHABLE_EXIT_CODE)
+            already_named = find_unresponsive_hosts(e)
+            e.also += [
+                f"{host} was not asked: {reason}"
+                for host, reason, _ in opened.not_asked.list_reasons()
+                if host not in already_named
+            ]
+        raise
+    if opened.not_asked:
+        raise Exit(code=UNREACHABLE_EXIT_CODE)
+
+
+def describe_current_run(task: str) -> Run:
+    """Describes this run for the locks and audit logs on hosts."""
+    from overweave.remote.audit import Run
+
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):
+        # A container may run with a user id that has no name.
+        user = str(os.getuid())
+    return Run(
+        id=token_hex(4),
+        who=f"{user}@{socket.gethostname()}",
+        sudo_user=os.environ.get("SUDO_USER", ""),
+        version=__version__,
+        task=task,
+    )
+
+
+def show_report(report: RenderableType, data: Mapping[str, Any], json_file: str | None) -> None:
+    """Print the report, and write the data to the file of ``--json``. For ``-``, the data take the report's
+    place on stdout. Raises `UsageError` if the file can't be written."""
+    if json_file != output_files.STDOUT:
+        terminal.console().print(report)
+    output_files.write_json(data, json_file)
+
+
+def confirm(question: str, *, yes: bool, otherwise: str = "nothing was changed") -> bool:
+    """Ask for a yes, unless ``--yes`` was given. Returns whether somebody had to answer. Raises `UsageError`
+    for a no, with ``otherwise`` at its end, and if nobody can be asked."""
+    if yes:
+        return False
+    if not sys.stdin.isatty():
+        raise UsageError(f"{question} Nobody is there to ask.", hint="add --yes to go on without asking")
+    if not prompt_yes_no(question):
+        raise UsageError(
+            f"not confirmed: {otherwise}", hint="the same command asks again; --yes goes on without asking"
+        )
+    return True
+
+
+def prompt_yes_no(question: str) -> bool:
+    """Ask the question at the terminal, and return whether the answer was yes."""
+    # Standard output may be JSON for a program.
+    sys.stderr.write(called_as.format_for_stderr(f"{question} [y/N]") + " ")
+    sys.stderr.flush()
+    try:
+        return input().strip().lower() in ("y", "yes")
+    except EOFError:
+        sys.stderr.write("\n")
+        return False
+
+
+def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progress, *, hint: str) -> None:
+    """Check that a host which is said to be dead accepts no login, and raise `Refused` if it does.
+
+    A living host can be cleaned up. If we only forgot it, everything would stay on it.
+    """
+    from overweave.overlay.session import connect
+
+    progress(host.name, "checking whether it answers over ssh")
+    config: fabric.Config = c.config.clone()
+    config.timeouts.connect = min(config.timeouts.connect or ALIVE_CHECK_SECONDS, ALIVE_CHECK_SECONDS)
+    try:
+        with connect(replace(wanted, hosts=(host,)), config):
+            pass
+    except OverweaveError:
+        return
+    raise Refused("the host is not dead: it answers by ssh", host=host.name, hint=hint)

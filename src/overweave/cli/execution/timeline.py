@@ -1,0 +1,68 @@
+"""Where the time of a run goes: what each host did, from when to when."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass
+
+
+@dataclass
+class Span:
+    """One activity in a timeline, described by ``what``.
+
+    ``start`` and ``end`` are seconds since the start of the run. ``calls`` counts the commands and engine
+    calls that it took.
+    """
+
+    what: str
+    start: float
+    end: float
+    calls: int = 0
+    done: bool = False
+
+    @property
+    def seconds(self) -> float:
+        return self.end - self.start
+
+
+class Timeline:
+    """A record of what each host did during a run, and when.
+
+    ``lanes`` has the spans of each host, and under "" those of the whole fleet. A host's span ends with
+    its last answer, so a gap is time in which it waited for others. Threads may write at the same time.
+    """
+
+    def __init__(self) -> None:
+        self.lanes: dict[str, list[Span]] = {"": []}
+        self._lock = threading.Lock()
+        self._of_fleet: Span | None = None
+
+    def begin(self, host: str, activity: str, now: float) -> None:
+        """Begin a span for a progress line, unless the line continues a step, as in "upload: 25 %"."""
+        with self._lock:
+            if self._of_fleet:
+                self._of_fleet.end = now
+            lane = self.lanes.setdefault(host, [])
+            if not any(activity.startswith(f"{span.what}: ") for span in lane if not span.done):
+                lane.append(Span(activity, now, now))
+            self._of_fleet = None if host else lane[-1]
+
+    def record_answer(self, host: str, now: float, *, finished_step: str = "") -> None:
+        """Extend a host's current span to the time of its answer.
+
+        ``finished_step`` names a step that is now done. The host's later answers, such as a join token, serve
+        other hosts and don't extend that step.
+        """
+        with self._lock:
+            if fleet_span := self._of_fleet:
+                fleet_span.end = now
+            if not host:
+                return
+            lane = self.lanes.setdefault(host, [])
+            if fleet_span and (not lane or lane[-1].start < fleet_span.start):
+                lane.append(Span(fleet_span.what, fleet_span.start, now))
+            # An upload may end after steps that began later.
+            span = next((span for span in reversed(lane) if span.what.startswith(finished_step)), None)
+            if span and not span.done:
+                span.end, span.done = now, bool(finished_step)
+                span.calls += not finished_step

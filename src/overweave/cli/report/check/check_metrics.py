@@ -1,0 +1,70 @@
+"""`fab check` as metrics for node_exporter's textfile collector. Pure.
+
+The collector may read the files of a monitor and of a proof, too. So a metric that the monitor also has keeps
+its help text, and lacks its label ``host``; no metric has the name of a proof's. The number of series depends
+neither on the fleet nor on its containers.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from datetime import datetime
+
+from overweave.agent.model.records import ACCEPTED, FAILED, KINDS, PASSED, SUSPECT
+from overweave.agent.monitor.state import MAX_SERIES, METRIC_HELP
+from overweave.cli.report.proof.prometheus import Sample, format_textfile
+from overweave.core.findings import Severity
+from overweave.overlay.check.verdict import CheckVerdict
+
+SHARED_WITH_MONITOR = ("healthy", "containers", "probes", "probe_failed", "ports_closed")
+METRICS = {f"overweave_{name}": f"{METRIC_HELP[name]}." for name in SHARED_WITH_MONITOR} | {
+    "overweave_check_findings": "Findings that the inventory does not accept.",
+    "overweave_check_error": f"1 for each of the first {MAX_SERIES} findings that are errors.",
+    "overweave_check_proof_green": "Whether the proof between the anchors of all hosts ran, and is green.",
+    "overweave_check_incomplete": "1 with the reason if the check could not ask all hosts; else absent.",
+    "overweave_check_seconds": "How long the check took.",
+    "overweave_check_timestamp_seconds": "When the check ended, since the epoch.",
+}
+
+
+def format_check_metrics(
+    result: CheckVerdict | None, network: str, ended_at: datetime, *, reason: str = "", message: str = ""
+) -> str:
+    """Return the metrics file of a check.
+
+    ``result`` is None if the run reached no verdict. As in a proof's metrics, ``reason`` and ``message`` say
+    why the run is incomplete.
+    """
+    samples: list[Sample] = [
+        ("healthy", {}, bool(result and result.healthy)),
+        *(_list_verdict_samples(result, complete=not reason) if result else ()),
+        *([("check_incomplete", {"reason": reason}, 1)] if reason else ()),
+        ("check_seconds", {}, round(result.seconds, 3) if result else 0),
+        ("check_timestamp_seconds", {}, ended_at.timestamp()),
+    ]
+    prefixed_samples = (
+        (f"overweave_{name}", {"network": network, **labels}, value) for name, labels, value in samples
+    )
+    return format_textfile(METRICS, prefixed_samples, message)
+
+
+def _list_verdict_samples(result: CheckVerdict, *, complete: bool) -> Iterator[Sample]:
+    yield "containers", {}, result.probed.containers
+    for kind in KINDS:
+        for state in (PASSED, FAILED, ACCEPTED):
+            yield "probes", {"kind": kind, "result": state}, result.counts.get((kind, state), 0)
+    # The first probe of each failure comes first, so that a large failure does not hide the others.
+    failed = [r for failure in result.failures for r in failure.results[:1]]
+    failed += [r for failure in result.failures for r in failure.results[1:MAX_SERIES]]
+    for r in failed[:MAX_SERIES]:
+        endpoint_labels = {"source_host": r.source_host, "container": r.source, "target_host": r.target_host}
+        network_label = {"network": r.network} if r.network else {}
+        yield "probe_failed", {"check": r.check, **network_label, **endpoint_labels, "target": r.target}, 1
+    yield "ports_closed", {}, sum(r.state == SUSPECT for r in result.probed.results)
+    count = Counter(finding.severity for finding in result.findings)
+    for severity in Severity:
+        yield "check_findings", {"severity": severity}, count[severity]
+    for finding in result.errors[:MAX_SERIES]:
+        yield "check_error", {"check": finding.check, "where": finding.where}, 1
+    yield "check_proof_green", {}, bool(complete and result.proof and result.proof.green)

@@ -1,0 +1,1 @@
+"""The reports about networks, their flows and forwarded ports."""

@@ -1,0 +1,1 @@
+"""The reports of a proof, of pairs of hosts or of services."""

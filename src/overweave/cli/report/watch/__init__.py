@@ -1,0 +1,1 @@
+"""The screen and the JSON of `fab watch`."""

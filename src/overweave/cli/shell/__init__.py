@@ -1,0 +1,1 @@
+"""What finds a task from a command line: the collection, help, completion and suggestions."""

@@ -1,0 +1,102 @@
+"""What `--list`, `--help` and completion show of our tasks, without their modules: these take a second to
+import. `python -m overweave.cli.shell.collection` writes the file, and a test holds it to the code.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import zlib
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, TypedDict
+
+from invoke.collection import Collection
+from invoke.parser.argument import Argument
+
+from overweave.cli.execution.executor import ClusterTask, Section
+from overweave.core.grouping import group_by_key
+
+from .find_runbooks import read_source
+
+CATALOGUE_FILE = Path(__file__).with_name("tasks.jsonl")
+ARGUMENT_TYPES: dict[str, Any] = {kind.__name__: kind for kind in (str, int, float, bool, list)}
+ARGUMENT_FIELDS = ("names", "default", "help", "positional", "optional", "incrementable", "attr_name")
+
+
+class CatalogueEntry(TypedDict):
+    """One task in the catalogue. ``part`` is its module, or its runbook's key from `compute_runbook_key`."""
+
+    name: str
+    part: str
+    section: str
+    featured: int
+    doc: str
+    arguments: list[dict[str, Any]]
+
+
+class LazyTask(ClusterTask):
+    """A placeholder for a task whose module is not imported. It has options only if the command line names
+    it, because Invoke copies all options of all tasks several times."""
+
+    def __init__(self, entry: CatalogueEntry, load: Callable[[], Collection], *, names: bool) -> None:
+        def body(c: object) -> None: ...
+
+        body.__doc__ = entry["doc"]
+        super().__init__(
+            body, name=entry["name"], section=Section[entry["section"]], featured=entry["featured"]
+        )
+        self._load = load
+        self._arguments = entry["arguments"] if names else []
+
+    def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
+        return [Argument(**fields | {"kind": ARGUMENT_TYPES[fields["kind"]]}) for fields in self._arguments]
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self._load()[self.name](*args, **kwargs)
+
+
+def compute_runbook_key(runbook: Path) -> str:
+    """Return a runbook's file name and the CRC of its content. People edit the runbooks of a checkout, and
+    must then see their own help instead of the catalogue's."""
+    return f"{runbook.name} {zlib.crc32(read_source(runbook)):08x}"
+
+
+def read_entries() -> dict[str, list[CatalogueEntry]]:
+    """Read the catalogue's tasks, grouped by module or runbook."""
+    return group_by_key(
+        (entry["part"], entry) for entry in map(json.loads, CATALOGUE_FILE.read_bytes().splitlines())
+    )
+
+
+def list_tasks_by_module() -> dict[str, list[str]]:
+    """Return the task names of each module of this package that has tasks."""
+    return {
+        part: [entry["name"] for entry in entries]
+        for part, entries in read_entries().items()
+        if part.isidentifier()
+    }
+
+
+def format_catalogue(parts: Mapping[str, Collection]) -> str:
+    """Return the content of the catalogue file: a line of JSON for each task."""
+    entries = (
+        CatalogueEntry(
+            name=name,
+            part=part,
+            section=task.section.name,
+            featured=task.featured,
+            doc=inspect.getdoc(task) or "",
+            arguments=[_serialise_argument(argument) for argument in task.get_arguments()],
+        )
+        for part, tasks in parts.items()
+        for name, task in tasks.tasks.items()
+    )
+    return "".join(json.dumps(entry) + "\n" for entry in entries)
+
+
+def _serialise_argument(argument: Argument) -> dict[str, Any]:
+    default_argument = Argument("usual")
+    fields = {name: getattr(argument, name) for name in ARGUMENT_FIELDS}
+    non_default = {name: value for name, value in fields.items() if value != getattr(default_argument, name)}
+    return non_default | {"kind": argument.kind.__name__}

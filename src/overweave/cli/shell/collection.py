@@ -1,0 +1,108 @@
+"""All tasks in one collection, for `fab` with a fabfile and for `overweave` anywhere."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from importlib import import_module
+from itertools import takewhile
+from pathlib import Path
+
+from invoke.collection import Collection
+
+from . import catalogue, find_runbooks
+from .habits import HELP_FLAGS
+
+LAB, RUNBOOK = "lab", "runbook"
+LAB_HELP = "Tasks of the lab: real hosts on this machine, to try, test and break things."
+LIST_FLAGS = ("--list", "-l")
+
+BUNDLED_RUNBOOKS = Path(__file__).parents[1] / "playbooks"
+"""The folder of the bundled runbooks; in a checkout, the same as its playbooks/."""
+
+
+def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
+    """The tasks for fleets, those of the lab under ``lab.``, and runbooks: our own, and those in
+    ``folder``/playbooks, which replace ours of the same name.
+
+    With ``words``, a command line, only the modules of the tasks that it runs are imported. The other tasks
+    come from the catalogue.
+    """
+    entries_by_part = catalogue.read_entries()
+    named = set(words or ())
+    runnable = _find_candidate_task_names(words or ())
+
+    def add_tasks(target: Collection, part: str, load: Callable[[], Collection]) -> None:
+        entries = {
+            ".".join(filter(None, (target.name, entry["name"]))): entry
+            for entry in entries_by_part.get(part, ())
+        }
+        if words is not None and entries and runnable.isdisjoint(entries):
+            tasks = [catalogue.LazyTask(entry, load, names=name in named) for name, entry in entries.items()]
+        else:
+            tasks = list(load().tasks.values())
+        for task in tasks:
+            target.add_task(task)
+
+    root, lab, runbooks = Collection(), Collection(LAB), Collection(RUNBOOK)
+    lab.__doc__ = LAB_HELP
+    for module in filter(str.isidentifier, entries_by_part):
+        add_tasks(lab if module == LAB else root, module, partial(_import_module_tasks, module))
+    root.add_collection(lab)
+    # A user's runbook may import anything, so other tasks don't load it.
+    is_other_task = not runnable.isdisjoint(root.task_names) and runnable.isdisjoint(LIST_FLAGS)
+    if not is_other_task or any(word.startswith(f"{RUNBOOK}.") for word in runnable):
+        for path in find_runbooks.list_candidate_files(BUNDLED_RUNBOOKS):
+            add_tasks(
+                runbooks, catalogue.compute_runbook_key(path), partial(find_runbooks.load_runbooks, [path])
+            )
+        if (user_folder := folder / "playbooks").resolve() != BUNDLED_RUNBOOKS.resolve():
+            add_tasks(runbooks, "", partial(find_runbooks.load_runbook_folder, user_folder))
+        root.add_collection(runbooks)
+    return root
+
+
+def merge_tasks(ours: Collection, into: Collection) -> None:
+    """Add our tasks to a user's collection. Where both have a name, the user's task stays."""
+    for name, task in ours.tasks.items():
+        if into.transform(name) not in into.tasks and into.transform(name) not in into.collections:
+            into.add_task(task, name)
+    for name, group in ours.collections.items():
+        if name in into.collections:
+            merge_tasks(group, into.collections[name])
+        elif name not in into.tasks:
+            into.add_collection(group)
+
+
+def generate_catalogue() -> str:
+    """Return what the catalogue should contain, from the tasks of this package's modules and the bundled
+    runbooks."""
+    paths = sorted(Path(__file__).parents[1].glob("commands/*.py"))
+    modules = {
+        path.stem: _import_module_tasks(path.stem)
+        for path in paths
+        if b"\n@cluster_task" in path.read_bytes()
+    }
+    runbooks = {
+        catalogue.compute_runbook_key(path): find_runbooks.load_runbooks([path])
+        for path in find_runbooks.list_candidate_files(BUNDLED_RUNBOOKS)
+    }
+    return catalogue.format_catalogue(modules | runbooks)
+
+
+def _find_candidate_task_names(words: Sequence[str]) -> set[str]:
+    """The words that may be tasks to run. Completion has its line after ``--``."""
+    leading_words = list(takewhile(lambda word: word != "--", words))
+    return (
+        set()
+        if leading_words[:1] == ["help"] or not set(HELP_FLAGS).isdisjoint(leading_words)
+        else set(leading_words)
+    )
+
+
+def _import_module_tasks(module: str) -> Collection:
+    return Collection.from_module(import_module(f"overweave.cli.commands.{module}"))
+
+
+if __name__ == "__main__":
+    catalogue.CATALOGUE_FILE.write_text(generate_catalogue())

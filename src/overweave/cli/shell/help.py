@@ -1,0 +1,60 @@
+"""The output of ``--list`` and ``--help TASK``: all tasks by subject, and how to call one."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterable, Iterator
+
+from invoke.collection import Collection
+from invoke.parser.argument import Argument
+from invoke.parser.context import ParserContext
+
+from overweave.cli.execution.executor import Section
+
+SECTION_BY_PREFIX = {"runbook": Section.RUNBOOKS, "lab": Section.LAB}
+EXAMPLE_PREFIX = "Example: "
+VALUE_PLACEHOLDERS = {int: "=INT", float: "=NUMBER", bool: ""}
+Rows = list[tuple[str, str]]
+
+
+def group_tasks_by_section(
+    tasks: Collection, names: Iterable[str], *, list_all: bool = True
+) -> dict[Section, list[str]]:
+    """The tasks in each section: the featured ones first, then the others by name. Without ``list_all``, the
+    others are only the user's own."""
+    by_section: dict[Section, list[str]] = {section: [] for section in Section}
+    # A user's plain Fabric task has neither attribute, and Invoke lists its aliases after its name.
+    listed = {name: tasks[name.split()[0]] for name in names}
+    rank = {name: getattr(task, "featured", 0) for name, task in listed.items()}
+    for name in sorted(rank, key=lambda name: (not rank[name], rank[name], name)):
+        section = SECTION_BY_PREFIX.get(name.partition(".")[0]) or getattr(
+            listed[name], "section", Section.OTHERS
+        )
+        if rank[name] or list_all or section is Section.OTHERS:
+            by_section[section].append(name)
+    return {section: task_names for section, task_names in by_section.items() if task_names}
+
+
+def list_usage_words(task: ParserContext) -> tuple[str, ...]:
+    """A task's name and its positional arguments."""
+    return (str(task.name), *(arg.names[0].upper() for arg in task.positional_args))
+
+
+def list_argument_rows(task: ParserContext) -> Rows:
+    return [(arg.names[0].upper(), arg.help or "") for arg in task.positional_args]
+
+
+def list_option_rows(task: ParserContext) -> Rows:
+    named: list[Argument] = [arg for arg in task.args.values() if not arg.positional]
+    return sorted(
+        (f"--{arg.names[0]}{VALUE_PLACEHOLDERS.get(arg.kind, '=STRING')}", arg.help or "") for arg in named
+    )
+
+
+def wrap_docstring(docstring: str, width: int, indent: str) -> Iterator[str]:
+    """Yield the wrapped lines of a docstring. Examples stay on one line, so that people can copy them."""
+    for paragraph in docstring.strip().split("\n\n"):
+        example = paragraph.startswith(EXAMPLE_PREFIX)
+        lines = paragraph.splitlines() if example else textwrap.wrap(paragraph, width - len(indent))
+        yield from (indent + line for line in lines)
+        yield ""

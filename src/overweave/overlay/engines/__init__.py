@@ -1,0 +1,1 @@
+"""Provides hosts with Docker, Python and images, and restarts their engines."""

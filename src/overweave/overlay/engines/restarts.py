@@ -1,0 +1,39 @@
+"""Describes what an engine's restart does to its containers, and builds the prompt that confirms it. Pure."""
+
+from __future__ import annotations
+
+from overweave.overlay.planning.network import list_user_containers
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.steps import Plan, RestartEngine, UpgradeEngine
+
+
+def make_restart_step(host: str, why: str, engine: Engine | Absent, *, same: bool = False) -> RestartEngine:
+    """Build the step that restarts an engine, with the users' containers that stop and start again, and those
+    that it deletes."""
+    return RestartEngine(
+        host, why, list_user_containers(engine), same, deletes=list_auto_remove_containers(engine)
+    )
+
+
+def list_auto_remove_containers(engine: Engine | Absent) -> tuple[str, ...]:
+    """List the users' containers that remove themselves when they stop (``--rm``)."""
+    containers = engine.containers if isinstance(engine, Engine) else ()
+    return tuple(sorted(c.name for c in containers if c.removes_itself))
+
+
+def format_restart_prompt(plan: Plan) -> str:
+    """Return the text to confirm before a plan restarts engines; empty if no user's container stops."""
+    steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
+    restarted = [f"{name} on {s.host}" for s in steps for name in s.stops if name not in s.deletes]
+    if len(restarted) > 30:
+        restarted[30:] = [f"and {len(restarted) - 30} more (--verbose shows all in the plan)"]
+    parts = [f"Engines restart, and these containers with them: {', '.join(restarted)}."] if restarted else []
+    return " ".join([*parts, *describe_deleted(plan)])
+
+
+def describe_deleted(plan: Plan) -> list[str]:
+    """Return a sentence that names the containers which a plan's restarts delete, if there are any."""
+    steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
+    gone = [f"{name} on {s.host}" for s in steps for name in s.deletes]
+    return [f"The restart DELETES these, because they run with --rm: {', '.join(gone)}."] if gone else []

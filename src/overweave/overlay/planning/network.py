@@ -1,0 +1,228 @@
+"""The wanted overlay network, how an existing one differs from it, and the containers on it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
+from overweave.core.model import MTU_OPTION, OWN_LABELS, PROBE_LABEL, VNIS_OPTION, WIREGUARD_OVERHEAD, Fleet
+from overweave.core.printable import quote_if_invisible
+from overweave.overlay.engines.engine_defaults import get_default_option_keys, supports_default_options
+from overweave.overlay.interface.lookup import backend_of, find_data_path
+from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.docker.engine import Engine, IpamPool, NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.steps import RemoveContainer, RemoveNetwork
+from overweave.remote.steps.networks import GATEWAY_BRIDGE
+
+from . import anchor
+
+LEFTOVER_PROBE_REASON = "a proof that was broken off left it"
+
+
+def build_network_spec(facts: FleetFacts) -> dict[str, object]:
+    """Build the body of ``POST /networks/create`` for the fleet's overlay."""
+    fleet = facts.fleet
+    options = add_mtu_option(
+        facts, compute_mtu_option(facts, choose_new_underlay_mtu(facts)), fleet.network.options
+    )
+    spec: dict[str, object] = {
+        "Name": fleet.network.name,
+        "Driver": "overlay",
+        "CheckDuplicate": True,
+        "IPAM": {"Driver": "default", "Config": [{"Subnet": str(fleet.network.subnet)}]},
+        "Options": options,
+    }
+    return spec | {"Attachable": True} if backend_of(fleet).attachable else spec
+
+
+def build_existing_network_spec(network: NetworkFact) -> dict[str, Any]:
+    """Build the body of ``POST /networks/create`` that recreates an existing network as it is."""
+    return {
+        "Name": network.name,
+        "Driver": network.driver,
+        "CheckDuplicate": True,
+        "IPAM": {"Driver": "default", "Config": [_build_ipam_pool_spec(pool) for pool in network.pools]},
+        # The swarm chooses the VNI.
+        "Options": {key: value for key, value in network.options.items() if key != VNIS_OPTION},
+        "Labels": network.labels,
+        "Internal": network.internal,
+        "Attachable": network.attachable,
+    }
+
+
+def _build_ipam_pool_spec(pool: IpamPool) -> dict[str, Any]:
+    settings = {
+        "IPRange": pool.range,
+        "Gateway": pool.gateway.partition("/")[0],
+        "AuxiliaryAddresses": pool.reserved,
+    }
+    return {"Subnet": pool.subnet, **{key: value for key, value in settings.items() if value}}
+
+
+def choose_new_underlay_mtu(facts: FleetFacts) -> int | None:
+    """Return the configured or measured underlay MTU to use if the fleet's overlay is created now.
+
+    None means that the advertised interfaces decide. A tunnel's interface does, because the tunnel has
+    measured the paths itself.
+    """
+    fleet, path = facts.fleet, facts.bottleneck
+    is_inside_tunnel = fleet.tunnel and not fleet.tunnel.keeping
+    return fleet.network.mtu or (path.mtu if path and not is_inside_tunnel else None)
+
+
+def choose_extra_network_mtu(facts: FleetFacts, name: str) -> int:
+    """Return the MTU option for an additional overlay that specifies none.
+
+    It gets the option of the fleet's own overlay, which fits the paths. An overlay that already exists with
+    the MTU of the interfaces keeps it.
+    """
+    interface_option, fleet_overlay = compute_mtu_option(facts, None), find_existing_overlay(facts)
+    existing = find_existing_overlay(facts, name)
+    if fleet_overlay is None or (
+        existing and existing.options.get(MTU_OPTION, "1500") == str(interface_option)
+    ):
+        return interface_option
+    return min(interface_option, compute_needed_underlay_mtu(fleet_overlay))
+
+
+def add_mtu_option(facts: FleetFacts, size: int, options: Mapping[str, str]) -> dict[str, str]:
+    """Return an overlay's options with the MTU option added, unless all engines are sure to use that size
+    anyway.
+
+    Since Docker 24, each engine would otherwise use the size in its own `default-network-opts`.
+    """
+    is_implied = size == 1500 and not any(map(supports_default_options, facts.engines.values()))
+    return dict(options) if is_implied else {MTU_OPTION: str(size), **options}
+
+
+def compute_mtu_option(facts: FleetFacts, mtu: int | None) -> int:
+    """Compute the MTU option with which an overlay's packets fit the underlay's ``mtu``, or, without one, the
+    smallest MTU of the hosts."""
+    advertise, _ = choose_advertise_addresses(facts)
+    size = (
+        compute_payload_mtu(facts.fleet, mtu)
+        if mtu
+        else min((a.mtu for a in advertise.values()), default=1500)
+    )
+    return size - compute_extra_ipv6_overhead(a.address for a in advertise.values())
+
+
+def compute_extra_ipv6_overhead(vteps: Iterable[str]) -> int:
+    """Return the bytes of VXLAN overhead that engines leave no room for.
+
+    They take 50 off the MTU option, even where the hosts' addresses are IPv6.
+    """
+    return IPV6_HEADER_EXTRA if any(map(is_ipv6, vteps)) else 0
+
+
+def compute_payload_mtu(fleet: Fleet, mtu: int) -> int:
+    """Return the bytes left for overlays in one underlay packet of ``mtu`` bytes.
+
+    A tunnel's overhead is subtracted, unless the overlays existed before the tunnel.
+    """
+    return mtu - WIREGUARD_OVERHEAD if fleet.tunnel and not fleet.tunnel.keeping else mtu
+
+
+def find_existing_overlay(facts: FleetFacts, name: str = "") -> NetworkFact | None:
+    """Return the fleet's overlay network, or the one with this name, from the first engine that has it."""
+    networks = (host.network(name or facts.fleet.network.name) for host in facts.hosts.values())
+    return next((network for network in networks if network and network.spans_hosts), None)
+
+
+def find_matching_overlay(facts: FleetFacts) -> NetworkFact | None:
+    """Return the fleet's existing overlay network, or None if a deployment would have to create or replace
+    it."""
+    network = find_existing_overlay(facts)
+    return network if network and not list_network_differences(facts, network) else None
+
+
+def compute_container_mtu(network: NetworkFact) -> int:
+    """Return the MTU of containers on a network as it was created, whatever the underlay's MTU is now."""
+    return find_data_path(network).compute_container_mtu(network)
+
+
+def compute_needed_underlay_mtu(network: NetworkFact, vteps: Iterable[str] = ()) -> int:
+    """Return the MTU that a network needs between the hosts at ``vteps``, whatever their MTU is now.
+
+    Without ``vteps``, IPv4 is assumed, where an overlay needs just its MTU option.
+    """
+    return find_data_path(network).compute_underlay_mtu(network) + compute_extra_ipv6_overhead(vteps)
+
+
+def list_network_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
+    """Describe each way in which an existing network differs from the one that the backend wants."""
+    return backend_of(facts.fleet).network_differences(facts, network)
+
+
+def list_overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
+    """Describe each way in which a network differs from the wanted overlay.
+
+    This implements `Backend.network_differences` for Docker's overlay driver.
+    """
+    fleet = facts.fleet
+    scope = backend_of(fleet).scope
+    if network.driver != "overlay" or network.scope != scope:
+        return [f"driver {network.driver} and scope {network.scope}, wanted overlay and {scope}"]
+    differences = []
+    if backend_of(fleet).attachable and not network.attachable:
+        differences.append("not attachable")
+    wanted = str(fleet.network.subnet)
+    if network.subnets != (wanted,):
+        differences.append(f"subnet {', '.join(network.subnets) or 'none'}, wanted {wanted}")
+    spec = {MTU_OPTION: str(compute_mtu_option(facts, fleet.network.mtu)), **fleet.network.options}
+    default: dict[str, str | None] = {MTU_OPTION: "1500"}
+    # If nobody has asked for a size, a smaller one than possible works too.
+    if fleet.network.mtu is None and MTU_OPTION not in fleet.network.options:
+        accepted_mtu = min(int(spec[MTU_OPTION]), compute_needed_underlay_mtu(network))
+        spec = {**spec, MTU_OPTION: str(accepted_mtu)}
+    engine_added_keys = {VNIS_OPTION}.union(
+        *(get_default_option_keys(host, "overlay") for host in facts.hosts.values())
+    )
+    for key in sorted(spec.keys() | (network.options.keys() - engine_added_keys)):
+        values = [options.get(key, default.get(key)) for options in (network.options, spec)]
+        if values[0] != values[1]:
+            shown = ("unset" if value is None else quote_if_invisible(value) for value in values)
+            differences.append(f"option {quote_if_invisible(key)} {', wanted '.join(shown)}")
+    return differences
+
+
+def list_user_containers(engine: Engine | Absent) -> tuple[str, ...]:
+    """List the names of the running and paused containers that Overweave did not create."""
+    alive = (c for c in engine.containers if c.running or c.paused) if isinstance(engine, Engine) else ()
+    return tuple(sorted(c.name for c in alive if OWN_LABELS.isdisjoint(c.labels)))
+
+
+def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:
+    """Return the steps that remove the anchor containers from all hosts."""
+    return [
+        RemoveContainer(host.name, why, c.name)
+        for host in facts.hosts.values()
+        for c in anchor.find_anchors(facts.fleet, host.engine)
+    ]
+
+
+def remove_gateway_bridge(host: HostFacts, why: str) -> list[RemoveNetwork]:
+    """Return the step that removes docker_gwbridge, unless the host had it before the deployment.
+
+    An engine creates this bridge for the first container on an overlay, and never removes it.
+    """
+    if host.before is None or GATEWAY_BRIDGE in host.before.networks:
+        return []
+    return [RemoveNetwork(host.name, why, n.name) for n in host.networks if n.name == GATEWAY_BRIDGE]
+
+
+def has_leftover_probes(hosts: Iterable[HostFacts]) -> bool:
+    return any(map(remove_left_over_probes, hosts))
+
+
+def remove_left_over_probes(host: HostFacts) -> list[RemoveContainer]:
+    """Return the steps that remove the probe containers left by an interrupted proof."""
+    return [
+        RemoveContainer(host.name, LEFTOVER_PROBE_REASON, c.name)
+        for c in host.containers
+        if PROBE_LABEL in c.labels
+    ]

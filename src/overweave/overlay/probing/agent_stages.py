@@ -1,0 +1,46 @@
+"""Programs of the agent that report each stage that they reach, or ``failed WHY``."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from overweave.core.parallel import CancelFlag
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Clock
+from overweave.remote.agent import AgentProgram
+
+READY, BYE = "ready", "bye"
+
+
+@dataclass(kw_only=True)
+class StagedReport:
+    """The stages that an agent program has reached, and why it failed. An output line of a single word is a
+    stage."""
+
+    stages: set[str] = field(default_factory=set)
+    failed: str = ""
+
+    def read(self, words: list[str], /) -> None:
+        """Record one line of the program's output."""
+        if words[0] == "failed":
+            self.failed = to_safe_line(" ".join(words[1:]), 100) or "it gave no reason"
+        elif len(words) == 1:
+            self.stages.add(words[0])
+        else:
+            self.read_result(words)
+
+    def read_result(self, words: list[str]) -> None:
+        """Handle a line that is neither a stage nor a failure. Lines are untrusted: ignore malformed ones."""
+
+
+R = TypeVar("R", bound=StagedReport)
+
+
+def wait_for_stage(
+    program: AgentProgram[R], stage: str, seconds: float, clock: Clock, cancel: CancelFlag
+) -> bool:
+    """Wait for a stage, unless the program fails or ends, and return whether it was reached. Raises as
+    `AgentProgram.listen` does."""
+    program.listen(lambda report: stage in report.stages or bool(report.failed), seconds, clock, cancel)
+    return stage in program.report.stages

@@ -1,0 +1,229 @@
+"""Describes the network that a proof tests: its containers on each host, and what must be unreachable from
+it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from ipaddress import IPv4Interface
+
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
+from overweave.core.errors import FleetError, Refused, UsageError, raise_refusals
+from overweave.core.frozen import frozen
+from overweave.core.model import ENCRYPTED
+from overweave.core.printable import to_safe_line
+from overweave.overlay.engines.dead_engine import get_fatal_log_line
+from overweave.overlay.engines.images import choose_probe_image
+from overweave.overlay.interface.data_path import Transport
+from overweave.overlay.interface.lookup import backend_of, find_data_path
+from overweave.overlay.planning import anchor
+from overweave.overlay.planning.network import compute_container_mtu, compute_needed_underlay_mtu
+from overweave.overlay.session import Session
+from overweave.overlay.underlay.addresses import (
+    choose_advertise_addresses,
+    get_vxlan_port,
+    require_advertise_addresses,
+)
+from overweave.remote.facts.base.parsing import require_text
+from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.installed.tunnel import INTERFACE
+
+from .choice import OVERLAY_ONLY, Choice
+from .cleartext_capture import ExpectedEncryption
+
+MAX_ISOLATION_TARGETS = 5
+"""How many other networks the check of isolation tries to reach, and how many containers on each."""
+
+
+@frozen
+class ProofTarget:
+    """A network, and what is needed to prove it.
+
+    ``mtu`` in bytes is the containers', ``underlay_mtu`` what the underlay needs for it, 0 where that is not
+    measured. ``vteps`` are the hosts' advertised addresses. ``anchors`` are the names of the anchor
+    containers, by host; ``images`` are for probes where there are none, and ``busybox`` is for pairs without
+    Python. ``avoid`` are addresses that must not answer from the network, by name. ``encryption``: None if
+    the network is not said to be encrypted, or if nobody wants to know. ``closed``: see
+    `Backend.drained`. ``transport`` says how its packets travel. ``listed``: `apply-networks` has
+    created it."""
+
+    network: str
+    network_id: str
+    mtu: int
+    vteps: Mapping[str, str]
+    images: Mapping[str, str]
+    busybox: str
+    anchors: Mapping[str, str] = field(default_factory=dict)
+    avoid: Mapping[str, str] = field(default_factory=dict)
+    underlay_mtu: int = 0
+    encryption: ExpectedEncryption | None = None
+    closed: Mapping[str, str] = field(default_factory=dict)
+    transport: Transport = field(default_factory=Transport)
+    listed: bool = False
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether the network was created by something other than a deployment."""
+        return self.listed or not self.anchors
+
+    @property
+    def has_vxlan(self) -> bool:
+        return self.transport.has_vxlan
+
+
+def require_two_hosts(session: Session, names: Sequence[str] | None = None, host_qualifier: str = "") -> None:
+    """Refuse to prove a network that has fewer than two hosts.
+
+    ``names`` are the hosts of the network, if not all; ``host_qualifier`` describes them in the message.
+    Raises the errors of the hosts that don't answer, if they are the reason, else `UsageError`.
+    """
+    names = session.fleet.names if names is None else names
+    if len(names) > 1:
+        return
+    hosts_text = (
+        f"{names[0]} is the only one {host_qualifier}here" if names else f"no host {host_qualifier}is here"
+    )
+    if session.not_asked:
+        unreachable_errors = tuple(session.not_asked.errors.values())
+        error = unreachable_errors[0] if len(unreachable_errors) == 1 else FleetError(unreachable_errors)
+        error.also.append(f"a proof needs two hosts, and {hosts_text} that answers")
+        raise error
+    raise UsageError(
+        f"a proof needs two hosts, and {hosts_text}", hint="name more hosts, as in -H host1,host2"
+    )
+
+
+def refuse_without_network(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> None:
+    """Raise `Refused` if there is no network to prove, or if a container for the proof can't start."""
+    find_proof_target(session, facts, choice)
+
+
+def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> ProofTarget:
+    """Collect what is needed to prove the fleet's overlay in its current state.
+
+    Raises `Refused` if there is no overlay, or if a container that the proof needs can't start.
+    """
+    fleet, backend = session.fleet, backend_of(facts.fleet)
+    advertise = require_advertise_addresses(facts)
+    networks = _find_network_by_host(facts, fleet.names, fleet.network.name)
+    missing = [name for name, network in networks.items() if network is None]
+    down = [name for name in missing if not facts.hosts[name].running]
+    if down:
+        raise Refused(
+            f"the engine is down on {', '.join(down)}"
+            + "".join(
+                f"\n  {n} died with `{line}`" for n in down if (line := get_fatal_log_line(facts.hosts[n]))
+            ),
+            hint="`fab doctor` says why; to prove the other hosts, name them with -H",
+        )
+    network_fact = networks[fleet.store_host.name]
+    if missing and not facts.led_store and any(facts.hosts[name].uses_store for name in missing):
+        raise Refused(
+            f"the store {'has no leader' if facts.store else 'does not answer'}, and engines show no overlay "
+            f"network without it: {', '.join(missing)}",
+            hint="`fab status` shows the store; `fab deploy-overlay` starts it; running containers go on",
+        )
+    if missing or network_fact is None:
+        hint = (
+            backend.missing_network_hint(facts)
+            or "`fab deploy-overlay` makes it; --network NAME proves another"
+        )
+        raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)
+    anchors = find_running_anchors(facts)
+    drained_hosts = backend.drained(facts)
+    hosts_needing_probe = [
+        name for name in fleet.names if name not in drained_hosts and (choice.fresh or name not in anchors)
+    ]
+    raise_refusals(backend.refuse_containers(facts, hosts_needing_probe))
+    transport = find_data_path(network_fact).find_transport(facts.hosts[name] for name in fleet.names)
+    return ProofTarget(
+        network=fleet.network.name,
+        network_id=network_fact.id,
+        mtu=compute_container_mtu(network_fact),
+        underlay_mtu=compute_needed_underlay_mtu(network_fact, (a.address for a in advertise.values())),
+        vteps={name: a.address for name, a in advertise.items()} | backend.routers(facts),
+        closed=drained_hosts,
+        images={name: choose_probe_image(fleet, facts.hosts[name]) for name in fleet.names},
+        busybox=fleet.images.busybox,
+        anchors=anchors,
+        listed=DECLARED_NETWORK_LABEL in network_fact.labels,
+        avoid=_gather_isolation_targets(session, facts, network_fact) if choice.isolation else {},
+        encryption=_get_expected_encryption(facts, network_fact, transport) if choice.clear else None,
+        transport=transport,
+    )
+
+
+def _get_expected_encryption(
+    facts: FleetFacts, network: NetworkFact, transport: Transport
+) -> ExpectedEncryption | None:
+    if tunnel := facts.fleet.tunnel:
+        outside = {name: _list_addresses_outside_tunnel(facts.hosts[name]) for name in facts.fleet.names}
+        return ExpectedEncryption(outside, get_vxlan_port(facts), tunnel.port, INTERFACE, transport.ranges)
+    if ENCRYPTED not in network.options:
+        return None
+    advertise, _ = choose_advertise_addresses(facts)
+    return ExpectedEncryption({name: (a.address,) for name, a in advertise.items()}, get_vxlan_port(facts))
+
+
+def _list_addresses_outside_tunnel(host: HostFacts) -> tuple[str, ...]:
+    outer_interfaces = (i for i in host.interfaces.all if not i.is_dockers and i.name != INTERFACE)
+    return tuple(str(address.ip) for interface in outer_interfaces for address in interface.addresses)
+
+
+def find_running_anchors(facts: FleetFacts) -> dict[str, str]:
+    """Return the name of a running anchor container for each host that has one."""
+    existing = {
+        name: anchor.find_anchors(facts.fleet, facts.hosts[name].engine) for name in facts.fleet.names
+    }
+    return {
+        name: c.name for name, containers in existing.items() for c in reversed([*containers]) if c.running
+    }
+
+
+def _gather_isolation_targets(session: Session, facts: FleetFacts, network: NetworkFact) -> dict[str, str]:
+    """Return the addresses that must be unreachable from the network, by name.
+
+    They are some containers of each other overlay, and the hosts themselves if the network is internal.
+    """
+
+    def list_targets_on_host(host: str) -> dict[str, str]:
+        networks = facts.hosts[host].networks
+        other_networks = [n.name for n in networks if n.driver == "overlay" and n.id != network.id][
+            :MAX_ISOLATION_TARGETS
+        ]
+        by_container = {}
+        for other in sorted(other_networks):
+            containers = session.hosts[host].engine.network(other).get("Containers") or {}
+            for container in list(containers.values())[:MAX_ISOLATION_TARGETS]:
+                with contextlib.suppress(ValueError, AttributeError):
+                    address = str(IPv4Interface(require_text(container.get("IPv4Address"))).ip)
+                    by_container[f"{to_safe_line(container.get('Name'), 60)} on {other}"] = address
+        return by_container
+
+    by_name: dict[str, str] = {}
+    for host_targets in session.each(session.fleet.names, list_targets_on_host).all().values():
+        # Every host may show the containers of a network that all of them have.
+        by_name |= {
+            name: address for name, address in host_targets.items() if address not in by_name.values()
+        }
+    if network.internal:
+        advertise, _ = choose_advertise_addresses(facts)
+        by_name |= {f"the host {name}": a.address for name, a in advertise.items()}
+    return by_name
+
+
+def _find_network_by_host(
+    facts: FleetFacts, hosts: Sequence[str], name: str
+) -> dict[str, NetworkFact | None]:
+    """Return the named network as each host has it.
+
+    A swarm worker lists a network only while something there uses it, so it gets what a manager lists.
+    """
+    named = {host: facts.hosts[host].network(name) for host in hosts}
+    networks = {host: n if n and n.spans_hosts else None for host, n in named.items()}
+    members = [host for host in hosts if facts.hosts[host].member.node in facts.nodes]
+    swarm_network = next((n for host in members if (n := networks[host]) and n.scope == "swarm"), None)
+    return networks | {host: networks[host] or swarm_network for host in members}

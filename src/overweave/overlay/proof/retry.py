@@ -1,0 +1,68 @@
+"""Repeats a failed proof after a change, since restarted engines may need time to converge."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from overweave.core.protocols import Clock, Progress
+from overweave.core.waiting import holds_within
+
+from .matrix import Matrix
+
+SETTLE_SECONDS = 35.0
+"""An engine that restarted learns names, and where containers are, by the gossip's next full exchange at the
+latest (30 s, memberlist). Both were seen that late once, on a loaded machine, where the store's host was a
+batch of its own."""
+SWARM_SETTLE_SECONDS = 75.0
+"""Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,
+`rejoinClusterBootStrap`). Until then, they don't know each other's names. Seen after a lost quorum."""
+TRANSIENT_RULES = {"vxlan-swallowed", "names"}
+"""Rules of diagnosis that also match an engine that is only late: its FDB entries and names become right."""
+REPAIRABLE_RULES = {"row-wrong", "row-missing", "other-address", "gossip-split"}
+"""Rules whose causes can be repaired without harm, even where the entries are only late."""
+
+
+def prove_until_settled(
+    prove: Callable[[], Matrix],
+    repair: Callable[[], object],
+    *,
+    clock: Clock,
+    progress: Progress,
+    seconds: float = SETTLE_SECONDS,
+) -> Matrix:
+    """Repeat a proof until it passes, and return the last result.
+
+    A failed proof is always repeated once, and then for up to ``seconds`` while all its causes may be
+    transient. ``repair`` is called before a repeat if all causes are wrong entries.
+    """
+    last = prove()
+    if not last.failed:
+        return last
+
+    def retry_proof() -> bool:
+        """Run the proof again, and return whether to stop retrying."""
+        nonlocal last
+        progress("", f"{_describe_retry_reason(last)}; proving again")
+        if _are_all_causes_in(last, REPAIRABLE_RULES):
+            repair()
+        last = prove()
+        return not last.failed or not _are_all_causes_in(last, TRANSIENT_RULES | REPAIRABLE_RULES)
+
+    holds_within(seconds, retry_proof, clock)
+    return last
+
+
+def _describe_retry_reason(matrix: Matrix) -> str:
+    if _are_all_causes_in(matrix, {"names"}):
+        return "some hosts don't know all names yet"
+    if _are_all_causes_in(matrix, TRANSIENT_RULES):
+        return "some hosts don't know yet where containers are"
+    if _are_all_causes_in(matrix, REPAIRABLE_RULES):
+        return "FDB entries are wrong: repairing them"
+    return "red right after the change"
+
+
+def _are_all_causes_in(matrix: Matrix, rules: set[str]) -> bool:
+    """Return whether the proof has diagnosed causes, and all of them belong to ``rules``."""
+    broken_rules = {cause.check or cause.rule for cause in matrix.causes}
+    return bool(broken_rules) and broken_rules <= rules

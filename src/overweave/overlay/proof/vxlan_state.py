@@ -1,0 +1,107 @@
+"""What each host's kernel shows of an overlay: where it sends packets, and how many went."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+
+from overweave.core.frozen import frozen
+from overweave.core.parallel import CancelFlag, run_parallel
+from overweave.core.protocols import Reader
+from overweave.remote.facts.net import namespaces
+from overweave.remote.facts.net.namespaces import Namespace
+
+from .agents import DirectedPair, ProbeEndpoint
+from .matrix import Verdict, VxlanEvidence
+from .proof_target import ProofTarget
+
+EMPTY_NAMESPACE = Namespace("", 0, (), (), (), ())
+
+
+def gather_namespaces(
+    readers: Mapping[str, Reader], place: ProofTarget, cancel: CancelFlag
+) -> dict[str, Namespace]:
+    """Read the network's namespace on each host; an empty one where it has none.
+
+    For a routed network, this is the network's part of the host's own namespace.
+    """
+    device = place.transport.host_device
+    request = namespaces.build_namespace_query(
+        "" if device else namespaces.build_overlay_glob(place.network_id)
+    )
+
+    def read_host_namespace(name: str) -> Namespace:
+        (result,) = readers[name].ask(request.query)
+        found = namespaces.parse_namespaces(result, request.mark)
+        if device:
+            return found.get(namespaces.HOST_NAMESPACE, EMPTY_NAMESPACE).only(device)
+        return namespaces.find_newest_namespace(found, place.network_id) or EMPTY_NAMESPACE
+
+    if not place.has_vxlan:
+        return dict.fromkeys(readers, EMPTY_NAMESPACE)
+    # For a host that went away meanwhile, its agent or its missing entries say so.
+    return (
+        dict.fromkeys(readers, EMPTY_NAMESPACE)
+        | run_parallel(readers, read_host_namespace, cancel=cancel).values
+    )
+
+
+@frozen
+class VxlanSnapshots:
+    """The network's namespace on each host, ``before`` the checks and ``after`` them."""
+
+    place: ProofTarget
+    endpoints: Mapping[str, ProbeEndpoint]
+    before: Mapping[str, Namespace]
+    after: Mapping[str, Namespace]
+
+    @cached_property
+    def fdb(self) -> Mapping[DirectedPair, str]:
+        """The VTEP to which a host sends packets for another one's container, "" without an FDB entry."""
+        return {
+            (a, b): namespace.vtep_of(endpoint.address, endpoint.mac)
+            for a, namespace in self.after.items()
+            for b, endpoint in self.endpoints.items()
+            if a != b and namespace.links
+        }
+
+    @property
+    def down(self) -> frozenset[str]:
+        """Hosts with a vxlan device that is down."""
+        return frozenset(
+            host for host, namespace in self.after.items() if any(not link.up for link in namespace.vxlans())
+        )
+
+    @property
+    def unknown(self) -> frozenset[DirectedPair]:
+        """Pairs whose first host still has no neighbour entry for the container of the second."""
+        return frozenset(
+            (a, b)
+            for a, b in self.fdb
+            if self.after[a].bridged and not self.after[a].knows(self.endpoints[b].address)
+        )
+
+    def count_vxlan_packets(self, host: str) -> VxlanEvidence:
+        """Return how many packets a host's VXLAN devices sent and received during the checks."""
+        old, new = self.before[host].vxlans(), self.after[host].vxlans()
+        return VxlanEvidence(
+            vni=new[0].vni if new else 0,
+            vtep=self.place.vteps[host],
+            sent=sum(link.sent for link in new) - sum(link.sent for link in old),
+            received=sum(link.received for link in new) - sum(link.received for link in old),
+        )
+
+    def judge_vxlan_check(self, pair: DirectedPair) -> Verdict | None:
+        """Return a pair's verdict for the ``vxlan`` check: the FDB entry leads to the other host, and packets
+        went through the device."""
+        if pair not in self.fdb:
+            return None
+        source, target = pair
+        entry, evidence = self.fdb[pair], self.count_vxlan_packets(source)
+        if not entry:
+            return Verdict(False, "no FDB entry")
+        if evidence.sent > 0:
+            return Verdict(entry == self.place.vteps[target], f"VNI {evidence.vni} to {entry}")
+        late = not self.before[source].knows(self.endpoints[target].address)
+        why = ": the neighbour entry appeared during the check" if late else ""
+        return Verdict(False, f"no packet went through the vxlan device{why}")

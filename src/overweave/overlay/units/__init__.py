@@ -1,0 +1,1 @@
+"""Plans the systemd units that a deployment installs with any backend."""

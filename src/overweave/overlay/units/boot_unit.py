@@ -1,0 +1,53 @@
+"""The systemd unit that finishes what Docker gives up at boot. Pure.
+
+If the store does not have a container's network yet, an engine waits for a minute, tries to start the
+container once, and never again. It also tries to join the gossip only once, through one neighbour: of engines
+that start together, some stay alone (measured: after 2 of 5 power losses of three hosts).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from overweave.core.render import read_bundled_script, render_template
+from overweave.remote.agent import FIND_PYTHON, bundle_program
+from overweave.remote.facts.installed.boot_unit import (
+    FOLDER,
+    GOSSIP_SCRIPT,
+    SCRIPT,
+    UNIT,
+    UNIT_FILE,
+    BootUnit,
+)
+from overweave.remote.steps import Step
+
+from . import systemd_unit
+
+INSTALL_REASON = "it finishes what Docker gives up when it starts"
+
+
+def render_boot_unit_files(own_address: str, peers: Mapping[str, str]) -> dict[str, str]:
+    """Return the text of the unit and its programs, by path. ``own_address`` is the host's gossip address;
+    ``peers`` are the addresses of all hosts by name."""
+    addresses = [own_address, *(address for address in peers.values() if address != own_address)]
+    return {
+        SCRIPT: FIND_PYTHON + read_bundled_script("overlay/units/finish-boot.sh"),
+        GOSSIP_SCRIPT: bundle_program("boot_gossip"),
+        UNIT_FILE: render_template("overlay/units/boot.service.j2", script=SCRIPT, addresses=addresses),
+    }
+
+
+def plan_boot_unit_install(
+    host: str, unit: BootUnit, own_address: str, peers: Mapping[str, str]
+) -> list[Step]:
+    return systemd_unit.plan_unit_install(
+        host, _to_installed_unit(unit), render_boot_unit_files(own_address, peers), INSTALL_REASON
+    )
+
+
+def plan_boot_unit_removal(host: str, unit: BootUnit) -> list[Step]:
+    return systemd_unit.plan_unit_removal(host, _to_installed_unit(unit), "the deployment created it")
+
+
+def _to_installed_unit(unit: BootUnit) -> systemd_unit.InstalledUnit:
+    return systemd_unit.InstalledUnit(UNIT, FOLDER, unit.files, unit.enabled)

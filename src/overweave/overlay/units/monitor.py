@@ -1,0 +1,314 @@
+"""Plans the monitors: one systemd unit on each host, with one key for the fleet."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import secrets
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import TypeVar
+
+from overweave.agent.model.records import Host, ProbeSettings, encode_json_word
+from overweave.core.command import Secret
+from overweave.core.ip import is_ipv6
+from overweave.core.model import OWN_ADDRESS, Fleet, Monitor
+from overweave.core.render import render_template
+from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.tunnel.interface import get_tunnel_ips
+from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.installed.monitor import (
+    CONFIG,
+    KEY,
+    NAME,
+    OPTION_KEYS,
+    OPTIONS,
+    PROGRAM,
+    RUN_FOLDER,
+    START,
+    UNIT_FILE,
+    MonitorFacts,
+)
+from overweave.remote.facts.installed.tunnel import INTERFACE
+from overweave.remote.steps import Plan, Stage, Step, WriteSecret, make_plan
+from overweave.remote.steps.monitor import RunMonitor, StartMonitor, build_monitor_removal
+
+START_SCRIPT = f"""\
+{FIND_PYTHON}[ "$python" ] || {{ echo "{NO_PYTHON}"; exit 1; }}
+exec "$python" -I -S {PROGRAM} {CONFIG} {KEY} {RUN_FOLDER}
+"""
+"""The shell script that starts a monitor.
+
+Python is looked for at each start: an upgrade of the distribution changes its name.
+"""
+CHANGE_REASONS = {
+    PROGRAM: "its program is not that of this version",
+    OPTIONS: "its options have changed",
+    CONFIG: "the hosts or the checks have changed",
+}
+T = TypeVar("T")
+
+
+def resolve_monitor(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
+    """Return the fleet with its monitors' options and key filled in. A new key is generated only if no host
+    has one.
+
+    Hosts that have a monitor keep it, with its options, unless the inventory or an option says otherwise.
+    """
+    installed_monitors = [hosts[name].monitor for name in fleet.names if hosts[name].monitor.there]
+    wanted = fleet.monitor or (Monitor() if installed_monitors else None)
+    if wanted is None or not wanted.on:
+        return fleet
+    key = (
+        _pick_most_common(installed.key for installed in installed_monitors)
+        or wanted.key
+        or Secret(secrets.token_hex(32))
+    )
+    options = (
+        wanted
+        if wanted.decided
+        else _pick_most_common(installed.options for installed in installed_monitors) or wanted
+    )
+    return replace(fleet, monitor=replace(options, key=key))
+
+
+def _pick_most_common(values: Iterable[T | None]) -> T | None:
+    return next((value for value, _ in Counter(filter(None, values)).most_common(1)), None)
+
+
+def get_wanted_monitor(facts: FleetFacts) -> Monitor | None:
+    """Return the fleet's monitor options, or None if monitoring is off."""
+    monitor = facts.fleet.monitor
+    return monitor if monitor and monitor.on else None
+
+
+def resolve_metrics_addresses(facts: FleetFacts, monitor: Monitor) -> dict[str, str]:
+    """Return the address on which each host serves its metrics."""
+    if monitor.address == OWN_ADDRESS:
+        return {name: advertised.address for name, advertised in choose_underlay_addresses(facts)[0].items()}
+    return dict.fromkeys(facts.fleet.names, monitor.address)
+
+
+def resolve_peer_addresses(facts: FleetFacts) -> dict[str, Advertise]:
+    """Return the address on which each monitor answers the others: inside the tunnel, if there is one."""
+    underlay, tunnel_addresses = (
+        choose_underlay_addresses(facts)[0],
+        get_tunnel_ips(facts) if facts.fleet.tunnel else {},
+    )
+    return {
+        name: replace(advertised, interface=INTERFACE, address=tunnel_addresses[name])
+        if name in tunnel_addresses
+        else advertised
+        for name, advertised in underlay.items()
+    }
+
+
+def describe_stopped_monitor(installed: MonitorFacts) -> str:
+    """Say why a host's monitor does not run, in words that follow "the monitor"; empty if it runs."""
+    text_by_state = {
+        "running": "",
+        "": "is not installed",
+        "dead": "is stopped",
+        "start": "has not finished starting",
+    }
+    return text_by_state.get(installed.state, "keeps failing")
+
+
+def plan_monitor_start(host: str, installed: MonitorFacts) -> list[Step]:
+    """Return the step that starts a host's monitor, unless it already runs and is enabled."""
+    why = describe_stopped_monitor(installed) or ("" if installed.enabled else "is disabled")
+    return [StartMonitor(host, f"it {why}")] if why else []
+
+
+def plan_monitor_update(facts: FleetFacts) -> Plan:
+    """Plan to install, update or remove the monitors, so that they match the fleet's configuration.
+
+    New monitors start first, so that the others find them when they learn of them.
+    """
+    fleet, monitor = facts.fleet, facts.fleet.monitor
+    if monitor is None:
+        return Plan()
+    if not monitor.on:
+        return plan_monitor_removal(facts, fleet.names, "no monitor is wanted")
+    assert monitor.key
+    addresses = resolve_metrics_addresses(facts, monitor)
+    installed_settings = (
+        None if fleet.check.decided else next(iter(_get_installed_settings(facts).values()), None)
+    )
+    new_monitor_steps: list[Step] = []
+    existing_monitor_steps: list[Step] = []
+    for name, settings in _build_wanted_settings(facts).items():
+        installed = facts.hosts[name].monitor
+        steps = existing_monitor_steps if installed.there else new_monitor_steps
+        if installed.key != monitor.key:
+            why = "the monitors know each other by this key"
+            steps.append(WriteSecret(name, why, KEY, monitor.key, installed.has_key_file, new_folder=True))
+        wanted = (
+            settings._replace(targets=installed_settings.targets, accepts=installed_settings.accepts)
+            if installed_settings
+            else settings
+        )
+        run_step = _make_run_monitor_step(name, monitor, installed, wanted, addresses[name])
+        steps += (
+            [run_step]
+            if run_step.files or installed.key != monitor.key
+            else plan_monitor_start(name, installed)
+        )
+    return make_plan(
+        Stage("new monitors", tuple(new_monitor_steps)), Stage("monitors", tuple(existing_monitor_steps))
+    )
+
+
+def plan_monitor_readdress(facts: FleetFacts, *, leaves_tunnel: bool = False) -> Plan:
+    """Plan to update the hosts' addresses in the monitors' settings, and to change nothing else."""
+    installed = _get_installed_settings(facts)
+    current = _build_wanted_settings(facts, leaves_tunnel=leaves_tunnel) if installed else {}
+    wanted = {
+        name: installed[name]._replace(host=name, hosts=current[name].hosts)
+        for name in installed
+        if name in current
+    }
+    return _plan_settings_update(facts, wanted)
+
+
+def plan_monitor_host_removal(facts: FleetFacts, name: str, address: str) -> Plan:
+    """Plan to drop a host, by name or address, from the other monitors' settings, and then to remove its own
+    monitor."""
+    staying = {*facts.fleet.names} - {name}
+
+    def is_gone(host: Host) -> bool:
+        has_address = bool(address) and address in (host.address, host.inner_address)
+        return host.name not in staying and (host.name == name or has_address)
+
+    def drop_removed_host(settings: ProbeSettings) -> ProbeSettings:
+        return settings._replace(
+            hosts=tuple(h for h in settings.hosts if h.name == settings.host or not is_gone(h))
+        )
+
+    plan = _plan_settings_update(
+        facts, {n: drop_removed_host(s) for n, s in _get_installed_settings(facts).items() if n != name}
+    )
+    return Plan(
+        plan.stages + plan_monitor_removal(facts, {name} & {*facts.fleet.names}, "the host leaves").stages
+    )
+
+
+def plan_monitor_removal(facts: FleetFacts, names: Collection[str], why: str) -> Plan:
+    installed_monitors = {
+        name: facts.hosts[name].monitor for name in names if facts.hosts[name].monitor.there
+    }
+    steps = (
+        build_monitor_removal(name, why, _get_textfile_path(installed.options))
+        for name, installed in installed_monitors.items()
+    )
+    return make_plan(Stage("monitors", tuple(steps)))
+
+
+def list_unnamed_monitors(facts: FleetFacts) -> list[str]:
+    """List the hosts that the monitors know, and that this run was not asked about."""
+    known = {host.name for settings in _build_wanted_settings(facts).values() for host in settings.hosts}
+    return sorted(known - {*facts.fleet.names})
+
+
+def _get_installed_settings(facts: FleetFacts) -> dict[str, ProbeSettings]:
+    return {name: settings for name in facts.fleet.names if (settings := facts.hosts[name].monitor.settings)}
+
+
+def _build_wanted_settings(facts: FleetFacts, *, leaves_tunnel: bool = False) -> dict[str, ProbeSettings]:
+    """Build the settings that each monitor should have. The order of the hosts on the command line does not
+    affect them."""
+    # Imported late: a fleet without monitors would wait for the agent's modules.
+    from overweave.overlay.check.settings import build_agent_settings
+
+    wanted = build_agent_settings(facts, leaves_tunnel=leaves_tunnel)
+    named_addresses = {host.inner_address for settings in wanted.values() for host in settings.hosts}
+    known_hosts = {
+        host.name: host for settings in _get_installed_settings(facts).values() for host in settings.hosts
+    }
+    unnamed = [
+        h
+        for h in known_hosts.values()
+        if h.name not in facts.fleet.names and h.inner_address not in named_addresses
+    ]
+    # A run on some hosts of the overlay must not hide the others from them.
+    if unnamed and not backend_of(facts.fleet).checks.unnamed_engines(facts):
+        unnamed = []
+    return {
+        name: host_settings._replace(hosts=tuple(sorted((*host_settings.hosts, *unnamed))))
+        for name, host_settings in wanted.items()
+    }
+
+
+def _plan_settings_update(facts: FleetFacts, wanted: Mapping[str, ProbeSettings]) -> Plan:
+    """Plan to write new settings to the installed monitors. Each keeps its options, and a stopped one is not
+    started."""
+    steps = []
+    for name, settings in wanted.items():
+        installed = facts.hosts[name].monitor
+        if (options := installed.options) and settings != installed.settings:
+            host_address = settings.local_host.address or settings.local_host.inner_address
+            address = host_address if options.address == OWN_ADDRESS else options.address
+            run_step = _make_run_monitor_step(name, options, installed, settings, address)
+            steps.append(
+                replace(run_step, why=CHANGE_REASONS[CONFIG], starts=run_step.starts and installed.runs)
+            )
+    return make_plan(Stage("monitors", tuple(steps)))
+
+
+def _make_run_monitor_step(
+    host: str, monitor: Monitor, installed: MonitorFacts, settings: ProbeSettings, address: str
+) -> RunMonitor:
+    """Return the step that writes the monitor's changed files, and starts or restarts it if that is
+    needed."""
+    from overweave.agent.monitor.main import MonitorConfig
+
+    wanted = {
+        START: START_SCRIPT,
+        PROGRAM: bundle_program("monitor"),
+        CONFIG: encode_json_word(
+            MonitorConfig(settings, address, monitor.port, monitor.textfile, monitor.peer_port)
+        ),
+        OPTIONS: json.dumps({key: getattr(monitor, key) for key in OPTION_KEYS}),
+        UNIT_FILE: render_template(
+            "overlay/units/monitor.service.j2", name=NAME, start=START, textfile=monitor.textfile
+        ),
+    }
+    files = {
+        path: text
+        for path, text in wanted.items()
+        if hashlib.sha256(text.encode()).hexdigest() != installed.digests.get(path)
+    }
+    why = next(
+        (CHANGE_REASONS[path] for path in CHANGE_REASONS if path in files), "it differs from what is wanted"
+    )
+    # A monitor reads its settings before each round, but opens its ports only once.
+    in_place = (
+        files.keys() == {CONFIG}
+        and installed.runs
+        and installed.enabled
+        and monitor.key in (None, installed.key)
+        and installed.settings is not None
+        and installed.settings.local_host == settings.local_host
+    )
+    return RunMonitor(
+        host,
+        why if installed.there else "it keeps probing the containers' network",
+        files,
+        f"[{address}]:{monitor.port}" if is_ipv6(address) else f"{address}:{monitor.port}",
+        installed.there,
+        installed.runs,
+        _get_textfile_path(monitor),
+        _get_textfile_path(installed.options),
+        starts=not in_place,
+    )
+
+
+def _get_textfile_path(monitor: Monitor | None) -> str:
+    """Return the path of the monitor's Prometheus textfile; empty if it writes none."""
+    from overweave.agent.monitor.main import TEXTFILE
+
+    return f"{monitor.textfile}/{TEXTFILE}" if monitor and monitor.textfile else ""

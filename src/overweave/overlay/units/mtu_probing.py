@@ -1,0 +1,41 @@
+"""Plans TCP MTU probing (RFC 4821) for hosts with a PMTU black hole between them. Pure.
+
+A smaller overlay helps only the containers. The engines' own connections still fill the interface's MTU, and
+hang if the path drops such segments without an ICMP error. Mode 2 starts each connection with small segments;
+mode 1 would first stall it for three seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from overweave.core.render import render_template
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.installed.mtu_probing import UNIT, UNIT_FILE
+from overweave.remote.steps import Plan, RemoveUnit, Stage, TuneLink, make_plan
+
+SYSCTL_PATH = "/proc/sys/net/ipv4/tcp_mtu_probing"
+MTU_PROBING_REASON = "large TCP segments between the hosts get lost without an ICMP error"
+
+
+def plan_mtu_probing_install(facts: FleetFacts) -> Plan:
+    """Plan to turn on TCP MTU probing on the hosts at both ends of each path that stalls."""
+    paths = facts.pairs.paths if facts.pairs else {}
+    stalled = {name for pair, path in paths.items() if path.stalls for name in pair}
+    names = [name for name in facts.fleet.names if name in stalled and not facts.hosts[name].mtu_probing]
+    files = (
+        {UNIT_FILE: render_template("overlay/units/mtu-probing.service.j2", setting=SYSCTL_PATH)}
+        if names
+        else {}
+    )
+    steps = (
+        TuneLink(name, MTU_PROBING_REASON, UNIT, files, {}, "", "sysctl net.ipv4.tcp_mtu_probing=2")
+        for name in names
+    )
+    return make_plan(Stage("path MTU", tuple(steps)))
+
+
+def plan_mtu_probing_removal(facts: FleetFacts, names: Iterable[str]) -> Plan:
+    probing_hosts = (name for name in names if facts.hosts[name].mtu_probing)
+    steps = (RemoveUnit(name, "the deployment created it", UNIT, (UNIT_FILE,)) for name in probing_hosts)
+    return make_plan(Stage("path MTU", tuple(steps)))

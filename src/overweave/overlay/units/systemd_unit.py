@@ -1,0 +1,34 @@
+"""The steps that install, update or remove one of our systemd units. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from overweave.core.frozen import frozen
+from overweave.remote.steps import InstallUnit, RemoveUnit, Step
+
+
+@frozen
+class InstalledUnit:
+    """A unit as it is on a host: the text of its files by path, and whether systemd starts it. ``folder`` has
+    only these files."""
+
+    unit: str
+    folder: str
+    files: Mapping[str, str]
+    enabled: bool
+
+
+def plan_unit_install(host: str, installed: InstalledUnit, wanted: Mapping[str, str], why: str) -> list[Step]:
+    """Return the step that writes a unit's ``wanted`` files and enables it, unless both are already done."""
+    if installed.enabled and installed.files == wanted:
+        return []
+    if installed.files:
+        why = "it differs from what is wanted" if installed.files != wanted else "it is disabled"
+    return [InstallUnit(host, why, installed.unit, wanted, installed.files, installed.folder)]
+
+
+def plan_unit_removal(host: str, installed: InstalledUnit, why: str) -> list[Step]:
+    if not (installed.files or installed.enabled):
+        return []
+    return [RemoveUnit(host, why, installed.unit, tuple(installed.files), installed.folder)]

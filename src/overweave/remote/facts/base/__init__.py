@@ -1,0 +1,1 @@
+"""What all facts are built from: queries, bounded parsers, and the value for something absent."""

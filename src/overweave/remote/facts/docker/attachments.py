@@ -1,0 +1,116 @@
+"""The networks to which the containers of a host are attached, as its engine lists them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Mapping
+
+from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import EngineReader, Json, call_ignoring_404
+from overweave.remote.facts.base.parsing import (
+    get_nested,
+    get_text_at,
+    require_text,
+    require_texts,
+    translate_parse_errors,
+)
+
+PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
+SWARM_SERVICE = "com.docker.swarm.service.name"
+
+
+@frozen
+class Attachment:
+    """The connection of one container to one network, from the engine's list of containers.
+
+    ``endpoint`` is the endpoint's id, "" while the container does not run. ``created`` is in seconds
+    since 1970. ``fixed``: the user chose the container's address. ``project`` and ``service`` are those of
+    Compose, "" for other containers. ``swarm_service`` is the service of which it is a task.
+    """
+
+    container: str
+    running: bool
+    created: int
+    network: str
+    network_name: str
+    endpoint: str
+    address: str
+    mac: str
+    fixed: bool = False
+    project: str = ""
+    service: str = ""
+    swarm_service: str = ""
+
+    @property
+    def has_dns(self) -> bool:
+        """Whether the engine resolves names on this network."""
+        return self.network_name not in ("bridge", "host", "none")
+
+    def names(self, aliases: Mapping[str, frozenset[str]]) -> frozenset[str]:
+        """Return the container's DNS names on this network, in lower case.
+
+        If ``aliases`` has no entry for its endpoint, the name of its Compose service is the only known alias.
+        """
+        known = aliases.get(self.endpoint, (self.service,))
+        return frozenset(name.lower() for name in (self.container, *known) if name)
+
+
+def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
+    """Read the answer to ``GET /containers/json?all=1``. It has everything but aliases.
+
+    Raises `ValueError` if the answer is not as the engine's API documents it.
+    """
+    attachments = []
+    for raw in containers:
+        name = require_text((raw.get("Names") or ["/?"])[0]).lstrip("/")
+        labels = raw.get("Labels") or {}
+        created = raw.get("Created")
+        networks = get_nested(raw, "NetworkSettings", "Networks") or {}
+        for network, endpoint in networks.items():
+            if not isinstance(endpoint, dict):
+                continue
+            attachments.append(
+                Attachment(
+                    container=name,
+                    running=raw.get("State") in ("running", "paused"),
+                    created=created if isinstance(created, int) else 0,
+                    network=get_text_at(endpoint, "NetworkID"),
+                    network_name=require_text(network),
+                    endpoint=get_text_at(endpoint, "EndpointID"),
+                    address=get_text_at(endpoint, "IPAddress"),
+                    mac=get_text_at(endpoint, "MacAddress").lower(),
+                    fixed=bool(get_nested(endpoint, "IPAMConfig", "IPv4Address")),
+                    project=to_safe_line(labels.get(PROJECT) or "", 100),
+                    service=to_safe_line(labels.get(SERVICE) or "", 100),
+                    swarm_service=to_safe_line(labels.get(SWARM_SERVICE) or "", 100),
+                )
+            )
+    return tuple(attachments)
+
+
+def list_attachments(engine: EngineReader) -> tuple[Attachment, ...]:
+    """List the network attachments of all containers of an engine. Raises `EngineError`."""
+    with translate_parse_errors("the engine's containers can't be read", "`docker ps -a`"):
+        return parse_attachments(engine.containers())
+
+
+def inspect_aliases(engine: EngineReader, attachments: Collection[Attachment]) -> dict[str, frozenset[str]]:
+    """Fetch the aliases of these containers, by endpoint ID.
+
+    Each container takes a call, and the first failure stops the rest: an engine that hangs would let all of
+    them time out.
+    """
+    aliases = {}
+    with (
+        contextlib.suppress(EngineError),
+        translate_parse_errors("a container can't be read", "`docker inspect`"),
+    ):
+        for name in sorted({attachment.container for attachment in attachments}):
+            raw = call_ignoring_404(engine.container, name) or {}
+            for endpoint in (get_nested(raw, "NetworkSettings", "Networks") or {}).values():
+                # Since Docker 25, only DNSNames has the host name.
+                names = (*require_texts(endpoint.get("Aliases")), *require_texts(endpoint.get("DNSNames")))
+                aliases[get_text_at(endpoint, "EndpointID")] = frozenset(names)
+    return aliases

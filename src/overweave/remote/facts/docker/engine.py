@@ -1,0 +1,356 @@
+"""The engine of a host: its version, its cluster settings, its containers, images and networks, and its
+daemon.json."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import field, replace
+from typing import Any
+
+from overweave.agent.model.records import SWARM_TASK_LABEL as SWARM_TASK_LABEL
+from overweave.core.command import CommandResult, query_file, query_script
+from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_version
+from overweave.core.errors import EngineError, EngineSilent
+from overweave.core.frozen import frozen
+from overweave.core.image_names import normalise_image_name
+from overweave.core.model import ETCD, PROBE_LABEL, ROUTED_LABEL, SPEC_LABEL
+from overweave.core.protocols import EngineReader, Json, Reader, call_ignoring_404
+from overweave.core.render import read_bundled_script
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.base.parsing import (
+    get_nested,
+    get_text_at,
+    require_list,
+    require_text,
+    require_text_map,
+    require_texts,
+)
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.swarm.nodes import SwarmMembership, parse_membership
+from overweave.remote.facts.system.before import FOLDER
+
+from . import attachments
+from .attachments import Attachment
+from .docker_unit import query_engine_process
+from .other_engine import parse_other_engine
+
+MANAGED_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARM_TASK_LABEL})
+"""The labels of containers that no user started."""
+SUPPORTED_STORES_QUERY = query_script(
+    # grep is several times faster if it takes the file for text.
+    'has() { LC_ALL=C grep -aqF "libkv/store/$1" "$(command -v dockerd)"; }\n'
+    "if has consul; then echo consul etcd; elif has etcd; then echo etcd; fi"
+)
+
+
+@frozen
+class Container:
+    """A container in an engine's list of containers.
+
+    A ``paused`` container is not ``running``. ``removes_itself``: a user started it, and the engine
+    deletes it when it stops, also by a restart of the engine. ``mode`` is the network with which it was
+    created, as in ``--network``.
+    """
+
+    name: str
+    image: str
+    running: bool
+    labels: dict[str, str]
+    networks: tuple[str, ...] = ()
+    paused: bool = False
+    removes_itself: bool = False
+    mode: str = ""
+    id: str = field(default="", compare=False)
+
+
+@frozen
+class Engine:
+    """An engine. While it is down or ``hangs``, only its version and stores are known.
+
+    - ``speaks_consul``, ``speaks_etcd``: it was built with that store.
+    - ``id`` belongs to the key in /etc/docker/key.json.
+    - ``storage`` is the driver, such as ``overlay2``. ``on_loop``: the data are in a file behind a loop
+      device.
+    - ``root`` is its folder. It has the images and the file systems of containers, too, unless they are
+      ``in_containerd``.
+    - ``firewall`` says what writes its rules, such as ``nftables+firewalld``; "" before Docker 28.
+    - ``warnings`` come from the engine.
+    - ``last_words``: its panic or fatal line, if it is down because it has died.
+    """
+
+    running: bool
+    version: str = ""
+    speaks_consul: bool = False
+    reason: str = ""
+    containers: tuple[Container, ...] = ()
+    images: frozenset[str] = frozenset()
+    volumes: frozenset[str] = frozenset()
+    networks: tuple[NetworkFact, ...] = ()
+    id: str = ""
+    storage: str = ""
+    on_loop: bool = False
+    root: str = ""
+    in_containerd: bool = False
+    live_restore: bool = False
+    firewall: str = ""
+    warnings: tuple[str, ...] = ()
+    attachments: tuple[Attachment, ...] = ()
+    member: SwarmMembership = field(default_factory=SwarmMembership)
+    speaks_etcd: bool = True
+    hangs: bool = False
+    last_words: str = ""
+
+    @property
+    def swarm(self) -> bool:
+        """Whether the engine is a member of a swarm."""
+        return self.member.there
+
+    def speaks(self, kind: str) -> bool:
+        """Return whether the engine was built with support for that kind of cluster store."""
+        return self.speaks_etcd if kind == ETCD else self.speaks_consul
+
+    def network(self, name: str) -> NetworkFact | None:
+        """Return the network with this name, or None."""
+        return next((n for n in self.networks if n.name == name), None)
+
+    def container(self, name: str) -> Container | None:
+        """Return the container with this name, or None."""
+        return next((c for c in self.containers if c.name == name), None)
+
+
+@frozen
+class IpamPool:
+    """The addresses that an engine can assign on a network. ``range`` and ``gateway`` are "" if the network
+    was created without them. ``reserved`` has, by name, addresses that the engine does not assign."""
+
+    subnet: str
+    range: str = ""
+    gateway: str = ""
+    reserved: dict[str, str] = field(default_factory=dict)
+
+
+@frozen
+class NetworkFact:
+    """A network as one engine shows it. ``options`` are those of the driver. ``internal``: it has no egress.
+    Only swarm networks can be ``attachable``, so that plain containers may join them, or ``ingress``.
+    ``instance``, of an ingress network: this is what the engine has itself, and not the swarm's record, which
+    a manager lists instead if there is one."""
+
+    id: str
+    name: str
+    driver: str
+    scope: str
+    subnets: tuple[str, ...]
+    options: dict[str, str]
+    internal: bool = False
+    attachable: bool = False
+    ingress: bool = False
+    pools: tuple[IpamPool, ...] = ()
+    labels: dict[str, str] = field(default_factory=dict)
+    instance: bool = False
+
+    @property
+    def routed(self) -> str:
+        """The address range of the routed network of which this bridge is a slice; empty for any other
+        network."""
+        return self.labels.get(ROUTED_LABEL, "") if self.driver == "bridge" else ""
+
+    @property
+    def spans_hosts(self) -> bool:
+        return self.driver == "overlay" or bool(self.routed)
+
+    @property
+    def is_ingress(self) -> bool:
+        """Whether this is the swarm's ingress network. It may have any name, but engines before 17.05 know it
+        only by the usual one."""
+        return self.ingress or (self.name, self.scope, self.attachable) == ("ingress", "swarm", False)
+
+
+@frozen
+class DaemonJson:
+    """The ``settings`` in /etc/docker/daemon.json. ``error`` says why it can't be read, "" if it can."""
+
+    settings: dict[str, Any]
+    error: str = ""
+
+
+def parse_daemon_json(result: CommandResult) -> DaemonJson:
+    text = result.stdout.strip()
+    try:
+        settings = json.loads(text) if text else {}
+    except (ValueError, RecursionError) as e:
+        return DaemonJson({}, f"/etc/docker/daemon.json is not JSON: {e}")
+    if not isinstance(settings, dict):
+        return DaemonJson({}, "/etc/docker/daemon.json is not a JSON object")
+    return DaemonJson(settings)
+
+
+DAEMON_JSON = define_question(query_file('cat "$1"', "/etc/docker/daemon.json"))(parse_daemon_json)
+
+
+@frozen
+class Dockerd:
+    """The engine's program. ``version`` is "" while it runs, because the engine itself reports it. ``stores``
+    are the kinds of cluster stores that it is known to support: see `add_supported_stores`."""
+
+    version: str
+    stores: frozenset[str]
+
+
+_DOCKERD_VERSION_SCRIPT = """\
+if command -v dockerd > /dev/null; then
+  # A running engine reports its version itself, and starting the binary takes 0.1 s.
+  case $overweave_unit in *ActiveState=active*) exit 0 ;; esac
+  # Rootless Docker has the same program, and disables the units. To start them would add an engine.
+  [ -e "$1/before.json" ] || systemctl -q is-enabled docker.service docker.socket 2> /dev/null ||
+    ! other_engine || exit
+  dockerd --version
+else
+  other_engine
+  exit 1
+fi
+"""
+
+
+@define_question(
+    query_engine_process(
+        read_bundled_script("remote/facts/docker/other-engine.sh") + _DOCKERD_VERSION_SCRIPT, FOLDER
+    ),
+    # An engine that runs with Consul supports it, and all builds that have Consul have etcd.
+    query_engine_process('grep -qs -- --cluster-store=consul: "/proc/$pid/cmdline" && echo consul etcd'),
+)
+def dockerd_question(installed: CommandResult, built_with: CommandResult) -> Dockerd | Absent:
+    """Read the version and the known cluster stores of the dockerd binary; `Absent` if the host has no usable
+    Docker."""
+    if not installed.ok:
+        return parse_other_engine(installed.stdout) or Absent("Docker is not installed: there is no dockerd")
+    version = installed.stdout.removeprefix("Docker version ").partition(",")[0].strip()
+    return Dockerd(version, frozenset(built_with.stdout.split()))
+
+
+def gather_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | Absent:
+    """Ask the engine for its state. `Absent` if Docker is not installed."""
+    return dockerd if isinstance(dockerd, Absent) else add_dockerd_facts(fetch_engine_facts(engine), dockerd)
+
+
+def add_dockerd_facts(engine: Engine, dockerd: Dockerd) -> Engine:
+    """Return the engine's facts, completed with the version and the supported stores of its binary."""
+    return replace(
+        engine,
+        version=engine.version or dockerd.version,
+        speaks_consul="consul" in dockerd.stores,
+        speaks_etcd="etcd" in dockerd.stores,
+    )
+
+
+def fetch_engine_facts(engine: EngineReader) -> Engine:
+    """Fetch an engine's state, containers, images, volumes and networks from its API. `add_dockerd_facts`
+    completes the result."""
+    try:
+        info = engine.info()
+    except EngineError as e:
+        return Engine(running=False, reason=e.message, hangs=isinstance(e, EngineSilent))
+    containers, images = engine.containers(), parse_images(engine.images())
+    return Engine(
+        running=True,
+        version=get_text_at(info, "ServerVersion"),
+        containers=tuple(_parse_container(c, engine, images) for c in containers),
+        images=frozenset(images),
+        volumes=frozenset(require_text(volume["Name"]) for volume in engine.volumes()),
+        networks=tuple(parse_network(n) for n in engine.networks()),
+        id=str(info.get("ID") or ""),
+        storage=str(info.get("Driver") or ""),
+        on_loop=any("loop file" in str(line) for line in info.get("DriverStatus") or ()),
+        root=str(info.get("DockerRootDir") or ""),
+        in_containerd=any("containerd.snapshotter" in str(line) for line in info.get("DriverStatus") or ()),
+        live_restore=info.get("LiveRestoreEnabled") is True,
+        firewall=str(get_nested(info, "FirewallBackend", "Driver") or ""),
+        warnings=tuple(str(w) for w in info.get("Warnings") or ()),
+        attachments=attachments.parse_attachments(containers),
+        member=parse_membership(info),
+    )
+
+
+def add_supported_stores(engine: Engine | Absent, reader: Reader) -> Engine | Absent:
+    """Return the engine's facts with the cluster stores that it was built with: Debian 12 builds 20.10
+    without Consul.
+
+    Searching the 90 MB binary costs as much as all other facts together, so only old engines that don't
+    already use Consul are searched.
+    """
+    if (
+        isinstance(engine, Absent)
+        or engine.speaks_consul
+        or parse_docker_version(engine.version) >= FIRST_WITHOUT_A_STORE
+    ):
+        return engine
+    stores = reader.ask(SUPPORTED_STORES_QUERY)[0].stdout.split()
+    return replace(engine, speaks_consul="consul" in stores, speaks_etcd="etcd" in stores)
+
+
+def _parse_container(raw: Json, engine: EngineReader, images: dict[str, str]) -> Container:
+    """Parse an entry of the list of containers. A user's running container is also inspected, to see whether
+    it removes itself."""
+    container = Container(
+        name=require_text((raw.get("Names") or ["/?"])[0]).lstrip("/"),
+        image=resolve_image_name(get_text_at(raw, "Image"), get_text_at(raw, "ImageID"), images),
+        running=raw.get("State") == "running",
+        labels=require_text_map(raw.get("Labels")),
+        networks=tuple(get_nested(raw, "NetworkSettings", "Networks") or ()),
+        paused=raw.get("State") == "paused",
+        mode=get_text_at(raw, "HostConfig", "NetworkMode"),
+        id=get_text_at(raw, "Id"),
+    )
+    if not (container.running or container.paused) or MANAGED_LABELS & container.labels.keys():
+        return container
+    # The list of containers does not say this. Inspecting one takes 2 ms.
+    details = call_ignoring_404(engine.container, container.name) or {}
+    return replace(container, removes_itself=get_nested(details, "HostConfig", "AutoRemove") is True)
+
+
+def parse_images(listed: object) -> dict[str, str]:
+    """Return the ID of each image by its names: those with a tag come first, then those with a digest."""
+    return {
+        normalise_image_name(name): get_text_at(image, "Id")
+        for key in ("RepoTags", "RepoDigests")
+        for image in require_list(listed)
+        for name in require_texts(image.get(key))
+        if not name.startswith("<none>")
+    }
+
+
+def resolve_image_name(reference: str, id_: str, images: dict[str, str]) -> str:
+    """Return the name of a container's image. An engine shows the ID, or its beginning, if the container was
+    created with that."""
+    is_id = id_.removeprefix("sha256:").startswith(reference.removeprefix("sha256:"))
+    if not id_ or not is_id or normalise_image_name(reference) in images:
+        return reference
+    return next((name for name, listed_id in images.items() if listed_id == id_), reference)
+
+
+def _parse_ipam_pool(raw: Json) -> IpamPool:
+    reserved = require_text_map(raw.get("AuxiliaryAddresses"))
+    return IpamPool(
+        require_text(raw["Subnet"]), get_text_at(raw, "IPRange"), get_text_at(raw, "Gateway"), reserved
+    )
+
+
+def parse_network(raw: Json) -> NetworkFact:
+    pools = tuple(
+        _parse_ipam_pool(c) for c in require_list(get_nested(raw, "IPAM", "Config")) if c.get("Subnet")
+    )
+    return NetworkFact(
+        id=require_text(raw["Id"]),
+        name=require_text(raw["Name"]),
+        driver=get_text_at(raw, "Driver"),
+        scope=get_text_at(raw, "Scope"),
+        subnets=tuple(pool.subnet for pool in pools),
+        options=require_text_map(raw.get("Options")),
+        internal=raw.get("Internal") is True,
+        attachable=raw.get("Attachable") is True,
+        ingress=raw.get("Ingress") is True,
+        # An engine's instance gets no labels, and shows {}. The swarm's record without labels shows null.
+        instance=raw.get("Ingress") is True and raw.get("Labels") == {},
+        pools=pools,
+        labels=require_text_map(raw.get("Labels")),
+    )

@@ -1,0 +1,88 @@
+"""Finds out why an engine has crashed: its panic, or its last log line before it exited with an error."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable
+
+from overweave.core.command import query_script
+from overweave.core.errors import EngineError
+from overweave.core.frozen import frozen
+from overweave.core.parallel import start_in_background
+from overweave.core.printable import to_safe_line
+from overweave.core.protocols import Reader
+from overweave.core.render import read_bundled_script
+
+from .docker_unit import UNIT
+from .engine import Engine
+
+CRASH_LOG_QUERY = query_script(read_bundled_script("remote/facts/docker/engine-death.sh"), UNIT)
+FATAL_LOG_PATTERN = re.compile(r'level=(panic|fatal) msg="((?:[^"\\]|\\.)*)"(?: error="((?:[^"\\]|\\.)*))?')
+POLL_SECONDS = 1.0
+
+
+@frozen
+class EngineCrash:
+    """The evidence of an engine's crash in its journal.
+
+    ``line`` is the panic or fatal line, empty if the engine has not crashed. ``loops`` means that it crashes
+    at each start, and systemd keeps restarting it.
+    """
+
+    line: str = ""
+    loops: bool = False
+
+
+def parse_engine_crash(output: str) -> EngineCrash:
+    kind, _, line = output.strip().partition("\n")
+    if logged := FATAL_LOG_PATTERN.search(line):
+        line = ": ".join(filter(None, logged.groups())).replace('\\"', '"')
+    return EngineCrash(to_safe_line(line, 300), kind == "loops")
+
+
+def await_engine(get_engine: Callable[[], Engine], reader: Reader, *, active: bool) -> Engine:
+    """Wait for the engine's facts from ``get_engine``; if the engine has crashed, return the reason instead.
+    ``active`` is the state of its unit.
+
+    docker.socket accepts calls for an engine that dies at each start, and nobody ever answers them. So while
+    the unit is not active, its journal is watched, too.
+    """
+
+    def read_crash_log() -> EngineCrash:
+        return parse_engine_crash(reader.ask(CRASH_LOG_QUERY)[0].stdout)
+
+    if not active:
+        answered = _start_with_done_event(get_engine)
+        while not answered.wait(POLL_SECONDS):
+            if (crash := read_crash_log()).loops:
+                return _make_crashed_engine_facts(crash)
+    try:
+        engine = get_engine()
+    except EngineError:
+        if (crash := read_crash_log()).line:
+            return _make_crashed_engine_facts(crash)
+        raise
+    if engine.running:
+        return engine
+    crash = read_crash_log()
+    # One that has died once and hangs at its next start does hang.
+    return _make_crashed_engine_facts(crash) if crash.loops or (crash.line and not engine.hangs) else engine
+
+
+def _make_crashed_engine_facts(crash: EngineCrash) -> Engine:
+    return Engine(running=False, reason=f"it died with `{crash.line}`", last_words=crash.line)
+
+
+def _start_with_done_event(work: Callable[[], object]) -> threading.Event:
+    """Run ``work`` in the background, and return an event that is set when it ends."""
+    done = threading.Event()
+
+    def run_and_signal() -> None:
+        try:
+            work()
+        finally:
+            done.set()
+
+    start_in_background(run_and_signal)
+    return done

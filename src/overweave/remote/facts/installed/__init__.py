@@ -1,0 +1,1 @@
+"""Facts about what Overweave has installed on a host, and about flannel."""

@@ -1,0 +1,61 @@
+"""The unit that completes each start of the engine: its files on a host, and whether systemd starts it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+
+from overweave.core.command import CommandResult, Query, query, query_file
+from overweave.core.frozen import frozen
+from overweave.remote.facts.base.parsing import parse_properties
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
+
+UNIT = "overweave-boot.service"
+FOLDER = f"{STATE_FOLDER}/boot"
+SCRIPT = f"{FOLDER}/finish-boot.sh"
+GOSSIP_SCRIPT = f"{FOLDER}/boot-gossip.py"
+FORMER_GOSSIP_SCRIPT = f"{FOLDER}/boot-gossip.pl"
+"""The Perl script that earlier releases installed."""
+UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+FILES = (SCRIPT, GOSSIP_SCRIPT, FORMER_GOSSIP_SCRIPT, UNIT_FILE)
+MAX_FILE_BYTES = 1 << 17
+"""How many bytes of a file are read. Those of Overweave have up to 25 KB."""
+
+
+def build_file_queries(paths: Sequence[str]) -> tuple[Query, ...]:
+    """Build a query for the text of each file."""
+    return tuple(query_file('head -c "$2" "$1"', path, str(MAX_FILE_BYTES)) for path in paths)
+
+
+def collect_existing_files(paths: Sequence[str], results: Sequence[CommandResult]) -> dict[str, str]:
+    """Return the text of each file that exists, by path, from the results of `build_file_queries`."""
+    return {path: result.stdout for path, result in zip(paths, results, strict=True) if result.stdout}
+
+
+@frozen
+class BootUnit:
+    """The state of Overweave's boot unit on a host.
+
+    ``files`` has the text of each file that exists, by path. ``failed``: the unit's last run gave up.
+    ``running``: it is still at work.
+    """
+
+    files: Mapping[str, str] = field(default_factory=dict)
+    enabled: bool = False
+    failed: bool = False
+    running: bool = False
+
+
+@define_question(
+    query("systemctl", "show", UNIT, "-p", "UnitFileState,ActiveState"), *build_file_queries(FILES)
+)
+def question(unit_state: CommandResult, *files: CommandResult) -> BootUnit:
+    """Read the boot unit's files and its state in systemd."""
+    state = parse_properties(unit_state.stdout)
+    return BootUnit(
+        collect_existing_files(FILES, files),
+        state.get("UnitFileState") == "enabled",
+        state.get("ActiveState") == "failed",
+        state.get("ActiveState") == "active",
+    )

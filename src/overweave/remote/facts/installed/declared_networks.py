@@ -1,0 +1,89 @@
+"""What a host records for the networks of an inventory: which containers were connected, and the
+shims."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import field
+
+from overweave.core.command import CommandResult, query_file, query_script
+from overweave.core.frozen import frozen
+from overweave.remote.facts.base.parsing import require_text_map
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
+
+CONNECTED_FILE = f"{STATE_FOLDER}/connected.json"
+UNITS_FOLDER = "/etc/systemd/system"
+SHIM_UNIT_PREFIX = "overweave-shim-"
+"""The name of a shim's unit begins with this. The name of its network follows."""
+
+
+@frozen
+class DeclaredState:
+    """A host's records for the inventory's networks: the connected containers, and the shim units.
+
+    ``connected`` has, for each network, the ids of the containers that were connected, by container name.
+    ``text`` is the text of that file. ``shims`` has the text of each shim's unit by the network's name, and
+    ``run`` the networks whose shims run.
+    """
+
+    connected: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    text: str = ""
+    shims: Mapping[str, str] = field(default_factory=dict)
+    run: frozenset[str] = frozenset()
+
+
+@define_question(
+    query_file('head -c 1048576 "$1"', CONNECTED_FILE),
+    # The NUL separates the units: none of Overweave's has a line that begins with one.
+    query_script(
+        'for unit in "$1/$2"*.service; do [ -f "$unit" ] || continue; '
+        'printf "\\0%s\\n" "${unit##*/}"; head -c 65536 "$unit"; done',
+        UNITS_FOLDER,
+        SHIM_UNIT_PREFIX,
+    ),
+    query_script(
+        'for unit in "$1/$2"*.service; do [ -f "$unit" ] || continue; '
+        'systemctl -q is-active "${unit##*/}" && echo "${unit##*/}"; done; true',
+        UNITS_FOLDER,
+        SHIM_UNIT_PREFIX,
+    ),
+)
+def question(recorded: CommandResult, units: CommandResult, active: CommandResult) -> DeclaredState:
+    """Read a host's record of connected containers, and its shim units.
+
+    If the record of connected containers can't be read, it counts as empty.
+    """
+    shims = {}
+    for part in units.stdout.split("\0")[1:]:
+        name, _, text = part.partition("\n")
+        shims[parse_shim_network_name(name)] = text
+    return DeclaredState(
+        connected=_parse_connected_record(recorded.stdout),
+        text=recorded.stdout,
+        shims=shims,
+        run=frozenset(parse_shim_network_name(name) for name in active.stdout.split()),
+    )
+
+
+def make_shim_unit_name(network: str) -> str:
+    return f"{SHIM_UNIT_PREFIX}{network}.service"
+
+
+def parse_shim_network_name(unit: str) -> str:
+    return unit.removeprefix(SHIM_UNIT_PREFIX).removesuffix(".service")
+
+
+def render_connected_record(connected: Mapping[str, Mapping[str, str]]) -> str:
+    """Return the text of the record of connected containers; empty if no container was connected."""
+    by_network = {network: dict(containers) for network, containers in connected.items() if containers}
+    return json.dumps(by_network, indent=1, sort_keys=True) + "\n" if by_network else ""
+
+
+def _parse_connected_record(text: str) -> dict[str, dict[str, str]]:
+    try:
+        raw = json.loads(text) if text else {}
+        return {str(network): require_text_map(containers) for network, containers in raw.items()}
+    except (ValueError, AttributeError, RecursionError):
+        return {}

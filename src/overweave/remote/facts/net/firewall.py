@@ -1,0 +1,94 @@
+"""The packet filters of a host: the rules of both variants of iptables, and those of nft."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import field
+
+from overweave.agent.model.routed_config import GUARD_TABLE, NAMES_TABLE
+from overweave.core.command import CommandResult, query_script
+from overweave.core.frozen import frozen
+from overweave.remote.facts.base.question import define_question
+from overweave.remote.firewall import iptables, nft
+from overweave.remote.firewall.rules import Table, Tool, condense_table
+from overweave.remote.firewall.saved import SAVED_CHAINS_QUERY, ChainKey, parse_saved_chains
+
+MAX_RULESET_BYTES = 1_400_000
+"""How many bytes of rules are read of each kind. Rules after that are ignored. All answers of one round trip
+have to fit into `ssh.exchange.MAX_OUTPUT_BYTES`."""
+
+# Saving the rules of a variant that isn't in use would load its modules. So legacy is saved only if it has
+# tables, and nft only if the host's tools use it.
+# A variant without a program of its own is plain iptables, or is missing.
+_IPTABLES_SAVE_SCRIPT = """\
+save() { # iptables or ip6tables, and the variant
+  [ "$2" = nft ] || read -r _ 2>/dev/null < "/proc/net/${1%tables}_tables_names" || return 0
+  if command -v "$1-$2-save" >/dev/null; then "$1-$2-save"
+  elif iptables -V | grep -q nf_tables; then test "$2" != nft || "$1-save"
+  else test "$2" != legacy || "$1-save"
+  fi
+}
+[ "$2" = legacy ] || test -e /sys/module/nf_tables || iptables -V | grep -q nf_tables || exit 0
+{ save iptables "$2"; echo "$3"; save ip6tables "$2"; } | head -c "$1"
+"""
+_IPV6_SEPARATOR = "# The rules of ip6tables"
+_NFT_LIST_SCRIPT = 'command -v nft >/dev/null || exit 0; nft "$2" list ruleset | head -c "$1"'
+
+
+@frozen
+class Firewall:
+    """The iptables and nftables rules of one host.
+
+    ``tool`` is the variant behind the plain command `iptables`, which engines use. None without that
+    command.
+
+    ``problem`` says why some rules could not be read, "" if all could. ``saved`` has the chains that the
+    host restores at boot, with the file that defines each.
+    """
+
+    tool: Tool | None
+    tables: tuple[Table, ...]
+    problem: str = ""
+    saved: Mapping[ChainKey, str] = field(default_factory=dict)
+
+
+@define_question(
+    query_script("iptables -V"),
+    query_script(_IPTABLES_SAVE_SCRIPT, str(MAX_RULESET_BYTES), "nft", _IPV6_SEPARATOR),
+    query_script(_IPTABLES_SAVE_SCRIPT, str(MAX_RULESET_BYTES), "legacy", _IPV6_SEPARATOR),
+    query_script(_NFT_LIST_SCRIPT, str(MAX_RULESET_BYTES), "-j"),
+    query_script(_NFT_LIST_SCRIPT, str(MAX_RULESET_BYTES), "-a"),
+    SAVED_CHAINS_QUERY,
+)
+def question(
+    version: CommandResult,
+    iptables_nft: CommandResult,
+    iptables_legacy: CommandResult,
+    nft_json: CommandResult,
+    nft_text: CommandResult,
+    files: CommandResult,
+) -> Firewall:
+    """Read a host's rules from both variants of iptables and from nft, and the rules that it restores at
+    boot."""
+    tool = None
+    if version.ok:
+        tool = Tool.IPTABLES_NFT if "nf_tables" in version.stdout else Tool.IPTABLES_LEGACY
+    tables = []
+    for result, variant in ((iptables_nft, Tool.IPTABLES_NFT), (iptables_legacy, Tool.IPTABLES_LEGACY)):
+        ipv4, _, ipv6 = result.stdout.partition(f"{_IPV6_SEPARATOR}\n")
+        tables += [*iptables.parse_iptables(ipv4, variant), *iptables.parse_iptables(ipv6, variant, "ip6")]
+    skipped_tables = {(table.family, table.name) for table in tables if table.tool is Tool.IPTABLES_NFT}
+    # The agent of a routed network compares these itself, and they drop nothing that it needs.
+    skipped_tables |= {("inet", GUARD_TABLE), ("inet", NAMES_TABLE)}
+    problem = ""
+    if any(len(result.stdout) >= MAX_RULESET_BYTES for result in (iptables_nft, iptables_legacy, nft_json)):
+        problem = f"there are more than {MAX_RULESET_BYTES / 1e6:.1f} MB of rules"
+    if "table " in nft_text.stdout and not nft_json.stdout.strip():
+        problem = "nft is too old for JSON (before 0.9), or made without it"
+    try:
+        # nft shows the tables of iptables too, but not what their extensions match.
+        native_tables = nft.parse_nft(nft_json.stdout, nft_text.stdout)
+        tables += [table for table in native_tables if (table.family, table.name) not in skipped_tables]
+    except nft.Unreadable as e:
+        problem = problem or str(e)
+    return Firewall(tool, tuple(map(condense_table, tables)), problem, parse_saved_chains(files.stdout, tool))

@@ -1,0 +1,374 @@
+"""The network namespaces of a host, with their links, neighbours, FDB entries and routes.
+
+The engine has one for each overlay that the host uses, with a name like ``3-8a3fc0d1e2``: an epoch, and the
+first ten characters of the network's id. Each container also has one, whose name is twelve hex digits.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import cached_property
+from ipaddress import IPv4Address
+from typing import Any
+
+from overweave.core.command import CommandResult, Query, query_script
+from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
+from overweave.core.ip import parse_ipv4_subnets
+from overweave.core.printable import to_safe_line
+from overweave.core.render import read_bundled_script
+
+HOST_NAMESPACE = "host"
+"""The name of the host's own namespace."""
+OVERLAY_NETNS_GLOB = "[0-9]*-*"
+"""Matches the namespaces of overlay networks."""
+DOCKER_NETNS_FOLDER = "/var/run/docker/netns"
+"""Docker's folder of namespaces. Those of overlays are named by epoch and id, and sandboxes have random
+names."""
+
+
+@frozen
+class Link:
+    """A network device. ``kind`` is ``vxlan``, ``bridge``, ``veth``, … or "" for hardware.
+
+    ``peer`` is the index of the other end of a veth pair, which may be in another namespace. Only vxlan
+    devices have ``vni``, ``port`` (UDP) and ``local``. ``addresses`` are IPv4 in CIDR form, ``addresses6``
+    the IPv6 ones of global scope.
+    """
+
+    name: str
+    index: int
+    kind: str
+    mac: str
+    mtu: int
+    up: bool
+    carrier: bool
+    master: str
+    peer: int
+    vni: int
+    port: int
+    local: str
+    addresses: tuple[str, ...]
+    sent: int
+    received: int
+    addresses6: tuple[str, ...] = ()
+
+
+@frozen
+class Neighbour:
+    """An entry of a namespace's neighbour table, which maps an IP address to a MAC."""
+
+    address: str
+    mac: str
+    device: str
+    permanent: bool
+
+
+@frozen
+class FdbEntry:
+    """An entry of the forwarding database of a bridge or VXLAN device.
+
+    Packets for ``mac`` go to the host with the address ``vtep``, which is "" in the entry of a local
+    link.
+    """
+
+    mac: str
+    device: str
+    vtep: str
+    permanent: bool
+
+
+@frozen
+class NamespaceRoute:
+    """A route in a network namespace.
+
+    ``destination`` is in CIDR form, or ``default``. ``gateway`` is "" if the destination is on the
+    link.
+    """
+
+    destination: str
+    gateway: str
+    device: str
+    source: str
+
+
+@frozen
+class Namespace:
+    """A network namespace with its links, neighbours, FDB entries and routes.
+
+    ``inode`` identifies a namespace, which may have several paths.
+    """
+
+    name: str
+    inode: int
+    links: tuple[Link, ...]
+    neighbours: tuple[Neighbour, ...]
+    forwarding: tuple[FdbEntry, ...]
+    routes: tuple[NamespaceRoute, ...]
+
+    def link(self, name: str) -> Link | None:
+        """Return the link with this name, or None."""
+        return next((link for link in self.links if link.name == name), None)
+
+    def vxlans(self) -> tuple[Link, ...]:
+        """Return the VXLAN devices of the namespace."""
+        return tuple(link for link in self.links if link.kind == "vxlan")
+
+    def interface(self, mac: str, address: str) -> Link | None:
+        """Return the link of an endpoint, found by its MAC or else by its IPv4 address."""
+        by_mac = (link for link in self.links if mac and link.mac == mac)
+        by_address = (link for link in self.links if address in (a.partition("/")[0] for a in link.addresses))
+        return next(by_mac, None) or next(by_address, None)
+
+    def other_end(self, link: Link) -> Link | None:
+        """Return the other end of a veth pair, if it is in this namespace. An index is unique only in its
+        namespace, so both ends must name each other."""
+        return next((x for x in self.links if x.index == link.peer and x.peer == link.index), None)
+
+    @property
+    def bridged(self) -> bool:
+        """Whether every container's veth pair is on a bridge. A container whose pair is not reaches nobody,
+        and the kernel asks nobody for its neighbours."""
+        return all(link.master for link in self.links if link.kind == "veth")
+
+    def knows(self, address: str) -> bool:
+        """Whether there is a neighbour entry for a container's address."""
+        return self.next_hop(address) in self._mac_by_address
+
+    def next_hop(self, address: str) -> str:
+        """Return the gateway of the most specific route to an IPv4 address, or the address itself if there is
+        none. The default route is ignored."""
+        number = int(IPv4Address(address)) if self._gateways_by_prefix else 0
+        candidates = (
+            gateways.get(number >> host_bits) for host_bits, gateways in self._gateways_by_prefix.items()
+        )
+        return next(filter(None, candidates), address)
+
+    @cached_property
+    def _gateways_by_prefix(self) -> dict[int, dict[int, str]]:
+        """The gateways of the routes, keyed by the number of host bits and then by the prefix. The most
+        specific come first."""
+        by_bits: dict[int, dict[int, str]] = {}
+        for route in self.routes:
+            for destination in parse_ipv4_subnets([route.destination]) if route.gateway else ():
+                host_bits = 32 - destination.prefixlen
+                by_bits.setdefault(host_bits, {})[int(destination.network_address) >> host_bits] = (
+                    route.gateway
+                )
+        return dict(sorted(by_bits.items()))
+
+    @cached_property
+    def _mac_by_address(self) -> dict[str, str]:
+        return {n.address: n.mac for n in self.neighbours if n.mac}
+
+    @cached_property
+    def _vtep_by_mac(self) -> dict[str, str]:
+        return {f.mac: f.vtep for f in self.forwarding if f.vtep}
+
+    def only(self, device: str) -> Namespace:
+        """Return a copy that has only one device, with its neighbours, FDB entries and routes."""
+        return replace(
+            self,
+            links=tuple(link for link in self.links if link.name == device),
+            neighbours=tuple(entry for entry in self.neighbours if entry.device == device),
+            forwarding=tuple(entry for entry in self.forwarding if entry.device == device),
+            routes=tuple(entry for entry in self.routes if entry.device == device),
+        )
+
+    def vtep_of(self, address: str, mac: str = "") -> str:
+        """Return the address of the host to which packets for a container go, or "" without an FDB entry.
+
+        ``mac`` is the container's MAC, and is used if there is no neighbour entry. The engine writes a
+        missing entry again at the next ARP request (measured with Docker 20.10). Until then containers use
+        the MAC that they know.
+        """
+        return self._vtep_by_mac.get(self._mac_by_address.get(self.next_hop(address), mac), "")
+
+
+@frozen
+class NamespaceQuery:
+    """A query for namespaces, and the mark that separates the parts of its answer."""
+
+    query: Query
+    mark: str
+
+
+def build_namespace_query(*patterns: str, links_only: bool = False) -> NamespaceQuery:
+    """Build the query that inspects network namespaces on a host.
+
+    ``patterns`` are names or patterns of namespaces in Docker's folder, paths, or "" for the host's own.
+
+    ``links_only``: ask only for links and their addresses, without counters. That starts a third of the
+    programs, which matters with hundreds of namespaces.
+    """
+    mark = secrets.token_hex(16)
+    parts = "links" if links_only else "all"
+    return NamespaceQuery(
+        query_script(read_bundled_script("remote/facts/net/inspect-namespaces.sh"), mark, parts, *patterns),
+        mark,
+    )
+
+
+def parse_host_namespaces(result: CommandResult, mark: str, host: str) -> dict[str, Namespace]:
+    """Return a host's namespaces by name, as `parse_namespaces` does, but raise `OverweaveError` if the query
+    failed or the host's own namespace is missing."""
+    by_name = parse_namespaces(result, mark)
+    if not result.ok or HOST_NAMESPACE not in by_name:
+        reason = to_safe_line(result.stderr.strip(), 200) or "the host's own is not in the answer"
+        raise OverweaveError(
+            f"its network namespaces could not be inspected: {reason}",
+            host=host,
+            hint="is iproute2 4.17 or later there, and nsenter?",
+        )
+    return by_name
+
+
+def parse_namespaces(result: CommandResult, mark: str) -> dict[str, Namespace]:
+    """Return the namespaces by name, without those that ended while the host listed them."""
+    parts = result.stdout.split(f"{mark}\n")
+    by_name = {}
+    for start in range(0, len(parts) - 5, 5):
+        name, inode = _parse_name_and_inode(parts[start])
+        links, neighbours, forwarding, routes = (
+            _parse_json_objects(part) for part in parts[start + 1 : start + 5]
+        )
+        # iproute2 prints an empty object for each link that a filter leaves out.
+        links = [raw for raw in links if raw.get("ifname")]
+        if not links:
+            continue
+        by_name[name] = Namespace(
+            name=name,
+            inode=inode,
+            links=tuple(_parse_link(raw) for raw in links),
+            neighbours=tuple(
+                Neighbour(
+                    _get_text(raw, "dst"),
+                    _get_text(raw, "lladdr").lower(),
+                    _get_text(raw, "dev"),
+                    "PERMANENT" in _get_list(raw, "state"),
+                )
+                for raw in neighbours
+            ),
+            forwarding=tuple(
+                FdbEntry(
+                    _get_text(raw, "mac").lower(),
+                    _get_text(raw, "ifname"),
+                    _get_text(raw, "dst"),
+                    raw.get("state") == "permanent",
+                )
+                for raw in forwarding
+            ),
+            routes=tuple(
+                NamespaceRoute(
+                    _get_text(raw, "dst"),
+                    _get_text(raw, "gateway"),
+                    _get_text(raw, "dev"),
+                    _get_text(raw, "prefsrc"),
+                )
+                for raw in routes
+            ),
+        )
+    return by_name
+
+
+def build_overlay_glob(network_id: str) -> str:
+    """Return a glob for the namespaces of the overlay with this id. It may match others, too: see
+    `belongs_to_overlay`."""
+    return f"*-{network_id[:6]}*"
+
+
+def belongs_to_overlay(name: str, network_id: str) -> bool:
+    """Whether a namespace in Docker's folder is that of the overlay with this id.
+
+    libnetwork cuts the whole name to 12 characters (``osl.GenerateKey``), so a large epoch leaves less room
+    for the id.
+    """
+    number, dash, rest = name.partition("-")
+    return (
+        bool(dash and rest)
+        and number.isascii()
+        and number.isdigit()
+        and name == f"{number}-{network_id}"[:12]
+    )
+
+
+def parse_epoch(name: str) -> int:
+    """Return the number before the dash in the name of an overlay's namespace, or -1 if there is none."""
+    number = name.partition("-")[0]
+    return int(number) if number.isascii() and number.isdigit() else -1
+
+
+def find_newest_namespace(namespaces: Mapping[str, Namespace], network_id: str) -> Namespace | None:
+    """Return the overlay's namespace with the highest epoch. An engine that is killed may leave a namespace,
+    and gives the next a higher epoch."""
+    candidates = (namespace for name, namespace in namespaces.items() if belongs_to_overlay(name, network_id))
+    return max(candidates, key=lambda namespace: parse_epoch(namespace.name), default=None)
+
+
+def _parse_name_and_inode(part: str) -> tuple[str, int]:
+    name, _, inode = part.strip().rpartition(" ")
+    return to_safe_line(name, 200), int(inode) if inode.isascii() and inode.isdigit() else 0
+
+
+def _parse_json_objects(part: str) -> list[dict[str, Any]]:
+    try:
+        value = json.loads(part.strip() or "[]")
+    except (ValueError, RecursionError):
+        return []
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []
+
+
+def _parse_link(raw: Mapping[str, Any]) -> Link:
+    info = _get_mapping(raw, "linkinfo")
+    data = _get_mapping(info, "info_data")
+    stats = _get_mapping(raw, "stats64") or _get_mapping(raw, "stats")
+    flags = _get_list(raw, "flags")
+    return Link(
+        name=_get_text(raw, "ifname"),
+        index=_get_int(raw, "ifindex"),
+        kind=_get_text(info, "info_kind"),
+        mac=_get_text(raw, "address").lower(),
+        mtu=_get_int(raw, "mtu"),
+        up="UP" in flags,
+        carrier="LOWER_UP" in flags,
+        master=_get_text(raw, "master"),
+        peer=_get_int(raw, "link_index"),
+        vni=_get_int(data, "id"),
+        port=_get_int(data, "port"),
+        local=_get_text(data, "local") or _get_text(data, "local6"),
+        addresses=tuple(_parse_addresses(raw.get("addr_info"), "inet")),
+        addresses6=tuple(_parse_addresses(raw.get("addr_info"), "inet6")),
+        sent=_get_int(_get_mapping(stats, "tx"), "packets"),
+        received=_get_int(_get_mapping(stats, "rx"), "packets"),
+    )
+
+
+def _parse_addresses(addr_info: object, family: str) -> Iterable[str]:
+    for raw in addr_info if isinstance(addr_info, list) else ():
+        if not isinstance(raw, dict) or raw.get("family") != family:
+            continue
+        if family == "inet" or raw.get("scope") == "global":
+            yield f"{_get_text(raw, 'local')}/{_get_int(raw, 'prefixlen')}"
+
+
+def _get_mapping(raw: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+    value = raw.get(key)
+    return value if isinstance(value, dict) else {}
+
+
+def _get_list(raw: Mapping[str, Any], key: str) -> list[Any]:
+    value = raw.get(key)
+    return value if isinstance(value, list) else []
+
+
+def _get_text(raw: Mapping[str, Any], key: str) -> str:
+    value = raw.get(key)
+    return to_safe_line(value, 100) if isinstance(value, str) else ""
+
+
+def _get_int(raw: Mapping[str, Any], key: str) -> int:
+    value = raw.get(key)
+    return value if isinstance(value, int) and not isinstance(value, bool) else 0

@@ -1,0 +1,197 @@
+"""Reads what a host itself knows about the overlays of its containers. Nothing else is left if the store has
+lost its data.
+
+The engine has no copy of the store, and with an empty store it lists no overlays. But it remembers the
+endpoint of each running container, and the overlay's namespace has the subnets, VNIs and MTU (measured on
+20.10.5).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import field
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+
+from overweave.core.command import query_script
+from overweave.core.errors import OverweaveError
+from overweave.core.frozen import frozen
+from overweave.core.model import PROBE_LABEL, SPEC_LABEL, VXLAN_PORT
+from overweave.core.protocols import Json, Reader, call_ignoring_404
+from overweave.remote.facts.base.parsing import (
+    get_nested,
+    get_text_at,
+    require_text,
+    require_text_map,
+    require_texts,
+    translate_parse_errors,
+)
+from overweave.remote.facts.docker import attachments
+from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.machine import get_docker_data_root
+from overweave.remote.facts.net import namespaces
+from overweave.remote.facts.net.namespaces import Namespace
+
+DOCKER_ID_PATTERN = re.compile(r"[0-9a-f]{64}")
+TIMESTAMP_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z")
+LIST_ANONYMOUS_SCRIPT = (
+    'cd "$1/containers" && grep -l \'"IsAnonymousEndpoint":true\' -- */config.v2.json | cut -d/ -f1; true'
+)
+"""Lists the ids of containers that were created without a name. The engine's API does not say this, and their
+peers can't resolve the name that they got."""
+LIST_EGRESS_SCRIPT = "grep -ao 'gateway_[0-9a-f]\\{12\\}' \"$1/network/files/local-kv.db\" | sort -u; true"
+"""Lists the sandboxes that have egress from their overlays, by the beginning of their ids. It reads the
+engine's own file, because the engine may not answer about networks while its store is down."""
+
+
+@frozen
+class OverlayConnection:
+    """The connection of a running container to an overlay.
+
+    - ``created`` is a time such as ``2026-11-22T02:02:44.648Z``.
+    - ``ours``: Overweave created the container.
+    - ``outside``: it has egress, which a container that is only on internal networks lacks.
+    - ``networks`` is the number of its networks.
+    """
+
+    host: str
+    container: str
+    network: str
+    network_name: str
+    endpoint: str
+    sandbox: str
+    address: str
+    mac: str
+    aliases: tuple[str, ...] = ()
+    anonymous: bool = False
+    created: str = ""
+    ours: bool = False
+    outside: bool = True
+    networks: int = 1
+
+    def __str__(self) -> str:
+        return f"{self.container} on {self.host}"
+
+
+@frozen
+class OverlaySubnet:
+    """A subnet of an overlay on a host. ``gateway`` is an address without a prefix length. ``mtu`` is that of
+    the vxlan device in bytes."""
+
+    subnet: IPv4Network
+    gateway: str
+    vni: int
+    mtu: int
+
+
+@frozen
+class LocalOverlayState:
+    """The overlay state that a host knows without the store. ``joined`` are the connections of its running
+    containers, and ``segments`` the subnets of each overlay by network id."""
+
+    joined: tuple[OverlayConnection, ...] = ()
+    segments: Mapping[str, tuple[OverlaySubnet, ...]] = field(default_factory=dict)
+
+
+def gather_local_overlays(reader: Reader, host: HostFacts) -> LocalOverlayState:
+    """Read a host's overlay subnets and container connections from its engine and kernel.
+
+    The result is empty if the engine does not run or is in a swarm. Raises `EngineError`, and
+    `OverweaveError` if an answer makes no sense or the namespaces can't be read.
+    """
+    if not isinstance(host.engine, Engine) or not host.engine.running or host.engine.swarm:
+        return LocalOverlayState()
+    namespace_query = namespaces.build_namespace_query("", namespaces.OVERLAY_NETNS_GLOB)
+    root = get_docker_data_root(host)
+    listing, anonymous, egress = reader.ask(
+        namespace_query.query,
+        query_script(LIST_ANONYMOUS_SCRIPT, root),
+        query_script(LIST_EGRESS_SCRIPT, root),
+    )
+    namespaces_by_name = namespaces.parse_host_namespaces(listing, namespace_query.mark, reader.host.name)
+    problem, commands = "the engine's containers make no sense", "`docker ps -a` and `docker inspect`"
+    with translate_parse_errors(problem, commands, OverweaveError, host=reader.host.name):
+        running = [a for a in attachments.parse_attachments(reader.engine.containers()) if a.running]
+        network_ids = {a.network for a in running if a.endpoint}
+        overlays = {
+            id_: subnets
+            for id_ in sorted(network_ids)
+            if (subnets := tuple(list_overlay_subnets(namespaces_by_name, id_)))
+        }
+        joined = tuple(
+            connection
+            for name in sorted({a.container for a in running if a.network in overlays})
+            if (container := call_ignoring_404(reader.engine.container, name)) is not None
+            for connection in parse_overlay_connections(
+                container,
+                reader.host.name,
+                overlays,
+                anonymous_ids=frozenset(anonymous.stdout.split()),
+                egress_gateways=frozenset(egress.stdout.split()),
+            )
+        )
+    return LocalOverlayState(joined, overlays)
+
+
+def parse_overlay_connections(
+    raw: Json,
+    host: str,
+    overlay_ids: Iterable[str],
+    *,
+    anonymous_ids: frozenset[str] = frozenset(),
+    egress_gateways: frozenset[str] = frozenset(),
+) -> Iterator[OverlayConnection]:
+    """Yield a container's connections to the given overlays.
+
+    ``raw`` is the engine's description of the container. ``anonymous_ids`` and ``egress_gateways`` are the
+    lines from `LIST_ANONYMOUS_SCRIPT` and `LIST_EGRESS_SCRIPT`. Raises `ValueError`, or a similar error, if
+    the description is malformed.
+    """
+    id_ = _require_docker_id(raw["Id"])
+    labels = require_text_map(get_nested(raw, "Config", "Labels"))
+    sandbox = get_text_at(raw["NetworkSettings"], "SandboxID")
+    networks = raw["NetworkSettings"].get("Networks") or {}
+    for name, endpoint in networks.items():
+        if not endpoint.get("EndpointID") or require_text(endpoint["NetworkID"]) not in overlay_ids:
+            continue
+        yield OverlayConnection(
+            host=host,
+            container=require_text(raw["Name"]).lstrip("/"),
+            network=_require_docker_id(endpoint["NetworkID"]),
+            network_name=require_text(name),
+            endpoint=_require_docker_id(endpoint["EndpointID"]),
+            # A container that shares the network of another one has no endpoint of its own.
+            sandbox=_require_docker_id(sandbox),
+            address=str(IPv4Address(require_text(endpoint["IPAddress"]))),
+            mac=get_text_at(endpoint, "MacAddress").lower(),
+            aliases=require_texts(endpoint.get("Aliases")),
+            anonymous=id_ in anonymous_ids,
+            created=created if TIMESTAMP_PATTERN.fullmatch(created := get_text_at(raw, "Created")) else "",
+            ours=bool({PROBE_LABEL, SPEC_LABEL} & labels.keys()),
+            outside=f"gateway_{sandbox[:12]}" in egress_gateways,
+            networks=len(networks),
+        )
+
+
+def list_overlay_subnets(
+    namespaces_by_name: Mapping[str, Namespace], network_id: str
+) -> Iterator[OverlaySubnet]:
+    """Yield the subnets that have a VXLAN device in an overlay's newest namespace."""
+    if (namespace := namespaces.find_newest_namespace(namespaces_by_name, network_id)) is None:
+        return
+    for link in namespace.vxlans():
+        bridge = namespace.link(link.master)
+        for address in bridge.addresses if bridge else ():
+            ipv4_interface = IPv4Interface(address)
+            if link.vni and link.port in (0, VXLAN_PORT):
+                yield OverlaySubnet(ipv4_interface.network, str(ipv4_interface.ip), link.vni, link.mtu)
+
+
+def _require_docker_id(value: object) -> str:
+    """Return ``value`` if it is a full Docker id, or raise `ValueError`. The id becomes part of a key in the
+    store."""
+    id_ = require_text(value)
+    if not DOCKER_ID_PATTERN.fullmatch(id_):
+        raise ValueError(f"{id_!r:.80} is no id")
+    return id_

@@ -1,0 +1,60 @@
+"""A program of ours that systemd runs on a host: its files, its key, and whether it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from posixpath import basename, dirname
+from typing import Any
+
+from overweave.core.command import CommandResult, Query, Secret, query_file
+from overweave.core.frozen import frozen
+from overweave.core.printable import to_safe_line
+from overweave.remote.facts.base.parsing import parse_properties, parse_root_only_key, parse_sha256sums
+
+
+@frozen
+class ServiceFacts:
+    """The state of one of Overweave's systemd services on a host.
+
+    ``there`` is true if its folder or unit file exists. ``digests`` has the SHA-256 of each of its files that
+    exists. ``key`` is None if the key file is missing or damaged, or if others can read it. ``state`` is the
+    unit's SubState, such as ``running``.
+    """
+
+    there: bool = False
+    digests: Mapping[str, str] = field(default_factory=dict)
+    key: Secret | None = None
+    has_key_file: bool = False
+    enabled: bool = False
+    state: str = ""
+
+    @property
+    def runs(self) -> bool:
+        """Whether systemd reports the unit as running."""
+        return self.state == "running"
+
+
+def build_service_queries(unit_file: str, key_file: str, files: Sequence[str]) -> tuple[Query, ...]:
+    """Build the queries for a service's file digests, unit state and key. A host without the service starts
+    no process for them."""
+    return (
+        query_file('echo there; shift; sha256sum "$@" 2> /dev/null', dirname(key_file), *files),
+        query_file('systemctl show "$2" -p UnitFileState,SubState', unit_file, basename(unit_file)),
+        query_file('stat -c "%a %u" "$1"; head -c 100 "$1"', key_file, private=True),
+    )
+
+
+def parse_service_fields(
+    files: Sequence[str], checksums: CommandResult, unit_state: CommandResult, key: CommandResult
+) -> dict[str, Any]:
+    """Return the keyword arguments for `ServiceFacts`, from the results of `build_service_queries`."""
+    unit = parse_properties(unit_state.stdout)
+    return {
+        "there": bool(checksums.stdout or unit_state.stdout),
+        "digests": parse_sha256sums(checksums.stdout, files),
+        "key": parse_root_only_key(key.stdout),
+        "has_key_file": bool(key.stdout),
+        "enabled": unit.get("UnitFileState") == "enabled",
+        "state": to_safe_line(unit.get("SubState", ""), 40),
+    }

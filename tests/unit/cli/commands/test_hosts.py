@@ -1,0 +1,40 @@
+"""Tests of the prompt before a host is removed, and of the hint afterwards."""
+
+from __future__ import annotations
+
+from overweave.cli.commands import hosts
+from overweave.core.model import Access, Host
+from overweave.remote.steps import LeaveNetwork, Plan, RestartEngine, Stage
+
+REMOVAL_PLAN = Plan(
+    (
+        Stage("a", (LeaveNetwork("web4", "why", "app", "id", "overweave"),)),
+        Stage("b", (RestartEngine("web4", "why", ("app", "db")),)),
+    )
+)
+
+
+def test_removal_prompt_names_stopped_and_disconnected_containers():
+    assert hosts._format_removal_prompt("web4", REMOVAL_PLAN, dead=False) == (
+        "This removes web4 from the overlay. These containers are disconnected: app (overweave). "
+        "These stop for a moment: the engine of web4, app on web4, db on web4."
+    )
+    assert hosts._format_removal_prompt("web4", Plan(), dead=True) == (
+        "Continue only if the old machine web4 does not come back."
+    )
+
+
+def test_removal_hint_names_inventory_lines_without_editing_file(tmp_path):
+    file = tmp_path / "inventory.yml"
+    file.write_text("hosts:\n  web3:\n  web4:\n    address: 10.0.0.14\n")
+    web4 = Host("web4", Access("10.0.0.14"))
+    assert hosts._format_inventory_edit_hint(file, web4) == f"; remove lines 3 to 4 of {file}, which name it"
+    assert hosts._format_inventory_edit_hint(file, Host("web3", Access("web3"))) == (
+        f"; remove line 2 of {file}, which names it"
+    )
+    assert (
+        hosts._format_inventory_edit_hint(file, None) == hosts._format_inventory_edit_hint(None, web4) == ""
+    )
+    assert file.read_text().startswith("hosts:\n  web3:\n  web4:\n")
+    file.write_text("hosts: {web3: , web4: {address: 10.0.0.14}}", encoding="utf-16")
+    assert hosts._format_inventory_edit_hint(file, web4) == f"; remove web4 from line 1 of {file}"

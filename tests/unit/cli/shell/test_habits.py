@@ -1,0 +1,134 @@
+"""Tests that common command-line habits work, and that hints use the program name that was invoked."""
+
+from __future__ import annotations
+
+import inspect
+import io
+from pathlib import Path
+
+import fabric
+import pytest
+from rich.text import Text
+from tests.unit.cli.shell.test_mistakes import make_stock_fab, run_cli
+
+from overweave.cli.execution import called_as
+from overweave.cli.execution.executor import Section
+from overweave.cli.report import terminal
+from overweave.cli.report.terminal import HangingLine
+from overweave.cli.shell import habits, help
+from overweave.cli.shell.collection import collect
+
+ROOT = Path(__file__).parents[4]
+TASKS = {"status", "trace", "add-host"}
+
+
+@pytest.mark.parametrize(
+    ("typed", "read"),
+    [
+        ("status --json", "status --json=-"),
+        ("status --json -H a", "-H a status --json=-"),
+        ("status --json - -H a", "-H a status --json -"),
+        ("trace -H a,b web -i key db", "-H a,b -i key trace web db"),
+        ("status -H", "status -H"),
+        ("status --json out.json", "status --json out.json"),
+        ("-q status -H a", "-H a status -q"),
+        ("-q -H a --verbose status", "-H a status -q --verbose"),
+        ("status -v", "status -v"),
+        ("", ""),
+        ("-q", "-q"),
+    ],
+)
+def test_misplaced_options_and_bare_json_flag_are_normalized(typed, read):
+    assert habits.normalise_arguments(typed.split(), TASKS) == read.split()
+
+
+@pytest.mark.parametrize(
+    ("typed", "topic"),
+    [
+        ("help status", "status"),
+        ("help", ""),
+        ("add-host --help", "add-host"),
+        ("add-host web4 -h", "add-host"),
+        ("status", None),
+    ],
+)
+def test_help_topic_is_detected_from_command_line(typed, topic):
+    assert habits.find_help_topic(typed.split(), TASKS) == topic
+
+
+@pytest.mark.parametrize("words", ["help add-host", "add-host --help", "--help add-host", "-h add-host"])
+def test_task_help_uses_invoked_program_name(words):
+    status, out, err = run_cli(*words.split())
+    assert (status, err) == (0, "")
+    assert "Example: overweave add-host web4\n" in out
+    assert "Example: fab add-host web4\n" in run_cli(*words.split(), custom_program=make_stock_fab())[1]
+
+
+def test_short_options_reach_the_task():
+    assert run_cli("status", "-q", "-v")[2].startswith("overweave: --quiet and --verbose")
+
+
+def test_help_opens_with_start_section_and_groups_every_task():
+    status, out, _ = run_cli()
+    assert status == 0
+    assert out.splitlines()[2] == "Start here:"
+    tasks = collect(ROOT)
+    sections = help.group_tasks_by_section(tasks, tasks.task_names)
+    assert sections[Section.START][:3] == ["check", "preflight", "deploy-overlay"]
+    assert Section.OTHERS not in sections
+    assert sum(map(len, sections.values())) == len(tasks.task_names)
+
+
+def test_user_task_is_listed_in_others_section():
+    tasks = collect(ROOT)
+    tasks.add_task(fabric.task(lambda c: None), "mine")
+    assert help.group_tasks_by_section(tasks, tasks.task_names)[Section.OTHERS] == ["mine"]
+
+
+@pytest.mark.parametrize(
+    ("words", "read"),
+    [
+        ("see `fab doctor`", "see `overweave doctor`"),
+        ("fab --help, or fab lab.up", "overweave --help, or overweave lab.up"),
+        ("the stock `fab` is /usr/bin/fab", "the stock `fab` is /usr/bin/fab"),
+        ("prefab house", "prefab house"),
+    ],
+)
+def test_hints_use_invoked_program_name(words, read):
+    assert called_as.insert_program_name(words) == words
+    with called_as.use_program_name("overweave"):
+        assert called_as.insert_program_name(words) == read
+        assert called_as.insert_program_name_styled(Text(words)).plain == read
+    assert called_as.insert_program_name(words) == words
+
+
+def test_substituted_program_name_wraps_and_keeps_style():
+    output = io.StringIO()
+    console = terminal.SafeConsole(file=output, width=40)
+    line = Text.assemble("the engine is down: ", ("run `fab repair` now", "bold"))
+    with called_as.use_program_name("overweave"):
+        console.print(HangingLine(line, 4))
+        assert [span.style for span in called_as.insert_program_name_styled(line).spans if span.style] == [
+            "bold"
+        ] * 3
+    assert output.getvalue() == "the engine is down: run `overweave\n    repair` now\n"
+
+
+def test_every_example_fits_80_columns():
+    tasks = collect(Path(__file__).parents[4], [])
+    with called_as.use_program_name("overweave"):
+        docs = [called_as.insert_program_name(inspect.getdoc(tasks[name])) for name in tasks.task_names]
+    assert [line for doc in docs for line in help.wrap_docstring(doc, 80, "  ") if len(line) > 80] == []
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [
+        ("  -> run `fab repair --yes` there", ["  -> run", "     `fab repair --yes`", "     there"]),
+        ("log: /var/state/overweave/run.log", ["log: /var/state/overweave/run.log"]),
+        ("host1: no route to this host", ["host1: no route to", "   this host"]),
+        ("  -> iptables -I INPUT -j ACCEPT", ["  -> iptables -I INPUT -j ACCEPT"]),
+    ],
+)
+def test_error_wraps_between_words_but_not_inside_commands(line, lines):
+    assert called_as.wrap_line(line, 20).split("\n") == lines

@@ -1,0 +1,129 @@
+"""Tests of multi-step runbooks: the order of steps, stopping at a failed gate, and resuming."""
+
+from __future__ import annotations
+
+import pytest
+from invoke.exceptions import Exit
+
+from overweave.cli.execution import session
+from overweave.cli.runbook import Step, follow, one_by_one
+from overweave.core.errors import Refused, UsageError
+from overweave.overlay.proof.matrix import Matrix, PairResult, Verdict
+from overweave.remote.steps import Plan, RestartEngine, Stage
+
+
+class FakeRunbook:
+    """A runbook of three steps that record their execution. ``ends`` maps step names to exceptions to
+    raise."""
+
+    def __init__(self, **ends):
+        self.done, self.ends = [], ends
+
+    def follow(self, begin=""):
+        follow([Step(name, f"do {name}", lambda name=name: self._do(name)) for name in "abc"], begin)
+
+    def _do(self, name):
+        if name in self.ends:
+            raise self.ends[name]
+        self.done.append(name)
+
+
+def test_steps_run_in_order_and_are_announced(capsys):
+    book = FakeRunbook()
+    book.follow()
+    assert book.done == ["a", "b", "c"]
+    messages = [line.partition(" s  ")[2] for line in capsys.readouterr().err.splitlines()]
+    assert messages == ["step 1 of 3, a: do a", "step 2 of 3, b: do b", "step 3 of 3, c: do c"]
+
+
+@pytest.mark.parametrize("end", [Exit(code=1), Refused("no"), KeyboardInterrupt()])
+def test_failed_step_stops_runbook_with_resume_hint(end):
+    end.add_note("log: x.log")
+    book = FakeRunbook(b=end)
+    with pytest.raises(type(end)) as caught:
+        book.follow()
+    assert book.done == ["a"]
+    assert caught.value.__notes__ == [
+        "stopped at step 2 of 3, b: the later steps were not run\n"
+        "  -> fix the cause, then run the same command with --from-step b",
+        "log: x.log",
+    ]
+
+
+def test_failed_first_step_advises_rerunning_same_command():
+    with pytest.raises(Exit) as caught:
+        FakeRunbook(a=Exit(code=1)).follow()
+    assert caught.value.__notes__ == [
+        "stopped at step 1 of 3, a: the later steps were not run\n"
+        "  -> fix the cause, then run the same command again"
+    ]
+
+
+def test_runbook_resumes_from_given_step(capsys):
+    book = FakeRunbook()
+    book.follow("b")
+    assert book.done == ["b", "c"]
+    assert "step 2 of 3, b" in capsys.readouterr().err.splitlines()[0]
+
+
+def test_unknown_from_step_is_refused_before_any_step_runs():
+    book = FakeRunbook()
+    with pytest.raises(UsageError) as caught:
+        book.follow("d")
+    assert str(caught.value) == ("--from-step d: this runbook has no such step\n  -> its steps are a, b, c")
+    assert book.done == []
+
+
+def test_dry_run_only_lists_steps(capsys):
+    book = FakeRunbook()
+    follow([Step(name, f"do {name}", lambda: book.done.append(1)) for name in "abc"], "b", dry_run=True)
+    assert book.done == []
+    assert capsys.readouterr().out == "step 2 of 3, b: do b\nstep 3 of 3, c: do c\n"
+
+
+def make_proof(*, green):
+    pairs = [
+        PairResult(a, b, {"icmp": Verdict(green, "")}, wanted=("icmp",))
+        for a, b in (("h1", "h2"), ("h2", "h1"))
+    ]
+    return Matrix("overweave", ("h1", "h2"), tuple(pairs), {})
+
+
+class FakeRollingRestart:
+    """Three hosts whose engines restart in turn. The proof fails after the host named by ``red``."""
+
+    def __init__(self, red=""):
+        self.done, self.red = [], red
+
+    def restart(self, *, yes=True):
+        one_by_one(
+            [Plan((Stage("engine", (RestartEngine(name, "why"),)),)) for name in ("h1", "h2", "h3")],
+            act=lambda plan: self.done.append(plan.steps[0].host),
+            proven=lambda: make_proof(green=self.done[-1] != self.red),
+            progress=session.Progress(),
+            yes=yes,
+        )
+
+
+def test_engines_restart_in_turn_while_proof_passes():
+    engines = FakeRollingRestart()
+    engines.restart()
+    assert engines.done == ["h1", "h2", "h3"]
+
+
+def test_rolling_restart_stops_after_failed_proof():
+    engines = FakeRollingRestart(red="h2")
+    with pytest.raises(Exit) as caught:
+        engines.restart()
+    assert (caught.value.code, caught.value.message) == (
+        1,
+        "overweave: not green after h2: the other hosts were not touched",
+    )
+    assert engines.done == ["h1", "h2"]
+
+
+def test_rolling_restart_requires_confirmation():
+    engines = FakeRollingRestart()
+    with pytest.raises(UsageError, match=r"The engine of h1 restarts: restart the engine\. Nobody is"):
+        engines.restart(yes=False)
+    assert engines.done == []

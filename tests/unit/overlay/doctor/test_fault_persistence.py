@@ -1,0 +1,43 @@
+"""How long a fault must persist before doctor reports it."""
+
+from __future__ import annotations
+
+import pytest
+from tests.contract.fakes import FakeClock
+
+from overweave.core.findings import error, note
+from overweave.overlay.doctor.examine import keep_persistent_faults
+from overweave.overlay.doctor.fault import Fault
+
+STALE = Fault(error("endpoints.stale", "a"), moment=10.0)
+FDB_FAULT = Fault(error("rows.vtep", "b"))
+NOTE = Fault(note("journal", "c"))
+
+
+@pytest.mark.parametrize(
+    ("first", "ends", "told", "seconds"),
+    [
+        ([NOTE], {}, [NOTE], 0),
+        ([FDB_FAULT, NOTE], {}, [FDB_FAULT, NOTE], 2),
+        ([FDB_FAULT], {"b": 1.0}, [], 2),
+        ([STALE, FDB_FAULT], {}, [STALE, FDB_FAULT], 10),
+        ([STALE, FDB_FAULT], {"a": 5.0}, [FDB_FAULT], 7),
+        ([STALE], {"a": 9.5}, [], 10),
+        ([STALE, FDB_FAULT], {"b": 1.0}, [STALE], 10),
+    ],
+)
+def test_only_faults_persisting_through_every_recheck_are_reported(first, ends, told, seconds):
+    clock = FakeClock()
+
+    def again():
+        passed = clock.now - clock.started
+        return [f for f in first if passed < ends.get(f.finding.seen, 99)]
+
+    assert list(keep_persistent_faults(first, again, clock)) == told
+    assert clock.now - clock.started <= seconds
+    assert clock.now - clock.started >= seconds - 2
+
+
+def test_fault_absent_from_first_inspection_is_not_reported():
+    looks = iter([[STALE], [STALE, FDB_FAULT], [STALE]])
+    assert keep_persistent_faults([FDB_FAULT], lambda: next(looks, [FDB_FAULT]), FakeClock()) == ()

@@ -1,0 +1,55 @@
+"""The prompt that says what an engine restart does to containers."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tests.contract.fakes import FakeEngine
+from tests.golden.site import Site, inventory_of
+
+from overweave.overlay.engines.restarts import format_restart_prompt, make_restart_step
+from overweave.remote.facts.docker.engine import Container, Dockerd, gather_engine
+from overweave.remote.steps import Stage, make_plan
+
+RUNNING = {"image": "x", "running": True, "labels": {}}
+
+
+def make_engine(*containers):
+    site = Site(inventory_of(1))
+    return replace(site.facts().hosts["host1"].engine, containers=containers)
+
+
+def test_restart_prompt_separates_restarted_from_deleted_containers():
+    web, job = Container("web", **RUNNING), Container("job", **RUNNING, removes_itself=True)
+    step = make_restart_step("host1", "why", make_engine(job, web))
+    assert (step.stops, step.deletes) == (("job", "web"), ("job",))
+    assert str(step) == "restart the engine, which also restarts web; this deletes job"
+    assert format_restart_prompt(make_plan(Stage("", (step,)))) == (
+        "Engines restart, and these containers with them: web on host1. "
+        "The restart DELETES these, because they run with --rm: job on host1."
+    )
+
+
+def test_restart_needs_no_prompt_when_no_container_stops():
+    assert (
+        format_restart_prompt(make_plan(Stage("", (make_restart_step("host1", "why", make_engine()),)))) == ""
+    )
+
+
+def test_gather_detects_running_auto_remove_containers():
+    engine = FakeEngine(registry=("x",))
+    engine.pull_image("x")
+    for name, settings in (("job", {"AutoRemove": True}), ("web", {}), ("stopped", {"AutoRemove": True})):
+        engine.create_container(name, {"Image": "x", "HostConfig": settings})
+    for name in ("job", "web"):
+        engine.start_container(name)
+    inspect = engine.container
+    engine.container = lambda name: (
+        inspect(name) | {"HostConfig": engine._containers[name]["spec"]["HostConfig"]}
+    )
+    found = gather_engine(engine, Dockerd("", frozenset()))
+    assert {c.name: c.removes_itself for c in found.containers} == {
+        "job": True,
+        "web": False,
+        "stopped": False,
+    }

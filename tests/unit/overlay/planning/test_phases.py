@@ -1,0 +1,79 @@
+"""Plans are made from lists of phases."""
+
+from __future__ import annotations
+
+import re
+from inspect import isfunction
+from pathlib import Path
+
+import pytest
+
+from overweave.backends.cluster_store import deploy as cluster_store
+from overweave.backends.cluster_store import leave as leave_cluster_store
+from overweave.backends.cluster_store import teardown as store_teardown
+from overweave.backends.swarm import deploy as swarm
+from overweave.backends.swarm import leave as leave_swarm
+from overweave.backends.swarm import teardown as swarm_teardown
+from overweave.hosts.migrate import to_store, to_swarm
+from overweave.overlay.planning.phases import make_plan_of
+from overweave.remote.steps import AwaitLeader, Stage
+
+PHASE_LISTS = {
+    "cluster store": cluster_store.PHASES,
+    "cluster store that is down": cluster_store.PHASES_WHILE_STORE_IS_DOWN,
+    "swarm": swarm.PHASES,
+}
+PHASE_MODULES = (
+    store_teardown,
+    swarm_teardown,
+    leave_cluster_store,
+    leave_swarm,
+    to_swarm,
+    to_store,
+)
+"""Modules that list their phases at the top and define them below."""
+
+
+def list_phases(module):
+    functions = (f for f in vars(module).values() if isfunction(f) and f.__module__ == module.__name__)
+    return [f for f in functions if "Stage" in f.__annotations__["return"] and f.__code__.co_argcount == 1]
+
+
+def test_plan_collects_phase_stages_in_order_and_drops_empty_stages():
+    def one(host):
+        return Stage("one", (AwaitLeader(host, "why"),))
+
+    def several(host):
+        yield Stage("two", (AwaitLeader(host, "why"),))
+        yield Stage("nothing", ())
+        yield Stage("three", (AwaitLeader(host, "why"),))
+
+    def none(host):
+        return ()
+
+    plan = make_plan_of((several, none, one), "host1")
+    assert [stage.title for stage in plan.stages] == ["two", "three", "one"]
+    assert {step.host for step in plan.steps} == {"host1"}
+
+
+@pytest.mark.parametrize(
+    "phases",
+    [*PHASE_LISTS.values(), *map(list_phases, PHASE_MODULES)],
+    ids=[*PHASE_LISTS, *(module.__name__ for module in PHASE_MODULES)],
+)
+def test_every_phase_docstring_starts_with_summary_line(phases):
+    assert phases
+    for phase in phases:
+        first, *rest = phase.__doc__.splitlines()
+        assert first.endswith("."), phase.__name__
+        assert not rest or not rest[0], phase.__name__
+
+
+@pytest.mark.parametrize(
+    ("file", "phases"),
+    [("cluster_store/deploy.py", cluster_store.PHASES), ("swarm/deploy.py", swarm.PHASES)],
+)
+def test_architecture_doc_lists_phases_in_order(file, phases):
+    page = (Path(__file__).parents[4] / "docs/contributing/architecture.md").read_text()
+    listed = re.search(rf"^    {file} +(.+(?:\n {{8,}}.+)*)", page, re.MULTILINE)
+    assert re.findall(r"\w+", listed[1]) == [phase.__name__ for phase in phases]

@@ -1,0 +1,41 @@
+"""Tests how the addresses that a host talks to are read."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from ipaddress import IPv4Address
+
+import pytest
+
+from overweave.core.command import CommandResult, query_script
+from overweave.core.render import read_bundled_script
+from overweave.remote.facts.docker.peers import Peers, question
+
+
+def make_results(*outputs):
+    return [CommandResult(query, 0, text, "") for query, text in zip(question.queries, outputs, strict=True)]
+
+
+def test_peers_query_separates_ssh_client_resolvers_and_connections():
+    assert question.parse(
+        make_results("172.18.0.5", "nameserver 10.0.0.2\n", "10.0.0.7\n127.0.0.1\nnonsense\n")
+    ) == Peers(IPv4Address("172.18.0.5"), (IPv4Address("10.0.0.2"),), (IPv4Address("10.0.0.7"),))
+
+
+@pytest.mark.parametrize(
+    ("printed", "address"),
+    [("::ffff:172.18.0.5", IPv4Address("172.18.0.5")), ("fe80::1%eth0", None), ("", None), ("UNKNOWN", None)],
+)
+def test_ssh_client_parser_unwraps_mapped_ipv4_and_ignores_non_ipv4(printed, address):
+    assert question.parse(make_results(printed, "", "")).came_from == address
+
+
+def test_ssh_client_address_is_found_in_ancestor_process_environment():
+    """sudo drops SSH_CONNECTION and starts one shell inside another."""
+    query = query_script(read_bundled_script("remote/came-from.sh") + "came_from")
+    inner = ["env", "-u", "SSH_CONNECTION", "sh", "-c", 'sh -c "$0"; true', query.words[2]]
+    shell = ["sh", "-c", '"$@"; true', "sh", *inner]
+    environment = os.environ | {"SSH_CONNECTION": "172.18.0.5 50000 10.0.0.1 22"}
+    process = subprocess.run(shell, env=environment, capture_output=True, text=True, check=True)
+    assert process.stdout == "172.18.0.5"

@@ -1,0 +1,57 @@
+"""Tests how a node's certificate is read, and when its engine should have renewed it."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from overweave.core.command import CommandResult
+from overweave.remote import certificates
+from overweave.remote.certificates import CLOCK_SKEW_ALLOWANCE, HOST_DAYS, CertificateSpec
+from overweave.remote.facts.swarm.certificate import question
+
+NOW = certificates.now()
+CERTIFICATE_PEM = certificates.generate_ca(NOW).issue(CertificateSpec("host1", "10.0.0.11"), NOW)
+
+
+def parse_certificate_at(time, text=CERTIFICATE_PEM, data_path=""):
+    return question.parse(
+        [CommandResult(question.queries[0], 0, f"{int(time.timestamp())}\n{data_path}\n{text}", "")]
+    )
+
+
+@pytest.mark.parametrize(
+    ("told", "address"), [("", ""), ("10.97.0.5", "10.97.0.5"), ("eth1", ""), ("\x1b[2J", "")]
+)
+def test_data_path_is_kept_only_if_valid_ip_address(told, address):
+    assert parse_certificate_at(NOW, data_path=told).data_path == address
+
+
+def test_certificate_gives_node_id_and_role():
+    assert (parse_certificate_at(NOW).node, parse_certificate_at(NOW).manager) == (
+        certificates.summarize_certificate(CERTIFICATE_PEM)[2],
+        False,
+    )
+
+
+def test_validity_period_comes_from_first_certificate_in_file():
+    certificate = parse_certificate_at(NOW, CERTIFICATE_PEM + certificates.generate_ca(NOW).text.reveal())
+    assert certificate.begins <= NOW
+    assert abs(certificate.ends - NOW - timedelta(days=HOST_DAYS)) <= CLOCK_SKEW_ALLOWANCE
+    assert (certificate.is_renewal_overdue, certificate.ended) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("days", "late", "ended"), [(0.79, False, False), (0.81, True, False), (1.01, True, True)]
+)
+def test_certificate_renewal_is_overdue_after_80_percent_of_lifetime(days, late, ended):
+    certificate = parse_certificate_at(NOW + days * timedelta(days=HOST_DAYS))
+    assert (certificate.is_renewal_overdue, certificate.ended) == (late, ended)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "soon\n\n" + CERTIFICATE_PEM, "1\n\nnothing", "9" * 40 + "\n\n" + CERTIFICATE_PEM]
+)
+def test_malformed_certificate_output_parses_as_none(text):
+    assert question.parse([CommandResult(question.queries[0], 0, text, "")]) is None

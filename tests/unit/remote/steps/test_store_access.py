@@ -1,0 +1,44 @@
+"""Tests how agents and engines are granted access to the store."""
+
+from __future__ import annotations
+
+import pytest
+from tests.contract.fakes import MANAGEMENT_TOKEN
+from tests.unit.remote.test_apply import FakeFleet, capture_error
+
+from overweave.core.command import Secret
+from overweave.core.errors import DeadlineExceeded
+from overweave.remote.facts.installed.credentials import AGENT_RULES, ENGINE_RULES, Credentials
+from overweave.remote.steps import GrantAccess
+from overweave.remote.steps.store_keys import TOKEN_WAIT_SECONDS
+
+FLEET_CREDENTIALS = Credentials(Secret("key"), Secret("of-agents"), Secret("of-engines"), MANAGEMENT_TOKEN)
+
+
+@pytest.fixture
+def hosts(tmp_path):
+    return FakeFleet(tmp_path)
+
+
+def test_grant_access_admits_agent_and_engine_tokens_and_sets_gossip_key(hosts):
+    for _ in range(2):
+        hosts.do(GrantAccess("a", "why", FLEET_CREDENTIALS))
+    assert hosts.store.admits(FLEET_CREDENTIALS.agent)
+    assert hosts.store.admits(FLEET_CREDENTIALS.engine)
+    assert hosts.store.key == FLEET_CREDENTIALS.gossip
+
+
+def test_grant_access_times_out_on_unknown_management_token(hosts):
+    other = Credentials(
+        FLEET_CREDENTIALS.gossip, FLEET_CREDENTIALS.agent, FLEET_CREDENTIALS.engine, Secret("another")
+    )
+    assert capture_error(lambda: hosts.do(GrantAccess("a", "why", other)), DeadlineExceeded) == (
+        f"a: the store does not know its management token: not within {TOKEN_WAIT_SECONDS:g} s\n"
+        "  -> see `docker logs consul` on its host"
+    )
+    assert not hosts.store.admits(FLEET_CREDENTIALS.agent)
+
+
+def test_engine_acl_covers_docker_keys_and_agent_acl_has_no_key_rules(hosts):
+    assert "docker/" in ENGINE_RULES
+    assert "key" not in AGENT_RULES
