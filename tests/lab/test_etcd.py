@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.contract import etcds
+from tests.lab import drill
 from tests.lab.bed import (
     NOTHING_TO_DO,
     SLOT,
@@ -157,6 +158,46 @@ def test_etcd_server_rejoins_after_power_loss_stop_and_data_loss(etcd):
     assert etcd.deploy().out == NOTHING_TO_DO
     # Engines keep rows of what has moved meanwhile (moby#52661): notes.
     assert etcd.fab("doctor").ok().out.startswith("healthy: ")
+
+
+ABORT_NEXT_STOP = """\
+cat > /run/abort-stop <<'END'
+rm /run/abort-stop
+containers=$(docker inspect -f '{{.State.Pid}}' $(docker ps -q -f network=overweave))
+for namespace in /run/docker/netns/*-*; do umount -l "$namespace"; rm "$namespace"; done
+kill -KILL $MAINPID $containers
+END
+mkdir -p /run/systemd/system/docker.service.d
+printf '[Service]\\nExecStop=-/bin/sh /run/abort-stop\\n' > /run/systemd/system/docker.service.d/abort.conf
+systemctl daemon-reload
+"""
+"""The engine ends before it has forgotten its endpoints, as it does if it waits too long for its store."""
+
+
+def leave_stale_endpoint(bed, name):
+    """Copy a container's endpoint in the store under another id, which no engine knows."""
+    store = connect_to_etcd(bed)
+    for key, value in store.tree("docker/network/v1.0/endpoint/").items():
+        if f'"{name}"'.encode() in value:
+            old = key.rstrip("/").rpartition("/")[2]
+            store.put(key.replace(old, old[::-1]), value.replace(old.encode(), old[::-1].encode()))
+
+
+@pytest.mark.long
+def test_engine_restart_recovers_containers_whose_endpoints_stayed_in_etcd(etcd):
+    etcd.deploy().ok()
+    image = etcd.wanted()["images"]["probe"]
+    run = "docker run -d --restart always --stop-timeout 0 --network overweave"
+    for name in ("web", "db"):
+        etcd.do("host2", f"{run} --name {name} {image} sleep 9999")
+        leave_stale_endpoint(etcd, name)
+    etcd.do("host2", ABORT_NEXT_STOP)
+    etcd.fab("runbook.rolling-engine-restart", "--yes", seconds=600).ok()
+    journal = drill.read_boot_journal(etcd, "host2")
+    assert "restarting it without its store" in journal, journal
+    assert "freed the name " in journal, journal
+    for name in ("web", "db"):
+        etcd.do("host1", f"docker run --rm --network overweave {image} ping -c 1 -w 10 {name}")
 
 
 def remove_host_without_a_server(etcd):

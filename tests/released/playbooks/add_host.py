@@ -20,10 +20,10 @@ How to undo: `fab remove-host HOST` leaves the host as it was.
 """
 
 from overweave.cli.book import Step
-
-from overweave.cli import book, hosts, tasks
 from overweave.cli.doctor import doctor
 from overweave.cli.executor import FleetContext, cluster_task
+
+from overweave.cli import book, hosts, tasks
 
 
 @cluster_task(

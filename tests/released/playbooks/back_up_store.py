@@ -16,9 +16,9 @@ How to undo: nothing to undo. `fab runbook.restore-store FILE` puts it back.
 """
 
 from overweave.cli.book import Step
+from overweave.cli.executor import FleetContext, cluster_task
 
 from overweave.cli import book, store, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

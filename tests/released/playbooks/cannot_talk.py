@@ -21,11 +21,11 @@ import contextlib
 
 from invoke.exceptions import Exit
 from overweave.cli.book import Step
-
-from overweave.cli import book, tasks
 from overweave.cli.doctor import repair
 from overweave.cli.executor import FleetContext, cluster_task
 from overweave.cli.trace import trace
+
+from overweave.cli import book, tasks
 
 
 @cluster_task(

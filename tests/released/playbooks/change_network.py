@@ -21,13 +21,13 @@ How to undo: the same with the old values.
 """
 
 from overweave.cli.book import Step
+from overweave.cli.doctor import doctor
+from overweave.cli.executor import FleetContext, cluster_task
 from overweave.report import data, text
 from overweave.steps import Plan, RemoveNetwork
 
 from overweave import pipeline
 from overweave.cli import book, reports, run, tasks
-from overweave.cli.doctor import doctor
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

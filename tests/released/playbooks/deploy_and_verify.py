@@ -17,9 +17,9 @@ How to undo: `fab destroy-overlay -H …` leaves the hosts as they were.
 """
 
 from overweave.cli.book import Step
+from overweave.cli.executor import FleetContext, cluster_task
 
 from overweave.cli import book, looking, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(name="deploy-and-verify", help=tasks.FLEET | book.FROM_STEP)

@@ -22,12 +22,12 @@ How to undo: the same with the old version: `--to` and `--by` with a command tha
 """
 
 from overweave.apply.run import apply
+from overweave.cli.executor import FleetContext, cluster_task
 from overweave.report import matrix_text, text
 from overweave.session import look
 
 from overweave import pipeline
 from overweave.cli import book, run, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

@@ -22,14 +22,14 @@ How to undo: nothing to undo.
 import contextlib
 
 from overweave.cli.book import Step
+from overweave.cli.doctor import repair
+from overweave.cli.executor import FleetContext, cluster_task
 from overweave.errors import DeadlineExceeded
 from overweave.session import look
 from overweave.state import summarize
 from overweave.waiting import wait_until
 
 from overweave.cli import book, run, tasks
-from overweave.cli.doctor import repair
-from overweave.cli.executor import FleetContext, cluster_task
 
 SECONDS = 120.0
 

@@ -20,11 +20,11 @@ How to undo: `fab migrate --to consul` at any time before the store is taken awa
 destroy-overlay` and `fab deploy-overlay --backend consul`.
 """
 
+from overweave.cli.executor import FleetContext, cluster_task
+from overweave.cli.migrate import move, take_away
 from overweave.model import SWARM
 
 from overweave.cli import run, tasks
-from overweave.cli.executor import FleetContext, cluster_task
-from overweave.cli.migrate import move, take_away
 
 
 @cluster_task(name="leave-cluster-store", help=tasks.FLEET)

@@ -24,6 +24,7 @@ what runs, `fab repair` and `fab store-rebuild` mend it.
 """
 
 from invoke.exceptions import Exit
+from overweave.cli.executor import FleetContext, cluster_task
 from overweave.report import matrix_text, store_text, text
 from overweave.session import Session, look
 from overweave.store_changes import Planned
@@ -31,7 +32,6 @@ from rich.console import Group
 
 from overweave import pipeline, store_changes
 from overweave.cli import run, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

@@ -28,12 +28,12 @@ last moment.
 
 from invoke.exceptions import Exit
 from overweave.apply.run import apply
+from overweave.cli.executor import FleetContext, cluster_task
 from overweave.report import matrix_text, text
 from rich.console import Group
 
 from overweave import pipeline, swarm_recovery
 from overweave.cli import run, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

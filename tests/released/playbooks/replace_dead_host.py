@@ -23,10 +23,10 @@ How to undo: `fab remove-host HOST` takes the new machine out. The old one can't
 """
 
 from overweave.cli.book import Step
-
-from overweave.cli import book, hosts, tasks
 from overweave.cli.doctor import doctor
 from overweave.cli.executor import FleetContext, cluster_task
+
+from overweave.cli import book, hosts, tasks
 
 
 @cluster_task(

@@ -21,9 +21,9 @@ How to undo: `fab store-restore` with the file that it names as the store as it 
 """
 
 from overweave.cli.book import Step
+from overweave.cli.executor import FleetContext, cluster_task
 
 from overweave.cli import book, store, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

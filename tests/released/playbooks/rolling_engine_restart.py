@@ -15,11 +15,11 @@ How to undo: nothing to undo.
 """
 
 from overweave.apply.run import apply
+from overweave.cli.executor import FleetContext, cluster_task
 from overweave.session import look
 
 from overweave import pipeline
 from overweave.cli import book, run, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(name="rolling-engine-restart", help=tasks.FLEET)

@@ -21,9 +21,9 @@ How to undo: nothing to undo; the old ones are forgotten on purpose.
 """
 
 from overweave.cli.book import Step
+from overweave.cli.executor import FleetContext, cluster_task
 
 from overweave.cli import book, secrets, store, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(name="rotate-secrets", help=tasks.FLEET | tasks.BATCH | book.FROM_STEP)

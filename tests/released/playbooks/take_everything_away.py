@@ -20,9 +20,9 @@ old networks back only on the hosts that had them.
 """
 
 from overweave.cli.book import Step
+from overweave.cli.executor import FleetContext, cluster_task
 
 from overweave.cli import book, store, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

@@ -20,9 +20,9 @@ backup that it names, once the old image runs again.
 """
 
 from overweave.cli.book import Step
+from overweave.cli.executor import FleetContext, cluster_task
 
 from overweave.cli import book, store, store_servers, tasks
-from overweave.cli.executor import FleetContext, cluster_task
 
 
 @cluster_task(

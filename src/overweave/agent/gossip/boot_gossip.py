@@ -16,12 +16,16 @@ import socket
 import ssl
 import sys
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Interface
 
 from .memberlist import MAX_ANSWER_BYTES, PORT, GossipMember, GossipState, push_pull
 from .serf import SerfEndpoint, encode_serf_event, parse_event_clock
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 EXIT_SILENT, EXIT_MERGED = 2, 3
 """Exit codes. A crash has 1."""
@@ -76,35 +80,66 @@ def parse_local_endpoints(local_address: str, lines: Iterable[str]) -> list[Serf
     return endpoints
 
 
-def read_stored_endpoints(store: str, certificate: str) -> dict[SerfEndpoint, str]:
-    """Return the endpoints in Consul, each with its container's name. The result is empty if the store does
-    not answer, or is etcd.
+def fetch_store_json(server: str, path: str, certificate: str, headers: Mapping[str, str]) -> Any:
+    """Return a store server's answer to a GET request, or None if it gives none that can be read.
 
     ``certificate`` is a file with the key, the certificate and the CA.
     """
-    url = re.match(r"consul://([0-9.]+:\d+)", store)
-    if not url:
-        return {}
-    headers = {}
-    with contextlib.suppress(OSError), open(ENGINE_ENV_FILE) as file:
-        for token in re.findall(r"^CONSUL_HTTP_TOKEN=(\S+)", file.read(), re.MULTILINE):
-            headers["X-Consul-Token"] = token
     try:
-        connection = http.client.HTTPConnection(url[1], timeout=STORE_SECONDS)
+        connection = http.client.HTTPConnection(server, timeout=STORE_SECONDS)
         if certificate:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.load_verify_locations(certificate)
             context.load_cert_chain(certificate)
-            connection = http.client.HTTPSConnection(url[1], timeout=STORE_SECONDS, context=context)
-        connection.request("GET", f"/v1/kv/{ENDPOINT_KEY_PREFIX}?recurse=true", headers=headers)
-        keys = json.loads(connection.getresponse().read(16 * MAX_ANSWER_BYTES))
+            connection = http.client.HTTPSConnection(server, timeout=STORE_SECONDS, context=context)
+        connection.request("GET", path, headers=headers)
+        return json.loads(connection.getresponse().read(16 * MAX_ANSWER_BYTES))
     except (OSError, ValueError, http.client.HTTPException):
-        return {}
-    endpoints = {}
-    for key in keys if isinstance(keys, list) else ():
+        return None
+
+
+def read_consul_records(server: str, certificate: str) -> dict[str, str]:
+    """Return the records of endpoints in Consul, by key."""
+    headers = {}
+    with contextlib.suppress(OSError), open(ENGINE_ENV_FILE) as file:
+        for token in re.findall(r"^CONSUL_HTTP_TOKEN=(\S+)", file.read(), re.MULTILINE):
+            headers["X-Consul-Token"] = token
+    entries = fetch_store_json(server, f"/v1/kv/{ENDPOINT_KEY_PREFIX}?recurse=true", certificate, headers)
+    records = {}
+    for entry in entries if isinstance(entries, list) else ():
         with contextlib.suppress(ValueError, LookupError, TypeError):
-            network, endpoint, _ = key["Key"][len(ENDPOINT_KEY_PREFIX) :].split("/")
-            value = json.loads(base64.b64decode(key["Value"]))
+            records[str(entry["Key"])] = base64.b64decode(entry["Value"]).decode()
+    return records
+
+
+def read_etcd_records(servers: Iterable[str], certificate: str) -> dict[str, str]:
+    """Return the records of endpoints by key, from the first server of etcd that has a quorum."""
+    for server in servers:
+        answer = fetch_store_json(
+            server, f"/v2/keys/{ENDPOINT_KEY_PREFIX}?recursive=true&quorum=true", certificate, {}
+        )
+        with contextlib.suppress(LookupError, TypeError, AttributeError):
+            networks = answer["node"].get("nodes", ())
+            return {
+                str(node["key"]): node.get("value", "")
+                for network in networks
+                for node in network.get("nodes", ())
+            }
+    return {}
+
+
+def read_stored_endpoints(store: str, certificate: str) -> dict[SerfEndpoint, str]:
+    """Return the endpoints in the store, each with its container's name; none if it does not answer."""
+    records = {}
+    if url := re.match(r"consul://([0-9.]+:\d+)", store):
+        records = read_consul_records(url[1], certificate)
+    elif url := re.match(r"etcd://([0-9.:,]+)", store):
+        records = read_etcd_records(url[1].split(","), certificate)
+    endpoints = {}
+    for key, record in records.items():
+        with contextlib.suppress(ValueError, LookupError, TypeError):
+            network, endpoint = key.strip("/")[len(ENDPOINT_KEY_PREFIX) :].split("/")
+            value = json.loads(record)
             interface = value["ep_iface"]
             found = parse_endpoint(value["locator"], network, endpoint, interface["addr"], interface["mac"])
             endpoints[found] = value.get("name", "")

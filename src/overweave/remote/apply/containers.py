@@ -5,16 +5,22 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterable, Iterator
 
-from overweave.core.command import change_script
+from overweave.core.command import change_script, query
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError, OverweaveError
 from overweave.core.protocols import Json, Progress, Writer, call_ignoring_404
+from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.docker.engine import MANAGED_LABELS
+from overweave.remote.facts.installed import boot_unit
 from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR
 
 from .fleet_context import RunningContainer, StepContext
 
 RESTART_WAIT_SECONDS = 20.0
 """How long a container may wait for another one that it needs, such as a log service."""
+BOOT_UNIT_SECONDS = 180.0
+"""How long the boot unit may take to remove stale endpoints. It may restart the engine twice for that."""
+STALE_ENDPOINT_ERRORS = (ENDPOINT_EXISTS_ERROR, "failed get network namespace")
+"""What an engine reports if containers have stopped while their store did not answer."""
 _PAUSE_SCRIPT = 'docker -H unix:///var/run/docker.sock pause "$1" > /dev/null'
 
 
@@ -52,6 +58,9 @@ def start_stopped_containers(
     """
     pending = dict.fromkeys(previously_running, "")
 
+    def has_stale_endpoints() -> bool:
+        return any(error in why for why in pending.values() for error in STALE_ENDPOINT_ERRORS)
+
     def try_starting_all() -> bool:
         for container, why in tuple(pending.items()):
             try:
@@ -62,8 +71,30 @@ def start_stopped_containers(
         return not pending
 
     with contextlib.suppress(DeadlineExceeded):
-        context.wait(try_starting_all, RESTART_WAIT_SECONDS, interval=0.2)
+        context.wait(lambda: try_starting_all() or has_stale_endpoints(), RESTART_WAIT_SECONDS, interval=0.2)
+        if pending:
+            _wait_for_boot_unit(host, context)
+            context.wait(try_starting_all, RESTART_WAIT_SECONDS, interval=0.2)
     return {container.name: why for container, why in pending.items()}
+
+
+def _wait_for_boot_unit(host: str, context: StepContext) -> None:
+    """Wait until a host's boot unit has ended, and the engine is not in one of the unit's restarts."""
+    writer = context.writers[host]
+    state_query = query("systemctl", "show", "-p", "ActiveState,Job", boot_unit.UNIT)
+
+    def has_ended() -> bool:
+        state = parse_properties(writer.ask(state_query)[0].stdout)
+        # While the engine restarts, the unit is inactive, but its next start is queued as a job.
+        return state.get("ActiveState", "inactive") in ("inactive", "failed") and state.get("Job", "") in (
+            "",
+            "0",
+        )
+
+    context.progress(host, f"containers have stale endpoints: waiting for {boot_unit.UNIT} to remove them")
+    with contextlib.suppress(DeadlineExceeded):
+        context.wait(has_ended, BOOT_UNIT_SECONDS, interval=1.0)
+    writer.engine.hang_up()
 
 
 def _restore_container_state(
