@@ -19,7 +19,8 @@ from overweave.agent.model.records import (
     load_json_text,
 )
 from overweave.agent.probe.hops import HopCapture
-from overweave.agent.probe.sender import Probe, open_syn_watcher, read_syn_arrivals, send_probes
+from overweave.agent.probe.sender import Probe, read_syn_arrivals, send_probes
+from overweave.agent.probe.syn import open_syn_watcher
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.protocol import report
 

@@ -25,7 +25,7 @@ from overweave.agent.model.records import (
     Target,
 )
 from overweave.agent.probe.sender import REPLY, Probe, ProbeAnswer, send_probes
-from overweave.agent.probe.syn_probe import CLOSED, OPEN
+from overweave.agent.probe.syn import CLOSED, OPEN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence

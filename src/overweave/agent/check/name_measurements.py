@@ -11,7 +11,7 @@ from overweave.agent.linux.namespaces import HOST_NAMESPACE
 from overweave.agent.model.records import LOOKUP, OUTSIDE_NAMES, TO_TARGET, Endpoint, Target, is_ip
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import RCODES, REPLY, Probe, ProbeAnswer
-from overweave.agent.probe.syn_probe import OPEN
+from overweave.agent.probe.syn import OPEN
 from overweave.agent.runtime.resolv_conf import ResolverOptions, is_public_address
 
 from .measurements import MeasurementOutcome, describe_failure, measure_forbidden_probe

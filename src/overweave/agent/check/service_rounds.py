@@ -13,7 +13,7 @@ from overweave.agent.linux.namespaces import HOST_NAMESPACE
 from overweave.agent.model.records import MESH_PORT, SERVICE_NAME, VIRTUAL_ADDRESS, Endpoint, Result
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import Probe
-from overweave.agent.probe.syn_probe import CLOSED, OPEN
+from overweave.agent.probe.syn import CLOSED, OPEN
 
 from .host_survey import INGRESS_NAMESPACE, MeshPort
 from .measurements import MeasurementOutcome, describe_failure, measure_tcp_reach

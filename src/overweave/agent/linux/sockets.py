@@ -90,3 +90,10 @@ def read_pending_payloads(sock: socket.socket) -> Iterator[bytes]:
     """Yield the packets that wait in a raw socket, without the IP header, which only IPv4 delivers."""
     has_header = sock.family == socket.AF_INET
     return (strip_ipv4_header(packet) if has_header else packet for packet, _ in read_pending_packets(sock))
+
+
+def read_payloads_with_senders(sock: socket.socket) -> Iterator[tuple[bytes, str]]:
+    """Yield what `read_pending_payloads` does, each payload with its sender's address."""
+    has_header = sock.family == socket.AF_INET
+    for packet, sender in read_pending_packets(sock):
+        yield strip_ipv4_header(packet) if has_header else packet, sender[0]

@@ -25,8 +25,7 @@ from overweave.agent.linux.capture import (
 from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
 from overweave.agent.model.records import Hop
 
-from .syn_probe import ACK, SYN
-from .syn_watch import RUN_ID_MASK
+from .syn import ACK, RUN_ID_MASK, SYN
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

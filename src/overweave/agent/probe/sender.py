@@ -19,7 +19,6 @@ from overweave.agent.linux.capture import (
     ICMP,
     TCP,
     UDP,
-    apply_mask,
     load_payload,
     match_one_of,
     open_raw_socket,
@@ -46,8 +45,8 @@ from overweave.agent.runtime.loop import EventLoop
 
 from .dns import HEADER_BYTES, RECURSE, TYPE_A, TYPE_PTR, build_dns_query, parse_answer_addresses
 from .ping import ECHO_REPLY, SMALL_PING_BYTES
-from .syn_probe import CLOSED, OPEN, RST, SYN, build_syn_segment
-from .syn_watch import RUN_ID_MASK
+from .sending import send_with_retries
+from .syn import CLOSED, OPEN, RUN_ID_MASK, SynSocket, open_syn_watcher, reserve_source_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -131,18 +130,6 @@ def split_into_batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
         waiting = later
 
 
-def open_syn_watcher(family: int, run: int) -> socket.socket:
-    """Open a socket that gets the SYNs of a run that this namespace's firewall admits. Raises `OSError`."""
-    syn_filter = (
-        load_payload(13, 1)
-        + match_one_of(SYN)
-        + load_payload(4)
-        + apply_mask(RUN_ID_MASK)
-        + match_one_of(run)
-    )
-    return open_raw_socket(family, TCP, syn_filter)
-
-
 def read_syn_arrivals(sock: socket.socket, run: int) -> dict[int, int]:
     """Return the destination port of each SYN that a socket from `open_syn_watcher` has received, by the
     SYN's number."""
@@ -196,8 +183,8 @@ class _ProbeBatch:
         for path in {path for probe in self._answers if probe.by_udp for path in probe.watch}:
             with contextlib.suppress(OSError), enter_namespace(path):
                 self._watch_datagrams(path)
-        self._send_unanswered([share * seconds for share in WAIT_SHARES])
-        self._loop.run()
+        waits = [share * seconds for share in WAIT_SHARES]
+        send_with_retries(self._loop, self._unanswered, waits, self._record_send_error)
         for path, sock in self._watchers:
             for number, port in read_syn_arrivals(sock, self._run).items():
                 if number < len(self._numbered) and path in self._numbered[number].watch:
@@ -208,22 +195,9 @@ class _ProbeBatch:
         sock.setblocking(False)
         return self._sockets.enter_context(sock)
 
-    def _send_unanswered(self, waits: list[float]) -> None:
-        """Send all unanswered probes, and schedule the next try or the end of the batch.
-
-        Each wait begins when all is sent. On a busy host, sending alone may take as long as the waits.
-        """
-        for probe, transmit in list(self._unanswered.items()):
-            try:
-                transmit()
-            except OSError as e:
-                if probe in self._unanswered:
-                    self._answers[probe].error = _describe_os_error(e)
-        self._loop.call_later(
-            waits[0], partial(self._send_unanswered, waits[1:]) if waits[1:] else self._loop.stop
-        )
-        if not self._unanswered:
-            self._loop.stop()
+    def _record_send_error(self, probe: Probe, error: OSError) -> None:
+        if probe in self._unanswered:
+            self._answers[probe].error = _describe_os_error(error)
 
     def _mark_unsendable(self, probe: Probe, reason: str) -> None:
         self._answers[probe].error = reason
@@ -260,35 +234,27 @@ class _ProbeBatch:
         for family in {get_address_family(probe.address) for probe in probes.values()}:
             header = IPV4_HEADER if family == socket.AF_INET else IPV6_HEADER
             ports: list[int] = []
-            packets: dict[Probe, bytes] = {}
-            by_ends: dict[tuple[str, int, int], Probe] = {}
+            source_ports: dict[int, int] = {}
+            used_ends: set[tuple[str, int, int]] = set()
             family_probes = {n: p for n, p in probes.items() if get_address_family(p.address) == family}
-            for number, probe, answer in self._select_routable(family_probes):
+            for number, probe, _ in self._select_routable(family_probes):
                 target = probe.address, probe.port
-                if not (port := next((port for port in ports if (*target, port) not in by_ends), 0)):
-                    # A bound port belongs to no real connection, which the probe would disturb.
-                    port_holder = self._register_socket(socket.socket(family))
-                    port_holder.bind(("", 0))
-                    ports.append(port := port_holder.getsockname()[1])
-                by_ends[(*target, port)] = probe
-                sequence = probe.sequence or self._run + number
-                packets[probe] = build_syn_segment(
-                    (answer.source, port), target, sequence, answer.size - header
-                )
+                if not (port := next((port for port in ports if (*target, port) not in used_ends), 0)):
+                    ports.append(port := reserve_source_port(self._sockets, family))
+                used_ends.add((*target, port))
+                source_ports[number] = port
             raw = self._register_socket(
                 open_raw_socket(family, TCP, load_payload(2, 2) + match_one_of(*ports), before_traffic=True)
             )
             disable_fragmentation(raw)
-            self._loop.on_readable(raw, partial(self._read_syn_answers, raw, by_ends))
-            self._unanswered.update({p: partial(raw.sendto, packets[p], (p.address, 0)) for p in packets})
-
-    def _read_syn_answers(self, raw: socket.socket, by_ends: dict[tuple[str, int, int], Probe]) -> None:
-        for packet, (sender, *_) in read_pending_packets(raw):
-            header = strip_ipv4_header(packet) if raw.family == socket.AF_INET else packet
-            # A bare ACK is of an old connection with these ports. The kernel resets that for the next try.
-            if (flags := read_big_endian(header, 13, 1)) & (SYN | RST):
-                ends = sender, read_big_endian(header, 0, 2), read_big_endian(header, 2, 2)
-                self._record_answer(by_ends.get(ends), OPEN if flags & SYN else CLOSED)
+            syns = SynSocket(raw, lambda number, kind: self._record_answer(probes[number], kind))
+            self._loop.on_readable(raw, syns.read_answers)
+            for number, port in source_ports.items():
+                probe = probes[number]
+                answer, sequence = self._answers[probe], probe.sequence or self._run + number
+                self._unanswered[probe] = syns.prepare_probe(
+                    number, (answer.source, port), (probe.address, probe.port), sequence, answer.size - header
+                )
 
     def _prepare_udp_probes(self, probes: dict[int, Probe]) -> None:
         if not probes:

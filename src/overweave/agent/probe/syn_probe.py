@@ -8,11 +8,8 @@ Output: ``name NAME ADDRESS...``, ``answer NUMBER open|closed SOURCE``, ``failed
 from __future__ import annotations
 
 import contextlib
-import select
 import socket
-import struct
 import sys
-import time
 
 from overweave.agent.linux.capture import (
     TCP,
@@ -20,64 +17,48 @@ from overweave.agent.linux.capture import (
     load_payload,
     match_one_of,
     open_raw_socket,
-    read_big_endian,
 )
-from overweave.agent.linux.packets import compute_checksum
-from overweave.agent.linux.sockets import get_address_family, read_pending_payloads
+from overweave.agent.linux.sockets import get_address_family
+from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report
 
 from .dns import resolve_all
+from .sending import send_with_retries
+from .syn import ACK, RST, SYN, SynSocket, reserve_source_port
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable
 
-SYN, RST, ACK = 2, 4, 16
-OPEN, CLOSED = "open", "closed"
 TRIES, WAIT_SECONDS = 3, 0.8
 MAX_PARALLEL_PROBES = 200
 """Each probe holds a port, and a process may have only 1024 files."""
 
 
-def build_syn_segment(
-    source: tuple[str, int], target: tuple[str, int], sequence: int, size: int = 0
-) -> bytes:
-    """Build a TCP SYN with an MSS of 1200, padded with zeros to ``size`` bytes. A kernel discards the data of
-    a SYN."""
-    header = struct.pack("!HHIIBBH4xBBH", source[1], target[1], sequence, 0, 6 << 4, SYN, 8192, 2, 4, 1200)
-    addresses = b"".join(
-        socket.inet_pton(get_address_family(address), address) for address, _ in (source, target)
-    )
-    # The pseudo-headers of IPv4 and IPv6 differ only in zeros and in order, which the sum ignores.
-    total = compute_checksum(addresses + struct.pack("!HH", TCP, max(size, len(header))) + header)
-    return (header[:16] + struct.pack("!H", total) + header[18:]).ljust(size, b"\0")
+def probe_and_report(token: str, family: int, targets: dict[int, tuple[str, int]]) -> None:
+    """Probe addresses and ports at once, and report the first answer of each. Raises `OSError` without
+    sockets."""
+    loop = EventLoop()
+    sources: dict[int, str] = {}
+    unanswered: dict[int, Callable[[], object]] = {}
 
+    def report_answer(number: int, kind: str) -> None:
+        if unanswered.pop(number, None):
+            report(token, "answer", number, kind, sources[number])
+        if not unanswered:
+            loop.stop()
 
-def send_syn_probes(family: int, targets: dict[int, tuple[str, int]]) -> Iterator[tuple[int, str, str]]:
-    """Probe addresses and ports at once. Yields the number, the answer and the source address of each probe
-    that is answered. Raises `OSError` without sockets."""
     answer_filter = load_payload(13, 1) + apply_mask(SYN | RST | ACK) + match_one_of(SYN | ACK, RST | ACK)
-    with contextlib.ExitStack() as stack:
-        raw = stack.enter_context(open_raw_socket(family, TCP, answer_filter))
-        sources: dict[int, tuple[str, int]] = {}
+    with contextlib.ExitStack() as sockets:
+        raw = sockets.enter_context(open_raw_socket(family, TCP, answer_filter))
+        syns = SynSocket(raw, report_answer, match_by_sequence=True)
+        loop.on_readable(raw, syns.read_answers)
         for number, target in targets.items():
             if address := _find_source_address(target):
-                # A bound port belongs to no real connection, which the probe would disturb.
-                port_holder = stack.enter_context(socket.socket(family))
-                port_holder.bind((address, 0))
-                sources[number] = address, port_holder.getsockname()[1]
-        for _ in range(TRIES):
-            for number, source in sources.items():
-                with contextlib.suppress(OSError):
-                    packet = build_syn_segment(source, targets[number], number)
-                    raw.sendto(packet, socket.MSG_DONTWAIT, (targets[number][0], 0))
-            deadline = time.monotonic() + WAIT_SECONDS
-            while sources and (remaining_seconds := deadline - time.monotonic()) > 0:
-                select.select([raw], [], [], remaining_seconds)
-                for header in read_pending_payloads(raw):
-                    number = read_big_endian(header, 8, 4) - 1
-                    if number in sources:
-                        yield number, OPEN if header[13] & SYN else CLOSED, sources.pop(number)[0]
+                sources[number] = address
+                source = address, reserve_source_port(sockets, family, address)
+                unanswered[number] = syns.prepare_probe(number, source, target, sequence=number)
+        send_with_retries(loop, unanswered, [WAIT_SECONDS] * TRIES)
 
 
 def _find_source_address(target: tuple[str, int]) -> str:
@@ -103,8 +84,7 @@ def main(token: str) -> None:
             return None
         for family, targets in by_family.items():
             for first in range(0, len(targets), MAX_PARALLEL_PROBES):
-                for answer in send_syn_probes(family, dict(targets[first : first + MAX_PARALLEL_PROBES])):
-                    report(token, "answer", *answer)
+                probe_and_report(token, family, dict(targets[first : first + MAX_PARALLEL_PROBES]))
     except OSError as e:
         return report(token, "failed", f"no socket: {e.strerror}")
     return report(token, "bye")

@@ -9,7 +9,7 @@ from overweave.agent.check.grace import GRACE_SECONDS
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED, REMOTE_PORT, Listing, Result
 from overweave.agent.probe.sender import Probe
-from overweave.agent.probe.syn_probe import OPEN
+from overweave.agent.probe.syn import OPEN
 from overweave.core.grouping import group_by_key
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_underlay_addresses

@@ -11,8 +11,8 @@ import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from overweave.agent.probe.syn_probe import CLOSED as CLOSED
-from overweave.agent.probe.syn_probe import OPEN as OPEN
+from overweave.agent.probe.syn import CLOSED as CLOSED
+from overweave.agent.probe.syn import OPEN as OPEN
 from overweave.core.frozen import frozen
 from overweave.core.parallel import run_parallel
 from overweave.overlay.session import Session

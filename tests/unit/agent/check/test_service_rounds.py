@@ -7,7 +7,7 @@ from overweave.agent.check.service_rounds import plan_mesh_calls, plan_service_c
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
 from overweave.agent.model.records import MESH_PORT, SERVICE_NAME, VIRTUAL_ADDRESS, Endpoint
 from overweave.agent.probe.sender import REPLY, ProbeAnswer
-from overweave.agent.probe.syn_probe import CLOSED, OPEN
+from overweave.agent.probe.syn import CLOSED, OPEN
 
 CALLER = Endpoint("a", "host1", "client", "/client", "shop", "n1", "10.0.0.3")
 TASK = Endpoint("b", "host2", "web.1", "/web", "shop", "n1", "10.0.0.4", "web.1.shop", (80,), service="web")

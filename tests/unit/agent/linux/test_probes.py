@@ -14,7 +14,7 @@ from overweave.agent.linux.sockets import attach_filter, read_pending_packets
 from overweave.agent.probe import dns
 from overweave.agent.probe.cleartext import describe_frame, find_interfaces_to_skip, parse_clear_gossip_type
 from overweave.agent.probe.proof import ProofPeer, compute_warm_up_delays
-from overweave.agent.probe.syn_probe import build_syn_segment
+from overweave.agent.probe.syn import build_syn_segment
 from overweave.agent.probe.trace_capture import describe_traced_ping
 from overweave.agent.probe.trace_echo import is_error_for_ping
 from overweave.agent.probe.transfer import STREAM_BYTES, StreamReceiver, StreamSender, build_test_stream

@@ -21,7 +21,7 @@ from overweave.agent.linux.packets import (
 )
 from overweave.agent.probe.cleartext import describe_frame
 from overweave.agent.probe.dns import RECURSE, build_dns_query, parse_answer_addresses
-from overweave.agent.probe.syn_probe import build_syn_segment
+from overweave.agent.probe.syn import build_syn_segment
 from overweave.agent.routed.dns_server import AAAA, MX, PTR, A, build_answer, encode_name, parse_question
 
 NAMES = st.lists(st.text("abXY09_-", min_size=1, max_size=63), min_size=1, max_size=3).map(".".join)

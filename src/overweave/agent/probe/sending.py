@@ -1,0 +1,54 @@
+"""The send loop of SYNs, pings and DNS queries. Each caller brings its own schedule."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from typing import TypeVar
+
+    from overweave.agent.runtime.loop import Action, EventLoop
+
+    Key = TypeVar("Key")
+
+
+def send_each(
+    probes: Iterable[tuple[Key, Action]],
+    on_error: Callable[[Key, OSError], object] | None = None,
+    read_answers: Action | None = None,
+) -> None:
+    """Send each probe once. A probe is a key for ``on_error``, and the function that transmits it.
+
+    ``read_answers`` is called after each probe. Without it, a round trip includes the time to send all other
+    probes, and the answers to a long burst overflow the socket.
+    """
+    for key, transmit in probes:
+        try:
+            transmit()
+        except OSError as e:
+            if on_error:
+                on_error(key, e)
+        if read_answers:
+            read_answers()
+
+
+def send_with_retries(
+    loop: EventLoop,
+    unanswered: Mapping[Key, Action],
+    waits: Sequence[float],
+    on_error: Callable[[Key, OSError], object] | None = None,
+) -> None:
+    """Run the loop, and send the unanswered probes before each of the waits, which are in seconds.
+
+    The caller removes a probe from ``unanswered`` when its answer comes, and stops the loop after the last.
+    Each wait begins when all is sent. On a busy host, sending alone may take as long as the waits.
+    """
+
+    def send_and_wait(seconds: float, *later: float) -> None:
+        send_each(list(unanswered.items()), on_error)
+        loop.call_later(seconds, (lambda: send_and_wait(*later)) if later else loop.stop)
+        if not unanswered:
+            loop.stop()
+
+    send_and_wait(*waits)
+    loop.run()
