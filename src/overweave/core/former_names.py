@@ -38,7 +38,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "agent.pairing": ("agent.check.pairing",),
     "agent.pairs": ("agent.probe.pairs",),
     "agent.path_mtu": ("agent.probe.path_mtu",),
-    "agent.ping": ("agent.probe.ping",),
+    "agent.ping": ("agent.probe.ping", "agent.probe.icmp"),
     "agent.planned": ("agent.check.planned",),
     "agent.policy": ("agent.model.policy",),
     "agent.policy_enforcer": ("agent.routed.policy_enforcer",),

@@ -10,18 +10,19 @@ import struct
 import time
 from functools import partial
 
-from overweave.agent.linux.packets import IPV4_HEADER, IPV6_HEADER, build_echo_request
 from overweave.agent.linux.sockets import (
     disable_fragmentation,
     enlarge_receive_buffer,
     format_errno_name,
-    read_pending_payloads,
 )
 from overweave.agent.runtime.loop import EventLoop
 
+from .icmp import EchoSocket
+from .sending import send_each
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
 SMALL_BYTES, FIRST_COUNT, COUNT_ON_LOSS = 84, 10, 30
 FULL_SIZE_SEQUENCE, MTU_SEARCH_SEQUENCE = 100, 200
@@ -37,8 +38,6 @@ COMMON_MTUS = (
 ECHO_BODY = struct.Struct("!H8sHH")
 """Sequence number, token, sender, receiver. It follows the type, code, checksum and identifier."""
 ECHO_BODY_OFFSET = 6
-FAMILIES = {socket.AF_INET: (8, 0, IPV4_HEADER), socket.AF_INET6: (128, 129, IPV6_HEADER)}
-"""The types of request and reply, and the bytes of the IP header."""
 
 
 class PeerEchoSeries:
@@ -66,6 +65,9 @@ class PeerEchoSeries:
             self.round_trips.append(now - sent_at)
         elif sequence < MTU_SEARCH_SEQUENCE:
             self.full_passes = True
+
+    def record_error(self, error: OSError) -> None:
+        self.error = format_errno_name(error)
 
     def is_lossy(self) -> bool:
         return len(self.round_trips) < self.sent
@@ -114,7 +116,7 @@ class HostPairPinger:
         self.arrived: dict[int, ReceivedEchoes] = {}
         self._loop, self._sock, self._number, self._mtu = loop, sock, number, mtu
         self._token = bytes.fromhex(token)
-        self._request, self._reply, self._header = FAMILIES[sock.family]
+        self._echoes = EchoSocket(sock, self._record_message)
         self._series: dict[int, PeerEchoSeries] = {}
         self._expired = False
         disable_fragmentation(sock)
@@ -140,19 +142,21 @@ class HostPairPinger:
 
     def read(self) -> None:
         """Read all pending packets, counting the peers' requests and recording the replies to ours."""
-        for packet in read_pending_payloads(self._sock):
-            if len(packet) < ECHO_BODY_OFFSET + ECHO_BODY.size:
-                continue
-            sequence, token, sender, receiver = ECHO_BODY.unpack_from(packet, ECHO_BODY_OFFSET)
-            if token != self._token:
-                continue
-            if packet[0] == self._request and receiver == self._number:
-                arrived = self.arrived.setdefault(sender, ReceivedEchoes())
-                arrived.largest = max(arrived.largest, self._header + len(packet))
-                if sequence < FULL_SIZE_SEQUENCE:
-                    arrived.small.add(sequence)
-            elif packet[0] == self._reply and sender == self._number and receiver in self._series:
-                self._series[receiver].answer(sequence, time.monotonic())
+        self._echoes.read_messages()
+
+    def _record_message(self, _address: str, packet: bytes) -> None:
+        if len(packet) < ECHO_BODY_OFFSET + ECHO_BODY.size:
+            return
+        sequence, token, sender, receiver = ECHO_BODY.unpack_from(packet, ECHO_BODY_OFFSET)
+        if token != self._token:
+            return
+        if packet[0] == self._echoes.request_type and receiver == self._number:
+            arrived = self.arrived.setdefault(sender, ReceivedEchoes())
+            arrived.largest = max(arrived.largest, self._echoes.ip_header_bytes + len(packet))
+            if sequence < FULL_SIZE_SEQUENCE:
+                arrived.small.add(sequence)
+        elif packet[0] == self._echoes.reply_type and sender == self._number and receiver in self._series:
+            self._series[receiver].answer(sequence, time.monotonic())
 
     def _expire(self) -> None:
         self._expired = True
@@ -168,17 +172,16 @@ class HostPairPinger:
             self._loop.call_later(READ_PAUSE_SECONDS, self._watch_socket)
 
     def _send_to_peers(self, sequence: int, size: int) -> None:
+        on_error = PeerEchoSeries.record_error if sequence < FULL_SIZE_SEQUENCE else None
+        send_each(self._prepare_requests(sequence, size), on_error, self._echoes.read_messages)
+
+    def _prepare_requests(
+        self, sequence: int, size: int
+    ) -> Iterator[tuple[PeerEchoSeries, Callable[[], object]]]:
+        """Yield a request for each peer that still needs it. Its round trip begins when it is yielded."""
         for peer, series in self._series.items():
-            if not series.should_send(sequence):
-                continue
-            body = ECHO_BODY.pack(sequence, self._token, self._number, peer)
-            # The kernel writes the checksum of ICMPv6.
-            packet = bytes([self._request]) + build_echo_request(body, size - self._header + IPV4_HEADER)[1:]
-            series.send(sequence, time.monotonic())
-            try:
-                self._sock.sendto(packet, (series.address, 0))
-            except OSError as error:
-                if sequence < FULL_SIZE_SEQUENCE:
-                    series.error = format_errno_name(error)
-            # Otherwise a round trip would include the requests to all other peers.
-            self.read()
+            if series.should_send(sequence):
+                body = ECHO_BODY.pack(sequence, self._token, self._number, peer)
+                transmit = self._echoes.prepare_request(series.address, body, size)
+                series.send(sequence, time.monotonic())
+                yield series, transmit

@@ -9,24 +9,21 @@ import socket
 import struct
 import time
 
-from overweave.agent.linux.packets import IPV4_HEADER, IPV6_HEADER, build_echo_request, strip_ipv4_header
 from overweave.agent.linux.sockets import (
     disable_fragmentation,
     enlarge_receive_buffer,
     format_errno_name,
-    read_pending_packets,
 )
 from overweave.agent.runtime.loop import MAX_BURST, EventLoop
+
+from .icmp import ECHO_REPLY, SMALL_PING_BYTES, TIME_EXCEEDED, UNREACHABLE, EchoSocket
+from .sending import send_each
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-ECHO_REPLY, UNREACHABLE, ECHO_REQUEST, TIME_EXCEEDED = 0, 3, 8, 11
-ECHO_REQUEST6, ECHO_REPLY6 = 128, 129
 SOL_RAW, ICMP_FILTER = 255, 1
-SMALL_PING_BYTES = 84
-"""Bytes of a small request with its IP header, as ping sends it."""
 
 
 class Pinger:
@@ -44,7 +41,6 @@ class Pinger:
         *,
         ipv6: bool = False,
     ) -> None:
-        self._ipv6 = ipv6
         self._loop, self._token, self._on_error = loop, bytes.fromhex(token), on_error
         self._sequence = itertools.count()
         self._unanswered: dict[bytes, tuple[PingSeries, float]] = {}
@@ -57,7 +53,8 @@ class Pinger:
         disable_fragmentation(self._socket)
         self._socket.setblocking(False)
         enlarge_receive_buffer(self._socket)
-        loop.on_readable(self._socket, self._receive_replies)
+        self._echoes = EchoSocket(self._socket, self._record_message, MAX_BURST)
+        loop.on_readable(self._socket, self._echoes.read_messages)
 
     @property
     def has_unread(self) -> bool:
@@ -73,31 +70,22 @@ class Pinger:
 
     def _send_request(self, series: PingSeries) -> None:
         mark = self._token + os.urandom(8)
-        packet = build_echo_request(struct.pack("!H", next(self._sequence) & 0xFFFF) + mark, series.size)
-        if self._ipv6:
-            # Its header is longer, and the kernel computes the checksum.
-            packet = bytes([ECHO_REQUEST6]) + packet[1 : IPV4_HEADER - IPV6_HEADER]
+        body = struct.pack("!H", next(self._sequence) & 0xFFFF) + mark
+        transmit = self._echoes.prepare_request(series.address, body, series.size)
         series.sent += 1
         self._unanswered[mark] = series, time.monotonic()
-        try:
-            self._socket.sendto(packet, (series.address, 0))
-        except OSError as e:
-            series.error = format_errno_name(e)
-        # Or a round trip would include the requests to all other peers.
-        self._receive_replies()
+        send_each([(series, transmit)], PingSeries.record_error, self._echoes.read_messages)
 
-    def _receive_replies(self) -> None:
-        for packet, (sender, *_) in itertools.islice(read_pending_packets(self._socket), MAX_BURST):
-            message = packet if self._ipv6 else strip_ipv4_header(packet)
-            mark = message[8 : 16 + len(self._token)]
-            if message[:1] != bytes([ECHO_REPLY6 if self._ipv6 else ECHO_REPLY]):
-                if self._on_error:
-                    self._on_error(sender, message)
-            elif mark in self._unanswered:
-                series, sent_at = self._unanswered.pop(mark)
-                series.trips.append(time.monotonic() - sent_at)
-                if series.on_first_reply and len(series.trips) == 1:
-                    series.on_first_reply()
+    def _record_message(self, sender: str, message: bytes) -> None:
+        mark = message[8 : 16 + len(self._token)]
+        if message[:1] != bytes([self._echoes.reply_type]):
+            if self._on_error:
+                self._on_error(sender, message)
+        elif mark in self._unanswered:
+            series, sent_at = self._unanswered.pop(mark)
+            series.trips.append(time.monotonic() - sent_at)
+            if series.on_first_reply and len(series.trips) == 1:
+                series.on_first_reply()
 
 
 class PingSeries:
@@ -110,6 +98,9 @@ class PingSeries:
         self.sent = 0
         self.trips: list[float] = []
         self.error = ""
+
+    def record_error(self, error: OSError) -> None:
+        self.error = format_errno_name(error)
 
     def __str__(self) -> str:
         """``SENT ANSWERED MILLISECONDS ERRNO``, with the shortest round trip, and "-" for none."""

@@ -30,7 +30,6 @@ from overweave.agent.linux.packets import (
     IPV4_HEADER,
     IPV6_HEADER,
     PROBE_PORT,
-    build_echo_request,
     build_empty_datagram,
     strip_ipv4_header,
 )
@@ -44,7 +43,7 @@ from overweave.agent.linux.sockets import (
 from overweave.agent.runtime.loop import EventLoop
 
 from .dns import HEADER_BYTES, RECURSE, TYPE_A, TYPE_PTR, build_dns_query, parse_answer_addresses
-from .ping import ECHO_REPLY, SMALL_PING_BYTES
+from .icmp import ECHO_REPLY, SMALL_PING_BYTES, EchoSocket
 from .sending import send_with_retries
 from .syn import CLOSED, OPEN, RUN_ID_MASK, SynSocket, open_syn_watcher, reserve_source_port
 
@@ -303,15 +302,15 @@ class _ProbeBatch:
             return
         tests = load_payload(0, 1) + match_one_of(ECHO_REPLY) + load_payload(8) + match_one_of(self._run)
         raw = self._register_socket(open_raw_socket(socket.AF_INET, ICMP, tests, before_traffic=True))
+        echoes = EchoSocket(
+            raw, lambda _, reply: self._record_answer(probes.get(read_big_endian(reply, 6, 2)), REPLY)
+        )
         for number, probe, _ in self._select_routable(probes):
-            packet = build_echo_request(struct.pack("!HI", number, self._run), SMALL_PING_BYTES, PROBE_PORT)
-            self._unanswered[probe] = partial(raw.sendto, packet, (probe.address, 0))
-
-        def read_echo_replies() -> None:
-            for message in read_pending_payloads(raw):
-                self._record_answer(probes.get(read_big_endian(message, 6, 2)), REPLY)
-
-        self._loop.on_readable(raw, read_echo_replies)
+            body = struct.pack("!HI", number, self._run)
+            self._unanswered[probe] = echoes.prepare_request(
+                probe.address, body, SMALL_PING_BYTES, PROBE_PORT
+            )
+        self._loop.on_readable(raw, echoes.read_messages)
 
     def _prepare_dns_queries(self, probes: dict[int, Probe]) -> None:
         for address, port, by_tcp in {(p.address, p.port, p.by_tcp) for p in probes.values()}:

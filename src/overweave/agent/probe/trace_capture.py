@@ -23,7 +23,7 @@ from overweave.agent.linux.capture import (
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report
 
-from .ping import ECHO_REPLY, ECHO_REQUEST
+from .icmp import ECHO_REPLY, ECHO_REQUEST
 
 SO_TIMESTAMP = 29
 MAX_PACKETS, BATCH_PACKETS = 500, 10000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from overweave.agent.probe.ping import SMALL_PING_BYTES
+from overweave.agent.probe.icmp import SMALL_PING_BYTES
 from overweave.core.model import VXLAN_OVERHEAD
 
 from . import between_hosts

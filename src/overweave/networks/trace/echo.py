@@ -6,7 +6,7 @@ import re
 from contextlib import closing
 from dataclasses import dataclass, field
 
-from overweave.agent.probe.ping import SMALL_PING_BYTES
+from overweave.agent.probe.icmp import SMALL_PING_BYTES
 from overweave.core.command import CommandResult, query
 from overweave.core.frozen import frozen
 from overweave.core.parallel import CancelFlag
