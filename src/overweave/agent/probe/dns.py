@@ -4,9 +4,16 @@ from __future__ import annotations
 
 import socket
 import struct
+from functools import partial
 
 from overweave.agent.linux.sockets import format_errno_name
 from overweave.agent.runtime.loop import MAX_BURST, EventLoop
+
+from .sending import send_each
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
 
 RESOLVER = ("127.0.0.11", 53)
 HEADER_BYTES, TYPE_A, TYPE_AAAA, CLASS_IN, RECURSE = 12, 1, 28, 1, 0x0100
@@ -60,6 +67,60 @@ def resolve_all(name: str) -> list[str]:
             return []
 
 
+class DnsSocket:
+    """Sends queries through a connected, non-blocking UDP or TCP socket, and reads the replies.
+
+    ``on_reply`` gets the ID and the bytes of each reply, over UDP at most ``max_burst`` at a time.
+    ``on_refused`` is called if the server's port is closed, or the connection ends.
+    """
+
+    def __init__(
+        self,
+        loop: EventLoop,
+        sock: socket.socket,
+        on_reply: Callable[[int, bytes], object],
+        on_refused: Callable[[], object],
+        max_burst: int = MAX_BURST,
+    ) -> None:
+        self._loop, self._socket, self._max_burst = loop, sock, max_burst
+        self._on_reply, self._on_refused = on_reply, on_refused
+        self._by_tcp = sock.type == socket.SOCK_STREAM
+        self._unread = bytearray()
+        loop.on_readable(sock, self.read_replies)
+
+    def send_query(self, query: bytes) -> None:
+        self._socket.send(struct.pack("!H", len(query)) + query if self._by_tcp else query)
+
+    def read_replies(self) -> None:
+        for reply in self._read_stream() if self._by_tcp else self._read_datagrams():
+            if len(reply) >= HEADER_BYTES:
+                self._on_reply(int.from_bytes(reply[:2], "big"), reply)
+
+    def _read_datagrams(self) -> Iterator[bytes]:
+        for _ in range(self._max_burst):
+            try:
+                yield self._socket.recv(1 << 16)
+            except BlockingIOError:
+                return
+            except OSError as e:
+                # The socket reports an ICMP error once, ahead of the replies that wait.
+                if isinstance(e, ConnectionRefusedError):
+                    self._on_refused()
+
+    def _read_stream(self) -> Iterator[bytes]:
+        try:
+            chunk = self._socket.recv(1 << 16)
+        except OSError:
+            chunk = b""
+        if not chunk:
+            self._loop.on_readable(self._socket, None)
+            self._on_refused()
+        self._unread += chunk
+        while len(self._unread) >= (end := 2 + int.from_bytes(self._unread[:2], "big")):
+            yield bytes(self._unread[2:end])
+            del self._unread[:end]
+
+
 class DnsLookups:
     """A batch of name lookups over UDP, as applications make them. ``names``, ``addresses`` and ``errors``
     have the same keys.
@@ -83,34 +144,26 @@ class DnsLookups:
         except OSError as e:
             self.errors = dict.fromkeys(names, format_errno_name(e))
             return
-        loop.on_readable(self._socket, self._receive_answers)
+        self._dns = DnsSocket(loop, self._socket, self._record_reply, self._mark_pending_refused)
         retries = range(1, int(seconds / RETRY_SECONDS) + 1)
         for delay in (0, RETRY_SECONDS / 2, *(RETRY_SECONDS * retry for retry in retries)):
             loop.call_later(delay, self._send_pending_queries)
 
     def _send_pending_queries(self) -> None:
-        for number, question in list(self.pending.items()):
-            try:
-                self._socket.send(question)
-            except OSError as e:
-                self.errors[number] = format_errno_name(e)
-            # Or the answers to a burst overflow the socket.
-            self._receive_answers()
+        queries = [(number, partial(self._dns.send_query, query)) for number, query in self.pending.items()]
+        send_each(queries, self._record_send_error, self._dns.read_replies)
 
-    def _receive_answers(self) -> None:
-        for _ in range(MAX_BURST):
-            try:
-                answer = self._socket.recv(4096)
-            except ConnectionRefusedError as e:
-                self.errors.update(dict.fromkeys(self.pending, format_errno_name(e)))
-                return
-            except OSError:
-                return
-            number = int.from_bytes(answer[:2], "big")
-            if len(answer) < HEADER_BYTES or number not in self.pending:
-                continue
-            if addresses := parse_answer_addresses(answer, self._kind):
-                self.addresses[number] = addresses[0]
-                del self.pending[number]
-            else:
-                self.errors[number] = f"rcode {answer[3] & 15}" if answer[3] & 15 else "no address"
+    def _record_send_error(self, number: int, error: OSError) -> None:
+        self.errors[number] = format_errno_name(error)
+
+    def _mark_pending_refused(self) -> None:
+        self.errors.update(dict.fromkeys(self.pending, "ECONNREFUSED"))
+
+    def _record_reply(self, number: int, reply: bytes) -> None:
+        if number not in self.pending:
+            return
+        if addresses := parse_answer_addresses(reply, self._kind):
+            self.addresses[number] = addresses[0]
+            del self.pending[number]
+        else:
+            self.errors[number] = f"rcode {reply[3] & 15}" if reply[3] & 15 else "no address"

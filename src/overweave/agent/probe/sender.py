@@ -42,7 +42,7 @@ from overweave.agent.linux.sockets import (
 )
 from overweave.agent.runtime.loop import EventLoop
 
-from .dns import HEADER_BYTES, RECURSE, TYPE_A, TYPE_PTR, build_dns_query, parse_answer_addresses
+from .dns import RECURSE, TYPE_A, TYPE_PTR, DnsSocket, build_dns_query, parse_answer_addresses
 from .icmp import ECHO_REPLY, SMALL_PING_BYTES, EchoSocket
 from .sending import send_with_retries
 from .syn import CLOSED, OPEN, RUN_ID_MASK, SynSocket, open_syn_watcher, reserve_source_port
@@ -58,6 +58,8 @@ TRUNCATED, PORT_UNREACHABLE = 2, 0x0303
 RCODES = {0: "no address", 2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
 MAX_BATCH_NAMESPACES, MAX_PROBES_PER_NAMESPACE = 100, 100
 """Of one batch. A process may have only 1024 files, and a longer burst overflows the resolver's socket."""
+MAX_DNS_BURST = 4096
+"""Far more replies than a batch asks for, so that all that have come are read before its timeout ends it."""
 SMALL_SYNS_PER_PROBE = 5
 """How many small SYNs count as one probe towards a batch's limit. Each batch waits its full timeout for those
 that a policy drops."""
@@ -326,17 +328,17 @@ class _ProbeBatch:
                 for probe in queries.values():
                     self._mark_unsendable(probe, os.strerror(code).lower())
                 continue
-            read = partial(self._read_tcp_dns_replies, bytearray()) if by_tcp else self._read_udp_dns_replies
-            self._loop.on_readable(sock, partial(read, sock, queries))
+            on_reply = partial(self._record_dns_reply, queries)
+            on_refused = partial(self._mark_queries_refused, queries)
+            dns = DnsSocket(self._loop, sock, on_reply, on_refused, MAX_DNS_BURST)
             for number, probe in queries.items():
                 kind = TYPE_PTR if probe.name.endswith(".in-addr.arpa") else TYPE_A
                 packet = build_dns_query(number, probe.name, RECURSE, kind)
-                framed = struct.pack("!H", len(packet)) + packet if by_tcp else packet
-                self._unanswered[probe] = partial(self._send_dns_query, sock, queries, framed)
+                self._unanswered[probe] = partial(self._send_dns_query, dns, queries, packet)
 
-    def _send_dns_query(self, sock: socket.socket, queries: dict[int, Probe], packet: bytes) -> None:
+    def _send_dns_query(self, dns: DnsSocket, queries: dict[int, Probe], packet: bytes) -> None:
         try:
-            sock.send(packet)
+            dns.send_query(packet)
         except ConnectionRefusedError:
             # That is the answer to an earlier query, which the socket reports only once.
             self._mark_queries_refused(queries)
@@ -348,29 +350,7 @@ class _ProbeBatch:
                 self._record_answer(probe, "")
             self._answers[probe].error = "connection refused"
 
-    def _read_udp_dns_replies(self, sock: socket.socket, queries: dict[int, Probe]) -> None:
-        if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
-            self._mark_queries_refused(queries)
-        for reply, _ in read_pending_packets(sock):
-            self._record_dns_reply(reply, queries)
-
-    def _read_tcp_dns_replies(
-        self, unread: bytearray, sock: socket.socket, queries: dict[int, Probe]
-    ) -> None:
-        chunk = b""
-        with contextlib.suppress(OSError):
-            chunk = sock.recv(1 << 16)
-        if not chunk:
-            self._loop.on_readable(sock, None)
-            self._mark_queries_refused(queries)
-        unread += chunk
-        while len(unread) >= (end := 2 + int.from_bytes(unread[:2], "big")):
-            self._record_dns_reply(bytes(unread[2:end]), queries)
-            del unread[:end]
-
-    def _record_dns_reply(self, reply: bytes, queries: dict[int, Probe]) -> None:
-        if len(reply) >= HEADER_BYTES and (
-            answer := self._record_answer(queries.get(read_big_endian(reply, 0, 2)), REPLY)
-        ):
+    def _record_dns_reply(self, queries: dict[int, Probe], number: int, reply: bytes) -> None:
+        if answer := self._record_answer(queries.get(number), REPLY):
             answer.addresses, answer.truncated = parse_answer_addresses(reply), bool(reply[2] & TRUNCATED)
             answer.error = "" if answer.addresses else RCODES.get(reply[3] & 15, "an error")
