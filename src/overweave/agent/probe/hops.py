@@ -5,33 +5,29 @@ from __future__ import annotations
 import contextlib
 import glob
 import socket
-import struct
 from typing import TYPE_CHECKING
 
 from overweave.agent.linux.capture import (
     ETHER_IPV4,
     ETHER_IPV6,
-    SNAP_BYTES,
     TCP,
     UDP,
-    IpPacket,
     apply_mask,
     load_payload,
     match_ip,
     match_one_of,
-    open_packet_socket,
     read_big_endian,
 )
 from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
 from overweave.agent.model.records import Hop
 
+from .hop_socket import open_hop_socket, read_captured_packets
 from .syn import ACK, RUN_ID_MASK, SYN
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 OVERLAY_NAMESPACE_GLOB = "/var/run/docker/netns/*-*"
-SO_TIMESTAMPNS = 35
 SEQUENCE_OFFSET, ACK_NUMBER_OFFSET = 4, 8
 """Offsets in a TCP header."""
 INNER_TCP_OFFSETS = {ETHER_IPV4: 50, ETHER_IPV6: 70}
@@ -62,8 +58,7 @@ class HopCapture:
         ]
         for path in {HOST_NAMESPACE, *glob.glob(OVERLAY_NAMESPACE_GLOB), *paths}:
             with contextlib.suppress(OSError), enter_namespace(path):
-                self._sockets[path] = open_packet_socket(*filters)
-                self._sockets[path].setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
+                self._sockets[path] = open_hop_socket(*filters)
 
     def read_last_hops(self) -> list[Hop]:
         """Return, for each trace, where its SYN and its answer were last seen."""
@@ -75,17 +70,13 @@ class HopCapture:
         return list({(hop.trace, hop.reply): hop for _, hop in seen}.values())
 
     def _read_timestamped_hops(self, path: str, sock: socket.socket) -> Iterator[tuple[tuple[int, ...], Hop]]:
-        with contextlib.suppress(OSError):
-            while True:
-                data, stamps, _, (interface, _, kind, *_) = sock.recvmsg(SNAP_BYTES, 64, socket.MSG_DONTWAIT)
-                packet = IpPacket(data)
-                start = INNER_TCP_OFFSETS.get(packet.decode_vxlan()[1], 0) if packet.protocol == UDP else 0
-                header = packet.payload[start:]
-                flags = read_big_endian(header, 13, 1)
-                # Only the SYN itself lacks an ACK, and the reset with which the sender ends the connection.
-                reply = bool(flags & ACK)
-                number = read_big_endian(header, ACK_NUMBER_OFFSET if reply else SEQUENCE_OFFSET, 4)
-                if number & RUN_ID_MASK == self._run and (reply or flags == SYN):
-                    trace, outgoing = (number - self._run) >> 16, kind == socket.PACKET_OUTGOING
-                    hop = Hop(trace, reply, path, interface, outgoing, packet.protocol == UDP)
-                    yield struct.unpack("ll", stamps[0][2]), hop
+        for packet in read_captured_packets(sock):
+            start = INNER_TCP_OFFSETS.get(packet.decode_vxlan()[1], 0) if packet.protocol == UDP else 0
+            header = packet.payload[start:]
+            flags = read_big_endian(header, 13, 1)
+            # Only the SYN itself lacks an ACK, and the reset with which the sender ends the connection.
+            reply = bool(flags & ACK)
+            number = read_big_endian(header, ACK_NUMBER_OFFSET if reply else SEQUENCE_OFFSET, 4)
+            if number & RUN_ID_MASK == self._run and (reply or flags == SYN):
+                trace, in_vxlan = (number - self._run) >> 16, packet.protocol == UDP
+                yield packet.time, Hop(trace, reply, path, packet.interface, packet.outgoing, in_vxlan)

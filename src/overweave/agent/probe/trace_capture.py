@@ -7,25 +7,23 @@ Input: ``end``. Output: ``ready``, ``failed WHY``, ``bye``, and for each packet
 from __future__ import annotations
 
 import contextlib
+import itertools
 import socket
-import struct
 
 from overweave.agent.linux.capture import (
     ETHER_IPV4,
     ICMP,
-    SNAP_BYTES,
     UDP,
     IpPacket,
     match_ip,
     match_target_port,
-    open_packet_socket,
 )
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report
 
+from .hop_socket import open_hop_socket, read_captured_packets
 from .icmp import ECHO_REPLY, ECHO_REQUEST
 
-SO_TIMESTAMP = 29
 MAX_PACKETS, BATCH_PACKETS = 500, 10000
 ECHO_TYPE_NAMES = {ECHO_REQUEST: "request", ECHO_REPLY: "reply"}
 
@@ -50,27 +48,24 @@ def describe_traced_ping(packet: IpPacket, token: bytes) -> str:
 
 def main(token: str, vxlan_port: str) -> None:
     try:
-        sock = open_packet_socket(
+        sock = open_hop_socket(
             match_ip(4, ICMP),
             *(match_ip(version, UDP) + match_target_port(int(vxlan_port)) for version in (4, 6)),
         )
     except OSError as e:
         return report(token, "failed", f"no packet socket: {e.strerror}")
-    sock.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMP, 1)
     reported = 0
 
     def report_captured_pings() -> None:
         nonlocal reported
         with contextlib.suppress(OSError):
-            for _ in range(BATCH_PACKETS):
-                data, stamps, _, (interface, *_) = sock.recvmsg(SNAP_BYTES, 64, socket.MSG_DONTWAIT)
-                ping = describe_traced_ping(IpPacket(data), bytes.fromhex(token))
+            for packet in itertools.islice(read_captured_packets(sock), BATCH_PACKETS):
+                ping = describe_traced_ping(packet, bytes.fromhex(token))
                 if ping and reported < MAX_PACKETS:
                     reported += 1
-                    seconds, microseconds = struct.unpack("ll", stamps[0][2])
-                    report(
-                        token, "saw", socket.if_nametoindex(interface), f"{seconds}.{microseconds:06}", ping
-                    )
+                    seconds, nanoseconds = packet.time
+                    index = socket.if_nametoindex(packet.interface)
+                    report(token, "saw", index, f"{seconds}.{nanoseconds // 1000:06}", ping)
 
     def flush_and_say_bye(*_: str) -> None:
         report_captured_pings()
