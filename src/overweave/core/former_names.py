@@ -280,3 +280,5 @@ RENAMED = {
     "store_changes": {"look_at": "gather_servers"},
 }
 """Former names in these modules, and what they are called now."""
+TOOK_FLEET = {"state": ("summarize",)}
+"""Functions that took ``(fleet, facts)`` in these modules, and now take only the facts."""

@@ -10,14 +10,14 @@ from __future__ import annotations
 import importlib
 import sys
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib.machinery import ModuleSpec
 from importlib.util import spec_from_file_location, spec_from_loader
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from .former_names import MOVED, RENAMED
+from .former_names import MOVED, RENAMED, TOOK_FLEET
 
 if TYPE_CHECKING:
     from importlib.abc import Loader
@@ -56,6 +56,18 @@ class FormerPaths(Loader):
             names = vars(importlib.import_module(new_path))
             vars(module).update({name: value for name, value in names.items() if not name.startswith("_")})
         vars(module).update({old: getattr(module, new) for old, new in RENAMED.get(former, {}).items()})
+        for name in TOOK_FLEET.get(former, ()):
+            setattr(module, name, _accept_fleet_argument(getattr(module, name)))
+
+
+def _accept_fleet_argument(function: Callable[[object], object]) -> Callable[..., object]:
+    """Wrap a function of the facts so that it also takes ``(fleet, facts)``. Both forms were released. The
+    fleet is ignored, because the facts now contain it."""
+
+    def call_with_facts(fleet: object = None, facts: object = None) -> object:
+        return function(fleet if facts is None else facts)
+
+    return call_with_facts
 
 
 def install() -> None:

@@ -12,9 +12,13 @@ from types import ModuleType
 from typing import TypeVar
 
 import pytest
+from invoke import Task
+from tests.unit.core.test_released_surface import read_signature
+from tests.unit.sessions import FakeSessionFleet
 
 from overweave.cli.shell import find_runbooks
 from overweave.core.former_names import MOVED
+from overweave.overlay.status import summarize
 
 RELEASED = Path(__file__).parents[2] / "released"
 """The folder that holds the playbooks/ of that release."""
@@ -52,9 +56,36 @@ def test_former_module_path_reexports_objects_with_deprecation_warning(former):
         new = vars(importlib.import_module(f"overweave.{place}"))
         # Each module has type variables of its own, which nobody imports.
         public = {n: v for n, v in new.items() if n[0] != "_" and not isinstance(v, TypeVar)}
-        assert all(vars(module)[name] is value for name, value in public.items())
+        adapted = {name for name, value in public.items() if vars(module)[name] is not value}
+        assert adapted == ({"summarize"} if former == "state" else set())
 
 
 def test_former_paths_provide_no_top_level_module():
     with pytest.raises(ModuleNotFoundError):
         importlib.import_module("swarm_recovery")
+
+
+def resolve_dotted_name(node, names):
+    if isinstance(node, ast.Attribute):
+        return getattr(resolve_dotted_name(node.value, names), node.attr, None)
+    return names.get(node.id) if isinstance(node, ast.Name) else None
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize("path", sorted((RELEASED / "playbooks").glob("*.py")), ids=lambda path: path.stem)
+def test_calls_in_released_runbooks_match_current_signatures(path):
+    names = runpy.run_path(str(path))
+    for call in (node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Call)):
+        function = resolve_dotted_name(call.func, names)
+        if getattr(function, "__module__", "").startswith("overweave."):
+            arguments = call.args[1:] if isinstance(function, Task) else call.args
+            read_signature(function).bind(*arguments, **{k.arg: None for k in call.keywords if k.arg})
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_former_summarize_works_with_and_without_fleet():
+    former = importlib.import_module("overweave.state").summarize
+    session = FakeSessionFleet(backend="swarm", store={}).begin().session()
+    facts = importlib.import_module("overweave.session").look(session)
+    assert former(session.fleet, facts) == former(fleet=session.fleet, facts=facts) == summarize(facts)
+    assert former(facts) == former(facts=facts) == summarize(facts)
