@@ -23,22 +23,27 @@ def decode_text(data: bytes) -> str:
     if len(data) > SIZE_LIMIT:
         raise BadInventory(f"is larger than {SIZE_LIMIT >> 20} MB, which no inventory is")
     # This recognises byte-order marks, and UTF-16 without one by its zeros.
-    encoding = json.detect_encoding(data)
+    # The codec utf-8-sig would count an error's offset from the end of the mark.
+    encoding = json.detect_encoding(data).removesuffix("-sig")
     try:
-        text = data.decode(encoding)
+        text = _normalise_text(data.decode(encoding))
     except UnicodeDecodeError as e:
         raise _make_decode_error(data, encoding, e.start) from e
-    text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
         raise BadInventory(f"line {line} has a NUL character: this is not a text file")
     return text
 
 
+def _normalise_text(text: str) -> str:
+    """Remove the byte-order mark, and turn all line ends into line feeds."""
+    return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+
+
 def _make_decode_error(data: bytes, encoding: str, offset: int) -> InventoryError:
-    if not encoding.startswith("utf-8"):
+    if encoding != "utf-8":
         return BadInventory(f"byte {offset + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
-    before = data[:offset].decode(encoding)
+    before = _normalise_text(data[:offset].decode(encoding))
     line, column = before.count("\n") + 1, len(before) - before.rfind("\n")
     byte = data[offset : offset + 1]
     shown = byte.decode("cp1252", errors="replace")

@@ -389,3 +389,18 @@ def test_schema_accepts_example_and_rejects_unknown_keys():
     for wrong in ({"hosts": {}}, {"hosts": {"a": {"adress": "x"}}}, example | {"netwrok": {}}):
         with pytest.raises(jsonschema.ValidationError):
             jsonschema.validate(wrong, inventory_schema)
+
+
+@pytest.mark.parametrize("mark", [b"", b"\xef\xbb\xbf"])
+@pytest.mark.parametrize(
+    ("data", "position"),
+    [
+        (b"\xff", "line 1, character 1"),
+        (b"a\xc3\xa9bc\xff", "line 1, character 5"),
+        (b"web1\r\nw\xff", "line 2, character 2"),
+        (b"web1\rw\xff", "line 2, character 2"),
+    ],
+)
+def test_decode_error_position_allows_for_byte_order_mark_and_line_ends(mark, data, position):
+    with pytest.raises(InventoryError, match=f"^{position}: byte 0xff "):
+        decode_text(mark + data)
