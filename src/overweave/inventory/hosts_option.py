@@ -24,13 +24,13 @@ SSH_PORT = 22
 
 
 def refuse_duplicate_hosts(hosts: Iterable[Host]) -> None:
-    """Reject, with `UsageError`, two hosts that are the same machine or would get containers of one name.
+    """Reject, with `UsageError`, two hosts that are the same machine, or share a name or a container name.
 
     Hosts behind different jump hosts may have one address. A machine that has two addresses is found when the
     run locks it.
     """
     seen: dict[tuple[object, ...], str] = {}
-    by_container: dict[str, str] = {}
+    by_container: dict[str, Host] = {}
     for host in hosts:
         access = host.access
         address, port = access.address.lower().rstrip("."), access.port or SSH_PORT
@@ -43,12 +43,26 @@ def refuse_duplicate_hosts(hosts: Iterable[Host]) -> None:
                 hint="leave one of them out",
             )
         seen[ssh_endpoint] = host.name
-        other = by_container.setdefault(make_container_name("of", host.name), host.name)
-        if other != host.name:
+        other = by_container.setdefault(make_container_name("of", host.name), host)
+        if other is not host:
+            if other.name == host.name:
+                raise _make_shared_name_error(other, host)
             raise UsageError(
-                f"{other} and {host.name}: their containers would have the same name",
+                f"{other.name} and {host.name}: their containers would have the same name",
                 hint="give one of the hosts another name",
             )
+
+
+def _make_shared_name_error(first: Host, second: Host) -> UsageError:
+    """Build the error for ``-H x:1,x:2``. Connections and facts are kept by name, so one would be lost."""
+    entries = ", ".join(
+        f"host{number}: {{address: '{host.access.address}', port: {host.access.port or SSH_PORT}}}"
+        for number, host in enumerate((first, second), 1)
+    )
+    return UsageError(
+        f"two hosts would have the name {first.name}: the port is not part of a name",
+        hint=f"name them in a file, and use --inventory FILE instead of -H: `hosts: {{{entries}}}`",
+    )
 
 
 def split_ssh_target(text: str) -> tuple[str | None, str, int | None]:

@@ -441,10 +441,6 @@ def test_host_given_twice_is_refused(names, which):
     assert str(caught.value) == f"host given twice: {which}\n  -> name each host once"
 
 
-def test_same_address_with_different_ports_yields_two_hosts():
-    assert choose_hosts(["x:1", "x:2"], None).names == ("x", "x")
-
-
 SCALARS = st.one_of(
     st.none(),
     st.booleans(),
@@ -776,3 +772,12 @@ def test_host_argument_parser_survives_arbitrary_text(text):
 )
 def test_line_range_of_host_entry_is_located(text, lines):
     assert find_host_lines(text, "a") == (lines and LineRange(*lines))
+
+
+@pytest.mark.parametrize("names", [["x:1", "x:2"], ["x", "x:2"], ["x:[1-2]"], ["a:1", "10.0.0.1:2"]])
+def test_one_host_name_with_two_ports_is_refused_with_working_remedy(names):
+    with pytest.raises(UsageError, match="two hosts would have the name") as caught:
+        choose_hosts(names, INVENTORY)
+    first, second = choose_hosts([], parse_fleet(caught.value.hint.split("`")[1])).hosts
+    assert first.access.address == second.access.address
+    assert first.access.port != second.access.port == 2
