@@ -17,6 +17,8 @@ from overweave.remote.facts.base.parsing import (
     translate_parse_errors,
 )
 
+from .containers import pick_primary_name
+
 PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
 SWARM_SERVICE = "com.docker.swarm.service.name"
 
@@ -64,7 +66,7 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
     """
     attachments = []
     for raw in containers:
-        name = require_text((raw.get("Names") or ["/?"])[0]).lstrip("/")
+        name = pick_primary_name(raw.get("Names"))
         labels = raw.get("Labels") or {}
         created = raw.get("Created")
         networks = get_nested(raw, "NetworkSettings", "Networks") or {}

@@ -90,7 +90,7 @@ def list_host_containers(engine: EngineReader, host: str) -> tuple[ListedContain
         return tuple(
             ListedContainer(
                 host,
-                _pick_primary_name(raw.get("Names")),
+                pick_primary_name(raw.get("Names")),
                 require_text(raw["Id"]),
                 raw.get("State") == "running",
             )
@@ -166,7 +166,7 @@ def _parse_endpoint(name: str, raw: Mapping[str, Json]) -> ContainerEndpoint:
     )
 
 
-def _pick_primary_name(names: Json) -> str:
+def pick_primary_name(names: Json) -> str:
     """Return the container's own name. A name from a link begins with that of the other container, as in
     /web/db."""
     all_names = [require_text(name) for name in names or ("/?",)]

@@ -31,6 +31,7 @@ from overweave.remote.facts.system.before import FOLDER
 
 from . import attachments
 from .attachments import Attachment
+from .containers import pick_primary_name
 from .docker_unit import query_engine_process
 from .other_engine import parse_other_engine
 
@@ -292,7 +293,7 @@ def _parse_container(raw: Json, engine: EngineReader, images: dict[str, str]) ->
     """Parse an entry of the list of containers. A user's running container is also inspected, to see whether
     it removes itself."""
     container = Container(
-        name=require_text((raw.get("Names") or ["/?"])[0]).lstrip("/"),
+        name=pick_primary_name(raw.get("Names")),
         image=resolve_image_name(get_text_at(raw, "Image"), get_text_at(raw, "ImageID"), images),
         running=raw.get("State") == "running",
         labels=require_text_map(raw.get("Labels")),

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from tests.contract.fakes import FakeEngine
 from tests.unit.remote.facts.answers import FAILED_ANSWER, answer_queries
 
 from overweave.core.command import CommandResult, query
@@ -19,6 +20,7 @@ from overweave.remote.facts.docker.engine import (
     IpamPool,
     NetworkFact,
     dockerd_question,
+    fetch_engine_facts,
     gather_engine,
     parse_daemon_json,
 )
@@ -273,3 +275,12 @@ def test_engine_with_unknown_version_still_counts_as_installed():
     assert (
         gather_engine(CannedEngine(None), make_dockerd_facts(version="", stores=FAILED_ANSWER)).version == ""
     )
+
+
+def test_linked_container_is_listed_under_its_own_name():
+    class LinkedEngine(FakeEngine):
+        def containers(self):
+            return [{"Names": ["/app/db", "/db"], "NetworkSettings": {"Networks": {"bridge": {}}}}]
+
+    facts = fetch_engine_facts(LinkedEngine("a"))
+    assert (facts.containers[0].name, facts.attachments[0].container) == ("db", "db")
