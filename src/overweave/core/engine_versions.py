@@ -8,6 +8,8 @@ MIN_VERSION_FOR_ROUTED = (20, 10)
 """The oldest engine that a routed network is tested with."""
 FIRST_WITHOUT_A_STORE = (22, 6)
 """The first Docker without support for a cluster store: 23.0, whose betas were numbered 22.06."""
+FIRST_WITH_ENGINE_ID_FILE = (22, 6)
+"""The first Docker that keeps its ID in the file engine-id of its data root: 23.0 (moby/moby#43555)."""
 
 
 def parse_docker_version(text: str) -> tuple[int, ...]:

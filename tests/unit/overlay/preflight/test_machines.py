@@ -372,3 +372,18 @@ def test_missing_port_forwarding_is_error_only_for_store_backend():
     ]
     swarm = replace(Site(inventory_of(3, backend="swarm", store={})).facts(), closed=closed)
     assert run_preflight_checks(swarm) == []
+
+
+@pytest.mark.parametrize(
+    ("version", "root", "files"),
+    [
+        ("20.10.24+dfsg1", "/var/lib/docker", "/etc/docker/key.json"),
+        ("23.0.0", "", "/var/lib/docker/engine-id /etc/docker/key.json"),
+        ("28.1.1", "/srv/my data", "'/srv/my data/engine-id' /etc/docker/key.json"),
+    ],
+)
+def test_duplicate_engine_id_remedy_fits_version_and_data_root(version, root, files):
+    findings = run_preflight(engine={"id": "of host1", "version": version, "root": root})
+    assert [finding.fix for finding in findings if finding.check == "identity.engine-id"] == [
+        f"`rm -f {files} && systemctl restart docker` on it"
+    ]

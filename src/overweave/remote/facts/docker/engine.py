@@ -69,7 +69,7 @@ class Engine:
     """An engine. While it is down or ``hangs``, only its version and stores are known.
 
     - ``speaks_consul``, ``speaks_etcd``: it was built with that store.
-    - ``id`` belongs to the key in /etc/docker/key.json.
+    - ``id`` comes from /etc/docker/key.json, and since Docker 23 from the file engine-id in ``root``.
     - ``storage`` is the driver, such as ``overlay2``. ``on_loop``: the data are in a file behind a loop
       device.
     - ``root`` is its folder. It has the images and the file systems of containers, too, unless they are
