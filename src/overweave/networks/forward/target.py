@@ -10,13 +10,11 @@ from overweave.core.command import query_script
 from overweave.core.errors import Refused, UsageError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.networks.trace.find_container import Replica, choose_container
-from overweave.overlay.interface.lookup import find_data_path
+from overweave.networks.trace.find_container import Replica, choose_container, identify_host_network
 from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases, list_attachments
 from overweave.remote.facts.docker.containers import inspect_container, list_host_containers
-from overweave.remote.facts.docker.engine import parse_network
 from overweave.remote.facts.swarm.contents import gather_contents
 
 WOULD_START_ENGINE_QUERY = query_script(
@@ -125,8 +123,7 @@ def _are_on_separate_networks(session: Session, found: Sequence[tuple[str, Attac
     """Return whether the containers are on different networks with the same name. The slices of a routed
     network count as one, although each has its own id."""
     hosts = {attachment.network: host for host, attachment in found}
-    networks = (parse_network(session.hosts[host].engine.network(id_)) for id_, host in hosts.items())
-    identifiers = (find_data_path(network).identify_network(network) for network in networks)
+    identifiers = (identify_host_network(session, host, id_) for id_, host in hosts.items())
     return len(hosts) > 1 and len(set(identifiers)) > 1
 
 

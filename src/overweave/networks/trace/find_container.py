@@ -6,15 +6,19 @@ import difflib
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import cache, partial
 
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
+from overweave.core.protocols import call_ignoring_404
+from overweave.overlay.interface.lookup import find_data_path
 from overweave.overlay.probing.syn_probes import Netns, SynRequest, send_probes
 from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases, list_attachments
 from overweave.remote.facts.docker.containers import ContainerFact, ListedContainer
+from overweave.remote.facts.docker.engine import parse_network
 
 MAX_NAMES_SHOWN = 8
 """How many containers an error names."""
@@ -153,15 +157,37 @@ def find_alias(
 ) -> ResolvedAlias | None:
     """Find the containers that have a name on the networks of ``client``, or only on ``network``. Return None
     if there is none. ``HOST:NAME`` leaves out the containers of other hosts."""
+    name = reference.rpartition(":")[2]
+    backends = list_alias_replicas(session, client, reference, network)
+    if not backends:
+        return None
+    client_netns = Netns(client.host, client.sandbox)
+    response = send_probes(session, {client_netns: SynRequest((name,))}, {}).by_spot[client_netns]
+    return rank_replicas(ResolvedAlias(name, tuple(backends), response.names.get(name)), client)
+
+
+def list_alias_replicas(
+    session: Session, client: ContainerFact, reference: str, network: str = ""
+) -> list[Replica]:
+    """Ask the engines for the running containers that have a name. The arguments are as in `find_alias`."""
     host, _, name = reference.rpartition(":")
-    networks = {e.network_id for e in client.endpoints if network in ("", e.network)}
+    network_ids = {e.network: e.network_id for e in client.endpoints if network in ("", e.network)}
     running = _list_running_attachments(session, [host] if host else session.fleet.names)
+    identify = cache(partial(identify_host_network, session))
+
+    def is_on_client_network(host_name: str, attachment: Attachment) -> bool:
+        if attachment.network in network_ids.values():
+            return True
+        client_id = network_ids.get(attachment.network_name)
+        return client_id is not None and identify(client.host, client_id) == identify(
+            host_name, attachment.network
+        )
 
     def find_replicas_on_host(host_name: str) -> list[Replica]:
         reachable = [
             attachment
             for attachment in running[host_name]
-            if attachment.network in networks and attachment.has_dns
+            if attachment.has_dns and is_on_client_network(host_name, attachment)
         ]
         aliases = inspect_aliases(session.hosts[host_name].engine, reachable)
         named = (attachment for attachment in reachable if name.lower() in attachment.names(aliases))
@@ -177,12 +203,17 @@ def find_alias(
         ]
 
     found = session.each(running, find_replicas_on_host).all()
-    backends = [backend for host_backends in found.values() for backend in host_backends]
-    if not backends:
-        return None
-    client_netns = Netns(client.host, client.sandbox)
-    response = send_probes(session, {client_netns: SynRequest((name,))}, {}).by_spot[client_netns]
-    return rank_replicas(ResolvedAlias(name, tuple(backends), response.names.get(name)), client)
+    return [backend for host_backends in found.values() for backend in host_backends]
+
+
+def identify_host_network(session: Session, host: str, network_id: str) -> str:
+    """Return the identifier that a host's network has on all hosts, or its id if it is gone. Ids can't be
+    compared between hosts, because each slice of a routed network has its own."""
+    raw = call_ignoring_404(session.hosts[host].engine.network, network_id) if network_id else None
+    if not raw:
+        return network_id
+    network = parse_network(raw)
+    return find_data_path(network).identify_network(network)
 
 
 def rank_replicas(alias: ResolvedAlias, client: ContainerFact) -> ResolvedAlias:

@@ -64,8 +64,6 @@ def run_trace(
             f"{source} and {target} are the same container", hint="name two different containers"
         )
     empty = Trace(f"{first.name} on {first.host}", f"{second.name} on {second.host}", alias=alias)
-    for tracer in load_tracers():
-        second = tracer.align_network_ids(session, first, second)
     shared = find_shared_endpoints(first, second, alias.backends[0].network if alias else network)
     if isinstance(shared, NoPathReason):
         return replace(empty, stopped=shared)
@@ -81,23 +79,22 @@ def _find_target(
     unavailable: Mapping[str, str],
 ) -> tuple[ContainerFact, ResolvedAlias | None]:
     """Return the target container, and the alias by which it was found, if any. A container's own name wins,
-    unless that container shares no network with the client and an alias matches."""
-    named = (
-        _inspect_container(session, choose_container(reference, listed, unavailable))
-        if match_containers(reference, listed)
-        else None
-    )
+    unless that container shares no network with the client and an alias matches. The target gets the client's
+    ids for the networks that they share."""
+
+    def inspect_target(name: str) -> ContainerFact:
+        target = _inspect_container(session, choose_container(name, listed, unavailable))
+        for tracer in load_tracers():
+            target = tracer.align_network_ids(session, client, target)
+        return target
+
+    named = inspect_target(reference) if match_containers(reference, listed) else None
     if named and any(named.endpoint(endpoint.network_id) for endpoint in client.endpoints):
         return named, None
     if client.running and (alias := find_alias(session, client, reference, network)):
-        return _inspect_container(
-            session, choose_container(alias.backends[0].word, listed, unavailable)
-        ), alias
+        return inspect_target(alias.backends[0].word), alias
     # A service on other networks than the client's: the trace then says that they share none.
-    return named or _inspect_container(
-        session,
-        choose_container(resolve_compose_service(session, reference) or reference, listed, unavailable),
-    ), None
+    return named or inspect_target(resolve_compose_service(session, reference) or reference), None
 
 
 def _list_containers(session: Session) -> tuple[list[ListedContainer], dict[str, str]]:
