@@ -89,10 +89,8 @@ class RestoreKeys(Restore):
         """Write each key only if its value has not changed since it was read, and repeat that until all are
         right: engines write at the same time. Raises `StoreError` if that never ends. An engine that does not
         come back is only reported."""
+        present = _read_restorable_keys(context)
         for _ in range(MAX_RESTORE_ROUNDS):
-            present = {
-                k: v for k, v in context.store.tree(ROOT_PREFIX).items() if not k.startswith(NODES_PREFIX)
-            }
             if present == self.keys:
                 break
             changed = [
@@ -100,7 +98,8 @@ class RestoreKeys(Restore):
             ]
             if changed:
                 context.progress(self.host, f"{len(changed)} keys have changed in the meantime: try again")
-        else:
+            present = _read_restorable_keys(context)
+        if present != self.keys:
             raise StoreError(
                 f"the store still differs from the backup after {MAX_RESTORE_ROUNDS} tries: "
                 "engines keep writing to it",
@@ -108,6 +107,11 @@ class RestoreKeys(Restore):
                 hint="run the same command again while no containers start or stop",
             )
         _await_engines_or_warn(self.engines, context, lambda: context.store.tree(NODES_PREFIX))
+
+
+def _read_restorable_keys(context: StepContext) -> dict[str, bytes]:
+    """Read Docker's keys from the store, except for the registrations of engines."""
+    return {k: v for k, v in context.store.tree(ROOT_PREFIX).items() if not k.startswith(NODES_PREFIX)}
 
 
 def plan_key_writes(present: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[KeyWrite]:

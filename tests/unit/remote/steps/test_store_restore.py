@@ -15,7 +15,7 @@ from overweave.remote.facts.store.records import (
     SUBNETS_PREFIX,
 )
 from overweave.remote.steps import RestoreKeys, RestoreStore
-from overweave.remote.steps.store_restore import LEADER_SECONDS, REGISTERED_SECONDS
+from overweave.remote.steps.store_restore import LEADER_SECONDS, MAX_RESTORE_ROUNDS, REGISTERED_SECONDS
 from overweave.remote.stores.consul import NODES
 
 NODE = "10.0.0.1:2376"
@@ -160,3 +160,10 @@ def test_key_restore_warns_about_unregistered_engine(hosts):
     hosts.do(make_restore_keys_step(a=NODE))
     assert sum(hosts.clock.pauses) == pytest.approx(REGISTERED_SECONDS)
     assert ("a", f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s") in hosts.said
+
+
+def test_key_restore_succeeds_in_last_round(hosts):
+    hosts.store = RecordingStore(*((MASK_KEY, b"%d" % n) for n in range(MAX_RESTORE_ROUNDS - 1)))
+    hosts.do(make_restore_keys_step({MASK_KEY: b"mask"}))
+    assert hosts.store.tree("docker/") == {MASK_KEY: b"mask"}
+    assert len(hosts.store.changed) == MAX_RESTORE_ROUNDS
