@@ -34,7 +34,7 @@ class Peers:
         "{\n"
         "  ss -Hntu state connected | sed 's/[[:space:]]*$//; s/.*[[:space:]]/=/; s/\\[::ffff://'\n"
         "  grep -v -m 50000 UNREPLIED /proc/net/nf_conntrack\n"
-        "} 2> /dev/null | grep -oE '=(10|100|172|192)[.][0-9.]+' | sort -u | sed 's/=//; 1000q'"
+        "} 2> /dev/null | grep -oE '=(10|100|172|192|198[.]1[89])[.][0-9.]+' | sort -u | sed 's/=//; 1000q'"
     ),
 )
 def question(came_from: CommandResult, resolver_files: CommandResult, connected: CommandResult) -> Peers:

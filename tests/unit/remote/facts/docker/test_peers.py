@@ -11,6 +11,7 @@ import pytest
 from overweave.core.command import CommandResult, query_script
 from overweave.core.render import read_bundled_script
 from overweave.remote.facts.docker.peers import Peers, question
+from overweave.remote.facts.needed_subnets import PRIVATE_BLOCKS, SHARED_BLOCKS
 
 
 def make_results(*outputs):
@@ -39,3 +40,14 @@ def test_ssh_client_address_is_found_in_ancestor_process_environment():
     environment = os.environ | {"SSH_CONNECTION": "172.18.0.5 50000 10.0.0.1 22"}
     process = subprocess.run(shell, env=environment, capture_output=True, text=True, check=True)
     assert process.stdout == "172.18.0.5"
+
+
+@pytest.mark.parametrize("block", [*PRIVATE_BLOCKS, *SHARED_BLOCKS], ids=str)
+def test_connections_query_keeps_peers_of_every_non_public_block(block):
+    peers = [str(block[1]), str(block[-2])]
+    sockets = "".join(f"tcp ESTAB 0 0 192.0.2.1:22 {peer}:5000\n" for peer in (*peers, "198.51.100.1"))
+    script = question.queries[2].words[2].replace("/proc/net/nf_conntrack", os.devnull)
+    process = subprocess.run(
+        ["sh", "-c", f"ss() {{ cat; }}; {script}"], input=sockets, capture_output=True, text=True, check=True
+    )
+    assert set(process.stdout.split()) == set(peers)
