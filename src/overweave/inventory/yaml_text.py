@@ -156,7 +156,7 @@ def find_key_line(text: str, key_path: str) -> int | None:
     while key_path and node is not None:
         if isinstance(node, yaml.SequenceNode):
             number, _, rest = key_path.partition(".")
-            child = node.value[int(number)] if number.isdigit() and int(number) < len(node.value) else None
+            child = node.value[int(number)] if number.isdecimal() and int(number) < len(node.value) else None
             key = child
         else:
             pairs = node.value if isinstance(node, yaml.MappingNode) else []

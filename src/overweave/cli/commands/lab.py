@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -179,10 +180,10 @@ def box(c: FleetContext, suite: str, mirror: str = "") -> None:
 
 
 def _parse_protocol_and_port(text: str) -> tuple[str, int]:
-    protocol, _, port = text.partition("/")
-    if protocol not in ("tcp", "udp") or not port.isdigit():
+    match = re.fullmatch(r"(tcp|udp)/([0-9]{1,5})", text)
+    if not match or not 0 < int(match[2]) < 65536:
         raise UsageError(f"'{text}' is not a port", hint="write it as udp/4789 or tcp/7946")
-    return protocol, int(port)
+    return match[1], int(match[2])
 
 
 def _resolve_peer_address(text: str, lab: Lab) -> str:

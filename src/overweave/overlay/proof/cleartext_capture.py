@@ -84,7 +84,7 @@ class CaptureReport(StagedReport):
             return
         destination = self.hosts.get(words[1], words[1])
         match words:
-            case ["sent", clear, encrypted] if (clear + encrypted).isdigit():
+            case ["sent", clear, encrypted] if (clear + encrypted).isdecimal():
                 self.counts = int(clear), int(encrypted)
             case ["saw", _, "gossip", kind]:
                 self.seen.append(

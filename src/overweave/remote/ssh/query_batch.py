@@ -34,7 +34,7 @@ class QueryBatch:
             out, mark, stdout = stdout.partition(f"\n{self._mark} ")
             err, _, stderr = stderr.partition(f"{self._mark}\n")
             status, _, stdout = stdout.partition("\n")
-            if not mark or not status.isdigit():
+            if not mark or not status.isdecimal():
                 break
             results.append(CommandResult(query, int(status), out, err))
         return results
