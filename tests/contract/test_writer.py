@@ -123,7 +123,7 @@ def test_failed_change_raises_with_full_output(place):
     e = caught.value
     assert (e.status, e.output, e.host) == (3, "1\n2\n3\n4\n5\n6\nwhy", place.writer.host.name)
     assert str(e) == (
-        f"{e.host}: `{command.to_shell_line()}` ended with exit code 3:\n"
+        f"{e.host}: a shell script ended with exit code 3:\n"
         "    3\n"
         "    4\n"
         "    5\n"
@@ -179,12 +179,12 @@ def test_reached_at_is_ssh_address(place):
 
 
 @pytest.mark.lab
-def test_lost_connection_names_running_command_and_fails_later_calls(breakable):
+def test_lost_connection_fails_running_command_and_later_calls(breakable):
     host, records = breakable
     with pytest.raises(ConnectionProblem) as caught:
         host.do(change("sh", "-c", "kill -9 $(ps -o ppid= $PPID); sleep 60"))
     assert str(caught.value) == (
-        "host1: the ssh connection broke off during `sh -c 'kill -9 $(ps -o ppid= $PPID); sleep 60'`\n"
+        "host1: the ssh connection broke off during a shell script\n"
         "  -> run the same command again: it goes on from what it finds"
     )
     with pytest.raises(ConnectionProblem) as caught:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import field, replace
+from itertools import pairwise
 
+from .errors import UNNAMED_SCRIPT
 from .frozen import frozen
 
 REDACTED = "[redacted]"
@@ -50,7 +52,10 @@ class Command:
         return shlex.join(self.words)
 
     def __str__(self) -> str:
-        """For messages: the first line, 100 characters at most."""
+        """Describe the command for messages: its first line, 100 characters at most. A script is not quoted,
+        because its beginning says nothing about its purpose. The run's log has all of it."""
+        if ("sh", "-c") in pairwise(self.words):
+            return UNNAMED_SCRIPT
         line, *rest = self.to_shell_line().split("\n")
         return f"{line[:100]} …" if rest or len(line) > 100 else line
 

@@ -27,6 +27,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+UNNAMED_SCRIPT = "a shell script"
+"""What messages call a script, until `OverweaveError.name_step` says which step ran it."""
+
+
+def quote_command(description: str) -> str:
+    """Put a command in backticks for a message, unless it is `UNNAMED_SCRIPT`."""
+    return description if description == UNNAMED_SCRIPT else f"`{description}`"
+
 
 class OverweaveError(Exception):
     """Everything that can go wrong and that Overweave can explain.
@@ -45,6 +53,11 @@ class OverweaveError(Exception):
         self.hint = hint or self.usual_hint
         self.host = host
         self.also: list[str] = []
+
+    def name_step(self, step: str) -> None:
+        """Make the message name this step instead of its script. The output below it stays as it is."""
+        headline, newline, output = self.message.partition("\n")
+        self.message = headline.replace(UNNAMED_SCRIPT, f'the step "{step}"', 1) + newline + output
 
     def __str__(self) -> str:
         text = f"{self.host}: {self.message}" if self.host else self.message
@@ -115,7 +128,8 @@ class CommandFailed(OverweaveError):
     def __init__(self, command: str, exit_code: int, output: str, *, host: str = "", hint: str = "") -> None:
         tail = "\n".join(f"    {line}" for line in output.strip().splitlines()[-5:])
         super().__init__(
-            f"`{command}` ended with exit code {exit_code}" + (f":\n{tail}" if tail else " and no output"),
+            f"{quote_command(command)} ended with exit code {exit_code}"
+            + (f":\n{tail}" if tail else " and no output"),
             host=host,
             hint=hint,
         )
@@ -164,8 +178,16 @@ class FleetError(OverweaveError):
 
     def __init__(self, failures: Sequence[OverweaveError]) -> None:
         self.failures = tuple(failures)
-        super().__init__("\n".join(dict.fromkeys(str(e) for e in self.failures)))
+        super().__init__(self._join_failures())
         self.exit_code = max(e.exit_code for e in self.failures)
+
+    def name_step(self, step: str) -> None:
+        for failure in self.failures:
+            failure.name_step(step)
+        self.message = self._join_failures()
+
+    def _join_failures(self) -> str:
+        return "\n".join(dict.fromkeys(str(e) for e in self.failures))
 
 
 def raise_refusals(refusals: Sequence[Refused]) -> None:

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from overweave.core import errors
+from overweave.core.command import change, change_script
 from overweave.core.errors import (
     CommandFailed,
     ConnectionProblem,
@@ -82,3 +83,17 @@ def test_fleet_error_deduplicates_messages_and_has_worst_exit_code():
     assert str(error) == "a: gone\n  -> x\nno\nall: same"
     assert error.exit_code == 4
     assert list(error.failures) == several
+
+
+@pytest.mark.parametrize(
+    ("command", "subject"),
+    [
+        (change_script("set -e\nfalse"), 'the step "start x"'),
+        (change("sudo", "-n", "--", "sh", "-c", "false"), 'the step "start x"'),
+        (change("systemctl", "restart", "x"), "`systemctl restart x`"),
+    ],
+)
+def test_failure_names_step_instead_of_script_but_quotes_plain_command(command, subject):
+    error = FleetError([CommandFailed(str(command), 1, "x is a shell script", host="h", hint="y")])
+    error.name_step("start x")
+    assert str(error) == f"h: {subject} ended with exit code 1:\n    x is a shell script\n  -> y"

@@ -156,7 +156,9 @@ def test_prior_state_record_is_readable_only_by_root(hosts):
 def test_failed_file_write_error_names_host(hosts):
     hosts["a"].path("/etc").mkdir(parents=True)
     hosts["a"].path("/etc/systemd").touch()
-    with pytest.raises(CommandFailed, match=r"^a: `sh -c .*") as caught:
+    with pytest.raises(
+        CommandFailed, match=f'^a: the step "write {DROP_IN}" ended with exit code 1'
+    ) as caught:
         hosts.do(WriteFile("a", "why", DROP_IN, "x"))
     assert "Not a directory" in caught.value.output
 
@@ -254,7 +256,7 @@ def test_upgrade_fails_on_command_error_or_wrong_version(packaged):
         f"a: after `printf 20.10.7 > {program}` the engine is Docker 20.10.7, not 20.10.24\n"
         "  -> run the command by hand on the host to see what it does, then give one that installs 20.10.24"
     )
-    with pytest.raises(CommandFailed, match=r"^a: `sh -c 'exit 7' sh` ended with exit code 7"):
+    with pytest.raises(CommandFailed, match=r'^a: the step "upgrade .* `exit 7`" ended with exit code 7'):
         hosts.do(UpgradeEngine("a", "why", "exit 7", "20.10.24"))
 
 

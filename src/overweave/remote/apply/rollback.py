@@ -106,6 +106,7 @@ def roll_back(error: OverweaveError, context: StepContext, done: Done) -> None:
             writer.do(undo.build_rollback_command())
         except OverweaveError as e:
             context.audit.step(host, "take back", FAILED, context.clock.monotonic() - started, e.message)
+            e.name_step("take back")
             raise
         finally:
             writer.engine.hang_up()

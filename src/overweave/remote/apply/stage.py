@@ -81,6 +81,7 @@ def _report_step(step: Step, context: StepContext, done: Done) -> Iterator[None]
     except OverweaveError as e:
         e.host = e.host or host
         context.audit.step(host, str(step), FAILED, context.clock.monotonic() - started, e.message)
+        e.name_step(str(step))
         raise
     context.audit.step(host, str(step), OK, context.clock.monotonic() - started)
     context.record(CallRecord(host, str(step), context.clock.monotonic() - started, STEP_DONE))

@@ -16,7 +16,7 @@ import fabric
 import paramiko
 
 from overweave.core.command import Change, Command, CommandResult, Query, Secret
-from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, SudoProblem
+from overweave.core.errors import CommandFailed, ConnectionProblem, OverweaveError, SudoProblem, quote_command
 from overweave.core.model import Host
 from overweave.core.parallel import CancelFlag
 from overweave.core.printable import to_safe_line
@@ -222,7 +222,7 @@ class SshHost:
             if not self._is_connected():
                 raise self._make_disconnected_error() from e
             raise ConnectionProblem(
-                f"`{description}` could not be started: {e}",
+                f"{quote_command(description)} could not be started: {e}",
                 host=self.host.name,
                 hint="is the host up? Then run the same command again: it goes on from what it finds",
             ) from e
@@ -341,7 +341,7 @@ class SshHost:
 
     def _make_timeout_error(self, command: Command, seconds: float) -> ConnectionProblem:
         return ConnectionProblem(
-            f"`{command}` has not ended within {seconds:g} s",
+            f"{quote_command(str(command))} has not ended within {seconds:g} s",
             host=self.host.name,
             hint="something hangs there, such as a disk or a mount: `ssh` there, and see `dmesg`",
         )
@@ -372,7 +372,7 @@ class SshHost:
         if not self._is_connected():
             self._record_disconnect()
         return ConnectionProblem(
-            f"the ssh connection broke off during `{command}`",
+            f"the ssh connection broke off during {quote_command(str(command))}",
             host=self.host.name,
             hint="run the same command again: it goes on from what it finds",
         )
