@@ -128,7 +128,7 @@ class HostSurveyor:
             attached = (entry.get("NetworkSettings") or {}).get("Networks") or ()
             is_ours = networks.intersection((mode, *attached)) or mode.partition("container:")[2] in running
             if SWARM_ERROR.search(error) or (is_ours and NETWORK_ERROR.search(error)):
-                yield min(entry["Names"], key=len).lstrip("/"), error[:300]
+                yield min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"), error[:300]
 
     def _count_pool_usage(self, networks: Mapping[str, Any]) -> Iterator[PoolUse]:
         for network_id, network in networks.items():

@@ -9,6 +9,7 @@ from overweave.core.command import change_script, query
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError, OverweaveError
 from overweave.core.protocols import Json, Progress, Writer, call_ignoring_404
 from overweave.remote.facts.base.parsing import parse_properties
+from overweave.remote.facts.docker.containers import pick_primary_name
 from overweave.remote.facts.docker.engine import MANAGED_LABELS
 from overweave.remote.facts.installed import boot_unit
 from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR
@@ -39,7 +40,7 @@ def list_running_containers(writer: Writer, planned_names: Collection[str]) -> t
                 continue
             if MANAGED_LABELS & (listed.get("Labels") or {}).keys():
                 continue
-            name = str((listed.get("Names") or ["/"])[0]).lstrip("/")
+            name = pick_primary_name(listed.get("Names"))
             state = (call_ignoring_404(engine.container, name) or {}).get("State") or {}
             started = str(state.get("StartedAt") or "")
             found.append(RunningContainer(name, started, paused=listed["State"] == "paused"))
