@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import threading
+from concurrent import futures
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from copy import copy
@@ -276,8 +277,13 @@ def test_missed_heartbeats_release_lock_and_roll_back(fleet):
     stream = start_lock_script(host, "change", patience=1)
     try:
         assert stream.recv(100) == b"held\n"
-        notes = write_pending_undo(fleet, "a")
-        assert not fleet.is_free("a")
+        with futures.ThreadPoolExecutor(1) as pool:
+            # A busy machine needs more than a second for this, so the beats go on meanwhile.
+            prepared = pool.submit(lambda: (write_pending_undo(fleet, "a"), fleet.is_free("a")))
+            while futures.wait([prepared], timeout=0.1).not_done:
+                stream.sendall(b"b")
+        notes, was_free = prepared.result()
+        assert not was_free
         wait_for(lambda: fleet.is_free("a"), 10, "the end of a second without a beat")
         assert not notes.exists()
     finally:
