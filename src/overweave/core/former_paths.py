@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from importlib.machinery import ModuleSpec
 from importlib.util import spec_from_file_location, spec_from_loader
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import TYPE_CHECKING
 
 from .former_names import MOVED, RENAMED, TOOK_FLEET
@@ -44,6 +44,13 @@ class FormerPaths(Loader):
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Python makes an ordinary module."""
+
+    def get_code(self, name: str) -> CodeType:
+        """Return what `python -m` runs for a former path: the module at its new path."""
+        new_paths = MOVED[name.removeprefix(f"{PACKAGE}.")]
+        return compile(
+            f"import runpy; runpy.run_module('{PACKAGE}.{new_paths[0]}', run_name='__main__')", name, "exec"
+        )
 
     def exec_module(self, module: ModuleType) -> None:
         former = module.__name__.removeprefix(f"{PACKAGE}.")

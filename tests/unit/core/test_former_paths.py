@@ -6,6 +6,8 @@ import ast
 import importlib
 import runpy
 import shutil
+import subprocess
+import sys
 import warnings
 from pathlib import Path
 from types import ModuleType
@@ -58,6 +60,12 @@ def test_former_module_path_reexports_objects_with_deprecation_warning(former):
         public = {n: v for n, v in new.items() if n[0] != "_" and not isinstance(v, TypeVar)}
         adapted = {name for name, value in public.items() if vars(module)[name] is not value}
         assert adapted == ({"summarize"} if former == "state" else set())
+
+
+def test_former_path_runs_as_a_program():
+    assert "deploy-overlay" in subprocess.check_output(
+        (sys.executable, "-m", "overweave.cli.reference"), text=True
+    )
 
 
 def test_former_paths_provide_no_top_level_module():
