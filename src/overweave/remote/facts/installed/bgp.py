@@ -12,6 +12,10 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.base.question import Question, define_question
+from overweave.remote.facts.system.unit_state import (
+    STATE_PROPERTIES,
+    parse_unit_state,
+)
 
 from .routed import BGP_FOLDER
 
@@ -24,7 +28,7 @@ CONFIG, PACKAGES = f"{BGP_FOLDER}/bird.conf", f"{BGP_FOLDER}/packages"
 ESTABLISHED = "Established"
 _EXTEND_PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n"
 _HOST_STATE_SCRIPT = f"""{_EXTEND_PATH}\
-systemctl show {UNIT} -p UnitFileState,SubState
+systemctl show {UNIT} -p {STATE_PROPERTIES}
 ours=$(systemctl show {UNIT} -p MainPID --value)
 for pid in $(grep -slxE 'bird6?|bgpd|zebra|gobgpd' /proc/[0-9]*/comm | cut -d / -f 3); do
   # One in a container has a network of its own.
@@ -125,13 +129,13 @@ def question(addresses: Sequence[str]) -> Question[BgpFacts]:
 
     def parse_bgp_facts(results: Sequence[CommandResult]) -> BgpFacts:
         config, unit, host, routes = (result.stdout for result in results[:4])
-        values = parse_properties(host)
+        values, state = parse_properties(host), parse_unit_state(host)
         peers = re.findall(r"^peer \[?(?:::ffff:)?([0-9a-f.:]+?)\]?(?:%\S+)?:\d+$", host, re.MULTILINE)
         return BgpFacts(
             config=Secret(config) if config else None,
             unit=unit,
-            runs=values.get("SubState") == "running",
-            enabled=values.get("UnitFileState") == "enabled",
+            runs=state.sub_state == "running",
+            enabled=state.enabled,
             sessions=sessions_question.parse(results[4:]),
             version=to_safe_line(values.get("Bird", ""), 20),
             has_packages="Packages" in values,

@@ -7,9 +7,12 @@ from dataclasses import field
 
 from overweave.core.command import CommandResult, Query, query, query_file
 from overweave.core.frozen import frozen
-from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
+from overweave.remote.facts.system.unit_state import (
+    STATE_PROPERTIES,
+    parse_unit_state,
+)
 
 UNIT = "overweave-boot.service"
 FOLDER = f"{STATE_FOLDER}/boot"
@@ -47,15 +50,13 @@ class BootUnit:
     running: bool = False
 
 
-@define_question(
-    query("systemctl", "show", UNIT, "-p", "UnitFileState,ActiveState"), *build_file_queries(FILES)
-)
+@define_question(query("systemctl", "show", UNIT, "-p", STATE_PROPERTIES), *build_file_queries(FILES))
 def question(unit_state: CommandResult, *files: CommandResult) -> BootUnit:
     """Read the boot unit's files and its state in systemd."""
-    state = parse_properties(unit_state.stdout)
+    state = parse_unit_state(unit_state.stdout)
     return BootUnit(
         collect_existing_files(FILES, files),
-        state.get("UnitFileState") == "enabled",
-        state.get("ActiveState") == "failed",
-        state.get("ActiveState") == "active",
+        state.enabled,
+        state.failed,
+        state.active,
     )

@@ -11,8 +11,12 @@ from ipaddress import IPv4Address, IPv4Network
 from overweave.core.command import CommandResult, query_file, query_script
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.remote.facts.base.parsing import normalize_ipv4, parse_key_values, parse_properties, parse_uint
+from overweave.remote.facts.base.parsing import normalize_ipv4, parse_key_values, parse_uint
 from overweave.remote.facts.base.question import define_question
+from overweave.remote.facts.system.unit_state import (
+    build_unit_state_query,
+    parse_unit_state,
+)
 from overweave.remote.packages import OWN_PACKAGES_QUERY
 
 from .boot_unit import build_file_queries, collect_existing_files
@@ -231,8 +235,7 @@ class TunnelFacts:
 @define_question(
     query_script(_FIND_TOOLS_SCRIPT),
     query_script(_WG_DUMP_SCRIPT, INTERFACE),
-    # Most hosts have no tunnel, and need not wait for systemd.
-    query_file('systemctl show "$2" -p UnitFileState,ActiveState', UNIT_FILE, UNIT),
+    build_unit_state_query(UNIT_FILE),
     query_file(_CHECK_GUARD_SCRIPT, GUARD, GUARD_UNIT),
     query_file(_CHECK_ROUTES_SCRIPT, ROUTES_SCRIPT),
     query_file(_CHECK_RELAY_SCRIPT, FOLDER, INTERFACE),
@@ -243,14 +246,14 @@ class TunnelFacts:
 def question(*results: CommandResult) -> TunnelFacts:
     """Read the files, unit, routes, guard and live WireGuard state of a host's tunnel."""
     tools, running, unit, unguarded, detour, relay, now, packages, peers, routes, closed, *files = results
-    state = parse_properties(unit.stdout)
+    state = parse_unit_state(unit.stdout)
     return TunnelFacts(
         _parse_tools(tools.stdout),
         _parse_wg_dump(running.stdout),
         collect_existing_files(FILES, files),
         peers.stdout,
-        state.get("UnitFileState") == "enabled",
-        state.get("ActiveState") == "active",
+        state.enabled,
+        state.active,
         tuple(packages.stdout.split()),
         tuple(closed.stdout.split()),
         parse_routes(routes.stdout),

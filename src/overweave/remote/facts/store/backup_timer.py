@@ -12,6 +12,10 @@ from overweave.remote.facts.base.parsing import parse_properties, parse_uint
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.installed.boot_unit import build_file_queries, collect_existing_files
 from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
+from overweave.remote.facts.system.unit_state import (
+    STATE_PROPERTIES,
+    parse_unit_state,
+)
 
 from .backups import BACKUP_NAME_PATTERN, StoredBackup, parse_backup_name
 
@@ -24,14 +28,14 @@ SERVICE_FILE = f"/etc/systemd/system/{SERVICE}"
 FILES = (SCRIPT, UNIT_FILE, SERVICE_FILE)
 MAX_TIMESTAMP = 1 << 36
 """The latest plausible time in seconds since 1970, which is in the year 4147."""
-_TIMER_STATE_SCRIPT = """\
+_TIMER_STATE_SCRIPT = f"""\
 [ -e "$1" ] || exit 0
 date +%s
 folder=$(sed -n 's|^ExecStart=/bin/sh [^ ]* \\([^ ]*\\) .*|\\1|p' "$1")
 echo "$folder"
 echo "$(ls "$folder" 2>/dev/null | grep -E "^$2\\$" | sort | tail -n 1)"
 shift 2
-systemctl show "$@" -p UnitFileState,ActiveState,LastTriggerUSec,InactiveEnterTimestampMonotonic,Result
+systemctl show "$@" -p {STATE_PROPERTIES},LastTriggerUSec,InactiveEnterTimestampMonotonic,Result
 """
 """Prints the host's time, the backup folder, the newest backup and the state of the units.
 
@@ -69,14 +73,15 @@ def question(summary: CommandResult, *files: CommandResult) -> BackupUnit:
     """Read the backup timer's files and state, and the newest backup, from a host."""
     now, folder, name, unit_states, *_ = [*summary.stdout.split("\n", 3), "", "", ""]
     timer, _, service = unit_states.partition("\n\n")
-    timer_state, service_state = parse_properties(timer), parse_properties(service)
+    timer_state = parse_unit_state(timer)
+    timer_properties, service_properties = parse_properties(timer), parse_properties(service)
     seconds = parse_uint(now)
     return BackupUnit(
         files=collect_existing_files(FILES, files),
-        runs=timer_state.get("UnitFileState") == "enabled" and timer_state.get("ActiveState") == "active",
-        failed=service_state.get("Result", "success") != "success",
-        ended=timer_state.get("LastTriggerUSec", "") not in ("", "0", "n/a")
-        and bool(parse_uint(service_state.get("InactiveEnterTimestampMonotonic", ""))),
+        runs=timer_state.enabled and timer_state.active,
+        failed=service_properties.get("Result", "success") != "success",
+        ended=timer_properties.get("LastTriggerUSec", "") not in ("", "0", "n/a")
+        and bool(parse_uint(service_properties.get("InactiveEnterTimestampMonotonic", ""))),
         folder=folder,
         newest=parse_backup_name(name),
         now=None if seconds is None or seconds > MAX_TIMESTAMP else datetime.fromtimestamp(seconds, UTC),

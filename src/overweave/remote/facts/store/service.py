@@ -10,18 +10,22 @@ from overweave.core.protocols import Reader
 from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.installed.boot_unit import MAX_FILE_BYTES
+from overweave.remote.facts.system.unit_state import (
+    STATE_PROPERTIES,
+    parse_unit_state,
+)
 from overweave.remote.stores.consul import DATA
 
 UNIT = "overweave-consul.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SPEC_DIGEST_VARIABLE = "OVERWEAVE_SPEC"
 """The process has this variable in its environment: a digest of the settings with which it was started."""
-_SCRIPT = """\
+_SCRIPT = f"""\
 program=$(command -v consul)
 case $program in /*) echo "$program" ;; *) echo ;; esac
 [ -e "$1" ] || [ -d "$2" ] || exit 0
 [ ! -d "$2" ] || echo data=yes
-systemctl show "$3" -p UnitFileState,ActiveState
+systemctl show "$3" -p {STATE_PROPERTIES}
 pid=$(systemctl show -p MainPID --value "$3")
 tr '\\0' '\\n' 2> /dev/null < "/proc/$pid/environ" | grep "^$4="
 echo "exe=$(readlink "/proc/$pid/exe")"
@@ -58,12 +62,12 @@ def question(result: CommandResult) -> StoreService:
     """Read the state of the Consul service on a host."""
     program, _, rest = result.stdout.partition("\n")
     state_text, _, unit = rest.partition("\n\n")
-    state = parse_properties(state_text)
+    state, unit_state = parse_properties(state_text), parse_unit_state(state_text)
     return StoreService(
         program=program if PROGRAM_PATH_PATTERN.fullmatch(program) else "",
         unit=unit,
-        enabled=state.get("UnitFileState") == "enabled",
-        running=state.get("ActiveState") == "active",
+        enabled=unit_state.enabled,
+        running=unit_state.active,
         made_from=state.get(SPEC_DIGEST_VARIABLE, ""),
         data="data" in state,
         replaced=state.get("exe", "").endswith(" (deleted)"),

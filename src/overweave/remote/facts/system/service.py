@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
-from posixpath import basename, dirname
+from posixpath import dirname
 from typing import Any
 
 from overweave.core.command import CommandResult, Query, Secret, query_file
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.remote.facts.base.parsing import parse_properties, parse_root_only_key, parse_sha256sums
+from overweave.remote.facts.base.parsing import parse_root_only_key, parse_sha256sums
+
+from .unit_state import build_unit_state_query, parse_unit_state
 
 
 @frozen
@@ -40,7 +42,7 @@ def build_service_queries(unit_file: str, key_file: str, files: Sequence[str]) -
     no process for them."""
     return (
         query_file('echo there; shift; sha256sum "$@" 2> /dev/null', dirname(key_file), *files),
-        query_file('systemctl show "$2" -p UnitFileState,SubState', unit_file, basename(unit_file)),
+        build_unit_state_query(unit_file),
         query_file('stat -c "%a %u" "$1"; head -c 100 "$1"', key_file, private=True),
     )
 
@@ -49,12 +51,12 @@ def parse_service_fields(
     files: Sequence[str], checksums: CommandResult, unit_state: CommandResult, key: CommandResult
 ) -> dict[str, Any]:
     """Return the keyword arguments for `ServiceFacts`, from the results of `build_service_queries`."""
-    unit = parse_properties(unit_state.stdout)
+    unit = parse_unit_state(unit_state.stdout)
     return {
         "there": bool(checksums.stdout or unit_state.stdout),
         "digests": parse_sha256sums(checksums.stdout, files),
         "key": parse_root_only_key(key.stdout),
         "has_key_file": bool(key.stdout),
-        "enabled": unit.get("UnitFileState") == "enabled",
-        "state": to_safe_line(unit.get("SubState", ""), 40),
+        "enabled": unit.enabled,
+        "state": to_safe_line(unit.sub_state, 40),
     }
