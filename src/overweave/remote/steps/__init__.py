@@ -37,11 +37,8 @@ from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, mat
 from .etcd_servers import AddMember, MoveMember, RemoveMember
 from .files import (
     RELOAD_STORE_SCRIPT,
-    InstallUnit,
     RecordBefore,
     RemoveFile,
-    RemoveUnit,
-    TuneLink,
     WriteFile,
     WriteSecret,
 )
@@ -66,3 +63,4 @@ from .swarm import (
 )
 from .swarm_secrets import ChangeAutolock, RenewCa, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
 from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel
+from .units import InstallUnit, RemoveUnit, TuneLink

@@ -12,13 +12,19 @@ from overweave.core.render import render_template
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.installed import bgp, routed
 from overweave.remote.facts.installed.bgp import CONFIG, PACKAGES, UNIT, UNIT_FILE
-from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
+from overweave.remote.undo import UndoRecord, plan_file_backups
 
 from .base import Removal, abbreviate_names
 from .context import StepContext
-from .files import ENABLE_UNIT, REMOVE_UNIT, FileStep, write_file
+from .files import FileStep
 from .packages import InstallPackages, RemovePackages
-from .unit_start import START_UNIT
+from .units import (
+    StdinFile,
+    add_temporary_paths,
+    build_unit_install,
+    make_unit_restore_record,
+    render_unit_removal,
+)
 
 BGP_TIMEOUT_SECONDS = 30
 SESSION_HINT = (
@@ -26,9 +32,7 @@ SESSION_HINT = (
     f"must pass; `journalctl -u {bgp.NAME}` shows what BIRD says"
 )
 FILES = (CONFIG, UNIT_FILE)
-_REMOVE_SCRIPT = (
-    f"set -- {UNIT} {routed.BGP_FOLDER} {' '.join(f'{path} {path}.new' for path in FILES)}\n{REMOVE_UNIT}"
-)
+_REMOVE_SCRIPT = render_unit_removal(UNIT, routed.BGP_FOLDER, add_temporary_paths(FILES))
 
 
 def render_bgp_unit() -> str:
@@ -80,8 +84,12 @@ class RunBgp(FileStep):
         return f"{'update' if self.there else 'install'} {UNIT}: {what}"
 
     def change(self) -> Change:
-        start = f"shift 3\n{ENABLE_UNIT}{START_UNIT}start_unit reload-or-restart {UNIT} {BGP_TIMEOUT_SECONDS}"
-        return write_file(CONFIG, self.config, UNIT, UNIT_FILE, render_bgp_unit(), mode="600", then=start)
+        return build_unit_install(
+            UNIT,
+            {UNIT_FILE: render_bgp_unit()},
+            start=f"start_unit reload-or-restart {UNIT} {BGP_TIMEOUT_SECONDS}",
+            stdin_file=StdinFile(CONFIG, self.config, mode="600"),
+        )
 
     def run(self, context: StepContext) -> None:
         def describe_missing_sessions() -> str:
@@ -106,9 +114,7 @@ class RunBgp(FileStep):
     def undo(self) -> UndoRecord:
         if not self.there:
             return UndoRecord("file", _REMOVE_SCRIPT)
-        return UndoRecord(
-            "service", f"{render_restore_files(FILES)}systemctl --no-block reload-or-restart {UNIT}\n"
-        )
+        return make_unit_restore_record(UNIT, FILES, "reload-or-restart")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
         return plan_file_backups(FILES) if self.there else None

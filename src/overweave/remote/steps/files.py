@@ -1,10 +1,9 @@
-"""Steps on a host's files and systemd units."""
+"""Steps on a host's files."""
 
 from __future__ import annotations
 
 import shlex
 from abc import abstractmethod
-from collections.abc import Mapping
 from dataclasses import field
 from posixpath import basename
 
@@ -15,11 +14,10 @@ from overweave.remote.facts.store.service import UNIT
 from overweave.remote.facts.system.before import PATH as RECORD_PATH
 from overweave.remote.facts.system.before import Before
 from overweave.remote.stores.consul import CONTAINER as STORE
-from overweave.remote.undo import ASIDE_SUFFIX, UndoRecord, render_rewrite_files
+from overweave.remote.undo import ASIDE_SUFFIX, UndoRecord
 
 from .base import HostStep, Removal
 from .context import StepContext
-from .unit_start import START_UNIT
 
 RELOAD_STORE_SCRIPT = f"""\
 if systemctl --quiet is-active {UNIT}; then
@@ -50,68 +48,7 @@ rm -f "$1" "$1.new" || exit
 if [ "$2" ]; then rmdir "$(dirname "$1")" 2>/dev/null; fi
 true
 """
-ENABLE_UNIT = """\
-set -e
-umask 022
-unit=$1
-shift
-while [ $# -gt 0 ]; do
-  [ -d "${1%/*}" ] || mkdir -p "${1%/*}"
-  printf %s "$2" > "$1.new"
-  chmod 644 "$1.new"
-  sync "$1.new" 2>/dev/null || true
-  mv "$1.new" "$1"
-  shift 2
-done
-systemctl --quiet --no-reload enable "$unit"
-systemctl daemon-reload
-"""
-"""Shell code that writes a unit's files and enables it.
-
-Arguments: the unit, then the path and the text of each of its files.
-"""
-_START_AT_ONCE = """\
-case $unit in
-*.timer)
-  # systemd takes a timer whose calendar it can't read, and leaves that out.
-  when=$(sed -n 's/^OnCalendar=//p' "/etc/systemd/system/$unit")
-  systemd-analyze calendar "$when" > /dev/null 2>&1 || {
-    echo "systemd reads no time out of '$when': \\`systemd-analyze calendar\\` on the host tries others"
-    exit 1
-  }
-  systemctl restart "$unit"
-  ;;
-overweave-shim-*) start_unit restart "$unit" 300 ;;
-esac
-"""
-START_TUNING = f'{START_UNIT}start_unit start "$1" 300'
-REMOVE_UNIT = """\
-unit=$1 folder=$2
-shift 2
-systemctl --quiet --no-reload disable --now "$unit" 2>/dev/null
-for file in "$@"; do
-  # What a timer has started goes on without it.
-  case $file in /etc/systemd/system/*) timeout 20 systemctl --quiet stop "${file##*/}" 2>/dev/null ;; esac
-done
-rm -f "$@" "/var/lib/systemd/timers/stamp-$unit" || exit
-systemctl daemon-reload
-for file in "$@"; do
-  case $file in /etc/systemd/system/*) systemctl --quiet reset-failed "${file##*/}" 2>/dev/null ;; esac
-done
-[ ! "$folder" ] || rmdir "$folder" 2>/dev/null
-true
-"""
 _COPY_ASIDE = '[ ! -e "$1" ] || [ -e "$2" ] || cp -p "$1" "$2"'
-_UNDO_INSTALL_SCRIPT = """\
-systemctl --quiet disable {unit} 2> /dev/null
-# One that is stopped at its work has failed, and stays so without its file.
-timeout 20 systemctl --quiet stop {units} 2> /dev/null
-rm -f {files} /var/lib/systemd/timers/stamp-{unit}
-rmdir {folder} 2> /dev/null
-systemctl daemon-reload
-systemctl --quiet reset-failed {units} 2> /dev/null
-true
-"""
 
 
 @frozen
@@ -228,55 +165,6 @@ class RemoveFile(Removal, FileStep):
         return change_script(REMOVE_FILE_SCRIPT, self.path, "yes" if self.with_folder else "")
 
 
-@frozen
-class InstallUnit(FileStep):
-    """Write the ``files`` of a systemd unit (text by path), and enable it. ``previous`` are the files that
-    exist now; those that are no longer wanted are removed. ``folder`` holds nothing else."""
-
-    unit: str
-    files: Mapping[str, str] = field(repr=False)
-    previous: Mapping[str, str] = field(repr=False)
-    folder: str = ""
-
-    def __str__(self) -> str:
-        return f"{'change' if self.previous else 'install'} {self.unit}"
-
-    def change(self) -> Change:
-        words = (word for file in self.files.items() for word in file)
-        script = ENABLE_UNIT + START_UNIT + _START_AT_ONCE
-        if obsolete := sorted(self.previous.keys() - self.files.keys()):
-            # If the unit is running its former script, that would miss them.
-            script += f'rm -f {shlex.join(obsolete)}\nsystemctl --no-block try-restart "$unit"\n'
-        return change_script(script, self.unit, *words)
-
-    def undo(self) -> UndoRecord:
-        if self.previous:
-            new_files = sorted(self.files.keys() - self.previous.keys())
-            remove = f"rm -f {shlex.join(new_files)}\n" if new_files else ""
-            return UndoRecord("file", render_rewrite_files(self.previous) + remove + "true\n")
-        files = shlex.join([name for path in self.files for name in (path, f"{path}.new")])
-        unit_names = [basename(path) for path in self.files if path.startswith("/etc/systemd/system/")]
-        units = shlex.join(dict.fromkeys([self.unit, *unit_names]))
-        return UndoRecord(
-            "file", _UNDO_INSTALL_SCRIPT.format(unit=self.unit, units=units, files=files, folder=self.folder)
-        )
-
-
-@frozen
-class RemoveUnit(Removal, FileStep):
-    """Stop and disable a systemd unit, and remove its ``files``, and ``folder`` if that is then empty."""
-
-    unit: str
-    files: tuple[str, ...]
-    folder: str = ""
-
-    def __str__(self) -> str:
-        return f"remove {self.unit}"
-
-    def change(self) -> Change:
-        return change_script(REMOVE_UNIT, self.unit, self.folder, *self.files)
-
-
 def write_file(
     path: str,
     content: str | Secret,
@@ -300,18 +188,3 @@ def write_file(
 def _make_file_removal_record(path: str, *, with_folder: bool) -> UndoRecord:
     folder = f"rmdir $(dirname {shlex.quote(path)}) 2> /dev/null\n" if with_folder else ""
     return UndoRecord("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")
-
-
-@frozen
-class TuneLink(InstallUnit):
-    """Install a unit that runs ``command``, and start it. When it stops, it restores the former settings, so
-    whatever removes a unit also rolls this step back."""
-
-    command: str = ""
-
-    def __str__(self) -> str:
-        return f"run `{self.command}`, now and at each boot ({self.unit})"
-
-    def run(self, context: StepContext) -> None:
-        super().run(context)
-        context.do(self.host, change_script(START_TUNING, self.unit))

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.agent.runtime.fleet_keys import SPARE_KEYS_SUFFIX
-from overweave.core.command import Change, change_script
+from overweave.core.command import Change
 from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
 from overweave.remote.facts.installed.monitor import FILES, FOLDER, KEY, NAME, UNIT
@@ -15,21 +15,21 @@ from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_
 
 from .base import HostStep, Repair, make_start_error
 from .context import StepContext
-from .files import REMOVE_UNIT, RemoveUnit, write_file
-from .unit_start import START_UNIT
-
-RESTART_MONITOR_SCRIPT = f"""\
-systemctl --quiet --no-reload enable {UNIT} && systemctl daemon-reload || exit
-# The monitor tells systemd when it listens at its ports, and this waits for that.
-{START_UNIT}start_unit restart {UNIT} 90 && exec rm -f -- "$@"
-"""
-"""Enables and restarts the monitor. Its arguments are files to delete: those that the former monitor wrote
-and the new one does not."""
+from .files import write_file
+from .units import (
+    RemoveUnit,
+    add_temporary_paths,
+    build_unit_install,
+    render_unit_removal,
+)
 
 
 def restart_monitor(context: StepContext, host: str, *obsolete_files: str) -> None:
+    """Enable and restart the monitor, then delete the ``obsolete_files`` that only the former one wrote."""
+    # The monitor tells systemd when it listens at its ports, and this waits for that.
+    start = f"start_unit restart {UNIT} 90 && exec rm -f -- {shlex.join(obsolete_files)}\n"
     try:
-        context.do(host, change_script(RESTART_MONITOR_SCRIPT, *obsolete_files))
+        context.do(host, build_unit_install(UNIT, {}, start=start))
     except CommandFailed as e:
         raise make_start_error("the monitor", e, host, f"see `journalctl -u {NAME}` on the host") from e
 
@@ -37,9 +37,7 @@ def restart_monitor(context: StepContext, host: str, *obsolete_files: str) -> No
 def build_monitor_removal(host: str, why: str, textfile: str) -> RemoveUnit:
     """Return the step that removes a host's monitor with its files, its key and its metrics file."""
     files = (*FILES, KEY, KEY + SPARE_KEYS_SUFFIX, *filter(None, [textfile]))
-    return RemoveUnit(
-        host, why, UNIT, tuple(f"{path}{suffix}" for path in files for suffix in ("", ".new")), FOLDER
-    )
+    return RemoveUnit(host, why, UNIT, add_temporary_paths(files), FOLDER)
 
 
 @frozen
@@ -70,7 +68,7 @@ class RunMonitor(HostStep):
     def undo(self) -> UndoRecord:
         if not self.there:
             removal = build_monitor_removal(self.host, self.why, self.textfile)
-            return UndoRecord("file", f"set -- {shlex.join((UNIT, FOLDER, *removal.files))}\n{REMOVE_UNIT}")
+            return UndoRecord("file", render_unit_removal(UNIT, FOLDER, removal.files))
         new_textfile = shlex.join({self.textfile} - {self.former_textfile, ""})
         # At a boot, the monitor waits for the rollback, so this must not wait for the monitor.
         restart_line = f"systemctl --no-block start {UNIT}\n" if self.runs else ""

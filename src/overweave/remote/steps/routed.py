@@ -19,24 +19,29 @@ from overweave.remote.facts.installed.routed import (
     START,
     UNIT,
 )
-from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
+from overweave.remote.undo import UndoRecord, plan_file_backups
 
 from .base import Removal
-from .files import ENABLE_UNIT, REMOVE_UNIT, FileStep, write_file
+from .files import FileStep
 from .policy import REMOVE_GATE
-from .unit_start import START_UNIT
+from .units import (
+    StdinFile,
+    add_temporary_paths,
+    build_unit_install,
+    make_unit_restore_record,
+    render_unit_removal,
+)
 
 _RESTART_SCRIPT = f"""\
 # The agent tells systemd when the data path is up, and this waits for that.
-{START_UNIT}start_unit restart {UNIT} 90
+start_unit restart {UNIT} 90
 """
 _ALL_FILES = (*FILES, KEY, KEY + SPARE_KEYS_SUFFIX, POLICY, POLICY_REVISION_FILE)
 _REMOVE_SCRIPT = f"""\
 systemctl --quiet stop {UNIT} 2> /dev/null
 [ ! -e {START} ] || sh {START} down || exit
 {REMOVE_GATE}rm -rf {RUN_FOLDER}
-set -- {UNIT} {FOLDER} {" ".join(f"{path} {path}.new" for path in _ALL_FILES)}
-{REMOVE_UNIT}"""
+{render_unit_removal(UNIT, FOLDER, add_temporary_paths(_ALL_FILES))}"""
 
 
 @frozen
@@ -55,16 +60,14 @@ class RunRouted(FileStep):
         return f"{'update' if self.there else 'install'} {UNIT}: {self.what}"
 
     def change(self) -> Change:
-        # By standard input: the program is too large for a command line.
-        other_files = (word for file in self.files.items() if file[0] != PROGRAM for word in file)
-        return write_file(
-            PROGRAM, self.files[PROGRAM], UNIT, *other_files, then=f"shift 3\n{ENABLE_UNIT}{_RESTART_SCRIPT}"
-        )
+        program = StdinFile(PROGRAM, self.files[PROGRAM])
+        other_files = {path: text for path, text in self.files.items() if path != PROGRAM}
+        return build_unit_install(UNIT, other_files, start=_RESTART_SCRIPT, stdin_file=program)
 
     def undo(self) -> UndoRecord:
         if not self.there:
             return UndoRecord("file", _REMOVE_SCRIPT)
-        return UndoRecord("service", f"{render_restore_files(FILES)}systemctl --no-block restart {UNIT}\n")
+        return make_unit_restore_record(UNIT, FILES, "restart")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
         return plan_file_backups(FILES) if self.there else None

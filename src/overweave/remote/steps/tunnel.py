@@ -15,8 +15,9 @@ from overweave.remote.undo import UndoRecord, render_rewrite_files
 
 from .base import HostStep, Removal, abbreviate_names
 from .context import StepContext
-from .files import ENABLE_UNIT
-from .unit_start import START_UNIT
+from .units import (
+    build_unit_install,
+)
 
 ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
 TRY_GUARD = f"""\
@@ -24,7 +25,7 @@ TRY_GUARD = f"""\
 systemctl --quiet is-active docker || [ ! -e /etc/systemd/system/docker.service.requires/{GUARD_UNIT} ] ||
   sh {GUARD} up
 """
-START_TUNNEL_SCRIPT = f'{START_UNIT}start_unit reload-or-restart "$unit" 300\n'
+START_TUNNEL_SCRIPT = 'start_unit reload-or-restart "$unit" 300\n'
 CLOSE_PORTS_SCRIPT = """\
 file=$1 guard=$2
 shift 2
@@ -50,11 +51,8 @@ class InstallTunnel(HostStep):
         return f"{'change' if self.previous else 'install'} the encrypted tunnel{at}"
 
     def run(self, context: StepContext) -> None:
-        words = (word for file in self.files.items() for word in file)
-        context.do(
-            self.host,
-            change_script(ENABLE_UNIT + TRY_GUARD + START_TUNNEL_SCRIPT + ENABLE_GUARD, UNIT, *words),
-        )
+        start = TRY_GUARD + START_TUNNEL_SCRIPT + ENABLE_GUARD
+        context.do(self.host, build_unit_install(UNIT, self.files, start=start))
 
     def undo(self) -> UndoRecord:
         if not self.previous:
