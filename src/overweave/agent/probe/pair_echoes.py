@@ -10,11 +10,7 @@ import struct
 import time
 from functools import partial
 
-from overweave.agent.linux.sockets import (
-    disable_fragmentation,
-    enlarge_receive_buffer,
-    format_errno_name,
-)
+from overweave.agent.linux.sockets import disable_fragmentation, enlarge_receive_buffer, format_errno_name
 from overweave.agent.runtime.loop import EventLoop
 
 from .icmp import EchoSocket

@@ -9,11 +9,7 @@ import socket
 import struct
 import time
 
-from overweave.agent.linux.sockets import (
-    disable_fragmentation,
-    enlarge_receive_buffer,
-    format_errno_name,
-)
+from overweave.agent.linux.sockets import disable_fragmentation, enlarge_receive_buffer, format_errno_name
 from overweave.agent.runtime.loop import MAX_BURST, EventLoop
 
 from .icmp import ECHO_REPLY, SMALL_PING_BYTES, TIME_EXCEEDED, UNREACHABLE, EchoSocket

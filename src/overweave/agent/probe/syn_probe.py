@@ -11,13 +11,7 @@ import contextlib
 import socket
 import sys
 
-from overweave.agent.linux.capture import (
-    TCP,
-    apply_mask,
-    load_payload,
-    match_one_of,
-    open_raw_socket,
-)
+from overweave.agent.linux.capture import TCP, apply_mask, load_payload, match_one_of, open_raw_socket
 from overweave.agent.linux.sockets import get_address_family
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report

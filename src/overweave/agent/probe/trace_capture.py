@@ -10,14 +10,7 @@ import contextlib
 import itertools
 import socket
 
-from overweave.agent.linux.capture import (
-    ETHER_IPV4,
-    ICMP,
-    UDP,
-    IpPacket,
-    match_ip,
-    match_target_port,
-)
+from overweave.agent.linux.capture import ETHER_IPV4, ICMP, UDP, IpPacket, match_ip, match_target_port
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report
 

@@ -35,13 +35,7 @@ from .endpoints import (
 )
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, matches_version
 from .etcd_servers import AddMember, MoveMember, RemoveMember
-from .files import (
-    RELOAD_STORE_SCRIPT,
-    RecordBefore,
-    RemoveFile,
-    WriteFile,
-    WriteSecret,
-)
+from .files import RELOAD_STORE_SCRIPT, RecordBefore, RemoveFile, WriteFile, WriteSecret
 from .forwarding import FdbRepair, RemoveVxlan, RepairFdb
 from .gossip import AnnounceLeft, JoinGossip, PassGate, ProvePairs
 from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay

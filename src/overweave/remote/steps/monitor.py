@@ -16,12 +16,7 @@ from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_
 from .base import HostStep, Repair, make_start_error
 from .context import StepContext
 from .files import write_file
-from .units import (
-    RemoveUnit,
-    add_temporary_paths,
-    build_unit_install,
-    render_unit_removal,
-)
+from .units import RemoveUnit, add_temporary_paths, build_unit_install, render_unit_removal
 
 
 def restart_monitor(context: StepContext, host: str, *obsolete_files: str) -> None:

@@ -15,9 +15,7 @@ from overweave.remote.undo import UndoRecord, render_rewrite_files
 
 from .base import HostStep, Removal, abbreviate_names
 from .context import StepContext
-from .units import (
-    build_unit_install,
-)
+from .units import build_unit_install
 
 ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
 TRY_GUARD = f"""\

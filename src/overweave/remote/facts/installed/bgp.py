@@ -12,10 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.base.question import Question, define_question
-from overweave.remote.facts.system.unit_state import (
-    STATE_PROPERTIES,
-    parse_unit_state,
-)
+from overweave.remote.facts.system.unit_state import STATE_PROPERTIES, parse_unit_state
 
 from .routed import BGP_FOLDER
 

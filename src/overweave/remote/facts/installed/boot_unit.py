@@ -9,10 +9,7 @@ from overweave.core.command import CommandResult, Query, query, query_file
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
-from overweave.remote.facts.system.unit_state import (
-    STATE_PROPERTIES,
-    parse_unit_state,
-)
+from overweave.remote.facts.system.unit_state import STATE_PROPERTIES, parse_unit_state
 
 UNIT = "overweave-boot.service"
 FOLDER = f"{STATE_FOLDER}/boot"

@@ -13,10 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.base.parsing import normalize_ipv4, parse_key_values, parse_uint
 from overweave.remote.facts.base.question import define_question
-from overweave.remote.facts.system.unit_state import (
-    build_unit_state_query,
-    parse_unit_state,
-)
+from overweave.remote.facts.system.unit_state import build_unit_state_query, parse_unit_state
 from overweave.remote.packages import OWN_PACKAGES_QUERY
 
 from .boot_unit import build_file_queries, collect_existing_files

@@ -12,10 +12,7 @@ from overweave.remote.facts.base.parsing import parse_properties, parse_uint
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.installed.boot_unit import build_file_queries, collect_existing_files
 from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
-from overweave.remote.facts.system.unit_state import (
-    STATE_PROPERTIES,
-    parse_unit_state,
-)
+from overweave.remote.facts.system.unit_state import STATE_PROPERTIES, parse_unit_state
 
 from .backups import BACKUP_NAME_PATTERN, StoredBackup, parse_backup_name
 

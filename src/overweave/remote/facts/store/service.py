@@ -10,10 +10,7 @@ from overweave.core.protocols import Reader
 from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.installed.boot_unit import MAX_FILE_BYTES
-from overweave.remote.facts.system.unit_state import (
-    STATE_PROPERTIES,
-    parse_unit_state,
-)
+from overweave.remote.facts.system.unit_state import STATE_PROPERTIES, parse_unit_state
 from overweave.remote.stores.consul import DATA
 
 UNIT = "overweave-consul.service"
