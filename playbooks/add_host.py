@@ -3,10 +3,11 @@ Add a host to an overlay in use.
 
 When: the new host is in the inventory.
 
-What it does: proves the other hosts, so that old faults are not blamed on the new one; adds it; runs
-`doctor`.
+What it does: the runbook first tests the network between the existing hosts, so that old faults are not
+blamed on the new host. It then adds the host, and runs `doctor`.
 
-Where it stops: at a red proof. A host that fails its health gate rolls back.
+Where it stops: the runbook stops if a network test between the hosts fails. A host that fails the health
+check after its change is rolled back.
 
 How to undo: `overweave remove-host HOST`.
 """
@@ -16,7 +17,7 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(
     name="add-host",
-    help={"host": "name of a host in the inventory, or several with commas"},
+    help={"host": "the new host's name in the inventory; separate several names with commas"},
     positional=["host"],
 )
 def add_host(

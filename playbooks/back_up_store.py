@@ -3,9 +3,11 @@ Back up the store to this machine.
 
 When: before changing the store or its hosts.
 
-What it does: checks the store, then saves a verified backup, which contains its tokens.
+What it does: the runbook checks the store's health, and then saves a verified backup. The backup contains the
+store's access tokens.
 
-Where it stops: if FILE exists, or the store is unhealthy; `--from-step save` saves it anyway.
+Where it stops: the runbook stops if the backup file already exists, or if the store is unhealthy. To back up
+an unhealthy store anyway, pass `--from-step save`.
 
 How to undo: nothing to undo.
 """
@@ -15,7 +17,7 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(
     name="back-up-store",
-    help={"file": "the file to write; an existing one is not replaced"},
+    help={"file": "the backup file to write; by default, an existing file is not replaced"},
     positional=["file"],
 )
 def back_up_store(

@@ -3,9 +3,11 @@ Find and repair the broken hop between two containers.
 
 When: one running container does not reach another.
 
-What it does: traces, repairs, proves all pairs, and traces again.
+What it does: the runbook traces a packet between the two containers, runs `repair`, tests the network between
+all hosts, and traces the packet again.
 
-Where it stops: at a red proof or a broken hop, which you fix by hand.
+Where it stops: the runbook stops if the network test fails, or if the trace still shows a broken hop. You
+then have to fix the fault by hand.
 
 How to undo: nothing to undo; `overweave audit` lists the repairs.
 """
@@ -18,8 +20,8 @@ from overweave.cli import runbook
 @runbook.cluster_task(
     name="cannot-talk",
     help={
-        "source": "a container: its name, the beginning of its id, or HOST:NAME",
-        "target": "the container that it does not reach, named in the same way",
+        "source": "the sending container, given by its name, an id prefix, or HOST:NAME",
+        "target": "the container that SOURCE can't reach, given in the same way",
     },
     positional=["source", "target"],
 )

@@ -1,16 +1,17 @@
 """
 Change the overlay's subnet or MTU.
 
-When: the subnet overlaps or is full, or full-size packets fail.
+When: the overlay's subnet overlaps another network or has no free addresses, or full-size packets get lost.
 
-Before: disconnect your containers, and reconnect them afterwards; they get new addresses. The MTU is the
-underlay's.
+Before: disconnect your containers from the overlay. When you reconnect them afterwards, they get new
+addresses. `--mtu` takes the MTU between the hosts, not the containers' MTU.
 
-What it does: runs `preflight`, recreates and proves the network, and runs `doctor`. No engine restarts.
+What it does: the runbook runs `preflight`, recreates the network, tests it between all hosts, and runs
+`doctor`. No Docker engine restarts.
 
 Where it stops: if containers are still attached.
 
-How to undo: run it with the old values.
+How to undo: run the runbook again with the old subnet or MTU.
 """
 
 from overweave.cli import runbook

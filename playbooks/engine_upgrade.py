@@ -1,17 +1,20 @@
 """
 Upgrade Docker host by host.
 
-When: the fleet must stay in service.
+When: you need another Docker version, and can't take all hosts out of service at once.
 
-Before: test the `--by` command, which runs as root and must not prompt. `--dry-run` lists the new version's
-advisories. Leave a cluster store before Docker 23.
+Before: test the upgrade command that you pass as `--by`. It runs as root and must not prompt. `--dry-run`
+lists the known faults of the new Docker version. If Docker uses Consul or etcd as its cluster store, move to
+a swarm before you upgrade to Docker 23.
 
-What it does: per host, managers and servers last: asks, runs the command, restarts the engine, checks its
-version, and proves all pairs. Containers start again, whatever their restart policy.
+What it does: for each host, the runbook asks for confirmation, runs your upgrade command, restarts Docker,
+checks its version, and tests the network between all hosts. Swarm managers and store servers go last.
+Containers start again, whatever their restart policy.
 
-Where it stops: at a failed command, a wrong version or a red proof. A rerun skips upgraded hosts.
+Where it stops: the runbook stops if your upgrade command fails, Docker has the wrong version afterwards, or
+the network test fails. A rerun skips the hosts that are already upgraded.
 
-How to undo: run it with the old version.
+How to undo: run the runbook again with the old Docker version.
 """
 
 from overweave.cli import runbook
@@ -20,8 +23,8 @@ from overweave.cli import runbook
 @runbook.cluster_task(
     name="engine-upgrade",
     help={
-        "to": "the version that engines get; its end may be left out",
-        "by": "the shell command that installs it; it runs as root on each host",
+        "to": "the Docker version to upgrade to; a prefix such as 28 is enough",
+        "by": "the shell command that installs this version; it runs as root on each host",
     },
 )
 def engine_upgrade(

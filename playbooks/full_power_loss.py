@@ -3,9 +3,11 @@ Check the fleet after a power loss.
 
 When: all hosts are on again, and have not recovered by themselves.
 
-What it does: waits two minutes for the engines, deploys if necessary, repairs, and proves.
+What it does: the runbook waits two minutes for the Docker engines, and deploys the network again if
+necessary. It then runs `repair`, and tests the network between all hosts.
 
-Where it stops: at an unreachable host, a refused deployment or a red proof.
+Where it stops: the runbook stops if a host is unreachable, the deployment is refused, or the network test
+fails.
 
 How to undo: nothing to undo.
 """

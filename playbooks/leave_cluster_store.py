@@ -1,11 +1,14 @@
 """
 Migrate from Consul to a swarm, and remove the store.
 
-When: before upgrading to Docker 23, in a quiet hour: traffic is interrupted.
+When: you are about to upgrade to Docker 23. Choose a quiet hour, because the migration interrupts container
+traffic.
 
-What it does: runs `overweave migrate --to swarm`, asks, removes the store, and proves.
+What it does: the runbook runs `overweave migrate --to swarm`, asks for confirmation, removes the Consul
+store, and tests the network between all hosts.
 
-Where it stops: at anything that can't move, or at a red proof.
+Where it stops: the runbook stops if a host, network or container can't move to the swarm, or if the network
+test fails.
 
 How to undo: `overweave migrate --to consul`, until the store is removed.
 """

@@ -1,17 +1,21 @@
 """
 Recover Consul after losing most servers.
 
-When: they can't come back. If all are gone, restore or rebuild instead.
+When: most Consul servers are lost, and can't come back. If all servers are gone, use `store-restore` or
+`store-rebuild` instead.
 
-Before: give `--from` the server with the most data. Keep lost servers off until their volume
-`overweave-consul` is removed: two would elect their own leader.
+Before: pass the surviving server with the most data as `--from`. Keep the lost servers off until you have
+removed their volume `overweave-consul`, because two of them would elect a leader of their own.
 
-What it does: continues with that server alone (raft/peers.json), adds empty servers, and proves. No engine
+What it does: the runbook makes the server that `--from` names the only Consul server, by writing
+raft/peers.json. It then adds new, empty servers, and tests the network between all hosts. No Docker engine
 restarts.
 
-Where it stops: if a quorum is alive, another server has more data, or a new one gets no vote.
+Where it stops: the runbook stops if Consul still has a quorum, if another server has more data than the one
+you chose, or if a new server does not become a voter.
 
-How to undo: you can't. `repair` and `store-rebuild` restore what only the lost servers had.
+How to undo: you can't undo the recovery. `repair` and `store-rebuild` restore the records that only the lost
+servers had.
 """
 
 from overweave.cli import runbook
@@ -19,7 +23,12 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(
     name="recover-lost-quorum",
-    help={"from": "the host whose server survives: the one with the most data"},
+    help={
+        "from": (
+            "the host whose Consul server the store continues from; choose the surviving server with the "
+            "most data"
+        )
+    },
 )
 def recover_lost_quorum(
     c: runbook.FleetContext,

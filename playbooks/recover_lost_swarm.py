@@ -1,26 +1,29 @@
 """
 Recover a swarm after losing most managers.
 
-When: they can't come back.
+When: most of the swarm's managers are lost, and can't come back.
 
-Before: name all surviving hosts, and give `--from` a manager. A lost manager that returns must run `docker
-swarm leave --force`, and be added again.
+Before: name all surviving hosts, and pass a surviving manager as `--from`. If a lost manager returns later,
+run `docker swarm leave --force` on it, and add it again.
 
-What it does: runs `docker swarm init --force-new-cluster` there, which keeps networks, services and nodes.
-That engine restarts, or it would stop announcing its containers (moby#36860). Then it promotes new managers,
-and proves.
+What it does: the runbook runs `docker swarm init --force-new-cluster` on the manager that `--from` names,
+which keeps networks, services and nodes. It restarts Docker on that host, which would otherwise stop
+announcing its containers (moby#36860). Then it promotes new managers, and tests the network between all
+hosts.
 
-Where it stops: if a majority answers, a live host is not named, or autolock is on. A manager demoted within 5
-s before the loss can break the quorum again: rerun with that host named.
+Where it stops: the runbook stops if a majority of the managers still answers, if you have left out a live
+host, or if autolock is on. A host that was demoted from manager in the last 5 s before the loss can break the
+quorum again. In that case, run the runbook again and include that host.
 
-How to undo: you can't. What only the lost managers knew is gone.
+How to undo: you can't undo the recovery. Any swarm state that only the lost managers had is gone.
 """
 
 from overweave.cli import runbook
 
 
 @runbook.cluster_task(
-    name="recover-lost-swarm", help={"from": "the host whose engine becomes the only manager: a manager now"}
+    name="recover-lost-swarm",
+    help={"from": ("the surviving manager from which to recover the swarm; at first it is the only manager")},
 )
 def recover_lost_swarm(
     c: runbook.FleetContext,

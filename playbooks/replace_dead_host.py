@@ -1,11 +1,13 @@
 """
 Replace a dead host with a new machine.
 
-When: the old one will stay off, and the new one has its name in the inventory.
+When: the dead machine will stay off, and the inventory lists the new machine under the dead host's name.
 
-What it does: proves the other hosts, runs `replace-host`, then `doctor`.
+What it does: the runbook tests the network between the other hosts, runs `replace-host`, and then runs
+`doctor`.
 
-Where it stops: if the old machine answers, or the others are red; `--from-step replace` skips that proof.
+Where it stops: the runbook stops if the old machine still answers, or if the network test between the other
+hosts fails. `--from-step replace` skips that test.
 
 How to undo: `overweave remove-host HOST`.
 """
@@ -15,7 +17,8 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(
     name="replace-dead-host",
-    help=runbook.GONE | {"host": "the name in the inventory, which the new machine has now"},
+    help=runbook.GONE
+    | {"host": "the dead host's name, whose inventory entry must now describe the new machine"},
     positional=["host"],
 )
 def replace_dead_host(

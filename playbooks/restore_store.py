@@ -1,13 +1,15 @@
 """
 Restore the store while containers run.
 
-When: its data is lost or wrong, and its servers can't come back.
+When: the store's data is lost or wrong, and the store's servers can't come back.
 
-What it does: runs `store-restore`, and shows the store.
+What it does: the runbook runs `store-restore`, and then shows the store's status.
 
-Where it stops: if the backup lacks something in use, or at a red proof.
+Where it stops: the runbook stops if the backup lacks something that is in use, such as a network, or if the
+network test after the restore fails.
 
-How to undo: restore the safety backup that it names.
+How to undo: the runbook first backs up the store's current data, and prints the name of that file. Restore
+that file.
 """
 
 from overweave.cli import runbook
@@ -16,8 +18,11 @@ from overweave.cli import runbook
 @runbook.cluster_task(
     name="restore-store",
     help={
-        "file": "a file that store-backup wrote, or HOST:NAME as store-backups lists it",
-        "force": "also if unused networks would be lost, or the backup is of other hosts",
+        "file": (
+            "the backup to restore: a file from store-backup, or a host's automatic backup, written "
+            "HOST:NAME as store-backups lists it"
+        ),
+        "force": ("restore even if unused networks would be lost, or if the backup comes from other hosts"),
     },
     positional=["file"],
 )

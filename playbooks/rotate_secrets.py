@@ -1,18 +1,19 @@
 """
 Replace the fleet's CA, certificates and keys.
 
-When: they may have leaked.
+When: the hosts' keys or certificates may have leaked.
 
-Before: name all hosts; any other would be locked out.
+Before: name all hosts of the network. A host that you leave out would be locked out.
 
-What it does: checks the fleet. Runs `rotate-join-tokens` in a swarm, or `rotate-gossip-key` for Consul, and
-replaces the monitors' key. Then runs `rotate-certificates`, which also replaces the tunnel's keys, and with
-Consul may restart engines. A swarm's unlock key stays, because you have to save a new one: see
-`rotate-unlock-key`. A routed network has no certificates: its agents, monitors and tunnel get new keys, and
-nothing restarts.
+What it does: the runbook checks the hosts' health. It runs `rotate-join-tokens` in a swarm, or
+`rotate-gossip-key` with Consul, and replaces the key that the monitors share. It then runs
+`rotate-certificates`, which also replaces the WireGuard keys, and with Consul may restart Docker engines. A
+swarm's unlock key stays, because you would have to save the new key; use `rotate-unlock-key` for that. A
+routed network has no certificates, so its agents, monitors and tunnel just get new keys, and nothing
+restarts.
 
-Where it stops: at an unhealthy swarm or store, or at a failed health gate. With Consul,
-`overweave deploy-overlay` finishes an interrupted rotation.
+Where it stops: the runbook stops if the swarm or the cluster store is unhealthy, or if a host fails the
+health check after a change. With Consul, `overweave deploy-overlay` finishes an interrupted rotation.
 
 How to undo: you can't.
 """

@@ -3,9 +3,11 @@ Remove the overlay, and restore the hosts.
 
 When: you retire the fleet, or start over.
 
-What it does: with `--backup`, saves a cluster store; then runs `destroy-overlay`.
+What it does: if you pass `--backup`, the runbook first saves the data of the cluster store (Consul or etcd).
+It then runs `destroy-overlay`.
 
-Where it stops: at attached containers, missing hosts or an unfinished migration.
+Where it stops: the runbook stops if containers are still attached to the overlay, if hosts are missing, or if
+a migration to a swarm is unfinished.
 
 How to undo: deploy again, and restore the backup on the same hosts.
 """

@@ -1,14 +1,15 @@
 """
 Upgrade Consul.
 
-When: you have read its upgrade notes, and the hosts can get the image.
+When: you have read Consul's upgrade notes, and the hosts can get the new image.
 
-What it does: checks the store, runs `store-upgrade`, and proves.
+What it does: the runbook checks the store's health, runs `store-upgrade`, and tests the network between all
+hosts.
 
-Where it stops: at an unhealthy store, an unsupported version, or a server that does not recover; `--from-step
-upgrade` continues.
+Where it stops: the runbook stops if the store is unhealthy, the new version is not supported, or a server
+does not recover. To continue afterwards, pass `--from-step upgrade`.
 
-How to undo: run the old image, and restore the backup that the upgrade named.
+How to undo: run the old Consul image again, and restore the backup whose name the upgrade printed.
 """
 
 from overweave.cli import runbook
@@ -16,7 +17,11 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(
     name="upgrade-store",
-    help={"image": "image of the new Consul (default: `store: image:` of the inventory)"},
+    help={
+        "image": (
+            "the Docker image of the new Consul version (default: the inventory's `store: image:` setting)"
+        )
+    },
 )
 def upgrade_store(
     c: runbook.FleetContext,

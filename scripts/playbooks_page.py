@@ -18,11 +18,13 @@ HEAD = """\
 # Runbooks
 
 A runbook chains tasks, and stops at the first step that fails. Fix the cause and run it again, or continue
-with `--from-step STEP`. A cluster store has [more](cluster-store/playbooks.md)."""
+with `--from-step STEP`. Hosts that use Consul or etcd as Docker's cluster store have
+[further runbooks](cluster-store/playbooks.md)."""
 STORE_HEAD = """\
 # Runbooks for the cluster store
 
-These work like [the other runbooks](../playbooks.md)."""
+The runbooks on this page maintain Docker's cluster store. They work like
+[the other runbooks](../playbooks.md)."""
 YOUR_OWN = '''
 ## Write your own
 
@@ -44,7 +46,7 @@ Put a module into `playbooks/`, in the folder where you run `overweave`:
         runbook.follow([runbook.Step("add", f"add {host}", add), runbook.Step("save", "back up", back_up)])
 
 - `runbook` has the tasks as functions, with their options as arguments.
-- `runbook.prove(c, inventory)` stops the runbook if the overlay is red.
+- `runbook.prove(c, inventory)` stops the runbook if the network test between the hosts fails.
 - A parameter `dry_run` gives your task `--dry-run`.
 - A broken module fails only its own task. Files that define no Overweave task are never run.'''
 FOR_A_STORE = re.compile(r"store|quorum")

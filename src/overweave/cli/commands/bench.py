@@ -20,10 +20,13 @@ TUNE_WARNING = "Each setting goes on and off several times, and some NICs drop t
 @cluster_task(
     section=Section.INSPECT,
     help={
-        "seconds": "seconds for each of the 8 measurements of a pair (default: 1)",
+        "seconds": "how many seconds each of the 8 measurements between two hosts takes (default: 1)",
         "streams": "number of parallel TCP streams (default: 4)",
-        "port": "TCP and UDP port of the underlay that firewalls let through (default: any free one)",
-        "all-pairs": "measure every pair, not only the first 5 rounds",
+        "port": (
+            "the TCP and UDP port for measuring directly between the hosts; firewalls must let it through "
+            "(default: any free port)"
+        ),
+        "all-pairs": "measure every pair of hosts; by default, each host is paired with at most 5 others",
         "tune": "try offloads, GRO and queue lengths of the hosts' interfaces, and keep what helps",
         "untune": "undo what --tune has kept, and measure nothing",
         "dry-run": "with --tune or --untune: print the plan, and change nothing",

@@ -34,7 +34,7 @@ DESTROY_OPTIONS = HOSTS.plus("wait_lock", "network", "yes", "dry_run")
 @cluster_task(
     section=Section.START,
     featured=6,
-    help={"dead": "hosts that are gone for good, with commas"},
+    help={"dead": "the hosts that are gone for good, separated by commas"},
 )
 def destroy_overlay(c: FleetContext, options: Options = DESTROY_OPTIONS, dead: str = "") -> None:
     """

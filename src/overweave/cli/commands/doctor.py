@@ -64,7 +64,10 @@ def doctor(c: FleetContext, options: Options = CHECKING_NETWORK) -> None:
     featured=1,
     help={
         "yes": "don't ask before engines restart",
-        "gone": "address of a host that won't come back, to remove its endpoints; repeatable, or with commas",
+        "gone": (
+            "remove the endpoints of the permanently lost host with this address; for several hosts, "
+            "repeat the option or use commas"
+        ),
     },
     iterable=["gone"],
 )

@@ -21,8 +21,8 @@ MAX_WATCH_SECONDS = 7 * 24 * 3600
 @cluster_task(
     section=Section.INSPECT,
     help={
-        "suggest": "print the policy that allows just these flows, for the inventory",
-        "seconds": "keep watching for so long, to see rarer connections",
+        "suggest": "print a policy section for the inventory that allows only the observed connections",
+        "seconds": "keep watching for this many seconds, to see rarer connections",
     },
     read_only=True,
 )

@@ -24,9 +24,11 @@ FORWARD_OPTIONS = READING.plus("network")
     section=Section.INSPECT,
     help={
         "target": "NAME:PORT or HOST:NAME:PORT; NAME is a container, an alias, or a service",
-        "port": "the port on 127.0.0.1 (default: a free one)",
+        "port": "the port to listen on at this machine's 127.0.0.1 (default: a free port)",
         "network": "the network that the container is on (default: the overlay)",
-        "json": "write a line of JSON for each container that it leads to; - for stdout",
+        "json": (
+            "write a line of JSON to this file for each container that the port is forwarded to; - for stdout"
+        ),
     },
     read_only=True,
 )

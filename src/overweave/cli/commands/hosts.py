@@ -37,7 +37,7 @@ ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable")
 @cluster_task(
     section=Section.CHANGE,
     featured=2,
-    help={"host": "name of a host of the inventory, or several with commas"},
+    help={"host": "the new host's name in the inventory; separate several names with commas"},
 )
 def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) -> None:
     """
@@ -91,9 +91,9 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
     featured=3,
     help=GONE
     | {
-        "host": "its name in the inventory, or its address",
+        "host": "the host to remove, given by its name in the inventory or by its address",
         "dead": "the host is gone for good: don't contact it",
-        "disconnect": "disconnect your containers there from the overlay",
+        "disconnect": "disconnect your containers on that host from the overlay",
     },
 )
 def remove_host(
@@ -163,7 +163,7 @@ def remove_host(
 
 @cluster_task(
     section=Section.CHANGE,
-    help=GONE | {"host": "its name in the inventory, which the new machine has now"},
+    help=GONE | {"host": "the dead host's name, whose inventory entry must now describe the new machine"},
 )
 def replace_host(c: FleetContext, host: str, options: Options = NEW_HOST_OPTIONS, address: str = "") -> None:
     """

@@ -28,7 +28,7 @@ DOCS_LINK_PATTERN = re.compile(r": docs/[\w/-]+\.md")
     help={
         "to": f"the file to write (default: {DEFAULT_INVENTORY_FILE}); - for stdout",
         "replace": "overwrite an existing file",
-        "dry-run": "print it, and write nothing",
+        "dry-run": "print the inventory, and write no file",
     },
 )
 def init(
@@ -81,7 +81,7 @@ def init(
 
 @cluster_task(
     section=Section.INVENTORY,
-    help={"json": "write what was read as JSON to this file; - for stdout"},
+    help={"json": "write the parsed inventory as JSON to this file; - for stdout"},
     read_only=True,
 )
 def show_inventory(c: FleetContext, inventory: str | None = None, json: str | None = None) -> None:

@@ -49,13 +49,17 @@ def _split_comma_values(values: list[str] | None) -> list[str]:
 @cluster_task(
     help=NAME_HELP
     | {
-        "engine": f"{', '.join(RECIPES)}; several with commas, which hosts take in turn (default: "
-        f"{DEFAULT_ENGINE})",
-        "hosts": "number of hosts (default: as many as there are, else 3, or one for each engine)",
-        "subnet": "IPv4 range of its network (default: the next free one of 10.96.0.0/16)",
-        "behind-nat": "how many hosts, the last ones, have a router of their own that lets only ssh in",
-        "like": f"stand-ins for other hosts: {', '.join(profiles.PROFILE_NAMES)}; + joins those of one host, "
-        f"and hosts take those between commas in turn (implies --engine {profiles.PROFILE_ENGINE})",
+        "engine": f"the hosts' Docker version: {', '.join(RECIPES)}. Several versions, separated by commas, "
+        f"are assigned to the hosts in turn (default: {DEFAULT_ENGINE})",
+        "hosts": (
+            "the number of hosts (default: an existing lab keeps its size, and a new lab gets 3 hosts, or "
+            "one for each engine)"
+        ),
+        "subnet": "the IPv4 range of the lab's network (default: the next free range in 10.96.0.0/16)",
+        "behind-nat": "put the last N hosts behind NAT, each with its own router that lets only ssh in",
+        "like": f"make the hosts imitate other systems: {', '.join(profiles.PROFILE_NAMES)}. "
+        "Use + to combine profiles on one host. Combinations that are separated by commas "
+        f"are assigned to the hosts in turn (implies --engine {profiles.PROFILE_ENGINE})",
     },
     iterable=["engine", "like"],
 )
@@ -153,7 +157,10 @@ def down(c: FleetContext, name: str = "lab") -> None:
 @cluster_task(
     help={
         "suite": f"release of Debian: {', '.join(BOX_RECIPES)}",
-        "mirror": "address of a mirror of Debian, of which the box has the suite without its updates",
+        "mirror": (
+            "the address of the Debian mirror to build from; the box then gets the release without its "
+            "updates"
+        ),
     },
 )
 def box(c: FleetContext, suite: str, mirror: str = "") -> None:
@@ -206,9 +213,9 @@ def _resolve_peer_address(text: str, lab: Lab) -> str:
         "host": "a host of the lab",
         "kill-engine": "SIGKILL the engine: systemd starts it again",
         "power-off": "cut the power at once, without a sync",
-        "power-on": "boot it again",
+        "power-on": "boot the host again",
         "drop": "drop all packets from and to a port, as in udp/4789",
-        "peer": "with --drop: only those from and to this host or address",
+        "peer": "limit --drop to packets from and to this host or address",
         "cut": "drop all packets from and to this host or address, or several with commas",
         "loss": "lose this percentage of outgoing packets",
         "delay": "delay outgoing packets by so many milliseconds",

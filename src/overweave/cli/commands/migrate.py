@@ -36,10 +36,13 @@ STORE_REMOVED_MESSAGE = "the store is removed; if the inventory says `backend: c
 @cluster_task(
     section=Section.SWARM,
     help={
-        "to": "swarm, or consul to roll back, which is possible until --finish",
-        "finish": "remove the store when all hosts are in the swarm",
+        "to": (
+            "give swarm to migrate, or consul to roll the migration back, which is possible until you run "
+            "--finish"
+        ),
+        "finish": "remove the Consul store, once all hosts are in the swarm",
         "yes": "don't ask before containers stop",
-        "dry-run": "print what would be done, host by host, and end",
+        "dry-run": "print what would be done on each host, and change nothing",
     },
 )
 def migrate(c: FleetContext, to: str = "", finish: bool = False, options: Options = CHANGING_NETWORK) -> None:

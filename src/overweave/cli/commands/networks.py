@@ -19,8 +19,11 @@ NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
     section=Section.CHANGE,
     help={
         "yes": "don't ask before networks are removed and containers disconnected",
-        "dry-run": "print the differences and the plan, and end",
-        "replace": "replace networks that differ; their listed containers are disconnected for a moment",
+        "dry-run": "print the plan and how the networks differ from the inventory, and change nothing",
+        "replace": (
+            "recreate networks that differ from the inventory, which briefly disconnects the containers "
+            "listed for them"
+        ),
     },
 )
 def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool = False) -> None:
@@ -85,7 +88,9 @@ def _describe_losses(reconciliation: Reconciliation) -> str:
     featured=2,
     help={
         "network": "show only this network: its name, or the beginning of its id",
-        "tree": "show how each host has them: bridges, endpoints, veth pairs, sandboxes",
+        "tree": (
+            "show each host's networks as a tree of bridges, endpoints, veth pairs and container namespaces"
+        ),
     },
     read_only=True,
 )

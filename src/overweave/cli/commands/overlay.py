@@ -58,8 +58,11 @@ VALIDATE_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
     section=Section.START,
     featured=3,
     help={
-        "yes": "don't ask before containers stop, or a policy cuts connections or allows more",
-        "timeline": "draw where the time went into this file, as SVG",
+        "yes": (
+            "don't ask before stopping containers, or before applying a policy that cuts connections or "
+            "allows more access"
+        ),
+        "timeline": "write an SVG chart of how long each part of the deployment took to this file",
     },
 )
 def deploy_overlay(

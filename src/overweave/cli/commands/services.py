@@ -17,8 +17,11 @@ from overweave.core.wording import split_comma_list
     help={
         "service": "test these services of yours, as in web,db",
         "all": "test all of your services",
-        "get": "also fetch this large page of yours through the routing mesh, as in 8080/app.js",
-        "allow-unchecked": "exit code 0 although some checks could not be made, if all others are green",
+        "get": (
+            "also fetch a large page from your service through the routing mesh; give PORT/PATH, as in "
+            "8080/app.js"
+        ),
+        "allow-unchecked": "exit with 0 even if some checks could not run, provided that all others passed",
     },
 )
 def prove_services(

@@ -63,7 +63,10 @@ def wait_for_engines(c: FleetContext, inventory: str | None = None, seconds: flo
 
 @cluster_task(
     section=Section.INSPECT,
-    help={"last": "how many of the newest lines to show; 0 for all", "run": "show only this run"},
+    help={
+        "last": "how many of the audit log's newest lines to show; 0 shows all",
+        "run": "show only the log lines of this run of Overweave",
+    },
     read_only=True,
 )
 def audit(c: FleetContext, options: Options = READING, last: int = 100, run: str | None = None) -> None:
@@ -92,7 +95,7 @@ def audit(c: FleetContext, options: Options = READING, last: int = 100, run: str
 
 @cluster_task(
     section=Section.STORE,
-    help={"port": "local port; default: any free one"},
+    help={"port": "the port on this machine at which Consul's web page appears (default: any free port)"},
     read_only=True,
 )
 def consul_ui(c: FleetContext, options: Options = HOSTS, port: int = 0) -> None:

@@ -87,7 +87,10 @@ def store_status(c: FleetContext, options: Options = READING) -> None:
 
 @cluster_task(
     section=Section.STORE,
-    help={"file": "the file to write; an existing one is not replaced", "force": "replace an existing file"},
+    help={
+        "file": "the backup file to write; by default, an existing file is not replaced",
+        "force": "replace an existing file",
+    },
 )
 def store_backup(c: FleetContext, file: str, options: Options = READING, force: bool = False) -> None:
     """
@@ -132,8 +135,11 @@ def store_backups(c: FleetContext, options: Options = READING) -> None:
 @cluster_task(
     section=Section.STORE,
     help={
-        "file": "a file that store-backup wrote, a Consul snapshot, or HOST:NAME as store-backups lists it",
-        "force": "also if unused networks would be lost, or the backup is of other hosts",
+        "file": (
+            "the backup to restore: a file from store-backup, a Consul snapshot, or a host's automatic "
+            "backup, written HOST:NAME as store-backups lists it"
+        ),
+        "force": ("restore even if unused networks would be lost, or if the backup comes from other hosts"),
     },
 )
 def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force: bool = False) -> None:

@@ -46,7 +46,10 @@ def rotate_gossip_key(c: FleetContext, options: Options = ROTATING) -> None:
 
 @cluster_task(
     section=Section.CHANGE,
-    help={"yes": "don't ask before containers stop", "dry-run": "print the plan of the first round and end"},
+    help={
+        "yes": "don't ask before containers stop",
+        "dry-run": "print the plan for the first stage of the rotation, and change nothing",
+    },
 )
 def rotate_certificates(c: FleetContext, options: Options = CHANGING, batch: str = "") -> None:
     """

@@ -38,7 +38,10 @@ from .engines import end_recovery
 DEAD_OPTION_HELP = {"dead": "the host is gone for good: don't contact it"}
 
 
-@cluster_task(section=Section.STORE, help={"host": "a host without a server, or several with commas"})
+@cluster_task(
+    section=Section.STORE,
+    help={"host": "the host that gets a new Consul or etcd server; separate several hosts with commas"},
+)
 def store_add_server(c: FleetContext, host: str, options: Options = CHANGING) -> None:
     """
     Give another host a server of the store.
@@ -54,7 +57,10 @@ def store_add_server(c: FleetContext, host: str, options: Options = CHANGING) ->
         _change_servers(run, planned, f"{host} gets a server of the store.")
 
 
-@cluster_task(section=Section.STORE, help=DEAD_OPTION_HELP | {"host": "a host that has a server"})
+@cluster_task(
+    section=Section.STORE,
+    help=DEAD_OPTION_HELP | {"host": "the host that gives up its Consul or etcd server"},
+)
 def store_remove_server(c: FleetContext, host: str, dead: bool = False, options: Options = CHANGING) -> None:
     """
     Remove the store's server from a host.
@@ -75,8 +81,8 @@ def store_remove_server(c: FleetContext, host: str, dead: bool = False, options:
     section=Section.STORE,
     help=DEAD_OPTION_HELP
     | {
-        "host": "a host that has a server",
-        "by": "the host that gets the server (default: chosen as in a deployment)",
+        "host": "the host that gives up its Consul or etcd server",
+        "by": ("the host that takes over the server (default: Overweave chooses one, as in a deployment)"),
     },
 )
 def store_replace_server(
@@ -104,7 +110,11 @@ def store_replace_server(
 
 @cluster_task(
     section=Section.STORE,
-    help={"image": "image of the new Consul (default: `store: image:` of the inventory)"},
+    help={
+        "image": (
+            "the Docker image of the new Consul version (default: the inventory's `store: image:` setting)"
+        )
+    },
 )
 def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING) -> None:
     """
@@ -126,7 +136,13 @@ def store_upgrade(c: FleetContext, image: str = "", options: Options = CHANGING)
 
 
 @cluster_task(
-    section=Section.STORE, help={"from": "the host whose server survives: the one with the most data"}
+    section=Section.STORE,
+    help={
+        "from": (
+            "the host whose Consul server the store continues from; choose the surviving server with the "
+            "most data"
+        )
+    },
 )
 def store_recover_quorum(c: FleetContext, from_: str, options: Options = CHANGING) -> None:
     """

@@ -59,7 +59,12 @@ def swarm_unlock_key(c: FleetContext, file: str, options: Options = HOSTS) -> No
         run.show(f"{file}: the key that unlocks the swarm's managers, which only you can read", {})
 
 
-@cluster_task(section=Section.SWARM, help={"key": "file with the key (default: ask an unlocked manager)"})
+@cluster_task(
+    section=Section.SWARM,
+    help={
+        "key": ("the file that holds the swarm's unlock key (default: get the key from an unlocked manager)")
+    },
+)
 def unlock_swarm(c: FleetContext, options: Options = ROTATING, key: str | None = None) -> None:
     """
     Unlock the swarm's managers, so that containers start.

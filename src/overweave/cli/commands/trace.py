@@ -20,10 +20,14 @@ TRACE_OPTIONS = READING.plus("svg")
     section=Section.INSPECT,
     featured=3,
     help={
-        "source": "a container: its name, the beginning of its id, its Compose service, or HOST:NAME",
-        "target": "the container that the packet goes to, named in the same way or by an alias; or a service",
+        "source": (
+            "the sending container, given by its name, an id prefix, its Compose service, or HOST:NAME"
+        ),
+        "target": (
+            "the receiving container, given like SOURCE or by a network alias; a swarm service works, too"
+        ),
         "port": "also try this port of the target, as in 5432 or 53/udp",
-        "network": "the network to follow, if they share several",
+        "network": "the network to follow, if the two containers share several",
         "capture": "capture the packet at each hop",
         "svg": "draw the path into this file; - for stdout",
     },

@@ -22,7 +22,12 @@ from .store_secrets import apply_secret_plan
 
 @cluster_task(
     section=Section.TUNNEL,
-    help={"batch": "how many hosts move at once, as in 5 or 25%, with a proof after each batch (default: 1)"},
+    help={
+        "batch": (
+            "how many hosts leave the tunnel at once, as in 5 or 25%; the network is tested after each "
+            "batch (default: 1)"
+        )
+    },
 )
 def leave_tunnel(c: FleetContext, options: Options = CHANGING_NETWORK, batch: str = "") -> None:
     """

@@ -39,9 +39,18 @@ SCROLL_BY_KEY = {"j": 1, "down": 1, "k": -1, "up": -1, " ": 10, "page down": 10,
     section=Section.INSPECT,
     featured=1,
     help={
-        "since": "show the monitors' changes since then: 30m, 2d, 22:00, '2026-03-01 22:00' (default: 24h)",
-        "once": "print the changes and the present state, and end; exit code 1 unless it is healthy",
-        "json": "write a line of JSON for each change to this file, or with --once one report; - for stdout",
+        "since": (
+            "how far back to show the changes that the hosts' monitors have logged, as in 30m, 2d, 22:00 "
+            "or '2026-03-01 22:00' (default: 24h)"
+        ),
+        "once": (
+            "print the changes and the present state, then exit; the exit code is 1 if the network is not "
+            "healthy"
+        ),
+        "json": (
+            "write a line of JSON to this file for each change of state, or a single report with --once; "
+            "- for stdout"
+        ),
     },
     read_only=True,
 )

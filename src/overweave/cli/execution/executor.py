@@ -56,11 +56,16 @@ class FleetCall(Call):
 OUTPUT_OPTIONS = {
     "quiet": "show only the result and errors, no progress",
     "verbose": "also show each command on a host with its exit code, and diffs of files in plans",
-    "no-color": "no colour; the same as NO_COLOR in the environment",
+    "no-color": "print without colour, as when NO_COLOR is set in the environment",
 }
 """Options of every cluster task."""
 SHORT_FLAGS = {"quiet": ("q",), "verbose": ("v",)}
-VAGRANT_OPTION = {"vagrant": "use a checkout's Vagrant machines as hosts; --inventory has the other settings"}
+VAGRANT_OPTION = {
+    "vagrant": (
+        "use the Vagrant machines of an Overweave checkout as the hosts; other settings still come "
+        "from --inventory"
+    )
+}
 """The option of every cluster task that takes an inventory."""
 REPORT_OPTIONS = (*PROOF_REPORT_HELP, "svg", "timeline")
 """Options that name the file of a report."""

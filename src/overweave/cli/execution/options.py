@@ -23,26 +23,40 @@ PROOF_REPORT_HELP = {
 
 INVENTORY = {
     "inventory": (
-        "inventory file, or - for standard input; default: $OVERWEAVE_INVENTORY, else that of a running lab, "
-        "else inventory/overweave.yml"
+        "the inventory file, or - for standard input. The default is $OVERWEAVE_INVENTORY, then the "
+        "inventory of a running lab, then inventory/overweave.yml"
     )
 }
 FLEET = INVENTORY | {"yes": "don't ask for confirmation"}
 WANTED = {
     "network": "name of the overlay network (default: overweave)",
-    "subnet": "its IPv4 subnet, as in 10.211.0.0/16",
-    "mtu": "MTU of the underlay in bytes; containers get that less the headers, 50 for plain VXLAN",
-    "replace-network": "replace a network of this name that has other attributes",
+    "subnet": "the network's IPv4 subnet, as in 10.211.0.0/16",
+    "mtu": (
+        "the MTU between the hosts in bytes; containers get this minus the headers, which take 50 "
+        "bytes with plain VXLAN"
+    ),
+    "replace-network": "replace an existing network that has the same name but different settings",
     "encrypt": "connect the hosts by an encrypted tunnel, with the whole overlay inside (WireGuard)",
-    "install-docker": "install Docker with the package manager on hosts that have no engine; it stays",
+    "install-docker": (
+        "install Docker with the package manager on hosts that lack it; Overweave never uninstalls it"
+    ),
     "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
     "no-monitor": "remove the hosts' monitors",
     "open-firewall": "add the rules that the fleet needs to each host's firewall, and keep them up to date",
     "ipv6": "give containers IPv6 addresses, too; needs the routed backend",
-    "mode": "a routed network's path: vxlan, direct or flannel (default: flannel where it runs, else vxlan)",
-    "backend": "consul, etcd, swarm, routed, or auto for what all hosts support (default: auto)",
+    "mode": (
+        "how a routed network carries packets between hosts: vxlan, direct or flannel (default: "
+        "flannel if the hosts run it, else vxlan)"
+    ),
+    "backend": "how the network is built: consul, etcd, swarm or routed. The default, auto, picks a "
+    "backend that all hosts support",
 }
-GONE = {"address": "the address that its engine advertised, if the other hosts don't know its name"}
+GONE = {
+    "address": (
+        "the address that the dead host's Docker engine advertised; needed if the other hosts don't "
+        "know the host by name"
+    )
+}
 BATCH = {"batch": "how many engines restart at once, as in 1 or 25%, with a health gate after each batch"}
 HELP = {
     **FLEET,
@@ -50,15 +64,21 @@ HELP = {
     **BATCH,
     **PROOF_REPORT_HELP,
     "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
-    "wait-lock": "seconds to wait for another run on these hosts (default: a change waits 120 for readers)",
+    "wait-lock": (
+        "how many seconds to wait if another run has locked the hosts (default: a task that changes "
+        "hosts waits 120 s for read-only runs)"
+    ),
     "skip-unreachable": "on a routed network, change the hosts that answer; a later run updates the others",
     "dry-run": "print the plan, and change nothing",
     "from-step": "start at this step; a runbook that stops names the step to continue with",
     "check": f"only checks whose name matches this regular expression: {', '.join(ALL_CHECK_NAMES)}",
     "exclude": "skip checks whose name matches this regular expression",
     "timeout": f"seconds that one check waits for an answer (default: {DEFAULT_CHECK_TIMEOUT:g})",
-    "repeat": "how many times to test; every time must be green (default: 1)",
-    "new-containers": "test between new containers instead of the anchors",
+    "repeat": "how many times to run the test; every run must pass (default: 1)",
+    "new-containers": (
+        "test between newly started containers, instead of the sleeping containers (anchors) that "
+        "Overweave keeps on the hosts"
+    ),
 }
 """The help of options with these names, for tasks that have no other."""
 
