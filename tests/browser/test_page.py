@@ -206,7 +206,7 @@ def test_diagnosis_links_issues_and_filters_grid_to_affected_pairs(page):
     assert shown.kinds() == TWO_FAULTS
 
 
-def test_details_follow_mouse_until_cell_is_pinned(page):
+def test_details_panel_shows_hovered_host_pair_until_a_grid_cell_is_clicked(page):
     shown = page(make_two_fault_proof())
     hover = "arguments[0].dispatchEvent(new MouseEvent('mouseover', {bubbles: true}))"
     shown.script(hover, shown.cell("host1", "host2"))
@@ -348,7 +348,7 @@ def test_check_page_shows_verdict_and_reasons_above_matrix(page):
     assert shown.kinds() == {"ok": 6}
 
 
-def test_check_page_renders_healthy_truncated_and_proofless_results(page):
+def test_check_page_renders_when_healthy_truncated_or_lacking_connectivity_results(page):
     assert page(render_check_page(make_healthy_verdict())).text("#verdict.green") == "HEALTHY"
     assert "and 150 more; all are in --json" in page(render_check_page(make_all_broken_verdict(100))).text(
         "#checked"
@@ -365,7 +365,7 @@ def test_markup_in_check_page_is_rendered_as_text(page, word):
     assert shown.script("document.querySelectorAll('img, svg, #checked script').length") == 0
 
 
-def test_proof_without_underlay_hides_plane_selector(page):
+def test_page_hides_overlay_underlay_selector_without_underlay_results(page):
     result = make_fleet_proof(3)
     for pair in result.pairs:
         pair.underlay.clear()
@@ -431,7 +431,7 @@ COUNT_OVERLAPS_SCRIPT = """(() => {
 
 @pytest.mark.parametrize("width", [400, 900, 1280])
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_cell_parts_do_not_overlap_and_narrow_page_hides_details(page, browser, width, scheme):
+def test_grid_cell_labels_do_not_overlap_and_narrow_window_hides_details_panel(page, browser, width, scheme):
     metrics = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": False}
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
     media = {"features": [{"name": "prefers-color-scheme", "value": scheme}]}

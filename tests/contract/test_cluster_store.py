@@ -70,7 +70,7 @@ def test_reregistering_node_changes_catalog_id(store):
     assert facts.fetch_catalog_nodes(store) == (node,)
 
 
-def test_grant_admits_token_and_revokes_previous_token(store):
+def test_granting_access_to_new_acl_token_revokes_the_previous_token(store):
     old_token, new_token = (Secret(str(uuid.uuid4())) for _ in range(2))
     assert not store.admits(old_token)
     for _ in range(2):

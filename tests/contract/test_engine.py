@@ -104,7 +104,7 @@ def test_oci_layout_loads_under_requested_tag(engine, tmp_path):
     engine.create_container("one", {"Image": "plain:1"})
 
 
-def test_archive_of_other_image_is_refused(place, engine):
+def test_load_image_refuses_archive_that_lacks_the_requested_image(place, engine):
     with pytest.raises(UsageError) as caught:
         engine.load_image("other:1", place.archive, lambda done, size: None)
     path = place.archive.path
@@ -272,7 +272,7 @@ def test_second_connect_to_swarm_network_is_refused(place, swarm, engine):
     assert is_attached(engine, "one", "blue")
 
 
-def test_stopped_container_can_leave_and_join_unknown_networks(place, engine):
+def test_stopped_container_can_detach_from_and_attach_to_nonexistent_networks(place, engine):
     """Migration to a swarm relies on this: a worker knows a network only while a container is on it."""
     engine.create_network(BLUE_NETWORK)
     engine.create_container("one", make_container_spec(place, NetworkMode="blue"))
@@ -414,7 +414,7 @@ def test_init_swarm_creates_leader_that_manages_networks_and_services(swarm):
     assert "blue" not in {n["Name"] for n in engine.networks()}
 
 
-def test_take_over_outside_swarm_creates_new_swarm(swarm):
+def test_forcing_new_cluster_on_engine_outside_any_swarm_creates_a_swarm(swarm):
     engine, address = swarm
     engine.take_over_swarm(address)
     assert [node.leader for node in gather_nodes(engine).nodes.values()] == [True]
@@ -505,7 +505,7 @@ def test_manager_rotates_join_tokens_ca_and_unlock_key(swarm):
     assert not gather_nodes(engine).cluster.autolock
 
 
-def test_manager_gives_tokens_and_validates_node_changes_and_removal(swarm):
+def test_swarm_manager_issues_join_tokens_and_rejects_invalid_node_changes(swarm):
     """These cases share a test because an engine takes seconds to leave a swarm."""
     engine, address = swarm
     engine.init_swarm(address, port=4789)

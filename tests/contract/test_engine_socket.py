@@ -125,7 +125,9 @@ def assert_engine_usable(host, image, archive):
         ("cli_knows_better", "pwops", "docker"),
     ],
 )
-def test_engine_transport_works_and_leaves_no_process(lab_hosts, root, request, lacking, user, carrier):
+def test_docker_api_works_over_perl_relay_or_cli_and_leaves_no_process_behind(
+    lab_hosts, root, request, lacking, user, carrier
+):
     if lacking:
         request.getfixturevalue(lacking)
     images = lab_hosts[1].images

@@ -45,7 +45,7 @@ def test_failed_query_does_not_stop_batch(place):
     assert answers[2].stdout == "x"
 
 
-def test_query_cannot_consume_later_queries_from_stdin(place):
+def test_command_reading_stdin_does_not_swallow_later_commands_of_its_batch(place):
     answers = place.writer.ask(query("cat"), query("printf", "x"))
     assert [(a.status, a.stdout) for a in answers] == [(0, ""), (0, "x")]
 
@@ -98,13 +98,13 @@ def test_invalid_utf8_output_is_replaced(place):
     assert answer.stdout == "a\ufffdb"
 
 
-def test_change_returns_status_stdout_and_stderr(place):
+def test_modifying_command_returns_exit_status_stdout_and_stderr(place):
     command = change_script("printf out; printf err >&2")
     result = place.writer.do(command)
     assert (result.command, result.status, result.stdout, result.stderr) == (command, 0, "out", "err")
 
 
-def test_do_all_stops_at_first_failed_change(place):
+def test_batch_of_modifying_commands_stops_at_first_failure(place):
     trace = "/tmp/overweave-several"
     script = 'mkdir -p "${1%/*}"; cat >> "$1"; echo "$2"; exit "$2"'
     results = place.writer.do_all(
@@ -116,7 +116,7 @@ def test_do_all_stops_at_first_failed_change(place):
     assert place.writer.do(change_script('cat "$1"; rm "$1"', trace)).stdout == "003"
 
 
-def test_failed_change_raises_with_full_output(place):
+def test_failed_modifying_command_raises_error_with_full_output(place):
     command = change_script('printf "%s\\n" 1 2 3 4 5 6; echo why >&2; exit 3')
     with pytest.raises(CommandFailed) as caught:
         place.writer.do(command)
@@ -174,7 +174,7 @@ def test_stream_to_closed_port_raises_connection_problem(place):
     assert caught.value.host == place.writer.host.name
 
 
-def test_reached_at_is_ssh_address(place):
+def test_connection_reports_the_ssh_address_at_which_it_reached_the_host(place):
     assert place.writer.reached_at == place.writer.host.access.address
 
 

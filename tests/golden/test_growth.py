@@ -58,7 +58,7 @@ def count_calls(work):
 
 
 @pytest.mark.parametrize(("backend", "work", "most"), MAX_CALLS_PER_PAIR)
-def test_calls_per_host_pair_stay_within_budget(backend, work, most):
+def test_python_function_calls_per_host_pair_stay_within_budget(backend, work, most):
     """Calls are counted, since they don't depend on the machine. The second difference of three sizes has
     nothing of what is done once, or once for each host."""
     small, middle, large = (
@@ -74,7 +74,7 @@ def test_doctor_finds_missing_fdb_entries_in_large_fleet(backend):
 
 
 @given(st.sets(st.integers(0, 30), min_size=1), st.lists(st.tuples(*[st.integers(0, 30)] * 2), max_size=4))
-def test_sampled_peers_cover_every_address_range_combination(numbers, ranges):
+def test_peer_sample_includes_a_host_from_each_combination_of_address_ranges(numbers, ranges):
     hosts = {str(n): Advertise("eth0", str(IPv4Address(n)), 1500, "") for n in numbers}
 
     def kinds(names):

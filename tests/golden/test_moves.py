@@ -66,7 +66,7 @@ MIGRATION_STEP_COUNT = len(list_turn_steps(plan_turns_to_swarm(make_store_fleet(
 ROLLBACK_STEP_COUNT = len(list_turn_steps(plan_turns_to_store(make_migrated_fleet().site())))
 
 
-def test_migration_keeps_container_settings_and_removes_address_holders():
+def test_migration_keeps_container_settings_and_removes_ip_placeholder_containers():
     before, after = make_store_fleet().hosts, make_migrated_fleet().hosts
     for host, machine in after.items():
         for name, (running, mode, attachments) in machine.containers.items():

@@ -46,7 +46,7 @@ def with_engine_changes(site, **changes):
     return replace(site, facts=replace(site.facts, hosts=hosts))
 
 
-def test_rollback_is_refused_for_network_missing_from_store():
+def test_migration_rollback_is_refused_if_a_network_exists_only_in_the_swarm():
     site = make_migrated_fleet().site()
     networks = site.facts.hosts["host1"].engine.networks
     more = with_engine_changes(
@@ -55,7 +55,7 @@ def test_rollback_is_refused_for_network_missing_from_store():
     assert "with it network new\n" in str(check_rollback_losses(more, EMPTY_SWARM)[0])
 
 
-def test_rollback_detects_services_by_tasks_without_manager():
+def test_rollback_check_finds_services_by_container_labels_if_no_manager_answers():
     site = make_migrated_fleet().site()
     existing = site.facts.hosts["host1"].engine.containers
     more = with_engine_changes(

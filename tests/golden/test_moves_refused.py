@@ -42,12 +42,12 @@ AUX_ADDRESS_WARNING = (
 )
 
 
-def test_migratable_fleet_gets_only_aux_address_warning():
+def test_valid_fleet_passes_migration_checks_with_only_a_reserved_address_warning():
     assert list_finding_lines(make_store_fleet().site()) == [AUX_ADDRESS_WARNING]
 
 
 @pytest.mark.parametrize(("version", "warned"), [("20.10.5", ["host1"]), ("20.10.24", [])])
-def test_only_container_of_a_host_on_a_network_gets_a_warning_on_old_engines(version, warned):
+def test_migration_warns_on_old_docker_if_host_has_just_one_container_on_a_network(version, warned):
     site = with_engine(make_store_fleet().site(), "host1", version=version)
     assert [
         finding.host for finding in check_migration_preconditions(site) if finding.check == "move.restart"
@@ -102,7 +102,7 @@ def test_migration_refuses_network_unsupported_by_swarm(changes, error):
     assert sorted(found) == sorted([error, AUX_ADDRESS_WARNING])
 
 
-def test_migration_refuses_store_without_fleet_network():
+def test_migration_is_refused_if_cluster_store_lacks_the_configured_network():
     site = make_store_fleet().site()
     seen = {n: replace(state, networks=state.networks[1:]) for n, state in site.state.items()}
     assert (
@@ -147,7 +147,7 @@ def test_migration_refuses_engine_that_cannot_join_swarm(changes, error):
     assert error in list_finding_lines(with_engine(make_store_fleet().site(), "host2", **changes))
 
 
-def test_migration_refuses_foreign_or_missing_cluster_flags():
+def test_migration_refuses_dockerd_with_hand_set_or_missing_cluster_store_flags():
     fleet = make_store_fleet()
     fleet.hosts["host2"].drop_in = ""
     assert (
@@ -181,7 +181,7 @@ def test_migration_refuses_auto_remove_container_and_network_given_by_id():
     ]
 
 
-def test_migration_refuses_network_with_first_two_addresses_fixed():
+def test_migration_refuses_network_whose_first_two_ips_are_static_container_ips():
     fleet = make_store_fleet()
     for number, name in ((128, "web"), (129, "job")):
         seats = {"shop": ["id of shop", {"IPAMConfig": {"IPv4Address": f"10.77.0.{number}"}}]}

@@ -122,7 +122,7 @@ def converge_site(site):
 
 
 @pytest.mark.parametrize(("count", "servers"), [(1, 1), (2, 1), (3, None), (3, 3), (5, 3), (25, 5)])
-def test_clean_site_converges_in_single_plan(count, servers):
+def test_fresh_hosts_are_fully_deployed_by_a_single_plan(count, servers):
     site = Site(make_inventory_with_servers(count, servers))
     assert len(converge_site(site)) == 1
 
@@ -137,7 +137,7 @@ def test_secret_files_are_written_before_their_readers_start():
 
 
 @pytest.mark.parametrize(("count", "servers"), [(1, 1), (3, 1), (3, 3), (5, 3)])
-def test_store_run_as_service_deploys_in_single_plan(count, servers):
+def test_cluster_store_as_systemd_service_is_fully_deployed_by_a_single_plan(count, servers):
     site = Site(inventory_of(count, store={"run_as": "service", "servers": servers}))
     assert len(converge_site(site)) == 1
 
@@ -271,7 +271,7 @@ def damage_host(site, kind, box):
 
 
 @pytest.mark.parametrize("is_gone", [False, True])
-def test_down_engine_with_stopped_or_missing_server_needs_second_plan(is_gone):
+def test_deploy_needs_second_plan_if_docker_and_its_consul_server_are_both_down(is_gone):
     wanted = make_inventory_with_servers(3, 3)
     site = make_deployed_site(wanted)
     box = site.boxes["host1"]
@@ -291,7 +291,7 @@ def test_down_engine_with_stopped_or_missing_server_needs_second_plan(is_gone):
     ),
     st.sampled_from([1, 3]),
 )
-def test_damaged_store_site_converges_and_keeps_user_containers(damages, more, islands, servers):
+def test_redeploy_repairs_damaged_consul_fleet_and_keeps_user_containers(damages, more, islands, servers):
     wanted = make_inventory_with_servers(3, servers)
     site = Site(wanted) if more == "clean" else make_deployed_site(wanted)
     site.islands = islands
@@ -327,7 +327,7 @@ def test_plan_after_network_replacement_is_empty(box, network):
     assert not plan_deployment(site.facts())
 
 
-def test_original_state_is_not_recorded_while_engine_is_down():
+def test_predeployment_images_and_networks_are_recorded_only_once_docker_runs():
     """Else a teardown takes away images and networks that the host had before."""
     site = Site()
     site.boxes["host2"].images = ["busybox:1.36"]
@@ -338,7 +338,7 @@ def test_original_state_is_not_recorded_while_engine_is_down():
     assert "bridge" in site.boxes["host2"].before.networks
 
 
-def test_drop_in_folder_from_first_plan_is_not_recorded_as_preexisting():
+def test_systemd_drop_in_folder_created_by_deploy_is_not_recorded_as_preexisting():
     """Else a teardown leaves it behind, empty."""
     site = Site()
     site.boxes["host1"].running = False
@@ -386,7 +386,7 @@ def test_partial_teardown_refusal_names_other_engines_using_store():
     assert store.check_no_foreign_engines(Site().facts(), frozenset()) == []
 
 
-def test_store_teardown_restores_original_site():
+def test_teardown_of_cluster_store_overlay_restores_original_host_state():
     site = Site()
     site.boxes["host2"].images = ["busybox:1.36", "nginx:1"]
     site.boxes["host3"].drop_in_folder = True

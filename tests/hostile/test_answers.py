@@ -247,7 +247,7 @@ def gather_and_render(outputs, engine):
 
 @given(st.tuples(JSON, JSON, JSON, JSON, JSON))
 @settings(max_examples=300)
-def test_arbitrary_engine_json_gives_facts_or_overweave_error(told):
+def test_arbitrary_docker_api_json_causes_no_unexpected_exception(told):
     gather_and_render(QUERY_OUTPUTS, CannedEngine(told))
 
 
@@ -300,7 +300,7 @@ MUTATED_ENGINE_RESPONSES = st.tuples(
 
 @given(st.fixed_dictionaries(MUTATED_HOST_OUTPUTS), MUTATED_ENGINE_RESPONSES)
 @settings(max_examples=300)
-def test_mutated_valid_responses_give_facts_or_overweave_error(told, of_engine):
+def test_randomly_mutated_host_responses_cause_no_unexpected_exception(told, of_engine):
     gather_and_render(
         QUERY_OUTPUTS | {piece: json.dumps(answer) for piece, answer in told.items()}, CannedEngine(of_engine)
     )
@@ -314,7 +314,7 @@ def test_mutated_valid_responses_give_facts_or_overweave_error(told, of_engine):
     )
 )
 @settings(max_examples=200)
-def test_arbitrary_host_output_gives_facts_or_overweave_error(told):
+def test_arbitrary_command_output_causes_no_unexpected_exception(told):
     gather_and_render(QUERY_OUTPUTS | told, CannedEngine(([], [], [], [], [])))
 
 

@@ -124,7 +124,7 @@ def add_input_rule(space, *rule):
     space.do("iptables", "-A", "INPUT", *rule)
 
 
-def test_stalled_stream_is_measured_over_the_whole_time(spaces, benched):
+def test_throughput_of_stalled_tcp_stream_is_averaged_over_the_full_duration(spaces, benched):
     spaces[TWO].do("iptables", "-A", "INPUT", "-p", "tcp", "-m", "connbytes", "--connbytes", "500000",
                    "--connbytes-dir", "original", "--connbytes-mode", "bytes", "-j", "DROP")  # fmt: skip
     (result,) = benched(ONE, TWO, seconds=0.6).pairs

@@ -94,7 +94,7 @@ def test_large_packet_loss_is_distinguished_from_dead_peer(site):
     ],
     ids=["stale entry", "dead resolver", "other resolver", "search domain"],
 )
-def test_names_are_resolved_with_the_files_of_the_container(site, file, text, problem):
+def test_name_check_uses_hosts_file_and_resolv_conf_of_the_container(site, file, text, problem):
     (site.web.root / "run" / file).write_text(text)
     ((check, source, seen),) = list_problems(run_check_round(site, ["names"]))
     assert (check, source) == ("names.lookup", "web")
@@ -119,7 +119,7 @@ def start_fake_docker_proxy(namespace, target):
         namespace.stack.enter_context(subprocess.Popen(words, executable="bash", stdin=subprocess.PIPE))
 
 
-def test_published_port_without_nat_passes_only_with_a_proxy_of_the_host(site):
+def test_published_port_without_nat_rule_passes_only_if_host_runs_docker_proxy(site):
     site.host2.sh("iptables -t nat -F OUTPUT")
     site.host2.listen(8080)
     # As with Docker in Docker, whose proxies are among the host's processes.
@@ -132,7 +132,7 @@ def test_published_port_without_nat_passes_only_with_a_proxy_of_the_host(site):
     assert list_problems(run_check_round(site, ["ports"])) == set()
 
 
-def test_check_passes_under_policy_and_detects_missing_rules(site):
+def test_check_passes_with_enforced_policy_and_fails_once_its_nft_rules_are_deleted(site):
     only_outsider = [{"to": {"range": f"{OUTSIDER}/32"}, "ports": ["tcp/443"]}]
     site.set_policy(
         [{"to": {"label": "role=db"}, "allow": []}, {"from": {"label": "role=web"}, "allow": only_outsider}]

@@ -61,7 +61,7 @@ def test_flows_exclude_loopback_dns_and_refused_connections(fleet, pair):
     assert [flow[:4] for flow in read_flows(fleet.host1)[0]] == [(web.address, OUTSIDER, "udp", 123)]
 
 
-def test_many_external_addresses_merge_into_range_unless_kept_apart(fleet, pair):
+def test_flows_to_many_external_ips_merge_into_a_range_except_for_exempted_ips(fleet, pair):
     fleet.outsider.sh("ip route add local 198.51.100.0/24 dev lo")
     addresses = [f"198.51.100.{number}" for number in range(1, MAX_OUTSIDE_ADDRESSES + 3)]
     for address in addresses:

@@ -77,7 +77,7 @@ def test_device_with_other_vni_or_port_is_not_reported(kernel, options):
 @pytest.mark.parametrize(
     ("options", "mode"), [("external", "flow-based"), ("id 1 gbp", "group policy (GBP)")]
 )
-def test_flow_based_or_gbp_device_blocks_port_while_up(kernel, options, mode):
+def test_flow_based_or_group_policy_vxlan_device_is_a_port_conflict_only_while_up(kernel, options, mode):
     add_device(kernel, f"{options} dstport 4789")
     assert not can_add_vxlan(kernel, 4096)
     (finding,) = kernel.preflight(make_swarm_facts())

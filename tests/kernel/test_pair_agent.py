@@ -136,7 +136,7 @@ def test_blocked_port_is_reported_with_errno(spaces, measured):
     assert paths[THREE, TWO].ports == {TCP: "ok", UDP: "EPERM"}
 
 
-def test_connections_stall_where_large_segments_get_lost_in_either_direction(spaces, measured):
+def test_loss_of_large_tcp_segments_one_way_is_reported_as_stall_in_both_directions(spaces, measured):
     large = ("-p", "tcp", "-m", "length", "--length", "1401:")
     spaces[TWO].do("iptables", "-A", "INPUT", "-s", spaces[ONE].address, *large, "-j", "DROP")
     facts = measured(segments=True)
@@ -178,7 +178,7 @@ while True:
 """
 
 
-def test_expected_port_owner_is_probed_and_unexpected_owner_is_named(spaces, measured):
+def test_busy_port_is_probed_only_if_held_by_the_expected_process(spaces, measured):
     with spaces[TWO].run("python3", "-c", FAKE_DOCKERD_SCRIPT, spaces[TWO].address) as engine:
         assert engine.stdout.readline() == "up\n"
         try:
@@ -201,7 +201,7 @@ def test_expected_port_owner_is_probed_and_unexpected_owner_is_named(spaces, mea
     assert [t.process for t in strangers.ends[TWO].taken] == ["dockerd", "dockerd"]
 
 
-def test_vxlan_probe_shares_port_with_vxlan_device_but_not_udp_socket(spaces, measured):
+def test_vxlan_probe_works_if_a_vxlan_device_holds_its_port_but_not_if_a_socket_does(spaces, measured):
     spaces[ONE].do("ip", "link", "add", "vx0", "up", "type", "vxlan", "id", "256", "dstport", "4789",
                    "local", spaces[ONE].address)  # fmt: skip
     assert find_path_failures(measured(more={ONE: GOSSIP})) == {}
@@ -241,7 +241,7 @@ def test_host_without_python_does_not_block_other_pairs(spaces, measured, tmp_pa
     assert find_path_failures(facts) == {}
 
 
-def test_host_without_namespace_privilege_skips_only_vxlan(spaces, measured, tmp_path):
+def test_host_that_cannot_create_namespaces_skips_only_the_vxlan_probe(spaces, measured, tmp_path):
     spaces[TWO].path = make_path_without(tmp_path, "python3")
     python = shutil.which("python3", path=NamespaceHost.path)
     limited = f"{shutil.which('setpriv')} --bounding-set -sys_admin {python}"
@@ -307,7 +307,7 @@ def test_abrupt_agent_exit_leaves_no_listeners(spaces, end):
         wait_for(lambda: not spaces[ONE].listening(), 10, "the end of the listeners")
 
 
-def test_stalled_agent_loses_no_echoes_in_large_fleet(spaces):
+def test_paused_agent_counts_received_pings_after_a_burst_for_hundreds_of_peers(spaces):
     sender, busy = start_prepared_agent(spaces[ONE], 0), start_prepared_agent(spaces[TWO], 1)
     with contextlib.closing(sender), contextlib.closing(busy):
         spaces[TWO].process.send_signal(signal.SIGSTOP)

@@ -105,7 +105,7 @@ def test_kernel_enforcement_matches_model_for_random_policies(stack):
         assert find_answered(probes, namespaces, allowed) == allowed, policy
 
 
-def test_revocation_ends_an_established_connection(fleet):
+def test_removing_an_allow_rule_cuts_an_established_connection(fleet):
     fleet.set_policy([{"to": {"name": "db"}, "allow": [{"from": {"name": "web"}}]}])
     web, db = fleet.host1.run("web"), fleet.host2.run("db")
     assert_arrives(web, db)
@@ -122,7 +122,7 @@ def test_revocation_ends_an_established_connection(fleet):
         assert select.select([client, server], [], [], SILENCE_SECONDS)[0] == []
 
 
-def test_reused_address_inherits_no_access_while_agent_is_down(fleet):
+def test_container_reusing_an_ip_inherits_no_policy_permissions_while_agent_is_down(fleet):
     fleet.set_policy(WEB_TO_DB)
     host, db, stranger = fleet.host1, fleet.host2.run("db", DB), fleet.host2.run("stranger")
     web, unprotected = host.run("web", WEB), host.run("unprotected")
@@ -191,7 +191,7 @@ def test_damaged_policy_file_fails_closed(fleet, damage):
     assert_dropped(web, cache)
 
 
-def test_agent_restores_its_tables_and_removes_them_with_the_policy(fleet):
+def test_agent_restores_tampered_nft_tables_and_deletes_them_when_policy_is_emptied(fleet):
     fleet.set_policy(WEB_TO_DB)
     host = fleet.host1
     stranger, web, db = host.run("stranger"), host.run("web", WEB), host.run("db", DB)

@@ -70,7 +70,7 @@ def test_syn_probe_reports_port_state_and_receiving_namespace(spaces, session, f
     }
 
 
-def test_lookup_returns_large_dns_answer_and_requires_python(spaces, session, tmp_path):
+def test_dns_probe_returns_all_100_records_and_reports_hosts_without_python(spaces, session, tmp_path):
     hide_python(spaces[THREE], tmp_path)
     with run_in_background(spaces[ONE], "python3", "-c", SERVER):
         done = send_probes(session, {Netns(name): SynRequest(("tasks.web",)) for name in spaces}, {}).by_spot
@@ -111,7 +111,7 @@ echo "rtt min/avg/max/mdev = 0.060/0.070/0.084/0.010 ms"
 """A stub with the output of Debian's ping, which this machine may lack."""
 
 
-def test_echo_falls_back_to_ping_without_python(spaces, session, tmp_path):
+def test_icmp_probe_falls_back_to_ping_command_on_host_without_python(spaces, session, tmp_path):
     hide_python(spaces[ONE], tmp_path)
     assert ping(session, spaces[TWO].address).problem == "the host has neither Python nor ping"
     (tmp_path / "ping").write_text(PING_STUB)

@@ -110,7 +110,7 @@ DEAD_PATH_DETAILS = {
 }
 
 
-def test_only_udp_check_identifies_dead_direction(spaces, check):
+def test_one_way_packet_drop_fails_udp_check_one_way_and_other_checks_both_ways(spaces, check):
     add_drop_rule(spaces[TWO], "-s", spaces[ONE].address)
     answers, _ = check()
     silent = {check: why for check, why in DEAD_PATH_DETAILS.items() if check != "udp"}

@@ -55,7 +55,7 @@ def capture_traffic(spaces, vnis=(4097,), **more):
         reader.process.wait(10)
 
 
-def test_esp_is_counted_and_unrelated_traffic_is_ignored(spaces):
+def test_capture_counts_ipsec_packets_as_encrypted_and_ignores_unrelated_traffic(spaces):
     with capture_traffic(spaces) as seen:
         for _ in range(3):
             send_packet(spaces, ONE, TWO, "esp", "00" * 40)

@@ -33,7 +33,7 @@ def start_replicas_agent(space, robin, virtual):
         yield program.report
 
 
-def test_agent_serves_both_replica_namespaces_until_closed(spaces):
+def test_agent_answers_tcp_inside_both_service_replicas_and_stops_listening_on_close(spaces):
     def fetch(name, port, requests=0):
         words = (spaces[name].address, str(port), str(requests))
         return bytes.fromhex(spaces[ONE].do("python3", "-c", FETCH, *words))

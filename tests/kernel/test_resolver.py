@@ -26,7 +26,7 @@ def client(fleet):
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_container_resolves_every_form_of_a_remote_name(fleet, client, transport):
+def test_remote_container_resolves_by_name_alias_id_and_reverse_lookup(fleet, client, transport):
     db = fleet.host2.run("db", aliases=["db.example.com"])
     await_answer(client, "db", db.address)
     for name in ("DB", "db.overweave", "db.example.com", db.id[:12]):
@@ -53,7 +53,7 @@ def test_answers_leave_out_replicas_that_are_unhealthy_or_stopping(fleet, client
     await_answer(client, "api", far.address)
 
 
-def test_dns_falls_back_to_engine_and_restarted_agent_keeps_peer_names(fleet, client):
+def test_docker_dns_answers_while_agent_is_down_and_remote_names_survive_its_restart(fleet, client):
     db = fleet.host2.run("db")
     await_answer(client, "db", db.address)
     for host in fleet.hosts:
@@ -74,7 +74,7 @@ def test_host_resolves_container_names_but_alias_cannot_shadow_public_name(fleet
     await_answer(fleet.host1, "db", UPSTREAM, server=OUTSIDER)
 
 
-def test_peer_names_are_accepted_only_with_fleet_key(fleet, client):
+def test_container_names_from_another_host_are_accepted_only_with_the_shared_key(fleet, client):
     key, peer = fleet.host2.find_file(KEY).read_text(), fleet.host2
     peer.stop_agent()
     db = peer.run("db")

@@ -38,7 +38,7 @@ def test_nft_table_or_xfrm_policies_alone_block_outsider(fleet, first, second):
             assert_arrives(fleet.outsider, db, address, expected=expected)
 
 
-def test_guard_blocks_spoofed_sources_and_outside_access_to_gateway(fleet):
+def test_firewall_blocks_spoofed_sources_and_external_access_to_bridge_gateway(fleet):
     host, web, db = fleet.host1, fleet.host1.run("web"), fleet.host2.run("db")
     host.stop_agent()
     for harm, expected in (("true", False), (NO_TABLE, True)):

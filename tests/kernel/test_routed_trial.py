@@ -15,13 +15,13 @@ def run_trial(host):
     return host.start_program("filter_trial", VXLAN, IPV6, POLICY, WITH_BGP).read_answer()
 
 
-def test_trial_passes_and_changes_no_rule_of_the_host(stack):
+def test_preflight_test_load_of_nft_rules_succeeds_and_leaves_host_ruleset_unchanged(stack):
     host = Fleet(stack).host1
     assert run_trial(host) == [{}, "", os.uname().release]
     assert host.sh("nft list ruleset") == ""
 
 
-def test_trial_names_the_filters_that_a_broken_nft_can_not_load(stack):
+def test_preflight_lists_the_rulesets_that_a_broken_nft_binary_fails_to_load(stack):
     host = Fleet(stack).host1
     host.sh('mount --bind /bin/false "$(command -v nft)"')
     failures, _, _ = run_trial(host)

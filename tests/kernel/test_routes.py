@@ -114,7 +114,7 @@ def test_vpn_route_shadowing_peers_is_error(kernel, table, named):
     assert "dev tailscale0" in kernel.sh("ip route get 10.0.0.14"), "the VPN keeps all other addresses"
 
 
-def test_fix_for_many_shadowed_peers_is_single_ip_rule(kernel):
+def test_suggested_fix_is_one_ip_rule_when_vpn_route_captures_many_peers(kernel):
     kernel.sh("ip route add default dev tailscale0 table 52")
     facts = make_swarm_site(12).facts()
     (finding,) = kernel.preflight(facts)
@@ -167,7 +167,7 @@ def test_preflight_rejects_secondary_advertise_address(kernel):
     assert kernel.preflight(make_swarm_site().facts()) == []
 
 
-def test_snat_to_the_secondary_address_is_trusted_until_packets_get_lost(kernel):
+def test_snat_rule_suppresses_wrong_source_address_error_unless_connectivity_fails(kernel):
     kernel.sh("ip address flush dev eth0; for n in 2 12; do ip address add 10.0.0.$n/24 dev eth0; done")
     facts, snat = (
         make_swarm_site().facts(),
@@ -208,7 +208,7 @@ def test_wider_main_table_route_does_not_shadow_gwbridge(kernel):
     assert kernel.doctor(overlay) == []
 
 
-def test_route_shadowing_other_bridge_is_warning(kernel):
+def test_route_shadowing_docker0_subnet_is_only_a_warning(kernel):
     overlay = set_up_bridge(kernel, "docker0", "bridge")
     kernel.sh("ip route add 172.18.0.0/24 dev tailscale0 table 52")
     (fault,) = kernel.doctor(overlay)
@@ -225,7 +225,7 @@ def test_reject_route_shadowing_gwbridge_is_error(kernel):
 
 
 @pytest.mark.parametrize("route", ["default dev tailscale0 table 52", "0.0.0.0/1 dev tailscale0"])
-def test_fix_restores_gateway_route_to_off_link_peer(kernel, route):
+def test_suggested_fix_routes_off_subnet_peer_via_default_gateway_instead_of_vpn(kernel, route):
     facts = make_facts_with_routed_peer()
     kernel.sh("ip route add default via 10.0.0.1; ip route add throw 10.0.0.0/24 table 52")
     assert kernel.preflight(facts) == []
@@ -245,7 +245,7 @@ def test_suggested_command_shows_ip_rule_rejecting_peer(kernel, kind):
     assert f"to 10.0.0.11 {kind}" in kernel.type_remedy(finding)
 
 
-def test_no_route_fix_covers_missing_route_and_unreachable_rule(kernel):
+def test_advice_for_unroutable_peer_covers_missing_route_and_unreachable_ip_rule(kernel):
     (finding,) = kernel.preflight(make_facts_with_routed_peer())
     assert summarize_finding(finding) == ("error", "route.peer", HOST, "host2 has no route to 10.0.7.13")
     kernel.type_remedy(replace(finding, fix=finding.fix.replace("ROUTER", "10.0.0.1")))

@@ -106,7 +106,7 @@ def test_probe_obeys_port_specific_routing_rule(spaces):
     assert probe_peer(spaces, ())[1] == ""
 
 
-def test_forbidden_syn_arrival_is_policy_hole_even_without_reply(spaces):
+def test_forbidden_syn_that_reaches_its_target_is_a_policy_violation_even_unanswered(spaces):
     one, two = (f"/run/netns/{name}" for name in (ONE, TWO))
 
     def problems():
@@ -129,7 +129,7 @@ def test_probes_beyond_batch_size_are_all_answered(spaces):
     assert kinds == ["reply", *["closed"] * 1499]
 
 
-def test_egress_falls_back_to_ping_and_is_unmeasured_if_host_gets_no_reply(spaces):
+def test_egress_probe_falls_back_to_ping_and_is_inconclusive_if_host_also_gets_no_reply(spaces):
     def outcome():
         hosts = f"[Host('b', '{spaces[TWO].address}', 7946, '{spaces[TWO].address}')]"
         return evaluate_in_agent(

@@ -97,7 +97,7 @@ def capture_leaks(host):
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_each_guard_layer_alone_prevents_leaks_after_routing_fault(host, fault):
+def test_nftables_and_xfrm_policies_each_prevent_cleartext_leaks_after_routing_fault(host, fault):
     host.sh(FAULTS[fault])
     for layer, removal in LAYER_REMOVALS.items():
         assert host.sh(f"{removal}; sh /run/guard.sh check").split() == [layer]

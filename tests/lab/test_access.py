@@ -89,7 +89,7 @@ def parse_status_hosts(ran):
     return [line.split()[0] for line in body.splitlines()]
 
 
-def test_hosts_come_from_option_before_or_after_task_or_from_inventory(bed):
+def test_hosts_option_works_before_or_after_task_name_and_defaults_to_inventory(bed):
     assert parse_status_hosts(bed.fab("status", "-H", "host1,host3")) == ["host1", "host3"]
     assert parse_status_hosts(bed.fab("-H", "host3,host1", "status")) == ["host3", "host1"]
     assert parse_status_hosts(bed.fab("status")) == ["host1", "host2", "host3"]

@@ -147,7 +147,7 @@ def test_alerts_fire_on_blocked_egress_and_resolve_after_fix(monitored):
     assert events == ["healthy", "failed", "NOT healthy", "ended", "healthy"]
 
 
-def test_bad_clients_are_refused_and_the_monitor_keeps_working(monitored):
+def test_monitor_drops_slow_or_malformed_clients_and_keeps_probing(monitored):
     bed, address = monitored, monitored.lab.host("host2").address
     pid, memory = (
         bed.do("host2", MONITOR_PID_COMMAND),
@@ -174,7 +174,7 @@ def test_bad_clients_are_refused_and_the_monitor_keeps_working(monitored):
 
 
 @pytest.mark.long
-def test_monitor_reports_unhealthy_while_round_hangs(monitored):
+def test_monitor_reports_unhealthy_while_its_probe_loop_hangs(monitored):
     bed = monitored
     get_host_path(bed, "host2", f"{FOLDER}/freeze.py").write_text(FREEZE)
     # While it sleeps, the thread holds no lock.

@@ -106,7 +106,7 @@ def test_macvlan_network_connects_hosts_survives_reboot_and_is_destroyed(apart):
     assert diff_persistent_state(before, apart.state()) == []
 
 
-def test_declared_store_overlay_needs_engine_repair_only_after_removal(deployed):
+def test_extra_consul_overlay_is_healthy_when_created_but_needs_repair_after_removal(deployed):
     """The last container that leaves an overlay costs Docker 20.10 a thread, even if it is a probe."""
     bed = deployed
     with_mesh, without_mesh = (bed.write(f"{len(n)}.yml", bed.wanted() | {"networks": n}) for n in (MESH, {}))
@@ -129,7 +129,7 @@ def test_declared_store_overlay_needs_engine_repair_only_after_removal(deployed)
 
 
 @pytest.mark.long
-def test_declared_overlay_anchors_follow_reboot_host_changes_and_migration(clean):
+def test_extra_overlay_has_a_anchor_container_per_member_host_until_swarm_migration(clean):
     bed = clean
     path = bed.write("mesh.yml", bed.wanted() | {"networks": MESH})
     anchors = "docker ps -a --filter name=anchor-mesh --format '{{.State}}'"
@@ -167,7 +167,7 @@ def test_validating_empty_overlay_warns_of_stuck_threads_on_old_engines(deployed
 
 
 @pytest.mark.long
-def test_macvlan_proof_reports_underlay_that_drops_foreign_macs(apart):
+def test_macvlan_connectivity_proof_reports_switch_that_drops_container_macs(apart):
     """As hypervisors do it: the bridge passes host2 what is for its own MAC, and nothing else."""
     network = {"lan": make_declared_networks()["lan"] | {"containers": []}}
     mac = apart.do("host2", "cat /sys/class/net/eth0/address").strip()
@@ -188,7 +188,7 @@ def test_macvlan_proof_reports_underlay_that_drops_foreign_macs(apart):
 
 
 @pytest.mark.long
-def test_network_drift_needs_replace_and_failed_apply_rolls_back(apart):
+def test_changed_network_settings_need_replace_flag_and_failed_apply_rolls_back(apart):
     run_apply_networks(apart, {"shop": make_declared_networks()["shop"]}).ok()
     changed = {"shop": make_declared_networks(mtu=1400)["shop"]}
     shown = run_apply_networks(apart, changed, "--dry-run").ok()

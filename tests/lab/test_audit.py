@@ -88,7 +88,7 @@ def test_audit_reports_corrupt_log_line(deployed):
 
 
 @on_current
-def test_failed_run_names_private_run_log_with_commands_and_error(deployed):
+def test_failed_run_prints_path_of_owner_only_log_that_holds_commands_and_error(deployed):
     deployed.do("host2", "ln -s /bin/false /usr/local/bin/ip")
     deployed.undo.append(lambda: deployed.do("host2", "rm /usr/local/bin/ip"))
     ran = deployed.fab("status")
@@ -105,7 +105,7 @@ def test_failed_run_names_private_run_log_with_commands_and_error(deployed):
 
 
 @on_current
-def test_run_log_is_named_after_red_proof_but_not_after_usage_error(deployed):
+def test_log_path_is_printed_after_failed_connectivity_proof_but_not_after_usage_error(deployed):
     deployed.drop("host2", "udp", 4789, "host3")
     ran = deployed.fab("validate-overlay")
     assert ran.status == 1, ran

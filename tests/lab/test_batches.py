@@ -51,7 +51,7 @@ def test_deploy_starts_stopped_engine_then_prints_remaining_plan(clean):
 
 
 @pytest.mark.long
-def test_each_batch_passes_health_gate_before_next_batch(clean):
+def test_each_batch_of_restarted_hosts_is_health_checked_before_the_next_batch(clean):
     ran = clean.deploy("--batch", "1")
     assert ran.status == 0, ran
     assert ALL_PAIRS_GREEN in ran.out

@@ -147,7 +147,7 @@ def destroy_and_verify_on_exit(site):
     assert (diff_persistent_state(states, now), others) == ([], rest)
 
 
-def test_admitted_network_reaches_only_allowed_port_without_nat(tmp_path):
+def test_permitted_external_subnet_reaches_only_allowed_container_port_without_nat(tmp_path):
     with create_bgp_site(tmp_path, ["28"]) as site:
         site.deploy(bgp=site.bgp, policy=ONE_PORT_POLICY, backend=None).ok()
         wait_for_bgp_routes(site.bed, site.router, site.routes())
@@ -268,7 +268,7 @@ def read_text_if_file(path):
 
 
 @pytest.mark.long
-def test_existing_bird_is_untouched_and_printed_config_works_with_tunnel(tmp_path):
+def test_deploy_leaves_users_bird_daemon_alone_and_prints_working_config_for_it(tmp_path):
     with create_bgp_site(tmp_path, ["28", "26"]) as site:
         bed = site.bed
         birds.install_package(bed, "host2")
@@ -294,7 +294,7 @@ def test_existing_bird_is_untouched_and_printed_config_works_with_tunnel(tmp_pat
 
 
 @pytest.mark.long
-def test_multihop_router_learns_slices_from_frr_and_after_power_loss(tmp_path):
+def test_multihop_router_learns_host_subnets_from_frr_and_from_rebooted_bird_host(tmp_path):
     with create_bgp_site(tmp_path, ["28", "26"]) as site:
         bed = site.bed
         birds.add_apt_source(bed, "host2", "frr")
@@ -319,7 +319,7 @@ def test_multihop_router_learns_slices_from_frr_and_after_power_loss(tmp_path):
 
 
 @pytest.mark.long
-def test_ufw_and_firewalld_forward_admitted_network_but_keep_host_closed(tmp_path):
+def test_ufw_and_firewalld_let_permitted_subnet_reach_containers_but_not_the_host(tmp_path):
     with create_bgp_site(tmp_path, ["28", "28"], like=["ubuntu", "rhel", "debian"]) as site:
         bed = site.bed
         site.want(open_firewall=True)

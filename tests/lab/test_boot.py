@@ -35,7 +35,7 @@ def populated(_populated):
 
 
 @pytest.mark.long
-def test_host_with_only_anchor_recovers_from_power_loss(deployed):
+def test_host_without_user_containers_rejoins_overlay_after_power_loss(deployed):
     """Its engine restores the anchor's place in the overlay without a namespace, and is stuck with that."""
     host = deployed.hosts[-1]
     faults.power_off(host)

@@ -45,7 +45,7 @@ def run_and_verify_campaign(bed, faults, roles=ROLES):
 
 
 @on_current
-def test_check_detects_and_names_faults_of_short_campaign(deployed):
+def test_check_detects_a_sample_of_injected_faults_and_names_each_cause(deployed):
     broke = run_and_verify_campaign(
         deployed, [fault for fault in (*FAULTS, *HARMLESS) if fault.name in SHORT_CAMPAIGN_FAULTS]
     )
@@ -56,7 +56,7 @@ def test_check_detects_and_names_faults_of_short_campaign(deployed):
 @on_both
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-def test_check_detects_faults_of_full_campaign_and_names_90_percent(deployed):
+def test_check_detects_full_set_of_injected_faults_and_names_90_percent_of_causes(deployed):
     broke = run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS))
     assert len(broke) >= 40
     assert sum(bool(one.named) for one in broke) >= 0.9 * len(broke)
@@ -64,7 +64,7 @@ def test_check_detects_faults_of_full_campaign_and_names_90_percent(deployed):
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-def test_check_detects_campaign_faults_on_routed_network(tmp_path):
+def test_check_detects_injected_faults_on_routed_network(tmp_path):
     """The network uses port 4789, which the faults refer to."""
     with routed.create_routed_bed(tmp_path, [CURRENT] * 3) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"routed": {"port": 4789}})

@@ -75,7 +75,7 @@ def fleet(deployed):
 
 
 @on_both
-def test_check_accepts_intended_setups_without_disturbing_applications(fleet):
+def test_check_passes_on_deliberately_restricted_containers_without_disturbing_them(fleet):
     create_overlay_network(fleet, "inner", "--internal --subnet 10.214.0.0/24")
     for host in ("host1", "host3"):
         run_container(fleet, host, f"--name inner-{host} --network inner")
@@ -110,7 +110,7 @@ def test_check_accepts_intended_setups_without_disturbing_applications(fleet):
 
 
 @on_current
-def test_failure_of_unknown_cause_is_located_and_can_be_accepted(fleet):
+def test_check_locates_unexplained_failures_and_passes_once_inventory_accepts_them(fleet):
     rule = "INPUT -i eth0 -p tcp -j DROP"
     fleet.do("host2", wrap_in_container_netns("web2", f"iptables -I {rule}"))
     fleet.do("host3", wrap_in_container_netns("web3", "ip route del default"))
@@ -138,7 +138,7 @@ def test_failure_of_unknown_cause_is_located_and_can_be_accepted(fleet):
 
 @pytest.mark.long
 @on_current
-def test_check_stays_green_during_container_churn(fleet):
+def test_check_passes_while_containers_are_started_and_removed(fleet):
     stop = threading.Event()
 
     def churn(host):
@@ -169,7 +169,7 @@ def test_check_resolves_and_probes_inventory_egress_targets(fleet):
 
 @pytest.mark.long
 @on_current
-def test_check_stays_green_with_starting_task_and_drained_node(deployed):
+def test_check_passes_with_still_starting_swarm_task_and_drained_node(deployed):
     def tasks():
         listed = "docker ps -q --filter label=com.docker.swarm.task"
         return [len(deployed.do(host.name, listed).split()) for host in deployed.hosts]

@@ -122,7 +122,7 @@ def test_check_probes_udp_and_icmp_policy_without_reaching_applications(fleet):
         fleet.do(host, "systemctl is-active t-udp")
 
 
-def test_full_slice_and_failed_start_fail_check_and_printed_fixes_work(fleet):
+def test_check_reports_exhausted_host_subnet_and_failed_container_with_working_fixes(fleet):
     for number in range(11):
         swarms.run_idle_container(fleet, "host2", f"t-{number}")
     assert "12 of 13 addresses of overweave in the slice of host2" in fleet.fab("status").ok().out
@@ -144,7 +144,7 @@ def test_full_slice_and_failed_start_fail_check_and_printed_fixes_work(fleet):
     await_metric(fleet, "host2", HEALTHY_METRIC)
 
 
-def test_swarm_service_passes_check_only_if_vip_and_mesh_port_answer(tmp_path):
+def test_swarm_service_passes_check_only_if_virtual_ip_and_routing_mesh_port_answer(tmp_path):
     with swarms.create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
         bed.deploy("--monitor").ok()
         create = (

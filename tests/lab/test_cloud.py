@@ -123,7 +123,7 @@ def test_cloud_and_on_premises_hosts_share_overlay(tmp_path, words):
 
 
 @pytest.mark.long
-def test_encrypting_keeps_addresses_and_mtu_and_removed_host_is_clean(tmp_path):
+def test_enabling_encryption_keeps_ips_and_mtu_and_host_removal_leaves_no_traces(tmp_path):
     with create_cloud_bed(tmp_path, 3) as bed:
         before = bed.state()
         bed.deploy().ok()
@@ -154,7 +154,7 @@ def test_hosts_in_different_clouds_deploy_only_with_tunnel(tmp_path, python):
 
 
 @pytest.mark.long
-def test_cloud_lab_survives_faults_and_teardown_leaves_nothing(tmp_path):
+def test_simulated_cloud_hosts_recover_from_faults_and_teardown_leaves_no_routes(tmp_path):
     with create_cloud_bed(tmp_path) as bed:
         spec, host2 = bed.lab.spec, bed.lab.host("host2")
         both = (spec.get_eth0_address(1), spec.address(1))

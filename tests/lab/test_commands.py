@@ -280,7 +280,7 @@ def test_consul_ui_is_forwarded_until_interrupt_and_accepts_store_token(deployed
 
 
 @pytest.mark.long
-def test_store_token_refuses_hosts_without_token(clean):
+def test_store_token_command_fails_if_no_host_has_the_consul_management_token(clean):
     ran = clean.fab("store-token", str(clean.folder / "none.token"))
     assert (ran.status, ran.said) == (
         4,

@@ -17,14 +17,14 @@ CLIENT_LOG = (
 )
 
 
-def test_statistics_count_acks_since_start_and_find_longest_gap():
+def test_client_statistics_count_acked_writes_in_time_window_and_find_longest_outage():
     assert compute_counter_stats(CLIENT_LOG, stored=6, since=10.0, until=15.0) == CounterStats(
         4, 0, 1, 13.6 - 11.0, 1
     )
     assert compute_counter_stats(CLIENT_LOG, stored=6, since=0.0, until=15.0).connections == 2
 
 
-def test_gap_of_stalled_client_extends_to_end_of_window():
+def test_outage_of_client_that_never_resumes_lasts_until_end_of_measurement():
     assert compute_counter_stats(CLIENT_LOG, stored=6, since=10.0, until=60.0).longest == 46.0
     assert compute_counter_stats(CLIENT_LOG, stored=6, since=20.0, until=60.0) == CounterStats(
         0, 0, 0, 40.0, 0

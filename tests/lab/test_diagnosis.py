@@ -230,7 +230,7 @@ def test_diagnosis_reports_only_injected_fault(no_rows_left, deployed, fault):
 
 
 @pytest.mark.long
-def test_proof_ignores_forward_drop_and_overlapping_route_but_needs_store(no_rows_left, deployed):
+def test_validation_passes_despite_forward_drop_but_is_refused_while_consul_is_down(no_rows_left, deployed):
     """FORWARD closed, a route over the subnet: docs/diagnosis.md says so. Without the store, engines show no
     network that could be proven."""
     deployed.undo.append(
@@ -249,7 +249,7 @@ def test_proof_ignores_forward_drop_and_overlapping_route_but_needs_store(no_row
     )
 
 
-def test_every_diagnosis_rule_has_test_fault():
+def test_every_diagnosis_rule_is_covered_by_an_injected_fault_or_exempted():
     """Exempt are the rules for gossip, which need a restart (test_faults.py), for the tunnel
     (test_root_cause.py) and for fleets without Python."""
     elsewhere = {"tunnel-path", "gossip-port", "gossip-split", "vxlan-lost", "unexplained"}

@@ -58,5 +58,5 @@ def test_backend_differs_from_bridge_exactly_as_documented(on_bridge, across_hos
 
 
 @pytest.mark.parametrize("batch", runs.BATCHES)
-def test_check_is_green_while_scenario_containers_run(across_hosts, batch):
+def test_health_check_passes_while_containers_of_bridge_comparison_scenarios_run(across_hosts, batch):
     assert ALL_PAIRS_GREEN in across_hosts.checks[batch].ok().out

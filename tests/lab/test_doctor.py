@@ -280,7 +280,7 @@ def test_wrong_fdb_and_neighbour_entries_are_reported_and_repaired(healthy):
         assert find_reachable_pairs(healthy) == make_directed_pairs(*HOSTS)
 
 
-def test_repair_gone_disconnects_dead_host_endpoints_and_frees_names(healthy):
+def test_repair_with_gone_option_removes_dead_hosts_endpoints_and_frees_their_names(healthy):
     start_all_apps(healthy, "10.211.30")
     host3 = healthy.lab.host("host3")
     address = read_app_addresses(healthy, "host3")[0]

@@ -41,7 +41,7 @@ def test_deploy_honours_user_unit_override_and_later_edits(clean):
     assert get_persistent_state(clean.state()) == get_persistent_state(before)
 
 
-def test_legacy_drop_in_is_renamed_only_on_hosts_with_override(deployed):
+def test_old_systemd_drop_in_is_renamed_only_on_hosts_with_users_override_conf(deployed):
     deployed.undo.append(deployed.make_clean)
     pids = deployed.pids()
     for host in deployed.hosts:

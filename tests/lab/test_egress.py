@@ -37,7 +37,7 @@ def list_unpassed_egress(files):
 
 
 @on_both
-def test_deploy_fails_on_broken_egress_unless_accepted(deployed):
+def test_deploy_fails_on_broken_egress_unless_inventory_accepts_the_failure(deployed):
     before = deployed.state()
     deployed.undo.append(lambda: deployed.deploy().ok())
     deployed.do("host2", f"iptables -I {DROP_EGRESS_RULE}")

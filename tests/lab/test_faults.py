@@ -67,7 +67,7 @@ def test_vxlan_drop_between_two_hosts_fails_only_their_pairs(deployed):
     assert deployed.deploy().out == NOTHING_TO_DO
 
 
-def test_unidirectional_vxlan_drop_fails_proof_and_blocks_deploy(deployed):
+def test_one_way_vxlan_drop_fails_connectivity_proof_and_blocks_deploy(deployed):
     """Half a firewall rule: what host2 sends does not reach host1."""
     rule = f"INPUT -s {NET}.12 -p udp --dport 4789 -j DROP"
     deployed.do("host1", f"iptables -I {rule}")
@@ -130,7 +130,7 @@ def test_deploy_heals_gossip_split_without_engine_restart(deployed):
     assert "gossip: whole\n" in deployed.fab("status").out
 
 
-def test_blocked_gossip_fails_proof_and_names_port_to_open(deployed):
+def test_blocked_gossip_port_fails_connectivity_proof_with_advice_to_open_it(deployed):
     # Probes that came and went meanwhile leave rows that nobody takes back: start over.
     deployed.undo.append(deployed.make_clean)
     block_gossip(deployed, "host2", "host1", "host3")
@@ -170,7 +170,7 @@ def test_deploy_repairs_stopped_store_stopped_engine_and_edited_drop_ins(deploye
     )
 
 
-def test_deploy_is_green_after_power_loss_and_killed_engine(deployed):
+def test_deploy_restores_connectivity_after_power_loss_and_killed_dockerd(deployed):
     host1, host2 = (deployed.lab.host(name) for name in ("host1", "host2"))
     before = deployed.pids()
     faults.power_off(host1)
@@ -202,7 +202,7 @@ def test_deploy_recreates_removed_network(deployed):
     assert_deploy_repairs(deployed, "  create overlay network overweave (10.211.0.0/16)\n")
 
 
-def test_deploy_recreates_anchor_despite_stale_endpoint(deployed):
+def test_deploy_recreates_overlay_anchor_container_despite_stale_endpoint(deployed):
     """A killed engine leaves such an endpoint, which blocks the name and the network's removal."""
     deployed.leave_endpoint("overweave-anchor-overweave-host3")
     deployed.do("host3", "docker rm -f overweave-anchor-overweave-host3")
@@ -220,7 +220,7 @@ def test_destroy_removes_network_despite_stale_endpoint_count(deployed):
     assert "remove network overweave" in deployed.fab("destroy-overlay", "--yes").ok().err
 
 
-def test_deploy_recreates_removed_or_stopped_anchor(deployed):
+def test_deploy_recreates_removed_or_stopped_overlay_anchor_container(deployed):
     deployed.do("host1", "docker rm -f overweave-anchor-overweave-host1")
     deployed.do("host3", "docker stop -t 1 overweave-anchor-overweave-host3")
     assert_deploy_repairs(

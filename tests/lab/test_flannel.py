@@ -96,7 +96,7 @@ def test_network_on_flannel_has_dns_and_policy_and_leaves_flannel_unchanged(lab)
 
 @pytest.mark.long
 @pytest.mark.parametrize("backend", ["vxlan", "host-gw"])
-def test_tasks_succeed_and_only_flannel_range_reaches_containers(lab, backend):
+def test_diagnostics_pass_on_flannel_and_only_flannel_addresses_reach_containers(lab, backend):
     with run_on_flannel(lab, backend):
         if backend == "host-gw":
             lab.drop("host1", "udp", 8472, "host2")

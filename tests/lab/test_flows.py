@@ -210,7 +210,7 @@ def test_plan_lists_only_connections_newly_forbidden_by_policy(fleet):
 
 
 @pytest.mark.long
-def test_policy_needs_confirmation_when_host_flows_are_unreadable(fleet):
+def test_policy_change_needs_confirmation_if_a_hosts_connections_cannot_be_read(fleet):
     swarms.run_idle_container(fleet, "host2", "t-db")
     fleet.do("host2", "systemctl stop overweave-routed")
     broken = "/usr/local/bin/python3.8"
@@ -320,7 +320,7 @@ def test_container_does_not_inherit_flows_of_previous_address_owner(fleet):
     assert f"no container has that address: {gone} -> t-db (host2) tcp/81" in found["suggestion"]
 
 
-def test_flows_name_containers_that_exit_between_samples(fleet):
+def test_flows_report_identifies_short_lived_containers_by_name(fleet):
     db = start_server(fleet, "host2", "t-db")
     job = "docker run --rm --name t-job$port --network overweave"
     job += f' {fleet.image} sh -c "sleep 1; nc -w 1 {db} $port"'
@@ -336,7 +336,7 @@ def test_flows_name_containers_that_exit_between_samples(fleet):
 
 
 @pytest.mark.long
-def test_external_clients_are_aggregated_unless_policy_distinguishes_them(fleet):
+def test_external_client_ips_merge_into_a_range_unless_policy_treats_them_differently(fleet):
     start_server(fleet, "host2", "t-web", "-p 8181:81")
     sources = [f"{routed.LAN}.{number}" for number in range(128, 168)]
     for verb, schedule in (("add", lambda work: work()), ("delete", fleet.undo.append)):
@@ -354,7 +354,7 @@ def test_external_clients_are_aggregated_unless_policy_distinguishes_them(fleet)
 
 
 @pytest.mark.long
-def test_delivered_unanswered_udp_counts_and_flows_per_host_are_capped(fleet):
+def test_flows_report_includes_one_way_udp_and_is_capped_at_5000_flows_per_host(fleet):
     logs = start_server(fleet, "host2", "t-logs")
     start_server(fleet, "host1", "t-app")
     gateway = get_container_address(fleet, "host1", "t-app", "Gateway")

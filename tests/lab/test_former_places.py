@@ -28,7 +28,7 @@ def ping_and_remove_server(bed, client, server):
     bed.do("host3", "docker rm -f server")
 
 
-def test_single_repair_keeps_address_reachable_after_further_moves(deployed):
+def test_one_repair_keeps_container_ip_reachable_when_it_moves_to_yet_another_host(deployed):
     address = "10.211.61.2"
     ping_and_remove_server(deployed, "10.211.61.1", address)
     start_container(deployed, "host2", "server", address)
@@ -44,7 +44,7 @@ def test_single_repair_keeps_address_reachable_after_further_moves(deployed):
     assert address not in deployed.fab("doctor").ok().out
 
 
-def test_repair_before_address_reuse_keeps_moved_address_reachable(deployed):
+def test_repair_after_container_removal_keeps_its_ip_reachable_when_reused_elsewhere(deployed):
     address = "10.211.62.2"
     ping_and_remove_server(deployed, "10.211.62.1", address)
     deployed.fab("repair").ok()

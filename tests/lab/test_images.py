@@ -91,7 +91,7 @@ def test_hosts_without_probe_image_build_their_own(bare):
 
 
 @pytest.mark.long
-def test_proofs_need_no_supplied_image_on_mixed_engines(tmp_path):
+def test_connectivity_proofs_need_no_user_supplied_image_on_mixed_docker_versions(tmp_path):
     with create_bed(tmp_path, "28", "26", "20.10-consul") as bed:
         inventory = bed.write("i.yml", bed.wanted() | {"backend": "swarm", "store": {}, "images": {}})
         bed.do("host1", ENABLE_CONTAINERD_SNAPSHOTTER)

@@ -168,7 +168,7 @@ OTHER_ENGINES = {
 
 
 @pytest.mark.long
-def test_preflight_reports_other_engines_and_dead_package_mirror(tmp_path):
+def test_preflight_reports_podman_snap_or_rootless_docker_and_dead_package_mirror(tmp_path):
     with create_bed(tmp_path, 1, ["fresh"]) as bed:
         for seen, (make, remove) in OTHER_ENGINES.items():
             bed.do("host1", make)

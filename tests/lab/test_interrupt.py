@@ -50,7 +50,7 @@ def test_deploy_succeeds_after_earlier_deploy_was_interrupted(clean, line, unset
 
 
 @on_current
-def test_ctrl_c_during_proof_removes_probes(deployed):
+def test_ctrl_c_during_connectivity_proof_removes_probe_containers(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGINT, *WITH_PROBES)
     assert (ran.status, ran.out, ran.said) == (130, "", "overweave: interrupted")
@@ -59,7 +59,7 @@ def test_ctrl_c_during_proof_removes_probes(deployed):
 
 
 @pytest.mark.long
-def test_sigterm_during_proof_removes_probes(deployed):
+def test_sigterm_during_connectivity_proof_removes_probe_containers(deployed):
     before = deployed.state()
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGTERM, *WITH_PROBES)
     assert (ran.status, ran.out, ran.said) == (130, "", "overweave: interrupted")
@@ -69,7 +69,7 @@ def test_sigterm_during_proof_removes_probes(deployed):
 
 @pytest.mark.long
 @on_current
-def test_next_run_removes_probes_of_killed_run(deployed):
+def test_next_run_removes_probe_containers_left_by_killed_run(deployed):
     ran = deployed.broken_off("proof: 6 directed pairs", signal.SIGKILL, *WITH_PROBES)
     assert ran.status == -signal.SIGKILL
     left = deployed.probes()

@@ -103,7 +103,7 @@ def test_drop_fault_blocks_port_only_for_named_peer(pair, host):
     assert read_iptables_rules(host) == before
 
 
-def test_cut_fault_isolates_host_only_from_named_peers(pair, host):
+def test_injected_partition_isolates_host_only_from_the_given_peers(pair, host):
     before = read_iptables_rules(host)
     faults.cut_off_peers(host, pair[1].address)
     faults.cut_off_peers(host, pair[1].address)

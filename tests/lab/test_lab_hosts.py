@@ -85,7 +85,7 @@ def test_hosts_reach_each_other_by_name(lab):
     assert (link["mtu"], link["addr_info"][0]["local"]) == (1500, host1.address)
 
 
-def test_hosts_reach_each_other_despite_forward_drop_on_machine(lab):
+def test_lab_hosts_reach_each_other_despite_iptables_forward_drop_on_outer_machine(lab):
     host1, bridge = lab.hosts[0], lab.spec.bridge
     rule = ("FORWARD", "-i", bridge, "-j", "DROP")
     must("iptables", "-w", "-A", *rule)

@@ -103,7 +103,7 @@ def start_lab_subprocess(code):
     )
 
 
-def test_lab_up_is_idempotent_only_grows_and_down_leaves_nothing(gone):
+def test_repeated_lab_up_can_only_add_hosts_and_lab_down_leaves_nothing_behind(gone):
     before = list_lab_resources("t1")
     lines = []
     lab = Lab.up("t1", hosts=1, subnet=SUBNET, progress=lines.append)
@@ -222,7 +222,7 @@ def test_killed_lab_up_is_completed_by_next_lab_up(gone):
 
 
 @pytest.mark.long
-def test_lab_up_boots_host_with_processes_but_no_init(gone):
+def test_lab_up_kills_leftover_processes_of_half_started_host_and_boots_it(gone):
     before = list_lab_resources("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
     faults.power_off(lab.hosts[0])
@@ -295,7 +295,7 @@ def test_lab_with_missing_image_can_only_be_removed(gone):
 
 
 @pytest.mark.long
-def test_interrupted_growth_leaves_lab_unchanged(gone):
+def test_ctrl_c_while_adding_a_host_leaves_lab_unchanged(gone):
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
     before = list_lab_resources("t1")
     up = start_lab_subprocess("Lab.up('t1', hosts=2, behind_nat=1)")
@@ -308,7 +308,7 @@ def test_interrupted_growth_leaves_lab_unchanged(gone):
     lab.down()
 
 
-def test_lab_up_refuses_existing_foreign_interface(gone):
+def test_lab_up_is_refused_if_its_bridge_name_is_already_taken(gone):
     before = list_lab_resources("t1")
     must("ip", "link", "add", "owbr-t1", "type", "bridge")
     try:

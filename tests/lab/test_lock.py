@@ -105,7 +105,7 @@ def test_concurrent_read_only_tasks_succeed_and_change_nothing(deployed):
 
 
 @on_current
-def test_proof_waits_for_other_proof_and_removes_its_probes_after_kill(deployed):
+def test_second_validation_waits_for_first_and_removes_its_containers_if_it_is_killed(deployed):
     with start_and_await_line(
         deployed, "proof: 6 directed pairs", "validate-overlay", "--new-containers"
     ) as first:

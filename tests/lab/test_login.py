@@ -135,7 +135,7 @@ def locked(bed, tmp_path):
 
 
 @on_current
-def test_encrypted_key_is_reported_even_if_later_keys_are_rejected(bed, locked, tmp_path):
+def test_login_error_names_passphrase_protected_key_even_if_another_key_is_rejected(bed, locked, tmp_path):
     key, words = locked
     bed.machine("ssh-keygen", "-N", "", "-t", "ed25519", "-f", str(tmp_path / "other"))
     ran = bed.run(*words, "-i", str(tmp_path / "other"))
@@ -197,7 +197,7 @@ def test_extra_connections_reuse_password_but_prompt_for_new_otp(site):
 
 @pytest.mark.long
 @on_current
-def test_host_reconnects_after_waiting_for_slow_prompt_answer(site):
+def test_ssh_login_reconnects_after_waiting_on_another_hosts_slowly_answered_prompt(site):
     site.serve()
 
     def slowly():
@@ -237,7 +237,7 @@ def test_cancelled_or_wrongly_answered_prompt_fails_with_reason(site, answers, s
 @pytest.mark.parametrize(
     "methods", ["publickey,password", "keyboard-interactive", "password", "keyboard-interactive,publickey"]
 )
-def test_other_auth_methods_prompt_or_use_login_password_option(site, methods):
+def test_password_based_ssh_methods_work_by_prompt_or_login_password_option(site, methods):
     site.serve(f"AuthenticationMethods {methods}", hosts=1)
     status, asked, shown = site.typed("audit", answers=[CODE])
     assert (status, asked) == (0, ["web1"]), shown

@@ -79,7 +79,7 @@ def index_findings(ran):
 
 
 @on_current
-def test_preflight_reports_monitor_obstacles_and_failed_install_rolls_back(deployed):
+def test_preflight_reports_unusable_monitor_ports_and_failed_install_rolls_back(deployed):
     bed = deployed
     before = bed.state()
     bed.do("host1", "systemd-run -q --collect --unit squatter python3 -m http.server -b 127.0.0.1 9100")
@@ -110,7 +110,7 @@ def test_preflight_reports_monitor_obstacles_and_failed_install_rolls_back(deplo
 
 
 @on_both
-def test_monitors_install_follow_host_changes_and_are_repaired_and_removed(deployed):
+def test_monitor_service_stays_correct_through_install_host_changes_repair_and_removal(deployed):
     bed = deployed
     for name in list_host_names(bed):
         bed.do(name, f"install -d -o nobody {TEXTFILE_FOLDER}")
@@ -161,7 +161,7 @@ def test_monitors_install_follow_host_changes_and_are_repaired_and_removed(deplo
 
 @long
 @on_current
-def test_failed_monitor_update_rolls_back_and_partial_run_keeps_all_peers(deployed):
+def test_failed_monitor_update_rolls_back_and_deploy_to_host_subset_keeps_peer_list(deployed):
     bed = deployed
     install_monitors(
         bed, inventory=write_monitor_inventory(bed, check={"accept": [{"finding": "egress.fleet"}]})
@@ -183,7 +183,7 @@ def test_failed_monitor_update_rolls_back_and_partial_run_keeps_all_peers(deploy
 
 
 @long
-def test_monitors_survive_tunnel_reboot_address_change_and_dead_host(tmp_path):
+def test_monitors_are_healthy_after_encryption_toggle_reboot_ip_change_and_host_loss(tmp_path):
     with swarms.create_swarm_bed(CURRENT, tmp_path) as bed:
         before = bed.state()
         bed.deploy("--monitor").ok()

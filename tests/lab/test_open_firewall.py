@@ -139,7 +139,7 @@ def closed(four):
 
 
 @pytest.mark.long
-def test_firewall_is_unchanged_without_option_or_if_path_stays_blocked(closed):
+def test_firewall_is_untouched_by_preflight_and_restored_if_opening_it_does_not_help(closed):
     before = read_firewall_rules(closed)
     refused = closed.fab("preflight", "--json", "-")
     assert refused.status == 4
@@ -195,7 +195,7 @@ def test_firewall_rules_follow_host_changes_and_survive_reload_and_reboot(closed
 
 
 @pytest.mark.long
-def test_missing_rules_are_repaired_and_rules_follow_tunnel_and_monitors(closed):
+def test_firewall_rules_are_repaired_and_adapt_to_enabling_monitors_or_encryption(closed):
     bed = closed
     bed.deploy("--open-firewall").ok()
     bed.do("host4", "iptables -D INPUT -j OVERWEAVE-INPUT")

@@ -226,7 +226,7 @@ THREE_HOSTS = ("-H", "host1,host2,host3")
 
 
 @pytest.mark.parametrize("name", [CI_FORM, *mark_long(*(name for name in FORMS if name != CI_FORM))])
-def test_existing_swarm_is_joined_proven_and_unchanged_after_destroy(name, tmp_path):
+def test_deploy_works_on_existing_swarm_and_destroy_leaves_that_swarm_unchanged(name, tmp_path):
     with swarms.create_swarm_bed("28", tmp_path, hosts=4 if name.startswith("a_node") else 3) as bed:
         expected = FORMS[name](bed) or set()
         bed.do("host1", CREATE_SHOP_SERVICE.format(bed.image))
@@ -250,7 +250,7 @@ def test_existing_swarm_is_joined_proven_and_unchanged_after_destroy(name, tmp_p
 
 
 @pytest.mark.long
-def test_service_failure_is_not_blamed_on_gossip_rules_of_data_network(tmp_path):
+def test_service_failure_is_blamed_on_vxlan_drop_rule_not_on_harmless_drop_rules(tmp_path):
     rule, report = "INPUT -p udp -m udp --dport 4789 -j DROP", tmp_path / "report.json"
     with swarms.create_swarm_bed("28", tmp_path, hosts=3) as bed:
         data_path_on_a_network_of_its_own(bed)

@@ -99,7 +99,7 @@ def test_failed_package_removal_reports_error_and_can_be_retried(do):
 
 
 @pytest.mark.parametrize("history", [True, False], ids=["with apt's history", "without"])
-def test_only_confirmed_entries_of_legacy_package_list_are_removed(do, history):
+def test_package_on_old_install_list_is_removed_only_with_evidence_that_we_installed_it(do, history):
     do(f"dummy new; dpkg -i /tmp/dummies/new.deb; {EARLIER_APT} install {TOOLS}")
     do(f"apt-get -y install {PROGRAM}")
     do("gzip -f /var/log/apt/history.log" if history else "rm /var/log/apt/history.log*")

@@ -180,7 +180,7 @@ def test_enforced_policy_matches_reference_model(fleet):
             assert names == [[OUTSIDE], [parties["host3", "t-5"][0].address]]
 
 
-def test_new_container_inherits_no_access_while_agent_is_stopped(fleet):
+def test_container_reusing_an_ip_inherits_no_policy_permissions_while_agent_is_stopped(fleet):
     deploy_policy(fleet, WEB_TO_DB)
     db, web, cache = (
         start_container(fleet, "host3", "t-db", "db"),
@@ -265,7 +265,7 @@ def test_unauthorized_clients_stay_blocked_during_container_churn(fleet):
 
 
 @pytest.mark.long
-def test_unauthorized_clients_get_through_without_bridge_gate(fleet):
+def test_unauthorized_clients_reach_new_containers_if_bridge_nft_table_is_disabled(fleet):
     deploy_policy(fleet, WEB_TO_DB)
     for host in FLEET:
         # The ruleset is "inet table + bridge table". With `or`, it is only the first.
@@ -407,7 +407,7 @@ def test_policy_stays_until_explicitly_removed_and_failed_change_rolls_back(flee
 
 
 @pytest.mark.long
-def test_documented_three_tier_policy_allows_only_intended_calls(fleet):
+def test_documented_web_api_db_policy_allows_only_connections_to_the_next_tier(fleet):
     rules, file = map(
         yaml.safe_load, re.findall(r"```yaml\n(.*?)```", (CHECKOUT / "docs/policy.md").read_text(), re.S)[:2]
     )
@@ -433,7 +433,7 @@ def test_documented_three_tier_policy_allows_only_intended_calls(fleet):
     assert not any(calls("host3", *pair) for pair in (("web", "db"), ("db", "web"), ("db", "api")))
 
 
-def test_fake_engine_reports_only_fields_of_real_engines(fleet):
+def test_fake_container_inspect_data_has_only_fields_that_real_docker_returns(fleet):
     def list_fields(value, path=""):
         items = value.items() if isinstance(value, dict) else ()
         return {path}.union(*(list_fields(inner, f"{path}/{key}") for key, inner in items))

@@ -80,7 +80,7 @@ def await_rounds(bed, count):
             wait_for(lambda h=host, at=at: read_gauge(bed, h, "round_timestamp_seconds") != at, 60, "a round")
 
 
-def test_check_accepts_forbidden_pairs_as_closed_and_finds_policy_hole(fleet):
+def test_check_passes_when_forbidden_traffic_is_blocked_and_reports_it_when_not(fleet):
     ran, report, cells = run_check(fleet)
     assert (ran.ok().out.count("Who reaches whom"), report["findings"]) == (1, [])
     assert "secret" not in ran.out + json.dumps(report)
@@ -109,7 +109,7 @@ def test_check_accepts_forbidden_pairs_as_closed_and_finds_policy_hole(fleet):
 
 
 @pytest.mark.long
-def test_policy_hole_fails_check_monitor_and_watch(fleet):
+def test_unblocked_forbidden_traffic_fails_check_command_monitor_and_watch_command(fleet):
     deploy_monitors(fleet)
     disable_policy_drops(fleet, "host2")
     ran, report, _ = run_check(fleet)
@@ -139,7 +139,7 @@ def test_policy_hole_fails_check_monitor_and_watch(fleet):
     ],
     ids=["removed", "one way"],
 )
-def test_policy_hole_is_explained_and_printed_fix_works(fleet, harm, explanation):
+def test_check_explains_why_forbidden_traffic_gets_through_and_prints_working_fix(fleet, harm, explanation):
     fleet.do("host2", f"systemctl stop {AGENT}; {harm}")
     fleet.undo.append(lambda: fleet.do("host2", f"systemctl start {AGENT}"))
     first = run_check(fleet)[0].out.split("FAILED  ")[1]

@@ -342,7 +342,7 @@ FINDINGS_WITH_FIX_COMMAND = ("firewall.input error", "firewall.output error")
 @pytest.mark.parametrize(
     "first", range(0, len(CONCURRENT_FAULTS), len(HOSTS)), ids=lambda n: str(CONCURRENT_FAULTS[n])
 )
-def test_preflight_reports_exactly_injected_fault_of_each_host(clean, saw_nothing, first):
+def test_preflight_reports_exactly_the_fault_injected_on_each_host(clean, saw_nothing, first):
     faults_by_host = dict(zip(HOSTS, CONCURRENT_FAULTS[first:], strict=False))
     for host, fault in faults_by_host.items():
         clean.do(host, fault.broke)

@@ -166,7 +166,7 @@ def test_store_port_blocked_for_all_peers_is_reported_on_server(clean):
 
 
 @pytest.mark.long
-def test_blocked_store_peer_ports_are_only_info_with_single_server(place):
+def test_blocked_consul_server_to_server_ports_are_only_a_note_with_a_single_server(place):
     for protocol in ("tcp", "udp"):
         drop_on_wire(place, "host2", "host1", "-p", protocol, "--dport", "8300:8301")
     brief, (found,) = run_preflight(place)
@@ -178,7 +178,7 @@ def test_blocked_store_peer_ports_are_only_info_with_single_server(place):
 
 
 @pytest.mark.long
-def test_fully_blocked_path_gives_single_path_error(place):
+def test_host_pair_with_all_probes_blocked_gives_one_error_not_one_per_port(place):
     for protocol in ("udp", "icmp"):
         drop_on_wire(place, "host3", "host2", "-p", protocol)
     drop_on_wire(place, "host3", "host2", *match_port("tcp", 7946))
@@ -286,7 +286,7 @@ def test_vxlan_port_in_use_is_error(clean):
     assert brief == [("pairs.vxlan-port", "error", "host2", "")]
 
 
-def test_host_without_python_gives_unmeasured_warning(clean):
+def test_preflight_warns_that_paths_of_host_without_python_were_not_measured(clean):
     clean.do("host2", "mkdir /usr/bin/away && mv /usr/bin/python3* /usr/bin/away")
     clean.undo.append(lambda: clean.do("host2", "mv /usr/bin/away/* /usr/bin && rmdir /usr/bin/away"))
     brief, (found,) = run_preflight(clean)

@@ -19,7 +19,7 @@ def run_validation(bed, *words, status=0):
 
 
 @on_both
-def test_proof_changes_nothing_and_starts_no_containers(deployed):
+def test_connectivity_proof_changes_nothing_and_starts_no_containers(deployed):
     before = deployed.state()
     ran, report = run_validation(deployed, "--repeat", "2")
     assert ALL_PAIRS_GREEN in ran.out
@@ -36,7 +36,7 @@ def test_proof_changes_nothing_and_starts_no_containers(deployed):
 
 
 @on_current
-def test_proof_refuses_single_host(deployed):
+def test_connectivity_proof_is_refused_with_only_one_host(deployed):
     ran = deployed.fab("validate-overlay", "-H", "host1", "--json", str(deployed.folder / "alone.json"))
     assert (ran.status, ran.said.splitlines()[0]) == (
         2,
@@ -54,7 +54,7 @@ def test_check_and_exclude_options_select_checks_by_name(deployed):
 
 
 @on_both
-def test_proof_falls_back_to_busybox_on_host_without_python(deployed):
+def test_connectivity_proof_falls_back_to_busybox_on_host_without_python(deployed):
     deployed.do("host2", "mkdir /away && mv /usr/bin/python3* /away")
     deployed.undo.append(lambda: deployed.do("host2", "mv /away/* /usr/bin && rmdir /away"))
     ran, report = run_validation(deployed)
@@ -74,7 +74,7 @@ def test_proof_falls_back_to_busybox_on_host_without_python(deployed):
 
 
 @pytest.mark.long
-def test_deploy_retries_proof_while_engines_converge(deployed):
+def test_deploy_retries_connectivity_proof_until_hosts_learn_container_locations(deployed):
     """This imitates a restart after which an engine learns of other containers only when all checks are
     over."""
     inside = "nsenter --net=$(ls /var/run/docker/netns/1-*)"
@@ -92,7 +92,7 @@ def test_deploy_retries_proof_while_engines_converge(deployed):
 
 
 @on_current
-def test_proof_checks_isolation_of_other_overlays_and_internal_networks(deployed):
+def test_connectivity_proof_checks_isolation_of_other_overlays_and_internal_networks(deployed):
     """A container of another overlay; and, from an internal network, the hosts themselves."""
     if deployed.hosts[0].engine != CURRENT:
         # The last container that leaves a network leaves a thread of the engine behind.

@@ -290,7 +290,7 @@ def test_deploy_refuses_cluster_store_in_daemon_json(untouched):
 
 
 @pytest.mark.long
-def test_deploy_refuses_foreign_cluster_flags(untouched):
+def test_deploy_refuses_dockerd_cluster_store_flags_set_by_the_user(untouched):
     untouched.do(
         "host1",
         "cp -p /etc/default/docker /root/docker\n"

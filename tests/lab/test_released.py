@@ -74,7 +74,9 @@ def test_fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed(
 
 @pytest.mark.long
 @pytest.mark.parametrize(("release", "engine"), [("5f140571", "28"), ("e8da776", "20.10-consul")])
-def test_existing_anchors_keep_default_image_of_earlier_release(release, engine, tmp_path, tmp_path_factory):
+def test_anchor_containers_from_earlier_release_keep_their_image_after_upgrade(
+    release, engine, tmp_path, tmp_path_factory
+):
     former = extract_release(release, tmp_path_factory.mktemp("release"))
     with open_bed(create_fresh_lab(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", [engine]), tmp_path) as bed:
         bed.make_bare()

@@ -18,7 +18,7 @@ from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NET, load_json_report
 pytestmark = pytest.mark.lab
 
 
-def test_every_proof_report_format_covers_all_pairs(deployed):
+def test_every_connectivity_report_format_covers_all_host_pairs(deployed):
     files = {kind: deployed.folder / f"proof.{kind}" for kind in ("json", "junit", "prometheus", "html")}
     options = [word for kind, path in files.items() for word in (f"--{kind}", str(path))]
     assert ALL_PAIRS_GREEN in deployed.fab("validate-overlay", *options).ok().out

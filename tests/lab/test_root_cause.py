@@ -54,7 +54,7 @@ def assert_common_cause(bed, host, peer, tasks=("preflight", "doctor")):
 
 
 @on_both
-def test_all_tasks_blame_firewall_rule_that_drops_vxlan(deployed):
+def test_all_diagnostic_commands_blame_the_firewall_rule_that_drops_vxlan(deployed):
     rule = "INPUT -p udp --dport 4789 -j DROP"
     deployed.undo.append(lambda: deployed.do("host3", f"iptables -D {rule}"))
     deployed.do("host3", f"iptables -I {rule}")
@@ -73,7 +73,7 @@ def encrypted(request, tmp_path_factory):
 
 
 @pytest.mark.long
-def test_blocked_tunnel_port_stays_single_error_after_node_goes_down(encrypted):
+def test_blocked_wireguard_port_remains_the_only_error_once_swarm_marks_node_down(encrypted):
     bed = encrypted
     bed.do("host3", f"iptables -I {DROP_TUNNEL_PORT}")
     cause = assert_common_cause(bed, "host3", "host1")
@@ -112,7 +112,7 @@ def test_blocked_tunnel_path_is_not_blamed_on_overlay_ports(encrypted):
 
 
 @pytest.mark.long
-def test_all_tasks_blame_vpn_route_to_peers_and_printed_fix_works(tmp_path):
+def test_all_diagnostic_commands_blame_vpn_route_to_peers_and_printed_fix_works(tmp_path):
     lab = create_fresh_lab(f"rr{SLOT}", hosts=3, subnet=f"10.95.{50 + SLOT}.0/24", engines=["28"])
     with open_bed(lab, tmp_path) as bed:
         bed.deploy().ok()
@@ -138,7 +138,7 @@ def test_stopped_tunnel_is_reported_as_root_cause_and_repaired(encrypted):
 
 
 @pytest.mark.long
-def test_blocked_tunnel_is_blamed_instead_of_engine_waiting_for_store(tmp_path):
+def test_diagnosis_blames_blocked_wireguard_port_not_dockerd_waiting_for_consul(tmp_path):
     lab = create_fresh_lab(f"rs{SLOT}", hosts=3, subnet=f"10.95.{100 + SLOT}.0/24", engines=["20.10-consul"])
     with open_bed(lab, tmp_path) as bed:
         bed.write_inventory(servers=1)

@@ -197,7 +197,7 @@ def test_external_names_resolve_during_container_churn(fleet):
 
 
 @pytest.mark.long
-def test_agent_kill_iptables_reload_and_add_host_lose_no_write(fleet):
+def test_app_loses_no_writes_during_agent_kill_iptables_reload_and_host_addition(fleet):
     with run_counter(fleet, "host1", ("host2", "host3")) as counter:
         since = time.time()
         for name in FLEET:

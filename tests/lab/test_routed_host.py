@@ -176,7 +176,7 @@ def test_old_iptables_rules_are_migrated_without_packet_loss(fleet):
     assert f"--comment {AGENT}" not in rules
 
 
-def test_new_bridge_avoids_routed_range_after_agent_upgrade(fleet):
+def test_new_docker_bridge_gets_subnet_outside_routed_network_after_agent_upgrade(fleet):
     fleet.do("host3", f"systemctl stop {AGENT}; ip route replace unreachable {RANGE} proto 87")
     fleet.do("host3", f"systemctl start {AGENT}")
     assert fleet.do("host3", f"ip route show {RANGE}").split()[-2:] == ["scope", "link"]
@@ -215,7 +215,7 @@ def test_agent_promptly_repairs_links_neighbours_routes_and_ipsec_policies(fleet
     assert ALL_PAIRS_GREEN in fleet.fab("validate-overlay").ok().out
 
 
-def test_udp_flow_started_without_masquerade_recovers(fleet):
+def test_udp_flow_started_while_nat_rules_were_missing_works_once_they_are_restored(fleet):
     start_container(fleet, "host3", "t-client")
     start_echo_server(fleet, "host2")
     fleet.do("host3", f"systemctl stop {AGENT}; nft delete table inet overweave_routed")

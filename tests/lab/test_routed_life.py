@@ -23,7 +23,7 @@ ANCHORS = [f"overweave-anchor-overweave-host{number}" for number in (2, 3)]
 
 
 @pytest.mark.long
-def test_last_host_keeps_working_and_rebooted_hosts_rejoin_automatically(tmp_path):
+def test_sole_surviving_host_keeps_working_and_rebooted_hosts_rejoin_automatically(tmp_path):
     with routed.create_routed_bed(tmp_path, [CURRENT] * 5) as bed:
         bed.deploy().ok()
         for host in bed.hosts:
@@ -42,7 +42,7 @@ def test_last_host_keeps_working_and_rebooted_hosts_rejoin_automatically(tmp_pat
 
 
 @pytest.mark.long
-def test_direct_mode_is_probed_first_and_mode_switch_keeps_containers(tmp_path):
+def test_switch_from_vxlan_to_direct_routing_is_tested_first_and_keeps_containers(tmp_path):
     with routed.create_routed_bed(tmp_path) as bed:
         for number, host in enumerate(bed.hosts, 1):
             bed.do(host.name, f"ip address add fd00:94::{number}/64 dev eth0 nodad")

@@ -88,7 +88,7 @@ def test_encryption_key_rotation_and_revocation_with_host_down_lose_no_write(tmp
             drill.restart_and_reboot(bed, "host2")
 
 
-def test_wider_policy_prompts_for_confirmation_and_mistyped_label_is_refused(tmp_path):
+def test_more_permissive_policy_needs_confirmation_and_malformed_label_is_refused(tmp_path):
     def write_policy(label, *allow):
         bed.write(
             bed.inventory.name, bed.wanted() | {"policy": [{"to": {"label": label}, "allow": [*allow]}]}
@@ -120,7 +120,7 @@ def test_wider_policy_prompts_for_confirmation_and_mistyped_label_is_refused(tmp
         assert "label role=api matches no container" in bed.fab("check").ok().out
 
 
-def test_leave_tunnel_and_replace_network_keep_containers_and_aliases(tmp_path):
+def test_disabling_encryption_and_replacing_network_keep_containers_and_aliases(tmp_path):
     with routed.create_routed_bed(tmp_path) as bed:
         bed.deploy("--encrypt").ok()
         for number, host in enumerate(bed.hosts, 1):

@@ -70,7 +70,7 @@ def read_agent_unit_property(bed, host, key):
     return int(bed.do(host, f"systemctl show --value -p {key} {AGENT}"))
 
 
-def test_late_connected_container_reaches_remote_containers_per_policy(fleet):
+def test_container_attached_after_start_reaches_only_remote_ports_the_policy_allows(fleet):
     policies.deploy_policy(fleet, POLICY, *FLEET_ARGS).ok()
     fleet.undo.append(lambda: policies.deploy_policy(fleet, [], *FLEET_ARGS).ok())
     for host in FLEET:
@@ -132,7 +132,7 @@ def test_first_lookup_and_packet_of_new_container_succeed(fleet, count):
     )
 
 
-def test_dotted_aliases_resolve_only_in_network_and_plain_names_on_hosts(fleet):
+def test_containers_on_network_resolve_dotted_aliases_but_hosts_only_container_names(fleet):
     found = start_server(fleet, "host3", "t-mq", "--hostname mq.shop --network-alias example.com")
     for host in FLEET:
         swarms.run_idle_container(fleet, host, "t-unrelated", "--network app_default")
@@ -177,7 +177,7 @@ def test_dns_omits_unhealthy_and_stopping_replicas_unless_none_is_healthy(fleet)
     expect(first)
 
 
-def test_agent_restart_or_hang_loses_no_lookup(fleet):
+def test_no_dns_lookup_fails_while_agent_restarts_or_hangs(fleet):
     for host in FLEET:
         start_server(fleet, host, f"t-{host}")
     names = (*(f"tcp/t-{host}:81" for host in FLEET), "example.org")
@@ -214,7 +214,7 @@ def test_local_and_external_names_resolve_while_agent_is_down(fleet):
         assert resolve_names(fleet, host, f"t-{host}", "example.org") == wanted[host]
 
 
-def test_restarted_agent_keeps_names_of_unreachable_peer(fleet):
+def test_restarted_agent_still_resolves_containers_of_an_unreachable_peer(fleet):
     found = start_server(fleet, "host2", "t-remembered")
     fleet.do("host2", f"systemctl stop {AGENT}")
     fleet.do("host1", f"systemctl restart {AGENT}")

@@ -13,7 +13,7 @@ HOSTS = ("-H", "host1,host2,host3")
 
 
 @pytest.mark.long
-def test_deploy_and_verify_validates_twice_and_prints_status(clean):
+def test_deploy_and_verify_runbook_tests_connectivity_twice_and_prints_status(clean):
     ran = clean.fab("runbook.deploy-and-verify", *HOSTS)
     assert ran.status == 0
     assert ran.out.count(ALL_PAIRS_GREEN) == 2
@@ -33,7 +33,7 @@ RESTORE_DOCKERD_SCRIPT = (
 
 
 @pytest.mark.long
-def test_engine_upgrade_skips_upgraded_hosts_and_ends_with_store_host(deployed):
+def test_docker_upgrade_skips_up_to_date_hosts_and_upgrades_consul_host_last(deployed):
     """The fleet looks as if an earlier run had stopped after upgrading host2."""
 
     def on_all(script):

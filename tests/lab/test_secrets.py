@@ -208,7 +208,7 @@ systemctl restart docker
 
 
 @pytest.mark.long
-def test_deploy_secures_open_store_and_keeps_user_containers(deployed):
+def test_deploy_adds_authentication_to_unprotected_consul_and_keeps_user_containers(deployed):
     """The store starts out as the version without tokens left it."""
     images = deployed.wanted()
     network = "docker network inspect -f '{{.Id}}' overweave"

@@ -108,7 +108,7 @@ def find_container_name(bed, host, service):
     return bed.do(host, f"docker ps -f name={service} --format '{{{{.Names}}}}'").strip()
 
 
-def test_probe_services_are_reached_by_every_path_kernel_supports(swarm):
+def test_temporary_swarm_services_answer_by_dns_and_host_port_and_by_vip_if_ipvs_exists(swarm):
     before = swarm.do("host1", "docker service ls -q")
     ran, report = run_prove_services(swarm)
     assert (ran.status, report["green"]) == ((0, True) if has_ipvs() else (1, False)), ran
@@ -121,7 +121,7 @@ def test_probe_services_are_reached_by_every_path_kernel_supports(swarm):
     assert "Overweave has no container on the network blue on host1, host2, host3" in refused.said
 
 
-def test_user_service_is_proven_from_every_host_without_side_effects(shop):
+def test_reachability_of_user_service_is_verified_from_every_host_without_side_effects(shop):
     before = shop.do("host1", INSPECT_USER_SERVICES)
     ran, report = run_prove_services(shop, "--service", "shop_db")
     assert (ran.status, report["green"], report["passed"]) == (0, True, 12), ran
@@ -139,7 +139,7 @@ def test_user_service_is_proven_from_every_host_without_side_effects(shop):
 
 
 @pytest.mark.long
-def test_unchecked_paths_are_reported_and_not_green(shop):
+def test_service_check_reports_untested_paths_and_does_not_count_them_as_success(shop):
     ran, report = run_prove_services(shop, "--all", "--get", "8080/httpd")
     named = {kind: [True] * 3 for kind in ("name", "tasks name", "each task")}
     assert get_service_results(report, "shop_worker") == named | {"host port": [None] * 3}, ran
@@ -162,7 +162,7 @@ def test_unchecked_paths_are_reported_and_not_green(shop):
 
 
 @pytest.mark.long
-def test_prove_services_rejects_invalid_service_and_get_options(shop):
+def test_service_check_rejects_unknown_service_name_and_invalid_http_get_option(shop):
     for args, message in (
         (("--service", "shop_wb"), "did you mean shop_web"),
         (("--service", ","), "--service needs names"),
@@ -197,7 +197,7 @@ def test_blocking_firewall_rule_is_reported_with_working_fix(shop, rule, way):
 
 
 @pytest.mark.long
-def test_pending_task_and_port_without_listener_fail_proof(swarm):
+def test_service_check_fails_on_unscheduled_task_and_published_port_without_listener(swarm):
     create = (
         "docker service create -d --no-resolve-image --name deaf --replicas 4 --stop-grace-period 0s "
         f"-p mode=host,published=8082,target=80 {swarm.wanted()['images']['probe']} httpd -f -p 127.0.0.1:80"
@@ -211,7 +211,7 @@ def test_pending_task_and_port_without_listener_fail_proof(swarm):
 
 
 @pytest.mark.long
-def test_host_where_probe_cannot_start_is_unchecked(shop):
+def test_service_check_marks_host_as_untested_if_its_probe_container_cannot_start(shop):
     absent = shop.write("absent.yml", shop.wanted() | {"images": {"probe": "localhost:1/absent:1"}})
     ran = shop.fab("prove-services", "--service", "shop_db", "--json", "-", inventory=absent)
     assert (ran.status, get_service_results(json.loads(ran.out), "shop_db")["each task"]) == (
@@ -222,7 +222,7 @@ def test_host_where_probe_cannot_start_is_unchecked(shop):
 
 
 @pytest.mark.long
-def test_trace_to_service_ends_at_task_or_explains_failure(shop):
+def test_packet_trace_to_swarm_service_reaches_a_replica_or_explains_why_not(shop):
     client, picture = find_container_name(shop, "host1", "shop_db"), shop.folder / "way.svg"
     report = json.loads(shop.fab("trace", client, "shop_db", "--json", "-").ok().out)
     assert (report["calls"]["ok"], report["there"]["hops"][-1]["host"]) == (True, "host2")

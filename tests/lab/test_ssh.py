@@ -35,7 +35,7 @@ def hardened(clean):
 
 
 @pytest.mark.long
-def test_deploy_works_without_tcp_forwarding_and_with_two_sessions(hardened):
+def test_deploy_works_when_sshd_forbids_tcp_forwarding_and_allows_only_two_sessions(hardened):
     assert ALL_PAIRS_GREEN in hardened.deploy().ok().out
     assert "host1" in hardened.fab("store-status").ok().out
     assert hardened.fab("doctor").ok().out.startswith("healthy")

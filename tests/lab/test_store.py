@@ -85,7 +85,7 @@ def test_store_status_shows_healthy_store_and_fails_for_stopped_store(deployed):
     assert not (deployed.folder / "none.tar").exists()
 
 
-def test_lossy_restore_needs_force_and_saves_previous_store(users):
+def test_restore_that_would_drop_a_network_needs_force_and_backs_up_store_first(users):
     file = str(users.folder / "one.tar")
     ran = users.fab("runbook.back-up-store", file)
     assert ran.status == 0, ran

@@ -74,7 +74,7 @@ def test_repair_rejoins_removed_node(tmp_path):
 
 
 @pytest.mark.parametrize("original", ["host1", "host2"], ids=["manager", "worker"])
-def test_repair_gives_clone_new_node_and_keeps_original_node_id(original, tmp_path):
+def test_repair_rejoins_cloned_host_as_new_swarm_node_and_original_keeps_its_node_id(original, tmp_path):
     with swarms.create_swarm_bed("28", tmp_path) as bed:
         before = deploy_and_snapshot(bed, 1)
         node = bed.do(original, "docker info -f {{.Swarm.NodeID}}")

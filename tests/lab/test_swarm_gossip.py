@@ -21,7 +21,7 @@ GOSSIP_RETRANSMIT_SECONDS = 3
 """Engines retransmit a gossip message for less than this."""
 
 
-def test_anchors_start_despite_lost_gossip_join_message(tmp_path):
+def test_deploy_succeeds_when_a_swarm_node_misses_the_gossip_that_another_joined(tmp_path):
     net = f"10.94.{100 + SLOT}"
     with open_bed(
         create_fresh_lab(f"g{SLOT}", hosts=5, subnet=f"{net}.0/24", engines=[CURRENT]), tmp_path

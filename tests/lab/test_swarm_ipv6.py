@@ -49,7 +49,7 @@ def test_ipv6_swarm_deploys_with_reduced_mtu_and_doctor_flags_ingress_mtu(swarm)
     assert "nothing found" in swarm.fab("doctor").ok().out
 
 
-def test_ipv6_ports_answered_by_engine_are_unchecked_not_failed(swarm):
+def test_published_ipv6_port_answered_by_docker_itself_counts_as_untested_not_failed(swarm):
     swarm.deploy().ok()
     port = "published=8081,target=80,mode=host"
     swarm.do("host1", f"docker service create -q --name web -p {port} {swarm.image} httpd -f -p 80")

@@ -36,7 +36,7 @@ def extract_command(text, prefix):
     return next(command for command in re.findall("`([^`]+)`", text) if command.startswith(prefix))
 
 
-def test_subnets_avoid_operator_address_and_host_lans(hosts):
+def test_chosen_subnets_overlap_neither_ssh_client_address_nor_host_lans(hosts):
     """docker/for-linux#1422, moby#50011."""
     for host in hosts.hosts:
         hosts.do(
@@ -57,7 +57,7 @@ def test_subnets_avoid_operator_address_and_host_lans(hosts):
     assert "late has 10.0.1.0/24" in collect_findings(hosts)["covered.by-an-overlay"]["seen"]
 
 
-def test_departed_host_rejoins_and_idle_service_blocks_destroy(hosts):
+def test_deploy_rejoins_host_that_left_swarm_and_zero_replica_service_blocks_destroy(hosts):
     """moby#24106, moby#31068."""
     hosts.deploy().ok()
     hosts.do("host2", "docker swarm leave --force")
@@ -101,7 +101,7 @@ def test_unreachable_node_address_is_reported_with_working_fix(hosts):
     hosts.do("host1", "docker exec overweave-anchor-overweave-host1 ping -c 1 -w 10 web")
 
 
-def test_deploy_succeeds_after_live_restore_fix_despite_equal_hostnames(hosts):
+def test_swarm_deploys_on_identically_named_hosts_once_live_restore_is_turned_off(hosts):
     """docker/docs#16059, moby#30179."""
     setting = "mkdir -p /etc/docker; echo '{%s}' > /etc/docker/daemon.json"
     hosts.do("host1", setting % '"live-restore": true')

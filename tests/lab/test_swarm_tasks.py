@@ -44,7 +44,7 @@ def iter_life_cycle_commands(bed: Bed) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("engine", ["20.10-consul", "26"])
-def test_every_swarm_task_succeeds_on_older_engines(engine, tmp_path_factory):
+def test_swarm_cli_commands_succeed_on_older_docker_versions(engine, tmp_path_factory):
     failed = []
     with swarms.create_swarm_bed(engine, tmp_path_factory.mktemp("tasks")) as bed:
         for command in iter_life_cycle_commands(bed):

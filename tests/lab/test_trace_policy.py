@@ -14,7 +14,7 @@ POLICY = [
 ]
 
 
-def test_trace_names_dropping_policy_rule_and_still_detects_broken_path(tmp_path):
+def test_trace_names_policy_rule_that_drops_packet_and_still_detects_network_faults(tmp_path):
     with routed.create_routed_bed(tmp_path, ("28", "26")) as bed:
         routed.serve_outside_names(bed, "host2", ("host1", "host2"))
         policies.deploy_policy(bed, POLICY).ok()

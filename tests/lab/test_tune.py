@@ -45,7 +45,7 @@ def read_offload_settings(bed):
 
 
 @on_current
-def test_beneficial_tuning_survives_reboot_and_can_be_undone(slow):
+def test_nic_offload_tuning_that_improves_speed_survives_reboot_and_can_be_undone(slow):
     before, state = read_offload_settings(slow), slow.state()
     assert "run `ethtool -K eth0 tx-checksum-ip-generic on" in slow.fab("--dry", *TUNE).ok().out
     assert "Nobody is there to ask" in slow.fab(*TUNE).said
@@ -68,7 +68,7 @@ def test_beneficial_tuning_survives_reboot_and_can_be_undone(slow):
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-def test_interrupted_tuning_trial_restores_settings(slow, number):
+def test_interrupted_tuning_benchmark_restores_nic_offload_settings(slow, number):
     before = read_offload_settings(slow)
     assert slow.broken_off("turn 6 of 12, with offloads", number, *TUNE, "--yes").status != 0
     wait_for(lambda: read_offload_settings(slow) == before, 60, "the former settings")

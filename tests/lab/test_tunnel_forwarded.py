@@ -23,7 +23,7 @@ def count_proof_fragments(bed):
     return count_fragments(bed) - before
 
 
-def test_tunnel_keeps_forwarded_endpoints_and_fits_path_mtu(tmp_path):
+def test_wireguard_uses_port_forwarded_router_addresses_and_avoids_fragmentation(tmp_path):
     lab = create_fresh_lab(
         f"pf{SLOT}", hosts=2, subnet=f"10.99.{170 + SLOT}.0/24", engines=["28"], behind_nat=2
     )

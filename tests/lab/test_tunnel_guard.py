@@ -50,7 +50,7 @@ def encrypted(request, tmp_path_factory):
         assert bed.do("host2", LIST_GUARD_STATE) == state_before
 
 
-def test_vxlan_leaks_only_without_guard(encrypted):
+def test_vxlan_escapes_tunnel_in_cleartext_only_without_leak_protection_rules(encrypted):
     """tests/kernel/test_tunnel_guard.py has the other faults, for each layer of the guard."""
     assert capture_leaked_packets(encrypted) == []
     assert any("VXLAN" in line for line in capture_leaked_packets(encrypted, guarded=False))
@@ -68,7 +68,7 @@ def test_traffic_recovers_after_wg_quick_and_foreign_routing_rules(encrypted):
 
 
 @pytest.mark.long
-def test_doctor_reports_priority_1_routing_rule_with_working_fix(encrypted):
+def test_doctor_reports_ip_rule_that_outranks_tunnel_routing_with_working_fix(encrypted):
     peer = get_advertised_address(encrypted, "host1")
     encrypted.do("host2", f"ip route add {peer} dev eth0 table 52; ip rule add pref 1 lookup 52")
     output = encrypted.fab("doctor").out
@@ -79,14 +79,14 @@ def test_doctor_reports_priority_1_routing_rule_with_working_fix(encrypted):
 
 
 @pytest.mark.long
-def test_repair_reinstalls_missing_guard(encrypted):
+def test_repair_reinstalls_firewall_rules_that_keep_traffic_inside_tunnel(encrypted):
     encrypted.do("host2", f"sh {FOLDER}/guard.sh down; systemctl --quiet disable {GUARD_UNIT}")
     output = encrypted.fab("repair", "--yes").ok().out
     assert "host2: its guard lacks its rules in `nft list table inet overweave`, its policies" in output
     assert "guard" not in output.partition("; now:")[2]
 
 
-def test_engine_starts_only_after_guard(encrypted):
+def test_docker_starts_only_after_tunnel_leak_protection_rules_are_loaded(encrypted):
     bed, host = encrypted, encrypted.lab.host("host2")
     bed.do("host2", "printf '#!/bin/sh\\necho nft is broken >&2; exit 1' > /usr/local/sbin/nft")
     bed.do("host2", "chmod +x /usr/local/sbin/nft; systemctl stop docker.socket docker")
@@ -122,7 +122,7 @@ def install_version_1(bed, name):
 
 
 @pytest.mark.long
-def test_version_1_tunnel_gains_guard_without_packet_loss(encrypted, request):
+def test_tunnel_of_first_release_gains_leak_protection_rules_without_packet_loss(encrypted, request):
     bed, task = encrypted, "repair" if "later" in request.node.name else "deploy-overlay"
     install_version_1(bed, "host2")
     bed.do("host2", make_ping_command(bed))

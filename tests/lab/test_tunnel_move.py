@@ -64,7 +64,7 @@ def assert_no_lost_writes(counter, label):
 
 
 @on_both
-def test_entering_rekeying_and_leaving_tunnel_lose_no_write(deployed):
+def test_app_loses_no_writes_while_wireguard_is_enabled_rekeyed_and_disabled(deployed):
     bed = deployed
     run_on_all(bed, SET_RP_FILTER.format(1))
     bed.undo.append(lambda: run_on_all(bed, SET_RP_FILTER.format(0)))
@@ -94,7 +94,7 @@ def test_entering_rekeying_and_leaving_tunnel_lose_no_write(deployed):
 
 @pytest.mark.long
 @on_current
-def test_service_failure_is_not_blamed_on_tunnel_guard(deployed):
+def test_swarm_service_failure_is_not_blamed_on_tunnel_leak_protection_rules(deployed):
     bed = deployed
     bed.deploy("--encrypt", "--batch", "100%").ok()
     rule = "DOCKER-USER -p tcp -i overweave0 -j DROP"
@@ -154,7 +154,7 @@ def three(request, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("three", ["etcd", "swarm"], indirect=True)
-def test_etcd_and_swarm_enter_and_leave_tunnel_and_survive_reboot(three):
+def test_etcd_and_swarm_overlays_survive_turning_encryption_on_and_off_and_a_reboot(three):
     """The first test of this file moves a fleet with Consul."""
     three.deploy().ok()
     with run_counter(three, "host1", ["host2", "host3"]) as counter:
@@ -174,7 +174,7 @@ def test_etcd_and_swarm_enter_and_leave_tunnel_and_survive_reboot(three):
 
 
 @pytest.mark.long
-def test_initially_encrypted_overlay_leaves_tunnel_without_lost_write(three):
+def test_app_loses_no_writes_when_initially_encrypted_overlay_turns_encryption_off(three):
     three.deploy("--encrypt").ok()
     with run_counter(three, "host1", ["host2"]) as counter:
         with assert_no_lost_writes(counter, "out of the tunnel"):
@@ -186,7 +186,7 @@ def test_initially_encrypted_overlay_leaves_tunnel_without_lost_write(three):
 
 
 @pytest.mark.long
-def test_swarm_moved_into_tunnel_supports_lower_mtu_and_replace_host(tmp_path):
+def test_swarm_encrypted_after_deploy_allows_lowering_mtu_and_replacing_a_host(tmp_path):
     name, subnet = f"m{SLOT}", f"10.99.{20 + SLOT}.0/24"
     with open_bed(create_fresh_lab(name, hosts=3, subnet=subnet, engines=["28"]), tmp_path) as bed:
         bed.deploy().ok()

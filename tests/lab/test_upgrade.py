@@ -47,7 +47,7 @@ def bundle_engine_programs(folder: Path) -> Path:
     return folder
 
 
-def test_engine_upgrade_from_20_10_to_28_loses_no_write(tmp_path):
+def test_app_loses_no_writes_during_docker_upgrade_from_20_10_to_28(tmp_path):
     programs = bundle_engine_programs(tmp_path / "docker28")
     upgrade = ("runbook.engine-upgrade", "--to", "28", "--by", INSTALL, "--yes")
     with open_bed(create_fresh_lab(f"s{SLOT}", 3, f"{swarms.LAN}.0/24"), tmp_path) as bed:

@@ -26,10 +26,10 @@ CLAIMS = {
         "conformance overlay_lifecycle_succeeds_on_hosts_named_by_address[swarm]"
     ),
     "probes from each of your containers": (
-        "check check_accepts_intended_setups_without_disturbing_applications[docker28]"
+        "check check_passes_on_deliberately_restricted_containers_without_disturbing_them[docker28]"
     ),
     "follows a packet to the hop that drops it": (
-        "root_cause all_tasks_blame_firewall_rule_that_drops_vxlan[docker28]"
+        "root_cause all_diagnostic_commands_blame_the_firewall_rule_that_drops_vxlan[docker28]"
     ),
     "A failed deployment rolls back": (
         "take_back failure_in_last_step_rolls_back_and_restores_user_containers[docker28]"
@@ -39,7 +39,9 @@ CLAIMS = {
     "leaves the hosts as they were": "world deploy_and_destroy_preserve_user_workloads_and_data[28]",
     "`--encrypt` puts it": "tunnel encrypted_overlay_survives_reboot_and_is_fully_removed[docker28]",
     "also behind NAT": "tunnel hosts_behind_nat_connect_through_relay",
-    "also while containers run": "tunnel_move entering_rekeying_and_leaving_tunnel_lose_no_write[docker28]",
+    "also while containers run": (
+        "tunnel_move app_loses_no_writes_while_wireguard_is_enabled_rekeyed_and_disabled[docker28]"
+    ),
     "no engine restarts": "swarm swarm_survives_failures_and_rotations_from_deploy_to_destroy[docker28]",
     "engines restart once": "deploy consul_overlay_deploys_idempotently_and_redeploys_after_destroy",
     "Compose and": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
@@ -48,12 +50,12 @@ CLAIMS = {
 """Words of the README, and their test: its file in tests/lab, and its name."""
 PROMISES = {
     "encryption fails closed": (
-        "tunnel_guard vxlan_leaks_only_without_guard[later]",
-        "tunnel_guard engine_starts_only_after_guard[later]",
+        "tunnel_guard vxlan_escapes_tunnel_in_cleartext_only_without_leak_protection_rules[later]",
+        "tunnel_guard docker_starts_only_after_tunnel_leak_protection_rules_are_loaded[later]",
         "routed_life encrypted_routed_network_crosses_nat_and_fails_closed",
     ),
     "a policy fails closed": (
-        "policy new_container_inherits_no_access_while_agent_is_stopped",
+        "policy container_reusing_an_ip_inherits_no_policy_permissions_while_agent_is_stopped",
         "policy policy_survives_firewall_reload_flush_and_boot_without_agent",
         "routed_remedies damaged_agent_file_is_reported_fails_closed_at_boot_and_is_fixable"
         "[: >-agent.py-False]",
@@ -69,7 +71,8 @@ PROMISES = {
     ),
     "other people's packages, services and data stay": (
         "packages removal_keeps_packages_installed_concurrently_by_others",
-        "other_swarms existing_swarm_is_joined_proven_and_unchanged_after_destroy[services_without_tasks]",
+        "other_swarms deploy_works_on_existing_swarm_and_destroy_leaves_that_swarm_unchanged"
+        "[services_without_tasks]",
         "deploy deploy_and_destroy_preserve_existing_user_resources",
     ),
     "containers return after a power loss": (
@@ -80,11 +83,11 @@ PROMISES = {
 
 
 @pytest.mark.parametrize("claim", CLAIMS)
-def test_listed_claim_appears_in_readme(claim):
+def test_each_feature_claim_mapped_to_a_test_still_appears_in_readme(claim):
     assert claim in " ".join((ROOT / "README.md").read_text().split())
 
 
-def test_ci_selects_lab_test_for_every_claim_and_safety_promise():
+def test_ci_runs_an_integration_test_for_every_readme_claim_and_safety_guarantee():
     names = (*CLAIMS.values(), *(name for names in PROMISES.values() for name in names))
     tests = {"tests/lab/test_{}.py::test_{}".format(*test.split(" ", 1)) for test in names}
     files = sorted({test.partition("::")[0] for test in tests})

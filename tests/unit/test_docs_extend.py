@@ -23,13 +23,13 @@ def written():
     return names
 
 
-def test_example_check_passes_example_test(written):
+def test_sample_check_in_extension_guide_passes_the_unit_test_shown_with_it(written):
     tests = [it for name, it in written.items() if name.startswith("test_")]
     assert len(tests) == 1
     tests[0]()
 
 
-def test_example_test_fails_when_example_check_is_broken(written):
+def test_sample_unit_test_in_extension_guide_fails_when_the_code_it_tests_is_broken(written):
     broken = BLOCKS[0].replace("version != known[first]", "False")
     assert broken != BLOCKS[0]
     names = dict(written)
@@ -39,14 +39,14 @@ def test_example_test_fails_when_example_check_is_broken(written):
         names["test_engines_of_different_versions_are_reported"]()
 
 
-def test_example_rule_uses_only_known_symptoms(written):
+def test_sample_diagnosis_rule_in_guide_uses_only_conditions_that_builtin_rules_use(written):
     rule = written["SLOW_NAMES"]
     assert isinstance(rule, Rule)
     known = {sign for builtin_rule in RULES for sign in builtin_rule.signs | builtin_rule.but}
     assert rule.signs | rule.but <= known
 
 
-def test_example_backend_matches_conformance_suite_backend():
+def test_sample_backend_in_guide_is_identical_to_code_run_by_integration_tests():
     (shown,) = re.findall(r"^```py\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
     imports, found, rest = (ROOT / "tests/lab/minimal_backend.py").read_text().partition(shown)
     assert (found, rest, "\ndef " in imports) == (shown, "", False)

@@ -54,7 +54,7 @@ def is_source_message(message):
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_documented_findings_match_source_messages(page):
+def test_diagnostic_messages_quoted_in_docs_exist_in_source_code(page):
     findings = [
         text for text in extract_findings((ROOT / page).read_text()) if not FIREWALL_RULE_LINE.match(text)
     ]
@@ -62,7 +62,7 @@ def test_documented_findings_match_source_messages(page):
     assert [text for text in findings if not is_source_message(text)] == []
 
 
-def test_finding_text_missing_from_source_is_detected():
+def test_docs_checker_detects_quoted_message_that_is_not_in_source_code():
     (finding,) = extract_findings(
         "    ERROR   host1: no FDB entry for db on host2 (10.211.0.6 on overweave)\n"
     )

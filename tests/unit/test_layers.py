@@ -94,7 +94,7 @@ def find_layer_index(path):
     return next((i for i, folders in enumerate(LAYERS) if path.split("/")[0] in folders), -1)
 
 
-def test_package_root_is_small_and_every_folder_has_layer():
+def test_package_has_few_top_level_folders_and_each_is_assigned_an_import_layer():
     entries = {path.name for path in SOURCE.iterdir()} - {"__pycache__"}
     assert len(entries) <= MAX_ROOT_ENTRIES
     assert entries == {"__init__.py", "py.typed"} | {name for folders in LAYERS for name in folders}
@@ -149,7 +149,7 @@ def test_backend_interface_imports_no_implementation():
     assert implementations == []
 
 
-def test_package_does_not_import_the_former_backend_module():
+def test_no_module_imports_the_deprecated_overlay_backend_module():
     assert [
         m for m in MODULES for _, what in iter_imports(m) if f"{what}/".startswith("overlay/backend/")
     ] == []
@@ -195,14 +195,14 @@ BACKEND_ATTRIBUTE_READERS = {
 """Attributes that tell which backend is in use, and who may read them."""
 
 
-def test_rules_name_only_existing_modules_and_attributes():
+def test_architecture_allowlists_name_only_existing_modules_and_attributes():
     prefixes = set().union(*THIRD_PARTY_IMPORTERS.values(), *BACKEND_ATTRIBUTE_READERS.values())
     assert {prefix for prefix in prefixes if not any(m.startswith(prefix) for m in MODULES)} == set()
     used = {getattr(node, "attr", "") for module in MODULES for node in parse_imports_and_attributes(module)}
     assert {*BACKEND_ATTRIBUTE_READERS, "managers", "noun"} - used == set()
 
 
-def test_shared_code_reads_no_backend_identifying_attributes():
+def test_backend_neutral_modules_do_not_check_which_backend_is_in_use():
     asked = [
         (module, node.attr)
         for module in MODULES
@@ -231,7 +231,7 @@ DATA_PATH_READS = {
 """Every read of `.routed` and `.overlay_driver` in shared code. Other code asks a `DataPath`."""
 
 
-def test_shared_code_does_not_test_for_a_routed_network():
+def test_backend_neutral_modules_do_not_special_case_the_routed_backend():
     reads = {
         (module, ast.unparse(node))
         for module in MODULES
@@ -242,7 +242,7 @@ def test_shared_code_does_not_test_for_a_routed_network():
     assert reads == DATA_PATH_READS
 
 
-def test_shared_code_neither_reads_managers_nor_compares_backend_nouns():
+def test_backend_neutral_modules_do_not_infer_backend_from_swarm_managers_or_its_name():
     asked = [
         (module, line)
         for module in MODULES
@@ -254,7 +254,7 @@ def test_shared_code_neither_reads_managers_nor_compares_backend_nouns():
     assert asked == []
 
 
-def test_shared_code_imports_no_store_client():
+def test_backend_neutral_modules_do_not_import_consul_or_etcd_client():
     clients = ("remote/clients/consul", "remote/clients/etcd")
     users = {module for module in MODULES for _, what in iter_imports(module) if what.startswith(clients)}
     assert {m for m in users if not m.startswith("remote/")} == {"backends/cluster_store/connection"}
@@ -271,7 +271,7 @@ def test_session_fields_are_not_assigned_from_outside():
     assert assigned == []
 
 
-def test_only_cli_migration_and_backend_choice_import_backends():
+def test_backends_are_imported_only_by_cli_by_migration_and_by_backend_selection():
     foreign = [
         (module, imported)
         for module in MODULES

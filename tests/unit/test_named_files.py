@@ -34,7 +34,7 @@ def extract_string_literals(source):
     return "\n".join(node.value for node in constants if isinstance(node.value, str))
 
 
-def test_messages_help_and_templates_name_no_checkout_only_files():
+def test_user_facing_text_mentions_no_repository_file_missing_from_installed_package():
     shown = {
         **{
             path: extract_string_literals(path.read_text())
@@ -59,7 +59,7 @@ def test_messages_help_and_templates_name_no_checkout_only_files():
     assert found == ALLOWED_MENTIONS
 
 
-def test_printed_inventory_example_is_complete_without_checkout_paths(capsys):
+def test_printed_example_inventory_keeps_all_settings_but_mentions_no_repository_paths(capsys):
     inventory_example(CONTEXT)
     printed = capsys.readouterr().out
     assert CHECKOUT_ONLY_PATH.findall(printed) == []
@@ -68,7 +68,7 @@ def test_printed_inventory_example_is_complete_without_checkout_paths(capsys):
     )
 
 
-def test_scanner_finds_checkout_paths_outside_docstrings():
+def test_scanner_finds_repository_paths_in_string_literals_but_ignores_docstrings():
     source = '"""See docs/a.md."""\nraise E(f"{x}: see docs/b.md", hint="run scripts/setup; /usr/src/x")'
     assert sorted(CHECKOUT_ONLY_PATH.findall(extract_string_literals(source))) == [
         "docs/b.md",

@@ -25,7 +25,7 @@ $ not run
 """
 
 
-def test_page_steps_are_parsed_from_console_blocks_only():
+def test_tutorial_commands_and_expected_output_are_read_only_from_console_code_blocks():
     assert parse_page_steps(PAGE) == [
         Step("host1", "docker run -d busybox", ("0123456789ab",), 4),
         Step("", "fab networks", ("one", "", "two"), 6),
@@ -55,7 +55,7 @@ def test_page_steps_are_parsed_from_console_blocks_only():
         (["namespace 1-9df9a7e162"], ["namespace 1-d6czv4btf9"]),
     ],
 )
-def test_output_matches_despite_ellipses_spacing_and_volatile_values(told, seen):
+def test_documented_output_matches_real_output_despite_ellipses_spacing_ids_and_ips(told, seen):
     assert ValueBindings({}).agree(told, seen)
 
 
@@ -78,11 +78,11 @@ def test_output_matches_despite_ellipses_spacing_and_volatile_values(told, seen)
         (["1 packets received"], ["0 packets received"]),
     ],
 )
-def test_output_with_different_lines_or_inconsistent_values_mismatches(told, seen):
+def test_documented_output_is_rejected_if_lines_differ_or_ips_map_inconsistently(told, seen):
     assert not ValueBindings({}).agree(told, seen)
 
 
-def test_values_bind_on_first_successful_match_and_apply_to_commands():
+def test_example_ips_in_docs_are_mapped_to_real_ips_and_replaced_in_later_commands():
     values = ValueBindings({"10.96.0.11": "10.98.20.11"})
     assert not values.agree(["172.18.0.2", "a"], ["172.19.0.2", "b"])
     assert values.here("ping 172.18.0.2") == "ping 172.18.0.2"
@@ -92,7 +92,7 @@ def test_values_bind_on_first_successful_match_and_apply_to_commands():
     assert not values.agree(["172.18.0.2"], ["172.18.0.2"])
 
 
-def test_every_scenario_page_has_lab_test_and_index_link():
+def test_every_tutorial_page_is_run_by_an_integration_test_and_linked_from_index():
     run = "".join(path.read_text() for path in (DOCS.parent / "tests/lab").glob("test_*.py"))
     assert {page for page in SCENARIOS if f'"{page}"' in run} == set(SCENARIOS)
     listed = {(INDEX.parent / link).resolve() for link in re.findall(r"\((\S+\.md)\)", INDEX.read_text())}

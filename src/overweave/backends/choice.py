@@ -44,7 +44,8 @@ def resolve_auto_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress:
 
 
 def _find_replacement_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Network | None:
-    """Find a routed network that has taken the place of the default one, as after a move from a swarm."""
+    """Return the routed network that the hosts run in place of the default network, as after a migration from
+    Swarm. Return None if there is none, or if the inventory specifies a network."""
     wanted = fleet.network
     found = {(c.network, c.subnet) for host in hosts.values() if (c := host.routed.config)}
     is_default = not wanted.decided and (wanted.name, wanted.subnet) == (Network.name, Network.subnet)
@@ -55,7 +56,8 @@ def _find_replacement_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> N
 
 
 def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, str]:
-    """Return the backend that ``auto`` stands for, and the reason."""
+    """Choose Consul, etcd, Swarm or routed for the setting ``backend: auto``, and return it with the
+    reason."""
     engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
     existing = [network for name in fleet.names if (network := hosts[name].network(fleet.network.name))]
     if name := next((n for n in fleet.names if hosts[n].routed.belongs_to_network(fleet.network.name)), ""):
@@ -193,6 +195,7 @@ def assess_backend_support(
 
 
 def _assess_host_support(host: HostFacts) -> HostBackendSupport:
+    """Return which network backend a host uses, and why it can't use others."""
     engine = host.engine
     if not isinstance(engine, Engine):
         return HostBackendSupport(

@@ -40,8 +40,8 @@ LOGIN_OPTION_PREFIXES = ("-H", "-i", "-S", "-t", "--prompt-for-")
 
 
 class OverweaveProgram(Fab):  # type: ignore[misc]
-    """Fabric's program. It also suggests the nearest word for a wrong one, completes hosts, and ends with
-    the exit codes of docs/reference/exit-codes.md."""
+    """Fabric's command-line program, extended with suggestions for typos, completion of host names, and the
+    exit codes of docs/reference/exit-codes.md."""
 
     adds_tasks = False
     """Whether our tasks join those of the fabfile."""
@@ -176,7 +176,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             raise Exit(code=128 + signal.SIGPIPE) from None
 
     def _complete_hosts(self) -> None:
-        """Print completions and end, if somebody is typing a host."""
+        """For shell completion, print the matching host names and exit, if the word being typed is a host."""
         try:
             words = shlex.split(self.core.remainder)
         except ValueError:  # a quote that is still open
@@ -253,9 +253,10 @@ def _make_usage_exit(error: UsageError) -> Exit:
 
 
 def adopt(program: Fab, *, add_tasks: bool = False) -> None:
-    """Make the stock `fab` read the rest of its command line, and run tasks, like our program.
+    """Turn the running `fab` program into an `OverweaveProgram` by changing its class. ``add_tasks`` adds
+    Overweave's tasks to the fabfile's.
 
-    Fabric creates its program before it looks for a fabfile, and offers no other way in.
+    Fabric creates its program before it loads a fabfile, and offers no other hook.
     """
     program.__class__ = OverweaveProgram
     program.executor_class = FleetExecutor

@@ -88,10 +88,10 @@ if not TYPE_CHECKING:  # mypy would accept any name
 
 @frozen
 class Step:
-    """One step of a runbook.
+    """One step of a runbook, which is a scripted operating procedure.
 
-    ``name`` is for ``--from-step``, ``does`` describes the step. ``run`` stops the runbook by raising
-    `Exit` if a proof is red or something is wrong, and `OverweaveError` if it can't do its work.
+    ``name`` is for ``--from-step``, ``does`` describes the step. ``run`` stops the runbook by raising `Exit`
+    if a test fails or something is wrong, and `OverweaveError` if it can't do its work.
     """
 
     name: str
@@ -138,10 +138,11 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
 def prove(
     c: FleetContext, inventory: str | None, *, without: str = "", choice: Choice = OVERLAY_ONLY
 ) -> None:
-    """Test the overlay between all hosts, or ``without`` some (names with commas), and stop if it is red.
+    """Test the overlay's connectivity between all hosts, and stop the runbook if the test fails.
 
-    Raises `Exit` if it is red, and `Refused` if there is no overlay. A single host has no connections to
-    test: that is reported, and the runbook continues.
+    ``without`` names hosts to leave out, with commas; ``choice`` selects the checks. Raises `Exit` on
+    failure, and `Refused` if there is no overlay. A single host has no connections to test: that is reported,
+    and the runbook continues.
     """
     from overweave.overlay import validate
 

@@ -37,10 +37,10 @@ class Secret:
 
 @frozen
 class Command:
-    """Words to run as root on a host, and bytes for its standard input.
+    """A command line (``words``) to run as root on a host, and bytes for its standard input.
 
-    Secrets may travel only in ``stdin``: everybody on the host can read the words with ``ps``.
-    ``private``: the output is a secret, too, and is never logged.
+    Secrets may travel only in ``stdin``: everybody on the host can read the words with ``ps``. ``private``:
+    the output is a secret, too, and is never logged.
     """
 
     words: tuple[str, ...]
@@ -65,11 +65,11 @@ class Command:
 
 @frozen
 class Query(Command):
-    """A command that changes nothing. A ``Reader`` accepts only these.
+    """A command that changes nothing on the host. A read-only connection (``Reader``) accepts only these.
 
-    The other fields save processes if many are asked at once; the words alone give the same answer.
-    ``needs``: a path without which it succeeds and prints nothing. ``shared``: its first line of shell, which
-    sets a variable unless that is set already.
+    Two optional fields save processes when many queries run in one batch, without changing the answer.
+    ``needs`` is a path: if it is missing, the query would succeed and print nothing, so it can be skipped.
+    ``shared`` is the script's first line, which sets a shell variable unless that is set already.
     """
 
     needs: str = ""

@@ -20,11 +20,12 @@ DEFAULT_MODES = {MACVLAN: "bridge", IPVLAN: "l2"}
 
 @frozen
 class Subnet:
-    """One subnet of a declared network, and how its addresses are divided among the hosts.
+    """One subnet of a network that the inventory declares, and how its addresses are divided among the hosts.
 
-    ``ranges``: the part of the subnet that each host gives to containers, by host name; without one it is
-    the whole subnet. ``reserved``: addresses that no host gives out, by name. ``shims``: addresses for the
-    hosts themselves, whether their shim exists yet or not.
+    ``ranges``: the part of the subnet that each host gives to containers, by host name; without one it is the
+    whole subnet. ``reserved``: addresses that no host gives out, by name. ``shims``: each host's address for
+    the extra macvlan or ipvlan interface through which it reaches its own containers, whether that exists yet
+    or not.
     """
 
     subnet: IPv4Network

@@ -32,7 +32,8 @@ UNNAMED_SCRIPT = "a shell script"
 
 
 def quote_command(description: str) -> str:
-    """Put a command in backticks for a message, unless it is `UNNAMED_SCRIPT`."""
+    """Put a command in backticks for a message. The placeholder "a shell script" (`UNNAMED_SCRIPT`) stays
+    unquoted."""
     return description if description == UNNAMED_SCRIPT else f"`{description}`"
 
 
@@ -55,7 +56,8 @@ class OverweaveError(Exception):
         self.also: list[str] = []
 
     def name_step(self, step: str) -> None:
-        """Make the message name this step instead of its script. The output below it stays as it is."""
+        """Replace "a shell script" in the message's first line by the name of the plan step that ran the
+        script. The output below stays as it is."""
         headline, newline, output = self.message.partition("\n")
         self.message = headline.replace(UNNAMED_SCRIPT, f'the step "{step}"', 1) + newline + output
 
@@ -90,6 +92,8 @@ class BadInventory(InventoryError):
 
 
 class ConnectionProblem(OverweaveError):
+    """A host can't be reached over ssh, or refuses the login."""
+
     exit_code = 3
 
 
@@ -98,11 +102,11 @@ class Unreachable(ConnectionProblem):
 
 
 class HostKeyProblem(ConnectionProblem):
-    pass
+    """A host's ssh key is unknown or has changed."""
 
 
 class SudoProblem(ConnectionProblem):
-    pass
+    """The ssh user can't run commands as root on the host."""
 
 
 class NoWayToPorts(ConnectionProblem):
@@ -117,7 +121,7 @@ class Refused(OverweaveError):
 
 
 class LabUnavailable(Refused):
-    pass
+    """This machine can't run the lab of local Docker hosts for testing."""
 
 
 class CommandFailed(OverweaveError):
@@ -158,10 +162,14 @@ class EngineSilent(EngineError):
 
 
 class StoreError(OverweaveError):
+    """A call to the cluster store (Consul or etcd) failed."""
+
     usual_hint = "`fab status` shows the state of the store, and `fab deploy-overlay` starts what is down"
 
 
 class GossipError(OverweaveError):
+    """A Docker engine's gossip port gave no usable answer."""
+
     usual_hint = "see `journalctl -u docker` on the host; `fab doctor` checks the gossip of all engines"
 
 
@@ -170,6 +178,8 @@ class DeadlineExceeded(OverweaveError):
 
 
 class Interrupted(OverweaveError):
+    """The run was stopped by Ctrl-C or SIGTERM."""
+
     exit_code = 130
 
 
@@ -182,11 +192,14 @@ class FleetError(OverweaveError):
         self.exit_code = max(e.exit_code for e in self.failures)
 
     def name_step(self, step: str) -> None:
+        """Make the message of each contained error name the plan step that failed, instead of "a shell
+        script"."""
         for failure in self.failures:
             failure.name_step(step)
         self.message = self._join_failures()
 
     def _join_failures(self) -> str:
+        """Return the messages of all errors on separate lines, without duplicates."""
         return "\n".join(dict.fromkeys(str(e) for e in self.failures))
 
 

@@ -23,12 +23,14 @@ class Severity(StrEnum):
     def finding(
         self, check: str, seen: str, *, matters: str = "", fix: str = "", host: str = "", peer: str = ""
     ) -> Finding:
-        """Create a finding of this severity."""
+        """Create a finding of this severity. ``seen`` is what the named ``check`` observed, and ``matters``
+        what would break."""
         return Finding(check, self, seen, matters, fix, host, peer)
 
 
 class Outage(Flag):
-    """What a fault can take away from a host."""
+    """Flags for what a fault breaks on a host, such as control traffic, container traffic or large packets.
+    They link symptoms to their cause."""
 
     HOST = auto()
     """The host does not answer at all."""
@@ -105,7 +107,8 @@ def findings_to_refusals(findings: Iterable[Finding]) -> list[Refused]:
 
 @frozen
 class Preflight:
-    """The findings on ``hosts``, most severe first, and how many ``seconds`` the checks took."""
+    """The result of the read-only checks before a deployment: the findings on ``hosts``, most severe first,
+    and how many ``seconds`` the checks took."""
 
     hosts: tuple[str, ...]
     findings: tuple[Finding, ...]
@@ -113,4 +116,5 @@ class Preflight:
 
     @property
     def passed(self) -> bool:
+        """Whether no finding is an error."""
         return not findings_to_refusals(self.findings)

@@ -35,6 +35,8 @@ class FormerPaths(Loader):
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        """Return the import spec for a moved module's former path or for ``overweave.__main__``, and None for
+        any other name."""
         package, _, former = name.partition(".")
         if package != PACKAGE:
             return None
@@ -43,7 +45,7 @@ class FormerPaths(Loader):
         return spec_from_loader(name, self, is_package=not MOVED[former]) if former in MOVED else None
 
     def create_module(self, spec: ModuleSpec) -> None:
-        """Python makes an ordinary module."""
+        """Return None, which tells the import system to create the module object in its default way."""
 
     def get_code(self, name: str) -> CodeType:
         """Return what `python -m` runs for a former path: the module at its new path."""
@@ -53,6 +55,8 @@ class FormerPaths(Loader):
         )
 
     def exec_module(self, module: ModuleType) -> None:
+        """Fill a module at a former path with the public names of its successors, and issue a deprecation
+        warning."""
         former = module.__name__.removeprefix(f"{PACKAGE}.")
         new_paths = [f"{PACKAGE}.{new_path}" for new_path in MOVED[former]]
         if new_paths:
@@ -68,17 +72,21 @@ class FormerPaths(Loader):
 
 
 def _accept_fleet_argument(function: Callable[[object], object]) -> Callable[..., object]:
-    """Wrap a function of the facts so that it also takes ``(fleet, facts)``. Both forms were released. The
-    fleet is ignored, because the facts now contain it."""
+    """Wrap ``function(facts)`` so that the older call form ``function(fleet, facts)`` still works.
+
+    Both forms were released. The fleet is ignored, because the facts now contain it.
+    """
 
     def call_with_facts(fleet: object = None, facts: object = None) -> object:
+        """Pass only the facts to the wrapped function, whether they came as the first argument or the
+        second."""
         return function(fleet if facts is None else facts)
 
     return call_with_facts
 
 
 def install() -> None:
-    """Register the finder for former paths. It comes after all other finders, so that it never hides an
-    existing module."""
+    """Register the import hook that serves moved modules under their former paths. It comes after all other
+    finders, so that it never hides an existing module."""
     if not any(isinstance(finder, FormerPaths) for finder in sys.meta_path):
         sys.meta_path.append(FormerPaths())

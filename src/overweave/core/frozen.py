@@ -30,6 +30,7 @@ class _DeferredDataclass:
         self._cls = cls
 
     def __get__(self, instance: object, owner: type) -> dict[str, Field[Any]]:
+        """Return the class's ``__dataclass_fields__``, building the dataclass first if needed."""
         return self._build_dataclass()
 
     def create_first_instance(self, cls: type[T], /, *args: object, **kwargs: object) -> T:
@@ -38,6 +39,7 @@ class _DeferredDataclass:
         return _allocate_instance(cls)
 
     def _build_dataclass(self) -> dict[str, Field[Any]]:
+        """Turn the class into a frozen dataclass unless that is done already, and return its fields."""
         with _build_lock:
             if vars(self._cls)["__dataclass_fields__"] is self:
                 dataclass(self._cls, frozen=True)
@@ -48,4 +50,5 @@ class _DeferredDataclass:
 
 
 def _allocate_instance(cls: type[T], /, *args: object, **kwargs: object) -> T:
+    """Return an uninitialised instance. This is the class's ``__new__`` once the dataclass is built."""
     return object.__new__(cls)

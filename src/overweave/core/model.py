@@ -60,11 +60,11 @@ NO_JUMP = "none"
 class Access:
     """How ssh logs in to a host. ``None`` leaves the choice to ~/.ssh/config and ssh's defaults.
 
-    ``more_keys`` and ``more_known_hosts`` are read besides the first. ``jump``: jump hosts, the nearest
-    to us first, as ``ssh -J`` takes them, or `NO_JUMP`; ``proxy_command`` makes the connection instead, as
-    ssh's ``ProxyCommand``. ``key_learnt``: the first host key that it shows is kept in ``known_hosts``, as of
-    a machine that was just made on this computer; a changed one is refused as ever. ``ssh_config``: the text
-    of the configuration that knows the jump hosts, in place of ~/.ssh/config.
+    ``more_keys`` and ``more_known_hosts`` are read besides ``key`` and ``known_hosts``. ``jump``: jump hosts,
+    the nearest to us first, as ``ssh -J`` takes them, or `NO_JUMP`; ``proxy_command`` makes the connection
+    instead, as ssh's ``ProxyCommand``. ``key_learnt``: trust the host key on first use and save it in
+    ``known_hosts``, as for a machine just created on this computer; a changed key is still refused.
+    ``ssh_config``: the text of the configuration that defines the jump hosts, in place of ~/.ssh/config.
     """
 
     address: str
@@ -127,8 +127,11 @@ BACKUP_PERIOD_SECONDS = {"hourly": 3600, "daily": 86400, "weekly": 7 * 86400}
 
 @frozen
 class BackupSchedule:
-    """When the hosts with a server of the store back it up into their ``folder``, and how many backups they
-    keep. ``every``: 30m, 6h, daily and the like, a systemd calendar expression, or `NEVER`."""
+    """When the servers of the cluster store (Consul or etcd) back it up into their host's ``folder``, and how
+    many backups they keep.
+
+    ``every``: 30m, 6h, daily and the like, a systemd calendar expression, or `NEVER`.
+    """
 
     every: str = "daily"
     keep: int = 7
@@ -191,8 +194,8 @@ class Store:
     decided: bool = False
 
     def with_default_kind(self, kind: str) -> Store:
-        """Return the same store as another kind, with that kind's image and port, unless the inventory chose
-        the kind."""
+        """Return these settings switched to ``kind`` (Consul or etcd), with its default image and port. They
+        stay unchanged if the inventory chose a kind."""
         if kind == self.kind or self.decided:
             return self
         return replace(self, kind=kind, image=DEFAULT_STORE_IMAGES[kind], port=DEFAULT_STORE_PORTS[kind])
@@ -203,7 +206,7 @@ class Store:
 
     @property
     def title(self) -> str:
-        """The kind as people write it."""
+        """The cluster store's product name for messages: Consul or etcd."""
         return STORE_TITLES[self.kind]
 
     @property
@@ -252,11 +255,12 @@ ROUTED_MODES = ("vxlan", "direct", "flannel")
 
 @frozen
 class RoutedSettings:
-    """The wanted settings of the routed backend.
+    """The wanted settings of the routed backend, which has one bridge per host and routes between the
+    bridges.
 
     ``mode`` is one of `ROUTED_MODES`, ``port`` is VXLAN's, and ``slice`` is the prefix length of each host's
-    part of the subnet. A setting that is None stays as the hosts have it, or is chosen. The agents
-    authenticate each other with ``key``.
+    part of the subnet. A setting that is None keeps its value on the hosts, or is chosen automatically. The
+    hosts' routing agents authenticate each other with ``key``.
     """
 
     mode: str | None = None
@@ -298,9 +302,10 @@ BUSYBOX = "busybox:1.36"
 
 @frozen
 class Images:
-    """The images that Overweave uses, and their archives for hosts without a registry.
+    """The container images that Overweave uses, and their archives for hosts without a registry.
 
-    ``probe`` is the image of anchors and probes. If the user names it, it must be a busybox.
+    ``probe`` is the image of the test containers, and of the idle anchor containers that keep each host on
+    the overlay. If the user names it, it must be a busybox.
     """
 
     probe: str = OWN_IMAGE
@@ -321,11 +326,11 @@ class Images:
 
 @frozen
 class Check:
-    """The settings of `fab check` and of the monitors' probes.
+    """The settings of the connectivity checks that `fab check` and the hosts' monitor services run.
 
     ``egress`` lists outside targets that every container must reach, besides another host. ``accept`` lists
-    what is tolerated. ``decided`` means that an inventory set these; otherwise monitors keep their current
-    settings.
+    the failures to tolerate. ``decided`` means that an inventory set these; otherwise monitors keep their
+    current settings.
     """
 
     egress: tuple[Target, ...] = ()
@@ -339,12 +344,12 @@ OWN_ADDRESS = "own"
 
 @frozen
 class Monitor:
-    """The wanted settings of the monitor service on each host.
+    """The wanted settings of the service on each host that keeps checking container connectivity.
 
     Each host serves its metrics at ``address`` and ``port``, and writes them into the folder ``textfile``
-    unless that is "". The monitors ask each other at ``peer_port``, with their shared ``key``. These options
-    come from the inventory if ``decided``, otherwise from the monitors that the hosts have. Unless it is
-    ``on``, those are removed.
+    unless that is "". The monitors query each other at ``peer_port``, with their shared ``key``. These
+    options come from the inventory if ``decided``, otherwise from the installed monitors. If ``on`` is false,
+    the monitors are removed.
     """
 
     address: str = "127.0.0.1"
@@ -358,12 +363,15 @@ class Monitor:
 
 @frozen
 class Fleet:
-    """The hosts in their given order, and their wanted state. ``networks`` are those besides the overlay;
-    None if the inventory has no such list. ``tunnel``: None for an overlay whose packets are not encrypted
-    between the hosts. ``monitor``: None if nobody asks for one, and no host has one. ``install_docker``:
-    hosts without an engine get one. ``open_firewall``: the hosts' firewalls get the rules that the fleet
-    needs; None if nobody says so, and no host has any. ``policy`` and ``bgp``: None leaves the hosts
-    theirs. ``skip_unreachable``: a change may leave out hosts of the network."""
+    """The hosts that share one container network, in their given order, and all their wanted settings.
+
+    ``networks`` are further networks besides the overlay; None if the inventory has no such list. ``tunnel``:
+    None if packets are not encrypted between the hosts. ``monitor``: None if no monitor service is wanted or
+    installed. ``install_docker``: hosts without an engine get one. ``open_firewall``: the hosts' firewalls
+    get the rules that the fleet needs; None if that is not set, and no host has such rules. ``policy`` and
+    ``bgp``: None keeps what the hosts have. ``skip_unreachable``: a change may leave out hosts of the
+    network.
+    """
 
     hosts: tuple[Host, ...]
     network: Network = field(default_factory=Network)
@@ -390,7 +398,8 @@ class Fleet:
 
     @property
     def has_store(self) -> bool:
-        """Whether the backend uses a cluster store. Until facts are gathered, ``auto`` counts as a store."""
+        """Whether the backend keeps its state in Consul or etcd. This is also true for ``auto``, until the
+        hosts are inspected and a backend is chosen."""
         return self.backend in (AUTO, *STORE_TITLES)
 
     @cached_property
@@ -410,12 +419,14 @@ class Fleet:
 
     @property
     def store_host(self) -> Host:
-        """The first of the `store_hosts`."""
+        """The first host that runs a server of the cluster store, or in a swarm the first manager. See
+        `store_hosts`."""
         return self.store_hosts[0]
 
     @cached_property
     def servers(self) -> tuple[str, ...]:
-        """The names of the hosts that have a server of the store."""
+        """The names of the hosts that run a Consul or etcd server; none if the cluster store is external or
+        not used."""
         return tuple(h.name for h in self.store_hosts) if self.has_store and not self.store.external else ()
 
     @property
@@ -442,6 +453,7 @@ class Fleet:
 
     @cached_property
     def names(self) -> tuple[str, ...]:
+        """The names of all hosts, in their given order."""
         return tuple(host.name for host in self.hosts)
 
     def only(self, names: Container[str]) -> Fleet:
@@ -479,7 +491,8 @@ ALL_AT_ONCE = Batch()
 
 
 def compute_spec_digest(spec: Mapping[str, object]) -> str:
-    """Return the value of `SPEC_LABEL`, which changes with every setting of the container."""
+    """Return a short hash of a container's settings. It is stored in the label `SPEC_LABEL`, to detect
+    changed settings."""
     return hashlib.sha256(json.dumps(spec, sort_keys=True).encode()).hexdigest()[:16]
 
 

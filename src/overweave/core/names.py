@@ -36,7 +36,7 @@ def make_valid_name(name: str) -> str:
 
 
 def is_valid_swarm_name(network: str) -> bool:
-    """Whether a swarm accepts a network with this name. Other engines accept dots, too."""
+    """Whether a swarm accepts a network with this name. Unlike standalone engines, it allows no dots."""
     return VALID_SWARM_NETWORK_NAME.fullmatch(network) is not None
 
 

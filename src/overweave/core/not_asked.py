@@ -41,9 +41,9 @@ class UnreachableHosts:
         )
 
     def with_store_servers(self, server_addresses: Collection[str]) -> UnreachableHosts:
-        """Return a copy that marks which of the unreachable hosts run a server of the store.
+        """Return a copy that marks which unreachable hosts run a Consul or etcd server.
 
-        ``server_addresses`` are the addresses of servers that belong to none of the hosts that answer.
+        ``server_addresses`` are the server addresses that match no reachable host.
         """
         servers = tuple(name for name in self.names if {*server_addresses} & {*self.addresses.get(name, ())})
         # The address for ssh may be another one than the server's.

@@ -29,6 +29,7 @@ class CancelFlag:
     """The stop flag of a run. Everything that blocks checks it several times a second."""
 
     def __init__(self, tell: Callable[[str], None] = lambda what: None) -> None:
+        """Start uncancelled. ``tell`` shows the user messages about work that is slow to stop."""
         self._event = threading.Event()
         self._breakers: list[Callable[[], None]] = []
         self.tell = tell
@@ -47,7 +48,7 @@ class CancelFlag:
         self._breakers.append(breaker)
 
     def lift(self) -> bool:
-        """Allow work again, to clean up after an interruption. Returns whether there was one."""
+        """Clear the cancellation so that cleanup can run, and return whether the run was cancelled."""
         was_cancelled = self._event.is_set()
         self._event.clear()
         return was_cancelled
@@ -148,6 +149,7 @@ def start_in_background(work: Callable[[], V]) -> Callable[[], V]:
 
 
 def _submit_all(items: Sequence[K], work: Callable[[K], V], width: int) -> dict[K, Future[V]]:
+    """Start ``work`` for all items on up to ``width`` threads, and return each item's future."""
     futures: dict[K, Future[V]] = {item: Future() for item in items}
     _start_workers(futures, work, width)
     return futures
@@ -164,6 +166,8 @@ def _start_workers(futures: dict[K, Future[V]], work: Callable[[K], V], width: i
         pending.put(item)
 
     def process_queue() -> None:
+        """Work on queued items until none is left, and put each result or exception into the item's
+        future."""
         with contextlib.suppress(queue.Empty):
             while True:
                 item = pending.get_nowait()
@@ -180,7 +184,7 @@ def _start_workers(futures: dict[K, Future[V]], work: Callable[[K], V], width: i
 
 
 def _wait_for_futures(futures: Iterable[Future[V]], seconds: float = float("inf")) -> bool:
-    """Wait until all have ended or the time is over. Returns whether all have ended."""
+    """Wait at most ``seconds`` for the futures, and return whether all of them have finished."""
     pending, deadline = set(futures), time.monotonic() + seconds
     while pending and (seconds_left := deadline - time.monotonic()) > 0:
         # On some platforms Ctrl-C interrupts wait() only if it has a timeout.
@@ -189,6 +193,7 @@ def _wait_for_futures(futures: Iterable[Future[V]], seconds: float = float("inf"
 
 
 def _await_interrupted_work(futures: dict[K, Future[V]], cancel: CancelFlag, seconds: float) -> None:
+    """After Ctrl-C, wait at most ``seconds`` for the running work, and tell the user if it is slow to end."""
     if _wait_for_futures(futures.values(), min(seconds, QUIET_WAIT_SECONDS)) or seconds <= QUIET_WAIT_SECONDS:
         return
     late = ", ".join(str(item) for item, future in futures.items() if not future.done())

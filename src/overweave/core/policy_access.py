@@ -34,7 +34,8 @@ UNRESTRICTED: PortsByPeer = {(ANYBODY, ()): ALL_PORTS}
 
 
 class SelectorIndex:
-    """Finds the selectors that match some terms, without trying all of them."""
+    """An index of a network policy's container selectors, to find those that match a container without trying
+    all of them."""
 
     def __init__(self, selectors: Collection[Selector]) -> None:
         counts = Counter(term for selector in selectors for term in selector)
@@ -43,6 +44,7 @@ class SelectorIndex:
         )
 
     def find_matching(self, terms: Collection[str]) -> list[Selector]:
+        """Return the selectors that match a container with the attributes ``terms``, such as its labels."""
         # Whatever has the label role=db also has the label role.
         implied = {EVERY_CONTAINER, *terms, *(term.partition("=")[0] for term in terms)}
         candidates = (
@@ -52,7 +54,8 @@ class SelectorIndex:
 
 
 class _Grants:
-    """The ports that some entries of ``allow`` open, by peer."""
+    """The ports that the ``allow`` entries of network policy rules open, for each peer (containers, host or
+    address range)."""
 
     def __init__(self, allows: Iterable[Allow]) -> None:
         self.ports = group_by_key(
@@ -78,7 +81,7 @@ class _Grants:
 
 
 class _DirectedRules:
-    """The rules of one direction."""
+    """A network policy's rules for either ingress or egress, indexed by container selector."""
 
     def __init__(self, rules: Iterable[Rule], direction: str) -> None:
         by_selector = group_by_key((rule.selector, rule) for rule in rules if rule.direction == direction)
@@ -91,8 +94,11 @@ class _DirectedRules:
     def find_gains(
         self, subject: Selector, before: _DirectedRules, added: Mapping[Selector, PortsByPeer]
     ) -> PortsByPeer:
-        """Return what these rules allow a subject beyond the rules ``before``. Of the entries, only the
-        ``added`` ones can allow more."""
+        """Return the ports, by peer, that these rules allow the containers selected by ``subject`` and the
+        rules ``before`` did not.
+
+        ``added`` has each selector's new or changed allow entries; unchanged entries can't allow more.
+        """
         old_grants = [before.grants[selector] for selector in before.index.find_matching(subject)]
         if not old_grants:
             return {}
@@ -107,8 +113,8 @@ class _DirectedRules:
         return {peer: spans for peer, spans in gains.items() if spans}
 
     def find_added(self, selector: Selector, before: _DirectedRules) -> PortsByPeer:
-        """Return the selector's entries that are new, or whose ports differ from those in the rules
-        ``before``."""
+        """Return a container selector's allowed peers that are new, or have other ports than in the rules
+        ``before``, each with its ports."""
         old = before.grants[selector].ports if selector in before.grants else {}
         return {peer: spans for peer, spans in self.grants[selector].ports.items() if old.get(peer) != spans}
 
@@ -116,10 +122,11 @@ class _DirectedRules:
 def list_new_access(
     old: Sequence[Rule], new: Sequence[Rule], containers: Collection[frozenset[str]] = ()
 ) -> list[str]:
-    """List what the ``new`` rules allow and the ``old`` ones don't, as in ``anybody -> role=db tcp/80``.
+    """List the connections that the ``new`` policy rules allow and the ``old`` ones don't, as in ``anybody ->
+    role=db tcp/80``.
 
-    ``containers`` are the terms of those that run. One that two selectors match may gain access that neither
-    selector gains alone.
+    ``containers`` has the attributes, such as labels, of each running container. A container that two
+    selectors match may gain access that neither selector gains alone.
     """
     lines = []
     for direction in (INGRESS, EGRESS):
@@ -140,6 +147,7 @@ def list_new_access(
 
 
 def _subtract_ports(spans: Sequence[Ports], removed: Sequence[Ports]) -> list[Ports]:
+    """Return the port ranges that are left of ``spans`` without the ranges ``removed``."""
     remaining = []
     holes = sorted(set(removed))
     for protocol, first, last in sorted(set(spans).difference(removed)):
@@ -155,13 +163,15 @@ def _subtract_ports(spans: Sequence[Ports], removed: Sequence[Ports]) -> list[Po
 
 
 def _split_peers(allow: Allow) -> list[Peer]:
+    """Return the peers that a policy's allow entry names, with each host or address range as a separate
+    peer."""
     if allow.kind in (HOSTS, RANGES) and allow.values:
         return [(allow.kind, (value,)) for value in allow.values]
     return [(allow.kind, allow.values)]
 
 
 def describe_rule(rule: Rule) -> Iterator[str]:
-    """Yield what a rule allows, in the form of `list_new_access`."""
+    """Yield a line such as ``anybody -> role=db tcp/80`` for each peer that a policy rule allows."""
     for peer, ports in _Grants(rule.allow).ports.items():
         yield _describe_access(rule.direction, rule.selector, peer, ports)
     if not rule.allow:
@@ -169,6 +179,7 @@ def describe_rule(rule: Rule) -> Iterator[str]:
 
 
 def _describe_access(direction: str, selector: Selector, peer: Peer, ports: Sequence[Ports]) -> str:
+    """Format an allowed connection as ``client -> server ports``."""
     ends = _describe_peer(peer), _describe_peer((CONTAINERS, selector))
     client, server = ends if direction == INGRESS else ends[::-1]
     if OTHER_PROTOCOLS in ports:
@@ -180,6 +191,7 @@ def _describe_access(direction: str, selector: Selector, peer: Peer, ports: Sequ
 
 
 def _describe_peer(peer: Peer) -> str:
+    """Describe one side of an allowed connection, as in ``role=db``, ``host web1`` or an address range."""
     kind, values = peer
     if kind == CONTAINERS:
         parts = (describe_selector([term]) for term in values if term != EVERY_CONTAINER or len(values) == 1)

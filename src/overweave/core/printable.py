@@ -21,11 +21,8 @@ def to_safe_line(text: object, limit: int = MAX_UNTRUSTED_LENGTH) -> str:
 
 
 def quote_if_invisible(value: str, limit: int = MAX_UNTRUSTED_LENGTH) -> str:
-    """Return a value as one safe line in which every character can be seen.
-
-    An untrusted value. If it has invisible characters, such as a blank at its end, it is quoted with
-    escapes: ``'web\\n'``.
-    """
+    """Return an untrusted value as one safe line. If it has invisible characters, such as a trailing blank or
+    line break, it is quoted and escaped as by `repr`."""
     is_plain = value.isprintable() and value == value.strip()
     return to_safe_line(value if is_plain else repr(value), limit)
 

@@ -26,7 +26,8 @@ Progress = Callable[[str, str], None]
 
 @frozen
 class CallRecord:
-    """Something that was sent to a host, and its result, without the input and without secrets.
+    """A log entry for a command or API call that was sent to a host, with its result, but without its input
+    and without secrets.
 
     ``output`` comes from the host unchanged: untrusted, and of any length.
     """
@@ -45,7 +46,7 @@ Recorder = Callable[[CallRecord], None]
 
 
 def discard_record(record: CallRecord) -> None:
-    """A `Recorder` that records nothing."""
+    """Ignore the log entry of a call to a host. This is the `Recorder` for runs without a log."""
 
 
 def call_ignoring_404(call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
@@ -74,9 +75,11 @@ class Stream(Protocol):
 class EngineReader(Protocol):
     """The read-only half of the engine API. Objects have the form that the engine documents."""
 
-    def version(self) -> Json: ...
+    def version(self) -> Json:
+        """Return the answer to Docker's ``GET /version``."""
 
-    def info(self) -> Json: ...
+    def info(self) -> Json:
+        """Return the answer to Docker's ``GET /info``."""
 
     def networks(self) -> list[Json]: ...
 
@@ -146,7 +149,7 @@ class Engine(EngineReader, Protocol):
     def remove_image(self, image: str) -> None: ...
 
     def create_container(self, name: str, spec: Mapping[str, Json]) -> str:
-        """Create from a body of ``POST /containers/create``; returns the id."""
+        """Create a container from a body of ``POST /containers/create``, and return its ID."""
 
     def start_container(self, name: str) -> None: ...
 
@@ -157,10 +160,10 @@ class Engine(EngineReader, Protocol):
         """Kill a container and remove it with its anonymous volumes. No error if it is already gone."""
 
     def end_container(self, name: str) -> None:
-        """Kill a container that removes itself, and wait until it is gone."""
+        """Kill a container that was started with ``--rm``, and wait until Docker has removed it."""
 
     def create_network(self, spec: Mapping[str, Json]) -> str:
-        """Create from a body of ``POST /networks/create``; returns the id."""
+        """Create a network from a body of ``POST /networks/create``, and return its ID."""
 
     def remove_network(self, name: str) -> None: ...
 
@@ -234,7 +237,8 @@ class Reader(Protocol):
     """Read-only access to one host."""
 
     @property
-    def host(self) -> Host: ...
+    def host(self) -> Host:
+        """The inventory's entry for the connected host."""
 
     @property
     def reached_at(self) -> str:
@@ -256,7 +260,8 @@ class Reader(Protocol):
         """
 
     @property
-    def engine(self) -> EngineReader: ...
+    def engine(self) -> EngineReader:
+        """A read-only client for the host's Docker API."""
 
 
 class Writer(Reader, Protocol):
@@ -271,13 +276,18 @@ class Writer(Reader, Protocol):
         They begin when the first result is requested. The caller closes the generator.
         """
 
-    def start(self, command: Query | Change) -> Stream: ...
+    def start(self, command: Query | Change) -> Stream:
+        """Start a program that may change the host, as root, and return a stream to its standard input and
+        output."""
 
     @property
-    def engine(self) -> Engine: ...
+    def engine(self) -> Engine:
+        """A client for the host's Docker API that can also make changes."""
 
 
 class Clock(Protocol):
+    """A source of time and of cancellable sleeps."""
+
     def monotonic(self) -> float:
         """Return the seconds since an arbitrary fixed moment."""
 

@@ -41,6 +41,7 @@ def find_backend_path(name: str) -> str:
 
 
 def list_data_paths() -> list[str]:
-    """Return the place of each data path that a backend of this package defines, as ``module:name``."""
+    """Return the import path, as ``module:name``, of the ``DATA_PATH`` object in each built-in backend that
+    has a data_path.py."""
     files = sorted(Path(__file__).parents[1].glob("backends/*/data_path.py"))
     return [f"overweave.backends.{file.parent.name}.data_path:DATA_PATH" for file in files]

@@ -9,7 +9,7 @@ from .protocols import Json
 
 
 class KeyValue(Protocol):
-    """The keys of a cluster store of either kind."""
+    """The key-value operations that Consul and etcd both offer as Docker's cluster store."""
 
     def leader(self) -> str:
         """Return the address of the elected leader, or "" if there is none or no server answers."""
@@ -36,10 +36,10 @@ class ClusterStore(KeyValue, Protocol):
     """
 
     def agent(self) -> Json:
-        """Return the configuration and the raft state of the agent that answers."""
+        """Return the configuration and the raft state of the Consul agent that this client talks to."""
 
     def members(self) -> list[Json]:
-        """List all agents in the gossip of the agent that answers."""
+        """List all Consul agents that the connected agent knows through gossip."""
 
     def servers(self) -> list[Json]:
         """Return raft's configuration: which servers vote, and which leads. Raises `StoreError` without a
@@ -53,9 +53,11 @@ class ClusterStore(KeyValue, Protocol):
         """Make the agent leave the store and exit. A server gives up its vote first."""
 
     def catalog(self) -> list[Json]:
-        """List the nodes in the store's own state, which a restored snapshot replaces."""
+        """List the nodes in Consul's catalog. It is part of the stored state, so restoring a snapshot
+        replaces it."""
 
-    def sessions(self) -> list[Json]: ...
+    def sessions(self) -> list[Json]:
+        """List Consul's sessions, through which clients hold locks on keys."""
 
     def holders(self, prefix: str) -> dict[str, str]:
         """Return the locked keys under a prefix, each with the session that holds it."""
@@ -67,18 +69,21 @@ class ClusterStore(KeyValue, Protocol):
         """Replace everything in the store. Its leader restarts, and accepts no writes meanwhile."""
 
     def admits(self, token: Secret) -> bool:
-        """Return whether the store knows a token. This is also False if the store needs no tokens."""
+        """Return whether Consul knows an ACL token. This is also False if it requires no tokens."""
 
     def grant(self, name: str, rules: str, token: Secret) -> None:
-        """Add a token that allows only what the rules say. It replaces all others of that name."""
+        """Add a Consul ACL token that allows only what the ``rules`` say. It replaces all other tokens of
+        that name."""
 
     def gossip_with(self, key: Secret) -> None:
         """Switch all agents to this gossip key, without a restart. Raises `StoreError` if they use no key
         yet, or if some don't answer."""
 
     def register_anew(self, node: str, id_: str, address: str) -> None:
-        """Register an agent under its id, in one transaction. The old entry with its name is removed,
-        together with the engines' sessions, which they renew at their next heartbeat."""
+        """Replace the entry ``node`` in Consul's catalog by one with this ID and address, in one transaction.
+
+        That drops the Docker engines' sessions on the old entry, which they renew at their next heartbeat.
+        """
 
     def force_leave(self, node: str) -> None:
         """Treat an agent that no longer answers as one that has left: its node and its sessions are removed
@@ -104,7 +109,8 @@ class EtcdStore(KeyValue, Protocol):
         until all other servers have been connected for some seconds."""
 
     def move_member(self, id_: str, url: str) -> None:
-        """Let the others reach a server at another URL. Raises `StoreError`."""
+        """Change the peer URL at which the other etcd servers reach the member ``id_``. Raises `StoreError`
+        if that fails."""
 
     def remove_member(self, id_: str) -> None:
         """Remove a server by its id. Raises `StoreError` like `add_member`."""

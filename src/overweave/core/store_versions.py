@@ -26,8 +26,8 @@ def get_version_from_tag(image: str) -> str:
 
 
 def check_store_version(kind: str, version: str) -> Refused | None:
-    """Return why a version can't be a store of that kind, or None if it can, or if ``version`` has no
-    numbers."""
+    """Return an error if this version of Consul or etcd (``kind``) can't be Docker's cluster store. None if
+    it can, or if ``version`` can't be parsed."""
     parsed = parse_store_version(version)
     if parsed is None:
         return None

@@ -12,6 +12,8 @@ from .protocols import Clock
 
 
 class SystemClock:
+    """The real clock, whose pauses end with `Interrupted` when the run is cancelled."""
+
     def __init__(self, cancel: CancelFlag) -> None:
         self._cancel = cancel
 

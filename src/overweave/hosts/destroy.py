@@ -44,7 +44,8 @@ DETACH_STORE_COMMAND = (
 
 
 def gather_teardown_facts(session: Session) -> FleetFacts:
-    """Gather the fleet's facts. If an engine hangs, the error says how it can continue without its store."""
+    """Read the state of all hosts before the overlay is destroyed. If Docker hangs on a host that uses a
+    cluster store, the error says how to run it without the store."""
     try:
         return gather_facts(session)
     except OverweaveError as e:
@@ -64,9 +65,9 @@ def gather_teardown_facts(session: Session) -> FleetFacts:
 
 
 def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -> Plan:
-    """Plan everything that a teardown removes, in order.
+    """Plan the removal of the overlay and of everything else that the deployment created.
 
-    ``alone`` means that all machines which `find_unnamed_members` returns are known to be dead. Raises
+    ``alone`` means that all of the overlay's hosts that the command did not name are known to be dead. Raises
     `Refused` if only some of the overlay's hosts were named, if a migration is under way, or if users'
     containers are on the overlay.
     """
@@ -80,8 +81,8 @@ def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -
 
 
 def find_unnamed_members(facts: FleetFacts) -> dict[str, int]:
-    """Return the addresses of the overlay's machines that were not named and may be dead, each with a port of
-    its engine."""
+    """Return the addresses of overlay members that are missing from the command's host list and may be dead,
+    each with a Docker port to probe."""
     known = backend_of(facts.fleet).removal.absent(facts)
     return {
         address: known[address]
@@ -91,6 +92,7 @@ def find_unnamed_members(facts: FleetFacts) -> dict[str, int]:
 
 
 def format_dead_hosts_hint(network: str, dead: Sequence[str], remaining: Sequence[str]) -> str:
+    """Return a hint with the command that destroys the overlay without the ``dead`` hosts."""
     command = shlex.join(
         ("fab", "destroy-overlay", "--network", network, "--dead", ",".join(dead), "-H", ",".join(remaining))
     )
@@ -98,6 +100,11 @@ def format_dead_hosts_hint(network: str, dead: Sequence[str], remaining: Sequenc
 
 
 def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
+    """Join the plans that remove monitors, networks, tunnel, firewall rules and the rest, or return the
+    backend's preparatory plan if it has one.
+
+    ``alone`` means that the overlay's other hosts are known to be dead.
+    """
     backend_removal = backend_of(session.fleet).removal
     if first_plan := backend_removal.prepare_destroy(facts, alone=alone):
         return first_plan
@@ -152,7 +159,8 @@ def _plan_declared_networks_removal(session: Session, facts: FleetFacts) -> tupl
 
 
 def tear_down(session: Session, plan: Plan, make: Callable[[Session, FleetFacts], Plan]) -> None:
-    """Apply a teardown, and plan again until nothing is left: a stopped engine has to start first."""
+    """Apply the plan that destroys the overlay, and plan again with ``make`` until nothing is left. One plan
+    may not be enough, because a stopped engine has to start first."""
     backend_of(session.fleet).removal.begin_destroy(session)
     converge(
         plan,
@@ -179,16 +187,17 @@ class _DeadHostsTeardown:
     hosts: Sequence[Host]
 
     def teardown(self, facts: FleetFacts, *, alone: bool = False) -> Plan:
-        """Plan the teardown on the remaining hosts."""
+        """Plan the removal of the overlay from the remaining hosts. ``alone`` means that all its other hosts
+        are known to be dead."""
         return make_teardown(self.session, facts, alone=alone)
 
     def forget(self) -> Plan:
-        """Plan the removal of the dead hosts' traces from the remaining hosts."""
+        """Plan the removal of what the remaining hosts still store about the dead hosts."""
         plans = (plan_remove_traces(self.session, host.name, host)[0] for host in self.hosts)
         return Plan(tuple(stage for plan in plans for stage in plan.stages))
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:
-        """Check that all of the overlay's unnamed machines are dead, and raise `Refused` otherwise.
+        """Raise `Refused` unless all overlay members that are missing from the command's host list are dead.
 
         ssh may know the dead hosts by other addresses than the overlay does, so they are counted and probed.
         """

@@ -29,10 +29,10 @@ from .membership import BeforeApply
 
 
 def list_hosts_to_readdress(facts: FleetFacts) -> list[str]:
-    """Return the hosts that the overlay knows by their tunnel addresses, in the order in which they get their
-    own.
+    """Return the hosts that must switch from advertising their WireGuard address to their ordinary address,
+    in the order of switching.
 
-    A host whose change has begun comes first, and managers or servers come last.
+    A host whose switch has begun comes first, and swarm managers or store servers come last.
     """
     fleet = facts.fleet
     keeping = fleet.tunnel.keeping if fleet.tunnel else fleet.names
@@ -54,9 +54,10 @@ def describe_new_addresses(facts: FleetFacts) -> str:
 
 
 def plan_leave_tunnel(session: Session, facts: FleetFacts, batch: Batch) -> Plan:
-    """Plan the move out of the tunnel, which follows once all hosts have their own addresses.
+    """Plan taking the overlay's traffic out of the WireGuard tunnel and removing the tunnel.
 
-    Raises `Refused` for everything that prevents the move.
+    The plan applies once no host advertises a tunnel address. ``batch`` limits how many engines restart at
+    once. Raises `Refused` for everything that prevents the change.
     """
     if not facts.fleet.tunnel:
         return plan_tunnel_removal(facts, facts.fleet.names)
@@ -70,8 +71,10 @@ def plan_leave_tunnel(session: Session, facts: FleetFacts, batch: Batch) -> Plan
 
 
 def _plan_phases(session: Session, facts: FleetFacts, batch: Batch) -> tuple[Plan, ...]:
-    """Return the plans to apply one after the other: the move can be rolled back only while the tunnel
-    exists."""
+    """Return the plans, in order, that take traffic out of the WireGuard tunnel and then remove it.
+
+    They are separate because the traffic change can be rolled back only while the tunnel exists.
+    """
     monitors = monitor.plan_monitor_readdress(facts, leaves_tunnel=True)
     parts = (plan_move_out_of_tunnel(facts, batch), monitors, plan_tunnel_removal(facts, facts.fleet.names))
     if not facts.fleet.open_firewall:
@@ -107,9 +110,10 @@ def _check_direct_reachability(facts: FleetFacts) -> list[Refused]:
 def leave_tunnel(
     session: Session, facts: FleetFacts, batch: Batch, before_apply: BeforeApply
 ) -> tuple[Plan, Matrix]:
-    """Move the overlay out of the tunnel, and return the applied plan and the last proof.
+    """Take the overlay out of its WireGuard tunnel, and return the applied plan and the result of the last
+    connectivity test.
 
-    A red proof on the way stops the move, with the overlay still in the tunnel. ``before_apply`` is called
+    If a test fails on the way, this stops with the overlay still in the tunnel. ``before_apply`` is called
     with the plan of each host that gets a new address.
     """
     network, existing = session.fleet.network, find_existing_overlay(facts)

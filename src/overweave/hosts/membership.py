@@ -47,8 +47,8 @@ BeforeApply = Callable[[Plan], None]
 class MembershipChange:
     """The result of adding, removing or replacing hosts.
 
-    ``address`` is the removed host's, "" if nobody knew it. ``matrix`` is None if the hosts already have a
-    proof of this very state, or if the network does not exist.
+    ``address`` is the removed host's, "" if it is unknown. ``matrix`` is the result of the connectivity test
+    afterwards: None if this very state has passed the test before, or if the network does not exist.
     """
 
     plan: Plan
@@ -66,7 +66,8 @@ def plan_add_hosts(session: Session, names: Collection[str], after: Plan | None 
 
 
 def add_hosts(session: Session, names: Collection[str], before_apply: BeforeApply) -> MembershipChange:
-    """Deploy to these hosts only, and prove all pairs. A fault of another host is only a warning."""
+    """Deploy the network to the named hosts only, then test connectivity between all hosts. A fault of
+    another host is only a warning."""
     deployment = deploy.deploy(session, about=names, before=before_apply)
     if deployment.plan:
         # An engine writes no FDB entry for a new container if it still remembers an earlier one with the same
@@ -78,8 +79,11 @@ def add_hosts(session: Session, names: Collection[str], before_apply: BeforeAppl
 def plan_remove_live_host(
     session: Session, name: str, *, disconnect: bool = False, address: str = ""
 ) -> tuple[Plan, str]:
-    """Return the plan that removes a reachable host, and the host's address, which is looked up unless
-    given."""
+    """Return the plan that removes a reachable host from the network, and the host's address, which is looked
+    up unless given.
+
+    ``disconnect`` allows taking the users' containers on that host off the network.
+    """
     if session.fleet.names == (name,):
         hint = "to remove the overlay from it, run `fab destroy-overlay`"
         raise Refused("it is the only host", host=name, hint=hint)
@@ -103,9 +107,10 @@ def plan_remove_live_host(
 
 
 def _add_firewall_stages(session: Session, facts: FleetFacts, plan: Plan, name: str, *addresses: str) -> Plan:
-    """Add the firewall changes to a plan that removes a host.
+    """Add the firewall changes to a plan that removes the host ``name``, which has these ``addresses``.
 
-    A host that takes over a role gets its rules first. In the end, no firewall knows the removed host.
+    A host that takes over as manager or store server gets its rules first. The rules for the removed host are
+    deleted last.
     """
     if facts.fleet.open_firewall:
         staying = {*facts.fleet.names} - {name}
@@ -135,7 +140,10 @@ def _plan_declared_networks_removal(session: Session, live: Live, name: str) -> 
 def remove_live_host(
     session: Session, name: str, before_apply: BeforeApply, *, disconnect: bool = False
 ) -> MembershipChange:
-    """Remove a host until it is as it was before and no other host knows it; then prove the others."""
+    """Undo the deployment on a reachable host, make the other hosts forget it, and test their connectivity.
+
+    ``disconnect`` allows taking the users' containers on that host off the network.
+    """
     replan = partial(plan_remove_live_host, session, name, disconnect=disconnect)
     plan, address = replan()
     before_apply(plan)
@@ -179,7 +187,10 @@ def plan_remove_traces(
 def remove_dead_host(
     session: Session, name: str, host: Host | None, before_apply: BeforeApply, *, address: str = ""
 ) -> MembershipChange:
-    """Remove a host that is gone for good, and prove the others."""
+    """Make the other hosts forget a host that is gone for good, and test their connectivity.
+
+    ``host`` is its inventory entry, if any; ``address`` is its old address, if the user named it.
+    """
     replan = partial(plan_remove_dead_host, session, name, host)
     plan, address = replan(address=address)
     before_apply(plan)
@@ -189,8 +200,8 @@ def remove_dead_host(
 
 
 def plan_replace_host(session: Session, name: str, *, address: str = "") -> tuple[Plan, Plan, str]:
-    """Return the plans that remove the old machine's traces and add the new machine, and the old machine's
-    address."""
+    """Plan replacing a dead machine by a new one of the same name. Return the removal plan, the deployment
+    plan and the old machine's address."""
     removal_plan, address = plan_remove_traces(session, name, session.fleet.host(name), address=address)
     session.continue_with(backend_of(session.fleet).removal.with_successor(session.fleet, name, removal_plan))
     return removal_plan, plan_add_hosts(session, (name,), after=removal_plan), address
@@ -199,7 +210,8 @@ def plan_replace_host(session: Session, name: str, *, address: str = "") -> tupl
 def replace_dead_host(
     session: Session, name: str, before_apply: BeforeApply, *, address: str = ""
 ) -> MembershipChange:
-    """Remove the traces of a dead machine, and add the one that has its name now."""
+    """Make the other hosts forget a dead machine, and deploy to the new machine of the same name. ``address``
+    is the old address, if the user named it."""
     removal_plan, add_plan, address = plan_replace_host(session, name, address=address)
     before_apply(Plan(removal_plan.stages + add_plan.stages))
     removal = _apply_until_removed(
@@ -207,6 +219,8 @@ def replace_dead_host(
     )
 
     def confirm_if_changed(plan: Plan) -> None:
+        """Call ``before_apply`` again if the plan for the new machine differs from the plan that it has
+        already seen."""
         # The first plan was made while the old machine's traces were still there, so this one may differ.
         if plan and plan != add_plan:
             before_apply(plan)
@@ -219,7 +233,8 @@ def replace_dead_host(
 def _apply_until_removed(
     session: Session, plan: Plan, address: str, replan: Callable[..., tuple[Plan, str]]
 ) -> MembershipChange:
-    """Apply a plan, and then what ``replan`` still finds to do for this address."""
+    """Apply a host's removal plan, then further plans from ``replan``, until nothing of the host at
+    ``address`` is left."""
     done = Done()
     applied = converge(
         plan,
@@ -235,7 +250,10 @@ def _apply_until_removed(
 def _prove_remaining_hosts(
     session: Session, names: Collection[str], change: MembershipChange
 ) -> MembershipChange:
-    """Add a proof of the hosts that stay, unless the network is missing or this state is already proven."""
+    """Test connectivity between the remaining hosts, and return ``change`` with the result.
+
+    The test is skipped if the network is missing, or if nothing changed and this state has passed before.
+    """
     backend, network = backend_of(session.fleet), session.fleet.network.name
     remaining = session.with_fleet(backend.removal.roles_after(session.fleet, change.plan).only(names))
     facts = gather_facts(remaining)

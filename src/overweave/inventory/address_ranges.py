@@ -18,8 +18,8 @@ MIN_RANGE_SIZE = 4
 
 
 def choose_slot_count(host_count: int) -> int:
-    """Return the smallest default number of slots that is enough. Raises `ValueError` if there are too many
-    hosts."""
+    """Return into how many equal ranges to divide a subnet: the smallest default count that gives each host
+    one. Raises `ValueError` if there are too many hosts."""
     for count in DEFAULT_SLOT_COUNTS:
         if host_count <= count:
             return count

@@ -74,6 +74,7 @@ def _are_groups(value: Mapping[str, object], members_type: type) -> bool:
     """
 
     def is_group(group: object) -> bool:
+        """Return whether a value has the shape of an Ansible group, or is empty."""
         if isinstance(group, dict):
             members = [group.get("hosts"), group.get("children")]
             return group.keys() <= GROUP_KEYS and all(
@@ -186,6 +187,7 @@ def parse_ansible_hosts(data: Mapping[str, Any]) -> RawInventory:
 
 
 def _check_connection_is_ssh(key_path: str, variables: Mapping[str, Any]) -> InventoryError | None:
+    """Return an error if a host's ``ansible_connection`` is not a kind of ssh, or else None."""
     connection = (
         _unwrap_variable(key_path, "ansible_connection", variables.get("ansible_connection")) or "ssh"
     )
@@ -216,6 +218,8 @@ def _refuse_upper_case_variables(key_path: str, variables: Mapping[str, Any]) ->
 
 
 def _variables_to_host_settings(key_path: str, variables: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert a host's Ansible variables to the keys of an Overweave inventory. ``key_path`` locates the host
+    in error messages."""
     settings: dict[str, Any] = {}
     arguments = [_unwrap_variable(key_path, name, variables.get(name)) for name in SSH_ARGUMENT_VARIABLES]
     if ssh_arguments := " ".join(str(text) for text in arguments if text):
@@ -269,10 +273,12 @@ def _unwrap_variable(key_path: str, name: str, value: object) -> object:
 
 
 def _as_mapping(value: object) -> Mapping[str, Any]:
+    """Return the value if it is a dict, or else an empty dict."""
     return value if isinstance(value, dict) else {}
 
 
 def _list_strings(value: object) -> list[str]:
+    """Return the strings among a list's items or a dict's keys; none for any other value."""
     return [word for word in value if isinstance(word, str)] if isinstance(value, list | dict) else []
 
 
@@ -292,8 +298,10 @@ def _list_group_hosts(groups: Mapping[str, Mapping[str, Any]], name: str) -> lis
 
 
 class _LazyGroupMembers(Mapping[str, Sequence[str]]):
-    """The members of each group that are among ``hosts``. They are looked up on demand: a thousand nested
-    groups can have a million."""
+    """A mapping from each Ansible group to its members that are among ``hosts``.
+
+    They are looked up on demand, because a thousand nested groups can have a million memberships.
+    """
 
     def __init__(self, groups: Mapping[str, Mapping[str, Any]], hosts: frozenset[str]) -> None:
         self._groups, self._hosts = groups, hosts
@@ -324,6 +332,8 @@ def _inherit_group_variables(groups: Mapping[str, Mapping[str, Any]]) -> dict[st
     depths = _compute_group_depths(groups)
 
     def rank_group(name: str) -> tuple[int, int, str]:
+        """Return a sort key for Ansible's variable precedence: the group's depth, its priority, then its
+        name."""
         priority = read_number(
             _as_mapping(groups[name].get("vars")).get("ansible_group_priority", PlainScalar("1"))
         )

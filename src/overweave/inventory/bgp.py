@@ -54,6 +54,8 @@ class GivenBgp(CautiousModel):
 
 
 def _read_false_or_mapping(value: object) -> object:
+    """Accept the ``bgp`` section as a mapping, or turn ``bgp: false`` into settings without routers. Raises
+    `ValueError` for anything else."""
     if isinstance(value, dict):
         return value
     if not isinstance(value, list) and read_flag(value) is False:

@@ -32,6 +32,8 @@ from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStor
 
 
 def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
+    """Turn a parsed inventory into the hosts and their wanted settings. Relative paths start at ``folder``.
+    Raises `InventoryError` if settings contradict each other."""
     hosts = [
         _build_host(name, given_host or GivenHost(), wanted.ssh, folder)
         for name, given_host in wanted.hosts.items()
@@ -81,6 +83,8 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
 
 
 def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> model.Host:
+    """Build a host from its inventory entry, with the ``ssh`` section as defaults. Relative paths start at
+    ``folder``."""
     user, address, port = split_ssh_target(host.address or name)
     for key, in_address, explicit in (("user", user, host.user), ("port", port, host.port)):
         if in_address and explicit and in_address != explicit:
@@ -118,6 +122,8 @@ def refuse_unsupported_encryption(fleet: model.Fleet) -> None:
 
 
 def _build_store(wanted: GivenStore, backend: str) -> model.Store:
+    """Build the settings of the cluster store (Consul or etcd) from the inventory's ``store`` section, with
+    defaults filled in."""
     address, _, port = (wanted.external or "").partition(":")
     # Each of these keys makes sense for one kind of store only, so it decides the kind.
     kind_specific_keys = {"kind", "image", "port", "options", "run_as", "tls", "backup"}
@@ -139,7 +145,8 @@ def _build_store(wanted: GivenStore, backend: str) -> model.Store:
 
 
 def _refuse_misplaced_store_keys(hosts: Sequence[model.Host], wanted: GivenStore) -> None:
-    """Refuses settings of our own store for an external one, and an image for a service."""
+    """Raise `InventoryError` for cluster store settings that don't apply: server settings for an external
+    store, or an image for a store that runs as a systemd service."""
     if wanted.run_as == SERVICE and "image" in wanted.model_fields_set:
         raise InventoryError(
             "store.image",
@@ -158,7 +165,8 @@ def _refuse_misplaced_store_keys(hosts: Sequence[model.Host], wanted: GivenStore
 
 
 def _refuse_other_backend_keys(hosts: Sequence[model.Host], wanted: GivenInventory) -> None:
-    """Refuses settings for another backend than the one that was asked for by name."""
+    """Raise `InventoryError` for settings that don't fit the inventory's ``backend``, such as a cluster store
+    for a swarm, and for an invalid number of managers."""
     if wanted.backend == SWARM:
         marked = [f"hosts.{host.name}.store" for host in hosts if host.store]
         if misplaced := marked or (["store"] if wanted.store.model_fields_set else []):
@@ -193,7 +201,11 @@ def _refuse_other_backend_keys(hosts: Sequence[model.Host], wanted: GivenInvento
 def _check_role_count(
     key_path: str, count: int | None, hosts: Sequence[model.Host], key: str, role_phrase: str
 ) -> None:
-    """Refuses more hosts marked with ``key`` than ``count``, and a ``count`` above the number of hosts."""
+    """Raise `InventoryError` if the wanted ``count`` of managers or store servers is below the number of
+    hosts marked ``key: true``, or above the number of all hosts.
+
+    ``key_path`` and ``role_phrase`` are for the message.
+    """
     names = [host.name for host in hosts if getattr(host, key)]
     if count and len(names) > count:
         raise InventoryError(
@@ -207,6 +219,8 @@ def _check_role_count(
 
 
 def _resolve_path(folder: Path, text: str, key_path: str) -> Path:
+    """Expand ``~`` in the path ``text``, and start a relative path at ``folder``. ``key_path`` names the
+    inventory key in errors."""
     try:
         return folder / Path(text).expanduser()
     except RuntimeError as e:

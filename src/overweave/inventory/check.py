@@ -40,10 +40,13 @@ def parse_target(text: str) -> Target:
 
 
 def _normalise_target(text: str) -> str:
+    """Validate an egress target, ``HOST`` or ``HOST:PORT``, and return its canonical spelling."""
     return str(parse_target(text))
 
 
 def _validate_finding_name(text: str) -> str:
+    """Return the text if it has the form of a check's name, such as ``egress.fleet``. Raises `ValueError`
+    otherwise."""
     if not re.fullmatch(r"[a-z][a-z0-9-]{0,40}(\.[a-z0-9-]{1,40})?", text):
         raise ValueError(f"'{to_safe_line(text, 100)}' is not the name of a finding, such as egress.fleet")
     return text
@@ -72,6 +75,8 @@ class GivenCheck(Model):
 
 
 def build_check_settings(given: GivenCheck, hosts: Sequence[str]) -> Check:
+    """Build the egress targets and tolerated findings of `fab check` from the inventory's section. ``hosts``
+    are the valid host names."""
     rules = []
     for number, rule in enumerate(given.accept):
         refuse_unknown_hosts(f"check.accept.{number}.hosts", rule.hosts or [], hosts)

@@ -68,8 +68,8 @@ def read_inventory_bytes(path: Path) -> bytes:
 
 
 def find_odd_characters(text: str) -> Iterator[tuple[int, str]]:
-    """Yield the index and the name, with an article, of each character that is invisible or only looks
-    plain."""
+    """Yield the index and a description, such as "a no-break space (U+00A0)", of each character that is
+    invisible or a lookalike of an ordinary one."""
     if text.isascii() and text.isprintable():
         return
     for index, character in enumerate(text):

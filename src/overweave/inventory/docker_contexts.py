@@ -24,6 +24,8 @@ def refuse_table_output(text: str) -> None:
 
 
 def are_contexts(value: object) -> bool:
+    """Return whether parsed JSON is one or more Docker contexts, as `docker context ls` or `docker context
+    inspect` prints them."""
     items: list[Any] = value if isinstance(value, list) else [value]
     return all(isinstance(item, dict) for item in items) and any(
         "Name" in item and ("DockerEndpoint" in item or "Endpoints" in item) for item in items
@@ -58,6 +60,8 @@ def parse_context_hosts(value: Any) -> dict[str, dict[str, Any]]:
 
 
 def _get_engine_endpoint(context: Mapping[str, Any]) -> str | None:
+    """Return the engine URL of a Docker context: "" if it is empty, None if the context has no endpoint
+    field."""
     if "DockerEndpoint" in context:
         return str(context["DockerEndpoint"] or "")
     if "Endpoints" not in context:

@@ -35,6 +35,7 @@ PLAIN_WORD = re.compile(r"[!-~]+")
 
 
 def is_null(value: object) -> bool:
+    """Return whether a value is None, or an unquoted YAML null: empty, ``~`` or ``null``."""
     return value is None or (
         isinstance(value, PlainScalar) and len(value) < 5 and value.lower() in NULL_WORDS
     )
@@ -51,6 +52,8 @@ class Model(BaseModel):
     @model_validator(mode="before")
     @classmethod
     def _drop_null_keys(cls, data: Any) -> Any:
+        """Remove known keys that have no value, so that their defaults apply. Keys in ``if_omitted`` stay, to
+        be refused later."""
         if not isinstance(data, dict):
             return data
         empty = {key for key, value in data.items() if is_null(value) and key in cls.model_fields}
@@ -64,6 +67,8 @@ class CautiousModel(Model):
     @field_validator("*", mode="before")
     @classmethod
     def _refuse_empty_value(cls, value: Any, info: ValidationInfo) -> Any:
+        """Raise `ValueError` for a key without a value if omitting that key has a wide meaning, such as "all
+        hosts"."""
         if is_null(value) and (meaning := cls.if_omitted.get(info.field_name or "")):
             raise ValueError(f"has no value; give it one, or remove the key for {meaning}")
         return value
@@ -155,8 +160,8 @@ def read_host_name(value: object) -> object:
 
 
 def infer_value_types(value: object) -> object:
-    """Give a value the types that YAML and JSON would give it, for a program that expects numbers and
-    flags."""
+    """Recursively convert unquoted text to the numbers, booleans and nulls that YAML would make of it, for
+    options that are passed on to another program."""
     match value:
         case dict():
             return {key: infer_value_types(item) for key, item in value.items()}

@@ -12,9 +12,10 @@ from .yaml_text import compose_yaml, node_to_value
 
 
 def read_host_names(path: Path) -> list[str]:
-    """Return the names of the hosts in an inventory file.
+    """Return the names of the hosts in an inventory file, quickly enough for shell completion.
 
-    Raises like `load.load_fleet`, but does not check the rest of an inventory that has plain names.
+    If the names are written out literally, the rest of the file is not validated. Otherwise it raises like
+    `load.load_fleet`.
     """
     if names := _read_literal_names(path):
         return names

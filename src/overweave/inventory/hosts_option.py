@@ -54,7 +54,8 @@ def refuse_duplicate_hosts(hosts: Iterable[Host]) -> None:
 
 
 def _make_shared_name_error(first: Host, second: Host) -> UsageError:
-    """Build the error for ``-H x:1,x:2``. Connections and facts are kept by name, so one would be lost."""
+    """Build the error for two hosts with the same name, as in ``-H web:22,web:2222``. Connections and facts
+    are kept by name, so one host would be lost."""
     entries = ", ".join(
         f"host{number}: {{address: '{host.access.address}', port: {host.access.port or SSH_PORT}}}"
         for number, host in enumerate((first, second), 1)
@@ -120,6 +121,7 @@ def expand_host_ranges(names: Iterable[str]) -> Iterator[str]:
 
 
 def _expand_ranges_in_word(word: str) -> Iterator[str]:
+    """Yield each host name that a pattern such as ``db[1-3]`` stands for."""
     match = RANGE_PATTERN.search(word)
     if match is None or match.span() == (0, len(word)):
         yield word
@@ -182,5 +184,6 @@ def choose_hosts(
 
 
 def _override_user_and_port(host: Host, typed: Access) -> Host:
+    """Return an inventory's host with the ssh user and port that were ``typed`` after ``-H``, if any."""
     access = replace(host.access, user=typed.user or host.access.user, port=typed.port or host.access.port)
     return replace(host, access=access)

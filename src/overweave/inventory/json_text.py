@@ -73,7 +73,8 @@ def _load_json(text: str) -> Any:
 
 
 def _blank_out(match: re.Match[str]) -> str:
-    """Removes a comment or a comma, but keeps its line ends, so that errors name the right line."""
+    """Return the replacement for a matched JSON comment or trailing comma: only its line ends, so that errors
+    name the right line. A matched string stays as it is."""
     return match[0] if match[0].startswith('"') else "\n" * match[0].count("\n")
 
 

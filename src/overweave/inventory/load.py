@@ -53,8 +53,8 @@ class Inventory:
 def load_inventory_file(path: Path, known: Hosts | None = None) -> Inventory:
     """Read an inventory. Relative paths in it start at its own folder. Raises `InventoryError`.
 
-    ``known`` says how ssh reaches the hosts. The file then has everything else that is wanted, of all of them
-    or some, and needs no list of hosts.
+    ``known`` has the hosts with their ssh settings, if these come from elsewhere. The file then only adds
+    settings, for all hosts or some, and need not list the hosts.
     """
     with _prefix_errors(str(path)):
         if path.is_dir():
@@ -92,8 +92,8 @@ def load_piped_inventory(data: bytes) -> Inventory:
 
 
 def parse_fleet(text: str, folder: Path = Path()) -> Fleet:
-    """Return the fleet of an inventory's text, in any format that `recognise` knows. Raises like
-    `load_fleet`."""
+    """Parse an inventory's text, in any supported format, into hosts and settings. Relative paths start at
+    ``folder``. Raises like `load_fleet`."""
     return _build_inventory(read_inventory(text), folder).choose(())
 
 
@@ -134,6 +134,8 @@ def _prefix_errors(source: str) -> Iterator[None]:
 
 
 def _build_inventory(reading: RawInventory, folder: Path, known: Hosts | None = None) -> Inventory:
+    """Validate parsed inventory data, and build its hosts and settings. Relative paths start at ``folder``;
+    ``known`` has hosts whose ssh settings come from elsewhere."""
     data, unusable = reading.data, dict(reading.unusable)
     if not reading.is_native_format and isinstance(hosts := data["hosts"], dict):
         data = {"hosts": _validate_hosts(hosts, unusable)}

@@ -19,7 +19,8 @@ MIN_PORT = 1024
 
 
 def parse_listen(text: str) -> tuple[str, int]:
-    """Parse an address, a port, or both, and fill in the defaults. Raises `ValueError`."""
+    """Parse where the monitor serves its metrics: an address, a port, or both. Return (address, port) with
+    defaults filled in, or raise `ValueError`."""
     parts = re.fullmatch(r"()([0-9]+)|\[(.+)\](?::([0-9]+))?|([^:]*):([0-9]+)|(.+)()", text.lower())
     address, port = [*(part for part in (parts.groups() if parts else ()) if part is not None), "", ""][:2]
     shown = to_safe_line(text, 100)
@@ -42,6 +43,8 @@ def parse_listen(text: str) -> tuple[str, int]:
 
 
 def _validate_listen(text: str) -> str:
+    """Return the text if it is a valid address or port for the monitor's metrics. Raises `ValueError`
+    otherwise."""
     parse_listen(text)
     return text
 
@@ -57,6 +60,8 @@ class NoMonitor(GivenMonitor):
 
 
 def _read_flag_or_mapping(value: object) -> object:
+    """Accept the ``monitor`` section as a mapping, as true (default settings) or as false (no monitor).
+    Raises `ValueError` for anything else."""
     flag = value if isinstance(value, dict | list) else read_flag(value)
     if isinstance(flag, bool):
         return GivenMonitor() if flag else NoMonitor()
@@ -71,6 +76,8 @@ FlagOrMonitor = Annotated[
 
 
 def build_monitor(given: GivenMonitor) -> Monitor:
+    """Build the settings of the hosts' monitor service from the inventory's section. Raises `InventoryError`
+    if its two ports are the same."""
     address, port = parse_listen(given.listen)
     if port == given.peer_port:
         key_path = "monitor.peer_port" if "peer_port" in given.model_fields_set else "monitor.listen"

@@ -119,6 +119,8 @@ def build_wanted_networks(
 
 
 def _build_wanted_network(name: str, network: GivenNetwork, fleet: Fleet) -> WantedNetwork:
+    """Validate one entry of the inventory's ``networks``, and resolve its hosts, parent interfaces, subnets
+    and containers."""
     key_path = f"networks.{name}"
     if name in (*PREDEFINED_NETWORKS, fleet.network.name):
         owner = "the overlay of `network:`" if name == fleet.network.name else "a network of the engine's own"
@@ -159,6 +161,7 @@ def _build_wanted_network(name: str, network: GivenNetwork, fleet: Fleet) -> Wan
 
 
 def make_swarm_only_error(path: str) -> InventoryError:
+    """Return the error for a setting, at the inventory key ``path``, that works only in Swarm mode."""
     return InventoryError(
         path,
         "works in Swarm mode only: with a cluster store containers fail to join",
@@ -167,7 +170,8 @@ def make_swarm_only_error(path: str) -> InventoryError:
 
 
 def _check_driver_settings(key_path: str, network: GivenNetwork, fleet: Fleet) -> None:
-    """Refuses keys that do not apply to the driver, and options that have a key of their own."""
+    """Raise `InventoryError` for network settings that don't fit the driver or each other, and for raw driver
+    options that have a dedicated inventory key."""
     drivers_by_key: dict[str, tuple[tuple[str, ...], str]] = {
         **dict.fromkeys(
             ("parent", "parents", "vlan", "mode", "shim"), (PARENT_INTERFACE_DRIVERS, "macvlan and ipvlan")
@@ -287,6 +291,8 @@ def _build_subnet(key_path: str, wanted: GivenSubnet, network: GivenNetwork, hos
 def _build_attachments(
     key_path: str, network: GivenNetwork, hosts: Sequence[str], subnets: Sequence[Subnet]
 ) -> Iterator[WantedAttachment]:
+    """Validate and yield the containers that the inventory connects to a network, with their aliases and
+    static addresses."""
     listed: set[tuple[str, str]] = set()
     fixed: dict[tuple[str, IPv4Address], str] = {}
     for number, container in enumerate(network.containers):
@@ -315,6 +321,8 @@ def _build_attachments(
 def _check_container_address(
     key_path: str, host: str, address: IPv4Address, subnets: Sequence[Subnet], network: GivenNetwork
 ) -> None:
+    """Raise `InventoryError` if a container's static address is outside the subnets, reserved, or in another
+    host's range."""
     subnet = next((s for s in subnets if address in s.subnet), None)
     if subnet is None:
         known = ", ".join(str(s.subnet) for s in subnets) or "a subnet that is given"

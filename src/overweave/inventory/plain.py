@@ -22,6 +22,7 @@ INTEGER_PATTERN = re.compile(r"([+-]?\d{1,300})(?:\.0*)?")
 
 
 def make_too_deep_error() -> InventoryError:
+    """Return the error for an inventory whose values are nested too deeply."""
     return BadInventory(f"has values in one another more than {DEPTH_LIMIT} levels deep")
 
 
@@ -30,12 +31,13 @@ def make_duplicate_key_error(key: str, prefix: str = "") -> InventoryError:
 
 
 class PlainScalar(str):
-    """An unquoted value as it was typed: ``1.10``, ``no``, ``22``."""
+    """An unquoted YAML or JSON value, kept as the text that was typed until the schema gives it a type:
+    ``1.10``, ``no``, ``22``."""
 
     __slots__ = ()
 
     def __repr__(self) -> str:
-        """For messages, which show numbers without quotation marks."""
+        """Return the value as messages show it: quoted, unless it is an integer."""
         return str(self) if INTEGER_PATTERN.fullmatch(self) else super().__repr__()
 
 

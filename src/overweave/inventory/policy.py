@@ -58,7 +58,8 @@ def normalise_ip_range(text: str) -> str:
 
 
 def _read_labels(value: object) -> object:
-    """Return labels as a list. They may also be one label, or a mapping as in Compose and Kubernetes."""
+    """Convert a single container label, or a mapping of labels as in Compose and Kubernetes, to a list such
+    as ``["role=db"]``."""
     if isinstance(value, dict) and all(
         isinstance(label_value, str | int | float) for label_value in value.values()
     ):
@@ -77,6 +78,8 @@ def _validate_label(text: str) -> str:
 
 
 def _validate_exact_name(text: str) -> str:
+    """Return the text if it is a literal container, project or service name. Raises `ValueError` for
+    wildcards and the like."""
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]*", text):
         raise ValueError(f"'{to_safe_line(text, 60)}' is no whole name; a label selects several containers")
     return text
@@ -102,6 +105,7 @@ class _StrictModel(BaseModel):
     @field_validator("*", mode="before")
     @classmethod
     def _refuse_null_or_peer_list(cls, value: Any, info: ValidationInfo) -> Any:
+        """Raise `ValueError` for a policy key without a value, and for a list under ``to`` or ``from``."""
         if is_null(value):
             advice = "; `allow: []` allows nothing" if info.field_name == "allow" else ""
             raise ValueError(f"has no value{advice}")
@@ -138,6 +142,7 @@ class GivenRule(_StrictModel):
 
 
 def require_rule_list(value: object) -> object:
+    """Return the ``policy`` section if it is a list. Raises `ValueError` otherwise."""
     if not isinstance(value, list):
         raise ValueError("must be a list of rules, each after a dash; `policy: []` removes the policy")
     return value
@@ -154,6 +159,8 @@ def build_policy(given: Sequence[GivenRule], hosts: Sequence[str]) -> tuple[Rule
 
 
 def _build_rule(key_path: str, given: GivenRule, hosts: Sequence[str]) -> Rule:
+    """Build an ingress (``to``) or egress (``from``) rule from its inventory entry at ``key_path``. ``hosts``
+    are the valid host names."""
     selector = given.to or given.from_
     if not selector or (given.to and given.from_):
         hint = (
@@ -177,6 +184,8 @@ def _build_rule(key_path: str, given: GivenRule, hosts: Sequence[str]) -> Rule:
 
 
 def _build_selector(given: GivenSelector) -> tuple[str, ...]:
+    """Return the label and name conditions that a container must all meet to be selected. Without any, every
+    container is selected."""
     compose = {policy.PROJECT_LABEL: given.project, policy.SERVICE_LABEL: given.service}
     labels = (*(given.label or ()), *(f"{key}={value}" for key, value in compose.items() if value))
     terms = (*map(make_label_term, labels), *([make_name_term(given.name)] if given.name else []))
@@ -184,6 +193,8 @@ def _build_selector(given: GivenSelector) -> tuple[str, ...]:
 
 
 def _build_peer(key_path: str, given: GivenPeer | None, hosts: Sequence[str]) -> Allow:
+    """Build an allow entry, still without ports, for the containers, hosts or address ranges that ``given``
+    names. None allows anybody."""
     if given is None:
         return Allow()
     selects_containers = bool(given.model_fields_set & GivenSelector.model_fields.keys())
@@ -206,6 +217,8 @@ def _build_peer(key_path: str, given: GivenPeer | None, hosts: Sequence[str]) ->
 
 
 def _subtract_ranges(key_path: str, ranges: Sequence[str], holes: Sequence[str]) -> Iterator[str]:
+    """Return the CIDR ranges that are left of ``ranges`` without ``holes``. Raises `InventoryError` at
+    ``key_path`` unless each hole is a proper part of a range."""
     networks: list[Any] = [ip_network(network) for network in ranges]
     remaining = networks
     for hole in map(ip_network, holes):

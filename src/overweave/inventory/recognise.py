@@ -59,6 +59,8 @@ def read_inventory(text: str, path: Path | None = None) -> RawInventory:
 
 
 def _read_structured_inventory(value: Any, path: Path | None) -> RawInventory:
+    """Read parsed JSON or YAML as Docker contexts, a host list, an Ansible inventory or an Overweave
+    inventory, whichever it is."""
     if docker_contexts.are_contexts(value):
         return RawInventory("Docker contexts", {"hosts": docker_contexts.parse_context_hosts(value)})
     if isinstance(value, list) and value and all(isinstance(word, str) for word in value):
@@ -74,7 +76,8 @@ def _read_structured_inventory(value: Any, path: Path | None) -> RawInventory:
 
 
 def _read_line_based_inventory(text: str, path: Path | None) -> RawInventory | None:
-    """Read a text that is neither JSON nor YAML with keys. Return None if its format is unknown."""
+    """Read a text as an ssh configuration, an Ansible INI file or script, or a plain list of hosts. Return
+    None if it is none of these."""
     if ssh_config.SSH_CONFIG_DIRECTIVE.search(text):
         return RawInventory(
             "an ssh configuration", {"hosts": ssh_config.parse_ssh_config_hosts(text)}, ssh_config=text
@@ -86,12 +89,16 @@ def _read_line_based_inventory(text: str, path: Path | None) -> RawInventory | N
 
 
 def _read_through_ansible(path: Path | None) -> RawInventory:
+    """Read an inventory by running `ansible-inventory` on its file. Raises `InventoryError` if there is no
+    file, as with piped input."""
     if path is None:
         raise ansible.make_needs_ansible_error(path)
     return read_inventory(ansible.run_ansible_inventory(path))
 
 
 def _read_host_list(text: str) -> RawInventory | None:
+    """Read a text with one host per line, or one line of comma-separated hosts. Return None if it has YAML
+    keys or no hosts."""
     if YAML_KEY_LINE.search(text):
         return None
     hosts: list[str] = []

@@ -50,11 +50,11 @@ ADVERTISE_PATTERN = (
 
 
 def parse_store_kind(value: object) -> object:
-    """Return the kind of store in lower case.
+    """Return the kind of cluster store in lower case, and raise `ValueError` for ZooKeeper.
 
-    Refuses ZooKeeper: engines offer it as a store, but no overlay works with it. They take its list of
-    names for a list of keys. Measured with Debian's 20.10.5 and 20.10.24; Docker's own packages are built
-    from the same code. Raises `ValueError`.
+    Docker offers ZooKeeper as a store, but no overlay works with it: engines mistake its list of names for a
+    list of keys. Measured with Debian's 20.10.5 and 20.10.24; Docker's own packages are built from the same
+    code.
     """
     word = read_choice(value)
     if word == "zookeeper":
@@ -236,6 +236,7 @@ class GivenSwarm(Model):
 
 
 def _read_prefix_length(value: object) -> object:
+    """Remove the slash from a prefix length that is written like ``/24``."""
     return value.removeprefix("/") if isinstance(value, str) else value
 
 
@@ -370,6 +371,8 @@ def _format_missing_space_hint(text: str, model: type[BaseModel]) -> str:
 
 
 def _suggest_known_key(key: str, location: tuple[int | str, ...]) -> str:
+    """Return a hint for an unknown inventory key at pydantic's error ``location``: a missing space, the most
+    similar key, or all keys of that section."""
     parents = [part for part in location[:-1] if isinstance(part, str)]
     if parents[:1] == ["networks"]:
         del parents[1:2]  # the network's name

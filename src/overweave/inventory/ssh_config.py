@@ -37,8 +37,8 @@ MAX_INCLUDE_DEPTH = 16
 
 
 def parse_ssh_config_hosts(text: str) -> dict[str, dict[str, Any]]:
-    """Return the hosts that are named without a pattern, with the keys of an inventory. Raises
-    `InventoryError`."""
+    """Return the hosts that an ssh configuration names without wildcards, each with its address, user, port
+    and so on. Raises `InventoryError`."""
     lines = [*_read_host_lines(text, 0)]
     names = list(dict.fromkeys(name for line in lines for name in line))
     if len(names) > HOSTS_LIMIT:
@@ -77,6 +77,8 @@ def _read_host_lines(text: str, depth: int) -> Iterator[list[str]]:
 
 
 def _read_included_host_lines(patterns: list[str], depth: int) -> Iterator[list[str]]:
+    """Yield the literal names on each Host line of the files that an ssh ``Include`` matches. ``depth``
+    counts nested includes."""
     if depth > MAX_INCLUDE_DEPTH:
         return
     for pattern in patterns:
@@ -107,6 +109,8 @@ def resolve_ssh_settings(
 
 
 def _resolve_host_settings(name: str, configuration: str, options: tuple[str, ...]) -> dict[str, Any]:
+    """Ask `ssh -G` for one host's address, user, port, keys and jump host, and return those that are
+    configured, as inventory settings."""
     values = resolve_ssh_config(name, configuration, options)
     first_values = {keyword: keyword_values[0] for keyword, keyword_values in values.items()}
     settings: dict[str, Any] = {}

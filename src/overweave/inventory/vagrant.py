@@ -148,6 +148,7 @@ def _run_vagrant(*words: str, folder: Path | None = None) -> str:
 
 
 def _parse_machine_readable(output: str) -> Iterator[tuple[str, str, str]]:
+    """Yield (machine, kind, value) for each line of Vagrant's ``--machine-readable`` output."""
     for line in output.splitlines():
         _, name, kind, value, *_ = (*line.split(","), "", "", "", "")
         yield name, kind, value

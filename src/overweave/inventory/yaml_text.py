@@ -35,9 +35,10 @@ NUMBER_AND_BOOL_TAGS = tuple(f"{TAG_PREFIX}{name}" for name in ("int", "float", 
 
 
 class _TextOnlyLoader(_Loader):  # type: ignore[misc]
-    """Reads every plain word as text."""
+    """A YAML loader that keeps unquoted values as strings, instead of guessing numbers and booleans."""
 
     def resolve(self, kind: type[yaml.Node], value: object, implicit: object) -> str:
+        """Return the YAML tag for a node by its kind alone, so that every scalar is a string."""
         return TAG_BY_NODE_TYPE[kind]
 
 
@@ -103,6 +104,8 @@ class _NodeConverter:
         return value
 
     def _convert_collection(self, node: yaml.Node, depth: int) -> Any:
+        """Convert a YAML sequence to a list, or a mapping to a dict. Applies ``<<`` merges, and refuses
+        duplicate keys."""
         if node.tag not in (f"{TAG_PREFIX}map", f"{TAG_PREFIX}seq"):
             raise _make_unknown_tag_error(node)
         if isinstance(node, yaml.SequenceNode):
@@ -123,18 +126,22 @@ class _NodeConverter:
         return inherited | mapping
 
     def _convert_merged_mapping(self, node: yaml.Node, depth: int) -> dict[str, Any]:
+        """Convert the value of a YAML merge key (``<<``), which must be a mapping."""
         values = self.convert(node, depth)
         if not isinstance(values, dict):
             raise BadInventory(f"line {_get_line_number(node)}: `<<` takes a mapping, as in `<<: *common`")
         return values
 
     def _count_values(self, count: int) -> None:
+        """Add to the number of values read, and raise `InventoryError` above the limit, which stops alias
+        bombs."""
         self._count += count
         if self._count > VALUES_LIMIT:
             raise BadInventory(f"has more than {VALUES_LIMIT} values, which no inventory has")
 
 
 def _convert_scalar(node: yaml.ScalarNode) -> str | None:
+    """Return a YAML scalar as text: a `PlainScalar` if it is unquoted, and None if nothing was written."""
     text: str = node.value
     if node.tag == f"{TAG_PREFIX}str":
         return text if node.style else (PlainScalar(text) if text else None)
@@ -173,7 +180,8 @@ def find_key_line(text: str, key_path: str) -> int | None:
 
 
 class LineRange(NamedTuple):
-    """A range of line numbers, from 1. ``shared`` means that something else is on these lines, too."""
+    """The lines, counted from 1, that a host's entry takes in an inventory file. ``shared`` means that other
+    YAML content is on these lines, too."""
 
     first: int
     last: int

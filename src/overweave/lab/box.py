@@ -84,10 +84,13 @@ class VagrantBox:
 
     @property
     def catalog(self) -> Path:
+        """The path of the JSON file that describes the box to ``vagrant box add``."""
         return self.folder / "catalog.json"
 
     @property
     def inventory(self) -> Path:
+        """The path of the partial inventory that lists the container image archives which come with the
+        box."""
         return self.folder / "inventory.yml"
 
     @property
@@ -98,8 +101,8 @@ class VagrantBox:
 
 
 def ensure_box(suite: str, progress: Callable[[str], None], mirror: str = "") -> tuple[VagrantBox, bool]:
-    """Build a suite's box unless one of the current recipe exists, and return it with whether it was built
-    now.
+    """Build the Vagrant box for a Debian ``suite`` unless an up-to-date one exists. Return the box, and
+    whether it was built now.
 
     ``mirror`` is the address of a Debian mirror, or "" for mmdebstrap's default. Only one build runs at a
     time, and it removes what a killed build has left.
@@ -137,6 +140,7 @@ def compute_box_checksum(image_key: str) -> str:
 
 
 def _read_built_checksum(box: VagrantBox) -> str:
+    """Return the checksum of the inputs that the cached box was built from, or "" if it is not built."""
     try:
         return (box.folder / "sum").read_text()
     except FileNotFoundError:

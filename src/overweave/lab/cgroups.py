@@ -69,7 +69,8 @@ def make_group(folder: Path) -> None:
 
 
 def thaw_groups(folders: Iterable[Path]) -> None:
-    """Let paused containers go on: in version 1 a frozen process does not die when it is killed."""
+    """Unfreeze these control groups and those below them, so that paused containers can be killed: in cgroup
+    v1 a frozen process does not die."""
     for file in _find_control_files(folders, "freezer.state"):
         with suppress(OSError):
             file.write_text("THAWED")
@@ -100,6 +101,7 @@ def remove_groups(folders: Iterable[Path]) -> None:
 
 
 def _try_remove_tree(top: Path) -> bool:
+    """Try once to remove a control group and the groups below it, and return whether it is gone."""
     try:
         for path, _, _ in os.walk(top, topdown=False):
             os.rmdir(path)

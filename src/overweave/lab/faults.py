@@ -33,7 +33,8 @@ def kill_engine(host: LabHost) -> None:
 
 
 def start_engine(host: LabHost) -> None:
-    """Undo `kill_engine`, however often the engine was killed. Returns when it is active."""
+    """Start Docker on a lab host, even if repeated kills have hit systemd's restart limit, and wait until it
+    is active."""
     _run_on_host(host, "systemctl", "reset-failed", "docker.service", "docker.socket")
     _run_on_host(host, "systemctl", "start", "docker.service")
 
@@ -116,6 +117,7 @@ def set_mtu(host: LabHost, size: int) -> None:
 
 
 def undo_mtu(host: LabHost) -> None:
+    """Restore the original MTU of the host's eth0."""
     set_mtu(host, network.plan_host_nic(host.spec, host.number).mtu)
 
 
@@ -137,6 +139,8 @@ def _run_on_host(host: LabHost, *words: str) -> str:
 
 
 def _add_iptables_rules(host: LabHost, rules: Iterable[tuple[str, ...]]) -> None:
+    """Add rules, unless they exist, to the lab host's chain for injected faults, which filters both INPUT and
+    OUTPUT."""
     if not host.run(("iptables", "-w", "-n", "-L", CHAIN)).ok:
         _run_on_host(host, "iptables", "-w", "-N", CHAIN)
     for hook in ("INPUT", "OUTPUT"):
@@ -148,6 +152,8 @@ def _add_iptables_rules(host: LabHost, rules: Iterable[tuple[str, ...]]) -> None
 
 
 def _start_userspace_netem(host: LabHost, loss_percent: float, delay_ms: float) -> None:
+    """Put a process that drops and delays frames between the host's veth and the lab's bridge, for kernels
+    without netem."""
     spec, veth = host.spec, host.spec.get_veth_name(host.number)
     plug = spec.plug(host.number)
     # The program can forward only frames that fit on the wire, so no segmentation may be left to a NIC.

@@ -48,7 +48,8 @@ exec unshare --mount --propagation slave sh -c '
 
 @frozen
 class LabHost:
-    """A host of a lab, running or not."""
+    """A throw-away Docker host for testing, which is a systemd-nspawn container on this machine. It may be
+    powered off."""
 
     spec: LabSpec
     number: int
@@ -69,7 +70,8 @@ class LabHost:
 
     @property
     def engine(self) -> str:
-        """The name of the recipe that the host's image, with its Docker engine, is built from."""
+        """The name of the host's Docker variant, such as ``28`` or ``20.10-consul``, which selects its root
+        file system."""
         return self.spec.engine(self.number)
 
     @property
@@ -116,6 +118,7 @@ class LabHost:
 
     @property
     def folder(self) -> Path:
+        """The folder on this machine with the host's disk, console log and PID file."""
         return self.spec.folder / "hosts" / self.name
 
     @property
@@ -136,10 +139,15 @@ class LabHost:
 
     @property
     def has_disk(self) -> bool:
+        """Whether `prepare` has finished creating the host's writable file system."""
         return (self.folder / "upper/etc/ssh/ssh_host_ed25519_key.pub").exists()
 
     def prepare(self, authorized_key: str, layers: Sequence[Path]) -> None:
-        """Create the host's disk, with its own identity. ``layers`` are between it and the image."""
+        """Create the host's writable file system, with its own hostname, machine ID and ssh host key.
+
+        ``authorized_key`` may log in. ``layers`` are overlayfs folders between this file system and the base
+        image.
+        """
         etc = self.folder / "upper/etc"
         shutil.rmtree(self.folder, ignore_errors=True)
         for path in (etc / "ssh", self.folder / "work", self.folder / "root", self.folder / "docker"):
@@ -247,10 +255,12 @@ class LabHost:
 
     @property
     def _process_record(self) -> Path:
+        """The file with the PID and start time of the host's systemd-nspawn process."""
         return self.folder / "process"
 
     @property
     def _layers_file(self) -> Path:
+        """The file that lists the overlayfs layers between the host's writable folder and its base image."""
         return self.folder / "layers"
 
     @property

@@ -30,7 +30,8 @@ suite itself, which Debian keeps for longer than its security updates."""
 
 @frozen
 class Image:
-    """A finished image in the cache."""
+    """A built and cached base image for lab hosts: a Debian root file system, and archives of container
+    images."""
 
     folder: Path
 
@@ -79,15 +80,18 @@ def compute_image_key(image_recipe: recipe.Recipe) -> str:
 
 
 def find_cached_image(engine: str) -> Image | None:
-    """Return an engine's image if it is already built. Raises `UsageError` for an unknown engine."""
+    """Return the base image for lab hosts with the Docker variant ``engine``, or None if it is not built yet.
+    Raises `UsageError` for an unknown variant."""
     image = Image(cache_root() / compute_image_key(recipe.get_recipe(engine)))
     return image if image.folder.is_dir() else None
 
 
 def ensure_engine_image(engine: str, progress: Callable[[str], None]) -> Image:
-    """Return an engine's image, building it if it is not cached.
+    """Return the base image for lab hosts with the Docker variant ``engine``, building it if it is not
+    cached.
 
-    Raises `LabUnavailable`, which names the other engines: a mirror may still have their Debian suites.
+    If the build fails, `LabUnavailable` suggests the other variants: a mirror may still have their Debian
+    suites.
     """
     image_recipe = recipe.get_recipe(engine)
     try:

@@ -19,8 +19,8 @@ def render_inventory(
     """Return a lab's inventory as YAML. ``hosts`` maps names to addresses, and ``archives`` maps image names
     to files.
 
-    ``store`` and ``probe`` are names in ``archives``; ``store`` is "" if the lab has none. Without
-    ``archives`` the inventory names no image.
+    ``store`` is the Consul or etcd image among them, or "" if the lab has none, and ``probe`` the image for
+    test containers. Without ``archives`` the inventory names no image.
     """
     lines = [
         f"ssh: {{user: root, key: {_quote_yaml_string(key)}, "
@@ -32,7 +32,8 @@ def render_inventory(
 
 
 def images(*, store: str, probe: str, archives: Mapping[str, Path]) -> str:
-    """Return the part of the inventory that names the store and the images, as YAML."""
+    """Return an inventory's YAML for the Consul or etcd image (``store``, "" for none), the image of test
+    containers (``probe``), and the images' archive files."""
     lines = [
         *(
             [f"store: {{kind: {store.partition(':')[0]}, image: {_quote_yaml_string(store)}}}"]

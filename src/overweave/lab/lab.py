@@ -96,16 +96,19 @@ class Lab:
         behind_nat: int | None = None,
         like: Sequence[str] = (),
     ) -> Lab:
-        """Create a lab, or complete an existing one: boot the hosts that are off, and add missing ones.
+        """Create a lab of throw-away Docker hosts, or complete an existing one: boot the hosts that are off,
+        and add missing ones.
 
-        ``hosts`` is their number, ``subnet`` an IPv4 range in CIDR form, and ``engines`` are names from
-        `recipe.RECIPES` that the hosts take in turn. ``behind_nat`` is how many hosts, the last ones, have a
-        router of their own. The hosts take the profiles in ``like`` in turn, each as
-        `profiles.parse_profiles` reads it. Without these arguments an existing lab stays as it is. A new lab
-        has 3 hosts, or one for each engine or profile, in the next free /24 of 10.96.0.0/16, with
-        `recipe.DEFAULT_ENGINE`, or with `profiles.PROFILE_ENGINE` if it has profiles. Returns when every host
-        answers ssh and has an active engine, unless it is fresh. If it fails or is interrupted, it removes
-        what it made.
+        ``hosts`` is their number, and ``subnet`` an IPv4 range in CIDR form. ``engines`` are Docker variants
+        from `recipe.RECIPES`, and ``like`` has profiles of systems to imitate, such as ``ubuntu+cloud``; both
+        are assigned to the hosts round-robin. ``behind_nat`` is how many hosts, the last ones, have a NAT
+        router of their own.
+
+        Without these arguments an existing lab stays as it is. A new lab has 3 hosts, or one for each engine
+        or profile, in the next free /24 of 10.96.0.0/16, with `recipe.DEFAULT_ENGINE`, or with
+        `profiles.PROFILE_ENGINE` if it has profiles. Returns when every host answers ssh and runs Docker,
+        which hosts with the profile ``fresh`` need not have. If it fails or is interrupted, it removes what
+        it made.
 
         Raises `LabUnavailable` if this machine can't run a lab, `UsageError` for impossible arguments or ones
         that contradict the existing lab, and `DeadlineExceeded` if a host does not come up.
@@ -176,7 +179,11 @@ class Lab:
         like: tuple[str, ...],
         progress: Progress,
     ) -> Lab:
-        """Build a new lab's images, reserve its subnet and save its spec. No host is created yet."""
+        """Build a new lab's base images, reserve its subnet and save its settings. No host is created yet.
+
+        ``behind_nat`` has the numbers of the hosts that get a NAT router, and ``like`` the systems that hosts
+        imitate, such as ``ubuntu+cloud``.
+        """
         images = tuple(str(image.ensure_engine_image(engine, progress).folder) for engine in engines)
         with locked(get_state_root() / "subnets.lock"):
             chosen_subnet = network.choose_free_subnet(subnet, [lab.spec.network for lab in cls.all()])
@@ -199,6 +206,8 @@ class Lab:
         return cls(spec)
 
     def _create_and_boot_hosts(self, lock: int, progress: Progress) -> None:
+        """Create the lab's bridge and missing hosts, boot the hosts that are off, and wait for them. ``lock``
+        is the descriptor of the lab's lock file."""
         # Saved before anything is made, so that everything can be found and removed.
         self.spec.save()
         Machine().register_lab(self.spec.folder)
@@ -288,6 +297,7 @@ def _hold_lab_lock(name: str) -> Iterator[int]:
 
 
 def _power_cycle(host: LabHost, lock: int) -> None:
+    """Kill whatever is left of a lab host, and boot it. ``lock`` is the descriptor of the lab's lock file."""
     host.kill()
     host.start(lock)
 
@@ -310,8 +320,12 @@ def grow_spec(
     behind_nat: int | None,
     like: tuple[str, ...] = (),
 ) -> LabSpec:
-    """Return an existing spec with the requested number of hosts. Only new hosts can get routers. Any other
-    change raises `UsageError`."""
+    """Return an existing lab's settings, enlarged to ``hosts`` hosts, of which ``behind_nat`` have a NAT
+    router.
+
+    Only added hosts can get routers. Any other change, as of the engines, the subnet or the imitated systems
+    (``like``), raises `UsageError`.
+    """
     count = existing.count if hosts is None else hosts
     routers = len(existing.behind_nat)
     new_routers = 0 if behind_nat is None else behind_nat - routers

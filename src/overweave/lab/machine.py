@@ -44,10 +44,11 @@ class _MachineRecord(TypedDict):
 
 @frozen
 class Machine:
-    """The machine-wide settings that labs change and restore.
+    """The machine-wide kernel limits and the /run/netns mount, which the first lab changes and the last lab
+    restores.
 
-    ``limits`` and ``netns`` are the kernel's folders. ``shared`` holds the record for the labs of all state
-    folders, and is gone after a reboot, like the changed limits.
+    ``limits`` and ``netns`` are their paths. ``shared`` is the folder that lists all labs, whatever their
+    state folder, and the original values. It is gone after a reboot, like the changed limits.
     """
 
     limits: Path = Path("/proc/sys")
@@ -55,10 +56,8 @@ class Machine:
     shared: Path = Path("/run/overweave-lab")
 
     def register_lab(self, lab: Path) -> None:
-        """Prepare the machine for the lab in the folder ``lab``.
-
-        Raises limits that are too low for a lab, and records the old values first.
-        """
+        """Add the lab in the folder ``lab`` to this machine's list of labs, and increase the sysctl limits
+        that are too low for it, saving the old values first."""
         with locked(self.shared / "lock"):
             record = self._read_record()
             record["labs"] = sorted({*_list_existing_labs(record), str(lab)})
@@ -92,6 +91,8 @@ class Machine:
             self.shared.rmdir()
 
     def _read_record(self) -> _MachineRecord:
+        """Read the list of labs and this machine's original settings, or start an empty list if none is
+        saved."""
         try:
             record: _MachineRecord = json.loads((self.shared / "record.json").read_text())
         except FileNotFoundError:
@@ -100,4 +101,5 @@ class Machine:
 
 
 def _list_existing_labs(record: _MachineRecord) -> list[str]:
+    """Return the folders of the registered labs that still exist on disk."""
     return [lab for lab in record["labs"] if Path(lab, SPEC_FILE).exists()]

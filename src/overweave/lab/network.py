@@ -175,8 +175,8 @@ def forward_port(spec: LabSpec, number: int, protocol: str, port: int) -> None:
 
 
 def _connect_router(spec: LabSpec, number: int) -> None:
-    """Connect a host to its router. A home router lets only ssh in; a cloud router translates its public
-    address to the host's, for all ports."""
+    """Connect lab host ``number`` to its simulated NAT router. A home router lets only ssh in; a cloud router
+    translates its public address to the host's, for all ports."""
     router, namespace, host_nic = (
         spec.get_router_namespace(number),
         spec.get_host_namespace(number),
@@ -217,9 +217,9 @@ def _run_in_namespace(namespace: str, *argv: str) -> None:
 
 
 def remove_host_network(spec: LabSpec, number: int) -> None:
-    """Remove a host's cable, its namespace and that of its router, if they exist.
+    """Remove a lab host's veth pair, its network namespace and that of its router, if they exist.
 
-    The cable goes first, because a deleted namespace releases its devices only after a while.
+    The veth pair goes first, because a deleted namespace releases its devices only after a while.
     """
     if _interface_exists(spec.get_veth_name(number)):
         must("ip", "link", "delete", spec.get_veth_name(number))

@@ -32,10 +32,10 @@ def start_detached(
     lock: int,
     environment: Mapping[str, str] = ENVIRONMENT,
 ) -> None:
-    """Start a program in its own session, and return as soon as it is recorded.
+    """Start a program in its own session, and return once its PID and start time are in the file ``record``.
 
-    The file ``record`` gets its pid and start time, and ``log`` its output. ``lock`` is held until the record
-    is written, even if this process is killed meanwhile.
+    ``log`` gets its output. The lock with the descriptor ``lock`` is held until that PID file is written,
+    even if this process is killed meanwhile.
     """
     record.unlink(missing_ok=True)
     with log.open("ab") as output:

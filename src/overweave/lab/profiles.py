@@ -20,8 +20,8 @@ DISK_PROFILES = frozenset({"ubuntu", "rhel", "fresh"})
 
 
 def parse_profiles(text: str) -> frozenset[str]:
-    """Parse one host's profiles from text such as ``ubuntu+cloud``. Raises `UsageError` for unknown or
-    conflicting profiles."""
+    """Parse which kinds of system a lab host imitates, from text such as ``ubuntu+cloud``. Raises
+    `UsageError` for unknown or conflicting profiles."""
     names = frozenset(name.strip() for name in text.split("+"))
     if unknown := sorted(names - {*PROFILE_NAMES}):
         raise UsageError(
@@ -38,13 +38,18 @@ def parse_profiles(text: str) -> frozenset[str]:
 
 
 def format_profiles(profiles: frozenset[str]) -> str:
-    """Return the canonical text for these profiles, which `parse_profiles` reads back."""
+    """Join a lab host's profiles into text such as ``ubuntu+cloud``, or ``debian`` for none. `parse_profiles`
+    reads it back."""
     return "+".join(name for name in PROFILE_NAMES if name in profiles) or "debian"
 
 
 def check_engines(like: Sequence[str], engines: Sequence[str]) -> None:
-    """Check that every host that the lab may get has an engine that supports its profiles. Raises
-    `UsageError` otherwise."""
+    """Raise `UsageError` if a lab host would get a Docker variant that does not support the system that it
+    imitates.
+
+    ``like`` (such as ``ubuntu`` or ``rhel``) and ``engines`` are assigned round-robin. Hosts that may be
+    added later are checked, too.
+    """
     for index in range(lcm(len(like), len(engines))):
         disk_profiles, engine = (
             parse_profiles(like[index % len(like)]) & DISK_PROFILES,

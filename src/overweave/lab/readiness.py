@@ -50,6 +50,7 @@ class BannerProbe:
         self._socket = None
 
     def _connect(self) -> socket.socket:
+        """Open a non-blocking connection to the server, and send the request if there is one."""
         connection = socket.socket(self.family)
         connection.setblocking(False)
         error_number = connection.connect_ex(self.address())
@@ -96,6 +97,7 @@ class BootingHost:
             return False
 
     def _is_engine_in_state(self, state: str) -> bool:
+        """Return whether systemd reports docker.service as ``state``: "enabled" or "active"."""
         return self.host.run(("systemctl", f"is-{state}", "--quiet", "docker.service")).ok
 
     def close(self) -> None:

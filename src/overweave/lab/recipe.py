@@ -151,13 +151,14 @@ DEFAULT_ENGINE = "20.10-consul"
 
 
 def choose_store_kind(engines: Sequence[str]) -> str:
-    """Return the kind of store that all these engines can use, preferably Consul. If there is none, return a
-    kind that some of them can use."""
+    """Return "consul" or "etcd": the cluster store that all these Docker variants can use, preferably Consul,
+    or else one that some of them can use."""
     return "etcd" if "20.10-etcd" in engines and not {"26", "28"} & {*engines} else "consul"
 
 
 def get_recipe(engine: str) -> Recipe:
-    """Return an engine's recipe. Raises `UsageError` for an unknown engine."""
+    """Return the build instructions for the image of lab hosts with the Docker variant ``engine``. Raises
+    `UsageError` for an unknown variant."""
     if engine not in RECIPES:
         raise UsageError(
             f"there is no engine '{engine}' for lab hosts",

@@ -50,7 +50,8 @@ LEAVE_CONTAINER_HINT = "run the command on a real or virtual machine, or in a co
 
 
 class Privilege(NamedTuple):
-    """Something that network namespaces need and that no package supplies."""
+    """A missing precondition for creating network namespaces, such as root's rights or a capability, and how
+    to get it. No package supplies it."""
 
     name: str
     remedy: str
@@ -72,6 +73,7 @@ def find_missing_privilege() -> Privilege | None:
 
 
 def list_missing_features() -> list[str]:
+    """Return the kernel features that a lab needs and this machine lacks, such as vxlan or overlayfs."""
     return [name for name, test in KERNEL_FEATURE_TESTS.items() if not _succeeds_in_namespace(test)]
 
 
@@ -104,7 +106,8 @@ def make_requirements_error(
     features: Iterable[str] = (),
     purpose: str = "run a lab",
 ) -> LabUnavailable:
-    """Return the error that lists what this machine lacks for a ``purpose``."""
+    """Return the error that lists the packages and kernel features that this machine lacks for a ``purpose``.
+    ``root`` says whether the caller is root already."""
     lacks = []
     hints = []
     if packages := list(packages):
@@ -122,4 +125,5 @@ def make_requirements_error(
 
 
 def _succeeds_in_namespace(script: str) -> bool:
+    """Return whether a shell script succeeds in throw-away network and mount namespaces."""
     return run("unshare", "--net", "--mount", "sh", "-c", script).ok

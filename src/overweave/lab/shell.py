@@ -24,9 +24,11 @@ has ended."""
 
 
 def run(*argv: str, stdin: bytes = b"", timeout: float = 120, host: str = "") -> CommandResult:
-    """Run a program and return its result, whatever the exit code (127: there is no such program).
+    """Run a program on this machine and return its result, whatever the exit code (127: there is no such
+    program).
 
-    After ``timeout`` seconds it kills the program and raises `DeadlineExceeded`.
+    After ``timeout`` seconds it kills the program and raises `DeadlineExceeded`. ``host`` only labels that
+    error.
     """
     command = Command(argv, stdin)
     try:

@@ -87,11 +87,12 @@ def parse_subnet(text: str) -> IPv4Network:
 
 @frozen
 class LabSpec:
-    """The saved description of a lab, from which all its names and addresses are derived.
+    """The saved settings of a lab of local test hosts, from which all its names and addresses are derived.
 
-    The hosts take the ``engines`` in turn. ``images`` are the folders of their images in the cache, and
+    ``engines`` (Docker variants) and ``profiles`` (systems to imitate; see `get_profiles`) are assigned to
+    the hosts round-robin. ``images`` are the folders of the engines' base images in the cache, and
     ``cgroups`` the lab's folders in this machine's control groups. ``behind_nat``: the numbers of the hosts
-    that have a router of their own. The hosts take the ``profiles`` in turn, too; see `get_profiles`.
+    that have a NAT router of their own.
     """
 
     name: str
@@ -113,6 +114,7 @@ class LabSpec:
 
     @property
     def network(self) -> IPv4Network:
+        """The subnet of the lab's bridge."""
         return IPv4Network(self.subnet)
 
     @property
@@ -122,6 +124,7 @@ class LabSpec:
 
     @property
     def folder(self) -> Path:
+        """The folder with the lab's settings, ssh key and host disks."""
         return get_state_root() / self.name
 
     @property
@@ -151,7 +154,8 @@ class LabSpec:
 
     @property
     def home(self) -> IPv4Network:
-        """The subnet between a router and its host. The router has the first address, the host the second."""
+        """The private subnet between a simulated home NAT router and its host. The router has the first
+        address, the host the second."""
         return next(home for home in HOME_SUBNETS if not home.overlaps(self.network))
 
     @property
@@ -160,7 +164,8 @@ class LabSpec:
         return next(cloud for cloud in CLOUD_RANGES if not cloud.overlaps(self.network))
 
     def is_cloud_host(self, number: int) -> bool:
-        """Return whether a host has the network of the profile ``cloud``. ``behind_nat`` takes precedence."""
+        """Return whether a host imitates a cloud VM, with a private address behind 1:1 NAT. A host in
+        ``behind_nat`` gets a home router instead."""
         return "cloud" in self.get_profiles(number) and number not in self.behind_nat
 
     def get_eth0_address(self, number: int) -> IPv4Address:
@@ -170,7 +175,8 @@ class LabSpec:
         return self.home[2] if number in self.behind_nat else self.address(number)
 
     def engine(self, number: int) -> str:
-        """Return the name of a host's engine."""
+        """Return the name of the Docker variant that host ``number`` runs, such as ``28`` or
+        ``20.10-consul``."""
         return self.engines[(number - 1) % len(self.engines)]
 
     def get_profiles(self, number: int) -> frozenset[str]:

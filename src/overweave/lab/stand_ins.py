@@ -11,10 +11,13 @@ from .profiles import PROFILE_ENGINE
 
 
 def _make_package_layer(name: str, packages: str) -> Layer:
+    """Return the recipe for an overlayfs layer that installs these space-separated Debian packages."""
     return Layer(name, f"apt install --download-only {packages}", f"apt install {packages}\napt clean\n", {})
 
 
 def _make_os_release_file(name: str, like: str, version: str) -> tuple[int, str]:
+    """Return the mode and text of an /etc/os-release that imitates another distribution. ``like`` is its
+    ID_LIKE."""
     return 0o644, (
         f'NAME="Stand-in for {name}"\nPRETTY_NAME="Stand-in for {name} {version}, made from Debian"\n'
         f'ID={name.lower()}-stand-in\nID_LIKE="{like}"\nVERSION_ID="{version}"\n'
@@ -236,8 +239,8 @@ LAYER_ORDER = (
 
 
 def ensure_profile_layers(host_profiles: frozenset[str], progress: Callable[[str], None]) -> list[Path]:
-    """Return the layer folders for a host with these profiles, the topmost first. Builds the layers that are
-    not cached."""
+    """Return the overlayfs layers that make a lab host imitate another system, such as Ubuntu or RHEL, the
+    topmost first. Builds the layers that are not cached."""
     needed_layers = [layer for profile, layer in LAYER_ORDER if profile in host_profiles]
     return (
         layers.ensure_layers(

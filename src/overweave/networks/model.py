@@ -29,10 +29,11 @@ class NetworkPresence:
 
 @frozen
 class NetworkRow:
-    """One network of all hosts, or local ones with the same name, driver and flags. ``driver`` and ``scope``
-    are "" if no engine listed the network.
+    """A row in the table of `fab networks`: one multi-host network, or the hosts' local networks with the
+    same name, driver and flags.
 
-    ``elsewhere`` names the endpoints that are on none of the hosts that were asked.
+    ``driver`` and ``scope`` are "" if no engine listed the network. ``elsewhere`` names the endpoints that
+    are on none of the inspected hosts.
     """
 
     name: str
@@ -118,7 +119,8 @@ class NetworkTree:
 
 @frozen
 class SandboxMember:
-    """A container in a sandbox. ``joined``: it shares another one's, as with ``--network container:``."""
+    """A container in a network namespace. ``joined``: the namespace is another container's, as with
+    ``--network container:``."""
 
     name: str
     pid: int
@@ -146,7 +148,8 @@ class Sandbox:
 
 @frozen
 class HostTree:
-    """The networks and sandboxes of one host."""
+    """One host's Docker networks and container network namespaces (sandboxes), as `fab networks --tree` shows
+    them."""
 
     host: str
     networks: tuple[NetworkTree, ...]
@@ -161,7 +164,7 @@ class HostTree:
         )
 
     def find_sandbox(self, key: str) -> Sandbox | None:
-        """Return the sandbox with this key, or None."""
+        """Return the network namespace that is named ``key`` in Docker's netns folder, or None."""
         return next((s for s in self.sandboxes if key and s.key == key), None)
 
 

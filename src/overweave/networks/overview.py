@@ -42,6 +42,11 @@ def build_overview(
     network: str = "",
     devices: bool = False,
 ) -> NetworksOverview:
+    """Combine the hosts' ``answers`` into the table, faults and notes of `fab networks`.
+
+    ``names`` are all hosts that were asked. ``network`` limits the result to one network, and ``devices``
+    adds each host's interfaces and namespaces.
+    """
     records_by_host = {host: build_network_records(answer) for host, answer in answers.items()}
     if network:
         records_by_host = _filter_by_network(records_by_host, network, problems)

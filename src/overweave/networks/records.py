@@ -20,8 +20,11 @@ RESERVED_NAME_DRIVERS = {"bridge": "bridge", "host": "host", "none": "null"}
 
 @frozen
 class LocalEndpoint:
-    """An endpoint on a host, as its network or its container lists it. ``container`` is None for the engine's
-    own sandboxes, and for endpoints that belong to nobody. Those have the ``holder`` ""."""
+    """A Docker network endpoint (``plug``) on one host, with the name of its owner (``holder``).
+
+    ``container`` is None if the engine itself owns the endpoint, or if nobody does. In the latter case
+    ``holder`` is "".
+    """
 
     plug: NetworkEndpoint
     container: ContainerFact | None
@@ -53,6 +56,7 @@ class NetworkRecord:
 
     @property
     def flags(self) -> tuple[str, ...]:
+        """Which of "internal", "attachable", "encrypted" and "ingress" apply to the network."""
         fact = self.fact
         words = {
             "internal": fact.internal,
@@ -64,7 +68,8 @@ class NetworkRecord:
 
     @property
     def wrong(self) -> tuple[str, ...]:
-        """Faults that show in the engine's own lists."""
+        """Messages about the network's endpoints without a container, and about running containers without
+        their endpoint."""
         return (
             *(describe_stale_endpoint(one.plug) for one in self.attached if not one.holder),
             *self.without,
@@ -101,6 +106,8 @@ def _infer_unlisted_network(host: HostNetworks, name: str, id: str) -> NetworkFa
 def _build_record(
     host: HostNetworks, fact: NetworkFact, network_endpoints: tuple[NetworkEndpoint, ...], *, listed: bool
 ) -> NetworkRecord:
+    """Match a network's endpoints with one host's containers. ``listed`` is false if only containers mention
+    the network, and the engine does not list it."""
     by_id = {c.id: c for c in host.containers or ()}
     by_endpoint: dict[str, LocalEndpoint] = {}
     lacking_endpoint: list[str] = []

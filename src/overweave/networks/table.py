@@ -49,6 +49,8 @@ def build_network_rows(
 
 
 def _make_grouping_key(record: NetworkRecord) -> tuple[object, ...]:
+    """Return what networks must share to be one table row: the ID for multi-host networks, and name, driver
+    and flags for local ones."""
     fact = record.fact
     # If no engine lists a network, only its driver shows whether it spans hosts.
     if fact.scope == "local" or not fact.driver:
@@ -57,6 +59,7 @@ def _make_grouping_key(record: NetworkRecord) -> tuple[object, ...]:
 
 
 def _build_presence(host: HostNetworks, record: NetworkRecord) -> NetworkPresence:
+    """Summarise a network on one host for the table: its ID, subnets, VNIs and number of endpoints."""
     # Either the engine's containers or its networks are enough to count endpoints.
     can_count = host.containers is not None or host.networks is not None
     return NetworkPresence(
@@ -73,8 +76,11 @@ def _make_row_sort_key(row: NetworkRow) -> tuple[object, ...]:
 
 
 def iter_table_notes(rows: Sequence[NetworkRow], answered: Collection[str]) -> Iterator[str]:
-    """Yield notes on what is easily overlooked in the table, each with the next step. ``answered`` are the
-    hosts whose engines listed their networks."""
+    """Yield warnings to print below the table of networks, each with a next step: duplicate names, networks
+    that an engine fails to list, and endpoints on unknown hosts.
+
+    ``answered`` are the hosts whose engines listed their networks.
+    """
     for name in dict.fromkeys(row.name for row in rows):
         multi_host_rows = [row for row in rows if row.name == name and row.scope not in ("local", UNKNOWN)]
         if len(multi_host_rows) > 1:

@@ -26,8 +26,11 @@ HOST_SANDBOX_KEY = "default"
 def build_host_tree(
     host: HostNetworks, records: Sequence[NetworkRecord], *, all_sandboxes: bool = True
 ) -> HostTree:
-    """Build the tree of a host's networks and sandboxes. ``host`` must include devices. Unless
-    ``all_sandboxes`` is set, only the sandboxes on these networks are included."""
+    """Build the tree of a host's Docker networks and container namespaces (sandboxes).
+
+    ``host`` must have been gathered with its network devices. Unless ``all_sandboxes`` is set, only the
+    sandboxes on the networks in ``records`` are included.
+    """
     networks = tuple(_build_network_tree(host, record) for record in records)
     keys = {endpoint.sandbox for network in networks for endpoint in network.endpoints}
     return HostTree(
@@ -36,7 +39,8 @@ def build_host_tree(
 
 
 def _find_sandbox_key(host: HostNetworks, attached: LocalEndpoint) -> str:
-    """Return the key of an endpoint's sandbox: its container's, else that of the sandbox with its MAC."""
+    """Return the name of an endpoint's network namespace: its container's, else that of the namespace with
+    its MAC, else ""."""
     if attached.container is not None:
         return attached.container.key
     sandboxes = ((name, space) for name, space in host.namespaces.items() if is_sandbox(name))
@@ -44,6 +48,7 @@ def _find_sandbox_key(host: HostNetworks, attached: LocalEndpoint) -> str:
 
 
 def _get_sandbox_namespace(host: HostNetworks, key: str) -> Namespace | None:
+    """Return the network namespace that Docker names ``key``, or None. "default" is the host's own."""
     return host.namespaces.get(HOST_NAMESPACE if key == HOST_SANDBOX_KEY else key)
 
 
@@ -53,6 +58,7 @@ def is_sandbox(name: str) -> bool:
 
 
 def _build_network_tree(host: HostNetworks, record: NetworkRecord) -> NetworkTree:
+    """Collect one network's bridges, vxlan devices, endpoints and faults on a host."""
     fact = record.fact
     namespace = record.space if fact.driver == "overlay" else host.host_namespace
     bridges = _find_bridges(record, namespace)
@@ -106,6 +112,8 @@ def get_bridge_name(record: NetworkRecord) -> str:
 
 
 def _find_device_faults(record: NetworkRecord, bridges: Sequence[Link]) -> Iterator[str]:
+    """Yield a message for each bridge or vxlan device of a network that is missing, down or not plugged
+    in."""
     driver = record.fact.driver
     if driver == "bridge" and not bridges:
         yield f"there is no bridge {to_safe_line(get_bridge_name(record))}"
@@ -128,6 +136,8 @@ def _build_endpoint_node(
     namespace: Namespace | None,
     bridges: Sequence[Link],
 ) -> TreeEndpoint:
+    """Return a network endpoint with its interface in the container, its bridge port or parent interface, and
+    their faults."""
     listed_endpoint, key = attached.plug, _find_sandbox_key(host, attached)
     endpoint = TreeEndpoint(
         listed_endpoint.id,
@@ -163,6 +173,8 @@ def _build_endpoint_node(
 
 
 def _find_veth_faults(holder: str, link: Link, port: Link | None, bridges: Sequence[Link]) -> Iterator[str]:
+    """Yield a message if the interface ``link`` of the container ``holder`` is down, or its veth peer
+    ``port`` is missing, down or in none of the ``bridges``."""
     if not link.up:
         yield f"{link.name} of {holder} is down"
     if link.kind != "veth" or not bridges:
@@ -179,12 +191,14 @@ def _find_veth_faults(holder: str, link: Link, port: Link | None, bridges: Seque
 
 
 def _find_parent_interface(host: HostNetworks, link: Link) -> str:
+    """Return the name of the host interface below a macvlan or ipvlan link, or "" for other links."""
     links = host.host_namespace.links if host.host_namespace and link.kind in PARENT_INTERFACE_DRIVERS else ()
     return next((other.name for other in links if other.index == link.peer), "")
 
 
 def _iter_sandboxes(host: HostNetworks) -> Iterator[Sandbox]:
-    """Yield the sandboxes with running containers, then those without."""
+    """Yield a host's container network namespaces (sandboxes): first those with running containers, then
+    those without."""
     by_key = group_by_key((container.key, container) for container in host.containers or () if container.pid)
     for key, members in sorted(by_key.items()):
         yield _build_sandbox(host, key, sorted(members, key=lambda container: bool(container.shares)))
@@ -196,6 +210,8 @@ def _iter_sandboxes(host: HostNetworks) -> Iterator[Sandbox]:
 
 
 def _build_sandbox(host: HostNetworks, key: str, members: Sequence[ContainerFact]) -> Sandbox:
+    """Describe the network namespace ``key``, which the containers ``members`` share, with its devices, name
+    servers and faults."""
     namespace, host_namespace = _get_sandbox_namespace(host, key), host.host_namespace
     inode = namespace.inode if namespace else 0
     faults = []

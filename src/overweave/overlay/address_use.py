@@ -12,7 +12,8 @@ from overweave.remote.facts.fleet import FleetFacts
 
 @frozen
 class AddressUse:
-    """How much of an address pool is in use. ``host`` owns the slice; it is "" for a pool of all hosts."""
+    """How many IP addresses of a network's pool containers use. ``host`` is the owner of a per-host subnet,
+    or "" for a pool that all hosts share."""
 
     network: str
     host: str
@@ -25,7 +26,8 @@ class AddressUse:
 
 
 def count_address_use(facts: FleetFacts) -> list[AddressUse]:
-    """Return the use of each pool, the fullest first."""
+    """Return how many IP addresses are in use in each pool of the multi-host networks, the fullest pool
+    first."""
     used = Counter(
         attachment.network
         for engine in facts.engines.values()

@@ -25,14 +25,18 @@ class Backend(OverlayDriverBackend):
 
     @property
     def data_path(self) -> DataPath:
+        """How container packets travel between hosts: by Docker's overlay driver if ``overlay_driver`` is
+        set, else by routes between bridges."""
         if self.overlay_driver:
             return super().data_path
         return next(path for path in load_data_paths() if path.kind == ROUTED)
 
     def with_cuts(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-        """Return a deployment's plan with the connections that it would cut."""
+        """Return a deployment's plan, annotated with the open container connections that applying it would
+        break. The default adds none."""
         return plan
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-        """Add to a deployment's plan what needs further queries, such as the connections that it cuts."""
+        """Return a deployment's plan with details that need further queries to the hosts, such as the open
+        connections that it would break."""
         return self.with_cuts(session, facts, plan)

@@ -32,7 +32,8 @@ FIRST = None
 
 
 def merge_checks(shared: Iterable[C], added: Added[C]) -> list[C]:
-    """Return the shared checks with a backend's checks inserted at their places."""
+    """Return the checks that all backends share, with one backend's checks inserted. ``added`` maps a shared
+    check to those that follow it, and None to those that come first."""
     checks = list(added.get(FIRST, ()))
     for check in shared:
         checks += (check, *added.get(check, ()))
@@ -54,10 +55,11 @@ class Vnis:
 
 
 class Checks:
-    """A backend's hooks into preflight and doctor.
+    """A backend's additions to the checks before a deployment (preflight) and to the fault diagnosis (`fab
+    doctor`).
 
     The defaults add nothing. A backend imports its checks inside the methods, because most runs need no
-    doctor.
+    diagnosis.
     """
 
     same_host_name = (Severity.ERROR, "engines tell each other apart by host name")
@@ -70,15 +72,17 @@ class Checks:
     """Whether the health gate waits until an engine that restarted has registered its address."""
 
     def preflight(self) -> Added[Check]:
-        """Return the backend's preflight checks, by the shared check that they follow."""
+        """Return the backend's extra checks before a deployment, keyed by the common check after which they
+        run."""
         return {}
 
     def doctor(self) -> Added[DoctorCheck]:
-        """Return the backend's doctor checks, by the shared check that they follow."""
+        """Return the backend's extra checks for `fab doctor`, keyed by the common check after which they
+        run."""
         return {}
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        """Return the preflight checks that doctor also runs."""
+        """Return the backend's pre-deployment checks that `fab doctor` also runs on a deployed network."""
         return ()
 
     def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
@@ -86,8 +90,8 @@ class Checks:
         return ()
 
     def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
-        """Return the `ports` of each host that runs the control plane. Other hosts have only the ports that
-        are needed ``everywhere``."""
+        """Return the ports that must be open on each swarm manager or cluster store server, by host name.
+        Other hosts need only the `ports` that are marked ``everywhere``."""
         return {}
 
     def logs_pings(self, host: HostFacts) -> bool:
@@ -100,11 +104,13 @@ class Checks:
         return Vnis()
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return the backend's conditions in overlay/preflight/advisories.txt that hold for this fleet."""
+        """Return the keywords that describe this fleet's backend setup, which decide which known Docker
+        problems in overlay/preflight/advisories.txt apply."""
         return frozenset()
 
     def knows_all_members(self, facts: FleetFacts) -> bool:
-        """Whether these facts list every member of the network, also those that are not named."""
+        """Whether the facts list every member host of the network, including hosts that the command was not
+        given."""
         return bool(facts.led_swarm or facts.led_store)
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
@@ -112,20 +118,23 @@ class Checks:
         return ()
 
     def can_migrate(self, fleet: Fleet) -> bool:
-        """Whether to offer a migration when an upgraded engine no longer starts with the flags of a store."""
+        """Whether to suggest migrating to Swarm mode when an upgraded Docker no longer starts with the
+        cluster store flags."""
         return True
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
-        """Whether a deployment has installed the unit that finishes a boot there."""
+        """Whether the host should have overweave-boot.service, which starts the containers that Docker gave
+        up on after a reboot."""
         return False
 
     def with_records(self, session: Session, live: Live) -> Live:
-        """Return ``live`` with the control plane's records of networks and endpoints."""
+        """Return the hosts' observed state, ``live``, extended by the networks and endpoints that the control
+        plane (swarm or cluster store) has stored."""
         return live
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        """Return, by host, the addresses and MACs whose stale FDB and neighbour entries the backend
-        reports."""
+        """Return, by host, the addresses and MACs whose stale FDB and neighbour entries the backend's own
+        checks report, so that the common checks skip them."""
         return {}
 
     def first_repair(

@@ -22,7 +22,8 @@ class Removal(RemovalInterface):
     """A backend's plans for removing hosts, changing their addresses and destroying the overlay."""
 
     def begin_destroy(self, session: Session) -> None:
-        """Do the work that precedes a teardown, once. The default forgets the recorded proof."""
+        """Run once before the overlay is destroyed. The default deletes the saved result of the last
+        connectivity test."""
         forget_proof(session)
 
     def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
@@ -32,5 +33,10 @@ class Removal(RemovalInterface):
         return dead.teardown(facts, alone=True)
 
     def readdress(self, session: Session, name: str, before: Callable[[Plan], None]) -> tuple[Plan, Matrix]:
+        """Give the host ``name`` its new advertised address by deploying again. Return the applied plan and
+        the connectivity test's result.
+
+        ``before`` is called with the plan before anything changes.
+        """
         done = deploy(session, before=before)
         return done.plan, done.matrix or proven(session, done.facts)

@@ -46,10 +46,12 @@ class _NoStore:
 
 
 def step_context(session: Session) -> StepContext:
-    """Build the context that `apply` needs, including the callback with which a health gate proves its hosts'
-    pairs."""
+    """Build the context in which plan steps run, including the callback that tests connectivity after a
+    change."""
 
     def prove_pairs_of(hosts: Sequence[str]) -> None:
+        """Run the connectivity test. Raise if a path to or from ``hosts`` fails, or if the test fails without
+        any failed pair."""
         facts = gather_facts(session)
         # Hosts whose turn in a move is still to come send in clear.
         matrix = proven(
@@ -65,6 +67,8 @@ def step_context(session: Session) -> StepContext:
             raise OverweaveError(f"the proof is red: {matrix.summary}", hint="see `fab validate-overlay`")
 
     def get_store(at: str = "") -> KeyValue:
+        """Return a client of the cluster store, through host ``at`` if given, or a placeholder if the backend
+        has no store."""
         return backend_of(session.fleet).store(session, at) or cast(KeyValue, _NoStore(session.fleet))
 
     return StepContext(
@@ -84,18 +88,22 @@ def step_context(session: Session) -> StepContext:
 
 
 def apply_plan(session: Session, plan: Plan, done: Done | None = None) -> Done:
+    """Run a plan's steps on the session's hosts, and return the record of completed steps, continuing
+    ``done`` if given."""
     return apply(plan, step_context(session), done)
 
 
 def format_failed_pairs(red: Sequence[PairResult]) -> str:
+    """Format up to ten host pairs that failed the connectivity test, each with its failed checks."""
     return ", ".join(f"{p.source} -> {p.target} ({' '.join(p.failed)})" for p in red[:10])
 
 
 def proven(
     session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
 ) -> Matrix:
-    """Prove the overlay after a change. After a failure, `prove_until_settled` repairs stale entries and
-    retries.
+    """Test connectivity between all hosts after a change, and return the results. After a failure, repair
+    stale kernel entries and retry. ``choice`` selects the checks; ``recording`` saves the outcome for later
+    runs.
 
     An engine keeps the FDB entry of a container that is gone. If another host gets the container's address,
     packets go astray until somebody removes the entry (moby#52661; measured with two anchors that were
@@ -117,7 +125,8 @@ def proven(
 
 
 def prove_with_egress(session: Session, facts: FleetFacts) -> Matrix:
-    """Run the proof at the end of a deployment, including egress.
+    """Run a deployment's final connectivity test: between all hosts, and from containers to the outside
+    (egress).
 
     Egress is measured once, in parallel with the pairs: that measurement itself waits until a failure has
     lasted, and does not depend on engines that learn of each other late.
@@ -130,8 +139,8 @@ def prove_with_egress(session: Session, facts: FleetFacts) -> Matrix:
 
 
 def restore_anchors(session: Session, plan: Plan, failure: OverweaveError) -> None:
-    """Start the anchors again after a network replacement was rolled back, and add the network's state to the
-    error. The rollback recreates the former network, but not its anchors."""
+    """Recreate the idle anchor containers after a network replacement was rolled back, and add the network's
+    state to ``failure``. The rollback recreates the former network, but not these containers."""
     removal = next((s for s in plan.steps if isinstance(s, RemoveNetwork) and s.former), None)
     if removal is None or removal.former is None:
         return
@@ -152,6 +161,8 @@ def restore_anchors(session: Session, plan: Plan, failure: OverweaveError) -> No
 
 
 def _plan_missing_anchors(session: Session, plan: Plan) -> list[RunContainer]:
+    """Return steps that recreate the idle anchor containers which ``plan`` removed and which are still
+    missing."""
     hosts = session.found.hosts
     removed = {
         step.host: step.name

@@ -14,7 +14,7 @@ RETRY_HINT = "run the same command again; if it stays so, see `journalctl -u doc
 
 
 class NotConverged(OverweaveError):
-    """The last round has left something to do."""
+    """The hosts still differ from the wanted state after the maximum number of plans was applied."""
 
 
 def converge(

@@ -59,11 +59,11 @@ def deploy(
     before: Callable[[Plan], None] = lambda plan: None,
     about: Collection[str] = (),
 ) -> Deployment:
-    """Gather facts, run preflight, plan, ask, apply, plan again until nothing differs, and prove.
+    """Deploy the container network: run preflight, apply plans until nothing differs, then test connectivity.
 
     ``before`` is called with each plan. It may raise to stop before that plan changes anything. There is a
     second plan if an engine was down or missing: only when it runs do we see what else has to change.
-    ``about``: the only hosts that may change, if not all.
+    ``about`` names the only hosts that may change, if not all.
     """
     checked, facts = run_preflight(session, replace_network=replace_network)
     make_next_plan = partial(
@@ -83,12 +83,14 @@ def deploy(
     from .changes import apply_plan, prove_with_egress, restore_anchors
 
     def measure_again() -> Plan:
+        """Repeat preflight with its network measurements, and return a new deployment plan."""
         nonlocal facts, surveyed
         checked, facts = run_preflight(session, replace_network=replace_network)
         surveyed = facts
         return make_next_plan(facts, checked=checked)
 
     def apply_round(plan: Plan) -> None:
+        """Apply one deployment plan, opening firewalls first if requested, and record the completed steps."""
         before(plan)
         opened = Done()
         if facts.fleet.open_firewall:
@@ -107,6 +109,7 @@ def deploy(
         session.continue_with(backend_of(session.fleet).roles_after(session.fleet, plan))
 
     def plan_again() -> Plan:
+        """Gather fresh facts and plan the remaining changes, reusing preflight's network measurements."""
         nonlocal facts
         facts = gather_facts(session)
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
@@ -121,6 +124,8 @@ def deploy(
 def _install_docker_then_deploy(
     session: Session, plan: Plan, deploy_rest: Callable[[], Deployment]
 ) -> Deployment:
+    """Apply the plan that installs Docker, then call ``deploy_rest`` to deploy the network, and merge both
+    results."""
     from .changes import apply_plan
 
     done = Done()

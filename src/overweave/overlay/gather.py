@@ -100,6 +100,7 @@ def poll_until_complete(
     last: T | None = None
 
     def poll_once() -> bool:
+        """Call ``ask`` once, remember any answer, and return whether it is complete."""
         nonlocal last
         answer = ask()
         last = last if answer is None else answer

@@ -66,6 +66,7 @@ def _is_vpn_silent(facts: FleetFacts) -> bool:
 
 
 def _add_path_measurements(session: Session, facts: FleetFacts) -> FleetFacts:
+    """Probe reachability and MTU between the hosts, and return the facts with the results."""
     advertise, refused = choose_advertise_addresses(facts)
     if refused:
         return facts
@@ -109,6 +110,8 @@ def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts
     def measure_plane(
         plane_addresses: Mapping[str, Advertise], *, ports: bool, control: bool = False
     ) -> PairFacts:
+        """Measure all host pairs over one set of addresses: the data plane's, or the control plane's if
+        ``control`` is set. With ``ports``, also probe the required ports."""
         return pairs.measure_host_pairs(
             session.hosts,
             {name: a.address for name, a in plane_addresses.items()},

@@ -88,6 +88,7 @@ _NO_OUTAGE = Outage(0)
 
 
 def get_check_layer(check: str) -> Layer:
+    """Return the layer of the network stack that the check of this name examines."""
     return _LAYER_BY_CHECK.get(check) or _LAYER_BY_CHECK.get(check.partition(".")[0], Layer.DATA)
 
 

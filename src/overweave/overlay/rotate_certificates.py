@@ -17,7 +17,8 @@ from .tunnel.phases import plan_tunnel_key_rotation
 def deploy_new_ca(
     session: Session, batch: Batch, before: Callable[[Plan], None], *, tunnel: bool
 ) -> tuple[Plan, Matrix]:
-    """Deploy the CA of `Backend.plan_new_ca`, and then new keys for the ``tunnel``."""
+    """Roll out a new certificate authority by running a deployment (see `Backend.plan_new_ca`), then rotate
+    the WireGuard keys if ``tunnel`` is set. Return the applied plan and the connectivity test's results."""
     result = deploy(session, batch=batch, before=before)
     assert result.matrix is not None
     if not tunnel or result.matrix.failed:

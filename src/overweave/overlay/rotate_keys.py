@@ -17,7 +17,8 @@ from .units import monitor
 
 
 def plan_new_keys(facts: FleetFacts) -> Plan:
-    """Plan the rotation; empty if the fleet has no such key. Raises `Refused` unless all hosts are named."""
+    """Plan to rotate the shared signing keys of the monitors and of the backend's agents; empty if there are
+    none. Raises `Refused` unless this run includes all hosts that hold them."""
     backend, names = backend_of(facts.fleet), facts.fleet.names
     keys, monitor_update = backend.list_agent_keys(facts), Plan()
     wanted = monitor.get_wanted_monitor(facts)
@@ -50,9 +51,9 @@ def plan_new_keys(facts: FleetFacts) -> Plan:
 
 
 def _find_unnamed_holders(facts: FleetFacts, keys: Mapping[str, Secret]) -> list[str]:
-    """List the hosts that hold one of these keys but were not named in this run.
+    """List the hosts that hold one of these shared keys, but are not in this run's host list.
 
-    A swarm may have further nodes that never had a monitor.
+    Swarm nodes that never had a monitor don't count as holders of the monitors' key.
     """
     if keys.keys() - {MONITOR_KEY}:
         return list(backend_of(facts.fleet).checks.unnamed_engines(facts))

@@ -66,7 +66,7 @@ class Session:
 
     @fleet.setter
     def fleet(self, fleet: Fleet) -> None:
-        """Runbooks of 0.1.0 assign it."""
+        """Replace the session's fleet. Runbooks of 0.1.0 assign this property."""
         self.continue_with(fleet)
 
     def remember(self, facts: FleetFacts) -> FleetFacts:
@@ -75,7 +75,7 @@ class Session:
         return facts
 
     def continue_with(self, fleet: Fleet) -> None:
-        """Make this the fleet that the rest of the run works towards."""
+        """Replace the session's fleet, its hosts and wanted settings, for the rest of the run."""
         self.found = self.found.with_fleet(fleet)
 
     def with_fleet(self, fleet: Fleet) -> Session:
@@ -119,7 +119,8 @@ class Session:
         self.continue_with(self.fleet.only(self.hosts))
 
     def require_remaining_hosts(self) -> UnreachableHosts:
-        """Prepare for a change of the hosts that have answered so far, and return the others."""
+        """Stop skipping further unreachable hosts, so that the reachable ones can be changed. Return the
+        hosts skipped so far."""
         skipped, self.not_asked, self.hanging = self.not_asked or UnreachableHosts(), None, {}
         self.continue_with(replace(self.fleet, skip_unreachable=True))
         return skipped
@@ -135,10 +136,10 @@ class Session:
             self.not_asked = self.not_asked.with_store_servers(addresses)
 
     def _find_lost_hosts(self, error: OverweaveError) -> dict[str, OverweaveError]:
-        """Return the hosts that ``error`` names as silent, and those that don't answer now, each with its
-        error.
+        """Return the hosts that have stopped responding, each with its error: those that ``error`` names, and
+        those that fail a liveness check now.
 
-        One of the latter may run a store that does not answer.
+        The check is needed because an error about the store may come from a lost host that runs it.
         """
         named = {
             name: problem for name, problem in find_unresponsive_hosts(error).items() if name in self.hosts
@@ -169,11 +170,12 @@ class Session:
             yield
 
     def take_turns(self, run: Run) -> None:
-        """Make `turn` wait for other read-only runs, which may be on the hosts at the same time."""
+        """Enable the lock behind `Session.turn`, so that concurrent read-only runs don't probe the same hosts
+        at once."""
         self.turns = ReaderTurns(run, self.clock, self.cancel, self.progress)
 
     def turn(self) -> contextlib.AbstractContextManager[None]:
-        """Return a context manager whose block overlaps that of no other read-only run.
+        """Return a context manager that holds an exclusive lock against other read-only runs on these hosts.
 
         Use it for work that binds fixed ports, loads the network, or starts or removes temporary containers.
         """

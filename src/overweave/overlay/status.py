@@ -46,8 +46,11 @@ class HostState:
 
 @frozen
 class State:
-    """The state of a fleet. ``islands``: groups of engines whose gossip is split. ``down`` and ``unlisted``
-    are sentences."""
+    """The fleet summary that `fab status` shows.
+
+    ``islands`` are the partitions of a split gossip. ``down`` has a sentence for each outage, and
+    ``unlisted`` one for each cluster member that is not among the fleet's hosts.
+    """
 
     hosts: tuple[HostState, ...]
     store: str
@@ -118,6 +121,7 @@ def summarize(facts: FleetFacts) -> State:
 
 
 def _describe_hosts(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[HostState]:
+    """Yield each host's row of the `fab status` table."""
     advertise, bypassing_hosts = choose_advertise_addresses(facts)[0], set(list_unrouted_hosts(facts))
     for name in facts.fleet.names:
         host, member = facts.hosts[name], members[name]
@@ -149,6 +153,7 @@ def _describe_tunnel(host: HostFacts, *, bypassed: bool) -> tuple[str, bool]:
 
 
 def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
+    """Yield a status line for each multi-host network, naming the hosts that have it if some lack it."""
     hosts_by_network: dict[tuple[str, str], list[str]] = {}
     for name in facts.fleet.names:
         for network in facts.hosts[name].networks:
@@ -209,12 +214,16 @@ def _find_outages(facts: FleetFacts, members: Mapping[str, Membership]) -> Itera
 
 
 def _describe_engine_outage(host: HostFacts, *, deployed: bool) -> str:
+    """Say what is wrong with a host's Docker engine, or return "" if nothing is. A missing Docker counts only
+    once a network is ``deployed``."""
     if not isinstance(host.engine, Engine):
         return "Docker is not installed" if deployed else ""
     return "" if host.engine.running else "the engine hangs" if host.engine.hangs else "the engine is down"
 
 
 def _describe_tunnel_outage(host: HostFacts, *, bypassed: bool) -> str:
+    """Say what is wrong with a host's WireGuard tunnel, or return "" if nothing is. ``bypassed`` means that
+    its overlay traffic is not routed into the tunnel."""
     if not is_tunnel_up(host):
         return "the tunnel is down" if host.tunnel.settings else "the tunnel is missing"
     if bypassed:

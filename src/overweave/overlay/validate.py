@@ -26,11 +26,12 @@ from .session import Session
 
 
 def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) -> Matrix:
-    """Prove without deploying. ``facts`` are those that the caller has just gathered.
+    """Run `fab validate-overlay`: test the existing network's connectivity without deploying. Pass ``facts``
+    if they were just gathered.
 
-    Removes the probes that a killed run has left. If the proof needs new containers, hosts that lack the
-    probe's image get it, and lose it afterwards. Before any change, raises what `require_two_hosts` does, and
-    `Refused` if there is no network.
+    Removes the probe containers that a killed run has left. If the test needs new containers, hosts that lack
+    their image get it temporarily. Before any change, raises what `require_two_hosts` does, and `Refused` if
+    there is no network.
     """
     explain_hanging_engines(session)
     require_two_hosts(session)
@@ -55,9 +56,12 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
 def prepare_hosts_for_proof(
     session: Session, facts: FleetFacts, *, new: bool, joining: Sequence[str] = ()
 ) -> Iterator[None]:
-    """Prepare the hosts for the proof in the block: remove what a killed proof has left, and lend them the
-    probe's image if the proof runs ``new`` containers, and busybox if a host has no Python. ``joining``:
-    hosts that need their gateway bridge."""
+    """Prepare the hosts for a connectivity test in the block: remove leftover probe containers, and provide
+    images temporarily.
+
+    The probe image is provided if the test starts ``new`` containers, and busybox if a host has no Python.
+    ``joining`` are the hosts that need docker_gwbridge.
+    """
     fleet, without_python = facts.fleet, python.list_hosts_without_python(facts)
     if not new and not without_python and not has_leftover_probes(facts.hosts.values()):
         yield

@@ -88,7 +88,8 @@ def load(name, text):
 def start_program_stream(
     reader: Reader, name: str, token: str, arguments: Iterable[object], *, seconds: int, namespace: str = ""
 ) -> Stream:
-    """Start an agent program and return its raw input and output, for one that does not talk in lines. See
+    """Start the helper program ``name`` on a host, and return its raw input and output stream. It is killed
+    after ``seconds``. For programs with line-based output, and for the other parameters, see
     `AgentProgram`."""
     text = bundle_program(name).encode()
     words = map(str, (seconds, len(text), token, *arguments))
@@ -107,7 +108,8 @@ R = TypeVar("R", bound=ProgramReport)
 
 
 class AgentProgram(Generic[R]):
-    """An agent program that runs on a host and talks in lines. ``report`` gets every line.
+    """A helper program of `overweave.agent` that runs on a remote host, and exchanges lines of text with us.
+    ``report`` parses each line of its output.
 
     Only one thread may use it at a time.
     """

@@ -78,8 +78,8 @@ that address."""
 
 @frozen
 class Run:
-    """One run of a task. ``who`` is user@machine. ``sudo_user`` became that user by sudo, "" if nobody
-    did."""
+    """The identity of one invocation of a `fab` task, for audit logs and locks. ``who`` is user@machine, and
+    ``sudo_user`` the original user if sudo was used, else empty."""
 
     id: str
     who: str
@@ -99,7 +99,8 @@ def format_timestamp(time: datetime, separator: str = "T") -> str:
 
 @frozen
 class Audit:
-    """Writes the log on the hosts of ``writers``, and nothing about other hosts.
+    """Appends a run's start, steps and outcome to the audit log on each host in ``writers``. Entries for
+    other hosts are dropped.
 
     Several threads may use it at once, each for hosts of its own. A log that can't be written stops no run:
     ``warn`` is called once for that host. Only `Interrupted` is raised.
@@ -135,7 +136,7 @@ class Audit:
 
     @contextlib.contextmanager
     def batch_lines(self, host: str) -> Iterator[None]:
-        """Write the block's lines for a host at its end, in one round trip."""
+        """Buffer a host's audit entries during the block, and write them in one round trip when it ends."""
         self._held.add(host)
         try:
             yield
@@ -146,6 +147,7 @@ class Audit:
             self._flush_lines(host)
 
     def _append_entry(self, host: str, kind: str, fields: dict[str, Any]) -> None:
+        """Write or buffer one entry for a host's audit log, or for every host's if ``host`` is empty."""
         if not host:
             run_parallel(
                 self.writers, lambda name: self._append_entry(name, kind, fields), cancel=self.cancel
@@ -158,6 +160,7 @@ class Audit:
             self._flush_lines(host)
 
     def _flush_lines(self, host: str) -> None:
+        """Append a host's buffered entries to its audit log, and warn once if that fails."""
         if not (text := "".join(self._unsent.pop(host, ()))):
             return
         arguments = (FOLDER, str(ROTATE_AT_BYTES), str(MAX_ROTATED_FILES), self._from.get(host, ""))

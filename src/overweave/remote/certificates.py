@@ -253,6 +253,8 @@ class Issuer:
     def _can_keep_certificate(
         self, file: HostPemFile, wanted: CertificateSpec, *, defer_new_ca: bool
     ) -> bool:
+        """Return whether a host's certificate needs no replacement yet. A valid one from the previous CA
+        stays until all hosts trust the new CA, or while ``defer_new_ca`` is set."""
         if self.authority.is_certificate_current(file.certificate, wanted, self.now):
             return True
         certificate = file.certificate
@@ -267,6 +269,7 @@ class Issuer:
         return is_from_old_ca and (defer_new_ca or not self.is_trusted)
 
     def _issue_once(self, wanted: CertificateSpec) -> str:
+        """Return a new key and certificate in PEM, cached so that planning again yields the same ones."""
         key = (wanted, self.authority.certificate.fingerprint(hashes.SHA256()))
         if key not in self.issued:
             self.issued[key] = self.authority.issue(wanted, self.now)
@@ -308,6 +311,8 @@ def _is_valid_at(certificate: x509.Certificate, moment: datetime) -> bool:
 
 
 def _has_wanted_names(certificate: x509.Certificate, wanted: CertificateSpec) -> bool:
+    """Return whether a certificate's subject alternative names are exactly the wanted DNS names and
+    addresses."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except CRYPTO_ERRORS:

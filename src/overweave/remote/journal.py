@@ -323,10 +323,11 @@ def find_logged_causes(text: str) -> tuple[LoggedCause, ...]:
 
 
 def find_error_causes(error: OverweaveError, host: str, journal: str) -> list[LoggedCause]:
-    """The causes of an error that its own message and a host's journal show.
+    """Return the likely causes of an error, by matching known log patterns in its message and in a host's
+    journal.
 
-    Some causes pass by themselves, such as an engine that does not reach its store for a moment. They count
-    only for an error that names the host, and for which no engine gave a reason of its own.
+    Some causes are transient, such as an engine that does not reach its cluster store for a moment. They
+    count only for an error that names the host, and for which no engine gave a reason of its own.
     """
     failures = error.failures if isinstance(error, FleetError) else (error,)
     has_engine_reason = all(isinstance(problem, EngineError) for problem in failures)
@@ -342,8 +343,8 @@ def find_error_causes(error: OverweaveError, host: str, journal: str) -> list[Lo
 
 
 def _explain_store_crash(journal: str) -> tuple[LoggedCause, ...]:
-    """Return the last log message of a store that keeps exiting as a cause, unless a signature explains its
-    log."""
+    """Return the last log message of a crash-looping Consul or etcd as a failure's cause; nothing if a known
+    log pattern already explains the crash."""
     log, ended, _ = journal.rpartition(f"\n{STORE_EXITED_MARKER}")
     log = log.rpartition(f"{STORE_LOG_MARKER}\n")[2]
     lines = [line[:MAX_LINE_LENGTH] for line in log.splitlines() if line.strip()]
@@ -357,8 +358,8 @@ def _explain_store_crash(journal: str) -> tuple[LoggedCause, ...]:
 
 
 def _find_unresolved_match(signature: LogSignature, lines: Sequence[str]) -> re.Match[str] | None:
-    """Return the last match of a signature, or None if there is none or a later line shows that the problem
-    has passed."""
+    """Return the last match of a known error pattern in log lines; None if there is none, or if a later line
+    shows that the problem has passed."""
     for line in reversed(lines):
         if match := re.search(signature.pattern, line):
             return match

@@ -55,8 +55,11 @@ exec "$@"
 
 
 def run_with_restart_lock(writer: Writer, change: Change) -> CommandResult:
-    """Run a command that stops or restarts the engine. It goes on if this run dies, and the next run that
-    locks the host waits for its end: facts that are gathered meanwhile are outdated at once."""
+    """Run a command that stops or restarts Docker, while holding a file lock on the host.
+
+    The command goes on if this run dies. The lock then makes the next run wait for its end, because facts
+    gathered during a restart are outdated at once.
+    """
     try:
         return writer.do(
             change_script(_RESTART_WRAPPER_SCRIPT, f"{LOCK_PATH}.restart", *change.words, stdin=change.stdin)
@@ -70,8 +73,8 @@ class Locked(Refused):
 
 
 class LockMode(StrEnum):
-    """The kind of lock: exclusive for a change, shared for reading, or one reader's exclusive turn to
-    measure."""
+    """The kind of host lock: exclusive for changes, shared for read-only runs, or ``TURN``, a second lock
+    that lets only one read-only run measure at a time."""
 
     CHANGE = "change"
     READ = "read"
@@ -186,10 +189,12 @@ def hold_fleet_lock(
     progress: Progress,
     changes: bool = True,
 ) -> contextlib.AbstractContextManager[FleetLock]:
-    """Hold the locks of all hosts, or of none. ``wait_seconds`` is how long to wait for a change. A change
-    waits at least `READER_WAIT_SECONDS` for readers, and no new ones get in meanwhile.
+    """Return a context that locks all hosts against other Overweave runs, or fails without locking any.
 
-    Without ``changes`` this run only reads: the changes of a dead run stay on its hosts, with a warning.
+    ``wait_seconds`` is how long to wait for a run that is changing them. With ``changes`` the lock is
+    exclusive: it waits at least `READER_WAIT_SECONDS` for read-only runs, and no new ones get in meanwhile.
+    Otherwise it is shared, and the changes of a dead run stay on its hosts, with a warning.
+
     Raises `Locked`, which says who holds the locks, from where, since when and for what. Raises `Refused` if
     two hosts are one machine: this run would wait for itself.
     """
@@ -199,7 +204,8 @@ def hold_fleet_lock(
 
 @dataclass
 class ReaderTurns:
-    """Lets one reader at a time measure between hosts, or have temporary containers on them."""
+    """A lock that lets only one read-only run at a time measure between hosts, or have temporary containers
+    on them."""
 
     run: Run
     clock: Clock
@@ -209,8 +215,8 @@ class ReaderTurns:
 
     @contextlib.contextmanager
     def take(self, writers: Mapping[str, Writer]) -> Iterator[None]:
-        """Hold the readers' exclusive turn on these hosts, waiting as long as a live run has it on any of
-        them. Blocks may be nested."""
+        """Hold the exclusive measurement lock on these hosts for the block, waiting as long as another run
+        holds it on any of them. Blocks may be nested."""
         if self.taken:
             yield
             return
@@ -232,6 +238,8 @@ def _hold_locks(request: _LockRequest, wait_seconds: float, clock: Clock) -> Ite
     refused: list[Locked] = []
 
     def try_acquire() -> bool:
+        """Try once to lock all hosts. If any is taken, release the others, pause for a random time, and
+        return False."""
         refused[:] = _acquire_locks(
             fleet_lock, request, until=max(deadline, clock.monotonic() + READER_WAIT_SECONDS)
         )
@@ -257,7 +265,10 @@ def _hold_locks(request: _LockRequest, wait_seconds: float, clock: Clock) -> Ite
 
 @contextlib.contextmanager
 def _keep_locks_alive(fleet_lock: FleetLock) -> Iterator[None]:
-    """Send heartbeats from the first lock on, since the last host may take long to answer."""
+    """Send heartbeats to all locked hosts from a background thread during the block.
+
+    The block includes taking the locks, since the last host may take long to answer.
+    """
     ended = threading.Event()
 
     def run_heartbeat_loop() -> None:
@@ -274,8 +285,8 @@ def _keep_locks_alive(fleet_lock: FleetLock) -> Iterator[None]:
 
 
 def _acquire_locks(fleet_lock: FleetLock, request: _LockRequest, *, until: float) -> list[Locked]:
-    """Take all locks, and return an error for each run that holds some of them. ``until`` is the time up to
-    which hosts wait for readers, or for the turn.
+    """Try to lock all hosts, and return an error for each other run that holds some of the locks. ``until``
+    is the monotonic deadline for waiting on read-only runs.
 
     The first host is asked alone: of two runs on the same hosts, one gets it and the other stops there.
     """
@@ -285,6 +296,7 @@ def _acquire_locks(fleet_lock: FleetLock, request: _LockRequest, *, until: float
     since = utc_now().strftime("%Y-%m-%d %H:%M:%S UTC")
 
     def lock_host(name: str) -> LockHolder | None:
+        """Try to lock one host. Return None on success, else the run that holds its lock."""
         holder_json = json.dumps(
             {"who": run.who, "since": since, "task": run.task, "run": run.id, "host": name}
         )
@@ -424,7 +436,8 @@ def _receive_with_timeout(
 
 
 def _parse_holder(text: str) -> LockHolder:
-    """Read ``10.0.0.5 {"who": …}``. The text is untrusted: another run wrote it."""
+    """Parse who holds a lock from an address followed by JSON, as in ``10.0.0.5 {"who": …}``. The text is
+    untrusted: another run wrote it."""
     address, _, rest = text.partition(" ")
     try:
         holder = json.loads(rest)

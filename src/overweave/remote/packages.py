@@ -47,7 +47,8 @@ def manager_question(result: CommandResult) -> str:
 def build_package_script(
     action: str, manager: str, packages: Sequence[str] = (), listed_in: str = TUNNEL_PACKAGES_FILE
 ) -> tuple[str, ...]:
-    """Return the text of the script that performs a package action, followed by its arguments."""
+    """Return the shell script for a package ``action``, such as install or remove, followed by its arguments.
+    ``listed_in`` is the host's file that tracks the packages that Overweave installed."""
     is_docker_action = action in (FIND_DOCKER, INSTALL_DOCKER)
     helpers = (
         read_bundled_script("remote/facts/docker/other-engine.sh")
@@ -68,6 +69,7 @@ def extract_last_line(output: str) -> str:
 
 
 def _describe_trial_failure(trial: CommandResult) -> str:
+    """Return the line of a package manager's output that says why a dry run of an installation failed."""
     cause = _FAILURE_CAUSE_PATTERN.search(trial.output)
     reason = extract_last_line(" ".join(cause[0].split()) if cause else trial.output)
     return reason or "its package manager fails without a message"
@@ -75,10 +77,11 @@ def _describe_trial_failure(trial: CommandResult) -> str:
 
 @frozen
 class DockerOffer:
-    """What a host's package manager says about Docker. All is empty if it did not answer in time.
+    """The Docker packages that a host's package manager can install. All fields are empty if it did not
+    answer in time.
 
-    ``packages`` bring it. ``problem`` says why they can't be installed. ``system``, only if no repository has
-    Docker, is the ID of the distribution, then those that it is like. ``version`` is "" if unknown.
+    ``problem`` says why they can't be installed. ``system``, only if no repository has Docker, has the
+    distribution's ID and the IDs of its relatives. ``version`` is "" if unknown.
     """
 
     packages: tuple[str, ...] = ()
@@ -88,6 +91,8 @@ class DockerOffer:
 
 
 def parse_docker_offer(result: CommandResult) -> DockerOffer:
+    """Parse which Docker packages and version a host's repositories provide, or why they can't be
+    installed."""
     words = tuple(extract_last_line(result.stdout).split())
     if result.status == NOT_OFFERED:
         return DockerOffer(problem="none of its package repositories has it", system=words)
@@ -145,6 +150,8 @@ class PackageManager:
         transaction = change_script(*build_package_script(action, self.manager, packages, self.listed_in))
 
         def try_transaction() -> CommandResult:
+            """Run the package command once. If another process has the package lock, return the status
+            `LOCKED` instead of raising."""
             try:
                 return (
                     run_with_restart_lock(writer, transaction)
@@ -161,9 +168,13 @@ class PackageManager:
             self.progress(host, to_safe_line(line, 200))
 
     def _retry_while_locked(self, attempt: Callable[[], CommandResult], host: str) -> CommandResult:
+        """Repeat ``attempt`` while another process has the package manager's lock. Raises `DeadlineExceeded`
+        after `LOCK_WAIT_SECONDS`."""
         holder = ""
 
         def attempt_unless_locked() -> CommandResult | None:
+            """Return the result of one attempt. If the package lock is taken, report its holder and return
+            None."""
             nonlocal holder
             result = attempt()
             if result.status != LOCKED:

@@ -64,13 +64,14 @@ class UndoRecord:
 
 
 def format_recorded_container(container: str, *, paused: bool) -> str:
-    """Return the name under which the undo record of a `RestartEngine` lists a container that stops with the
-    engine."""
+    """Return a container's entry in the rollback script that starts containers after an engine restart: its
+    name, with /paused appended if it was paused."""
     return f"{container}/paused" if paused else container
 
 
 def build_write_record_command(record: UndoRecord) -> Change:
-    """The command that writes an undo record to a host. It must run before the change."""
+    """Return the command that saves a rollback script on a host. It must run before the change that the
+    script undoes."""
     return change_script(
         read_bundled_script("remote/note-undo.sh"),
         UNDO_FOLDER,
@@ -89,7 +90,7 @@ def build_rollback_command() -> Change:
 
 
 def build_commit_command() -> Change:
-    """The command that deletes the undo records, so that the changes stay."""
+    """Return the command that makes a host's changes permanent by deleting its saved rollback scripts."""
     return change_script(read_bundled_script("remote/forget-undo.sh"), UNDO_FOLDER, UNIT, UNIT_LINK)
 
 
@@ -118,16 +119,16 @@ def build_network_create_args(spec: Mapping[str, Any]) -> list[str]:
 
 
 def plan_container_backup(name: str, then: str = "") -> tuple[Change, UndoRecord]:
-    """Return the command that stops and renames a container, and the record that removes it on commit and
-    runs ``then``."""
+    """Return the command that stops and renames a container as a backup, and the cleanup script that deletes
+    it on commit and runs the shell code ``then``."""
     aside = name + ASIDE_SUFFIX
     remove = render_if_exists("container", aside, f"docker rm -fv {shlex.quote(aside)}")
     return change_script(_SET_ASIDE, name, aside), UndoRecord("settle", remove + then)
 
 
 def plan_file_backups(paths: Sequence[str]) -> tuple[Change, UndoRecord]:
-    """Return the command that keeps a copy of a unit's files, and the record that removes the copies on
-    commit."""
+    """Return the command that makes backup copies of files, and the cleanup script that deletes the copies
+    once the changes are committed."""
     copy = f'for file; do [ ! -e "$file" ] || cp -p "$file" "$file{ASIDE_SUFFIX}" || exit; done\n'
     remove = UndoRecord("settle", f"rm -f {shlex.join(path + ASIDE_SUFFIX for path in paths)}\n")
     return change_script(copy, *paths), remove
@@ -150,7 +151,8 @@ def render_restore_container(name: str) -> str:
 
 
 def render_undo_call(function: str, more: str = "") -> str:
-    """Return a shell line that calls a function of undo-made.sh and passes it the undo record."""
+    """Return a line for a rollback script that calls a helper ``function`` of undo-made.sh, with the script's
+    own path and then ``more`` as its last arguments."""
     return f'sh "${{0%/*}}/take-back" {function} "$0"{more and f" {more}"}\n'
 
 

@@ -66,12 +66,12 @@ def test_bpf_filter_drops_non_matching_packets():
         assert [data for data, _ in read_pending_packets(receiver)] == [b"yes"]
 
 
-def test_output_lines_without_token_are_ignored():
+def test_agent_output_lines_not_prefixed_with_session_token_are_ignored():
     lines = (b"t ready now\r", b"Last login: t", b"", b"t", b"t \xff")
     assert [parse_report_line("t", line) for line in lines] == [["ready", "now"], [], [], [], ["\ufffd"]]
 
 
-def test_path_mtu_probe_must_match_run_host_and_port():
+def test_path_mtu_probe_is_ignored_unless_token_receiver_and_port_match():
     packet = (
         b"\x45" + bytes(19) + struct.pack("!4H", 1, 51820, 0, 0) + build_mtu_probe("abcd", "1", "2", 1400)
     )

@@ -24,7 +24,7 @@ PROGRAMS = sorted(
 )
 
 
-def test_programs_are_found_and_have_unique_names():
+def test_agent_modules_with_a_main_function_have_unique_program_names():
     assert {"check", "monitor", "routed", "bench"} <= set(PROGRAMS)
     assert len(PROGRAMS) == len(set(PROGRAMS))
 

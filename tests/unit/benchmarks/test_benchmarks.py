@@ -98,7 +98,7 @@ def test_single_slow_deployment_misses_tail_latency_target():
     ]
 
 
-def test_targets_are_met_missed_or_not_measured():
+def test_each_performance_target_is_reported_as_met_missed_or_not_measured():
     assert list(map(str, targets(make_series()))) == [
         "deploy, against bare ssh with the same store: at most 1.1 x: not measured",
         "deploy, against bare ssh: 1.20 x, at most 1.3 x: met",
@@ -115,7 +115,7 @@ def test_targets_are_met_missed_or_not_measured():
     assert targets(make_series(10)) == []
 
 
-def test_targets_depend_on_fleet_size_engine_and_delay():
+def test_performance_targets_depend_on_host_count_docker_version_and_network_latency():
     fleets = (Series(3, engine="28"), Series(3, delay=25), Series(3, delay=5), Series(100))
     assert [[target.limit for target in targets(fleet)] for fleet in fleets] == [
         [1.2, 0.4, 5, 1],
@@ -145,11 +145,11 @@ def make_proof_json(green, pairs):
         (0, make_proof_json(12, 12), "12 of 6 pairs"),
     ],
 )
-def test_soak_round_passes_only_if_all_expected_pairs_are_green(status, told, why):
+def test_soak_deployment_passes_only_if_exactly_the_expected_host_pairs_connect(status, told, why):
     assert judge(Ended(status, 3.0, 80.0, "", ""), told, 3).why == why
 
 
-def test_soak_summary_counts_healed_rounds_and_lists_failed_rounds():
+def test_soak_summary_counts_self_repaired_deployments_and_lists_failed_ones():
     healed = judge(
         Ended(0, 3.0, 80.0, "", f"  3.0 s  5 {HEALED}, without a restart\n"), make_proof_json(6, 6), 3
     )
@@ -162,7 +162,7 @@ def test_soak_summary_counts_healed_rounds_and_lists_failed_rounds():
     assert summary([healed]) == ["1 of 1 deployments ended green; 1 needed healing"]
 
 
-def test_soak_healing_marker_occurs_in_deploy_source():
+def test_self_repair_message_that_soak_test_searches_for_exists_in_deploy_source():
     assert HEALED in (ROOT / "src/overweave/cli/commands/overlay.py").read_text()
 
 
@@ -190,7 +190,7 @@ FLEET = Fleet(
 )
 
 
-def test_every_tool_gets_same_hosts_and_images(tmp_path):
+def test_shell_script_and_ansible_baselines_get_the_benchmarked_fleets_hosts_and_images(tmp_path):
     script = deploy("script", FLEET, tmp_path / "inventory.yml", anchors=True)
     assert script.words[1:] == (
         "/k", "/h", "consul:1", "/c.tar", "busybox:1", "/b.tar", "10.0.0.1", "10.0.0.2",
@@ -228,7 +228,7 @@ def test_benchmark_environment_allows_bytecode_cache_and_extra_variables():
 
 
 @given(st.floats(0.001, 1e6))
-def test_grid_lines_are_few_and_round(largest):
+def test_chart_grid_step_is_a_round_number_giving_at_most_six_intervals(largest):
     distance = step(largest)
     assert largest <= 6 * distance * (1 + 1e-9)
     assert largest >= distance

@@ -102,20 +102,20 @@ def test_plain_fabric_task_keeps_own_flags(fab):
     assert "-i STRING, --image=STRING" in fab(USER_FABFILE, "help build")
 
 
-def test_user_tasks_override_builtins_and_help_skips_default_task(fab):
+def test_user_tasks_override_builtin_tasks_and_help_does_not_run_default_task(fab):
     assert fab(USER_FABFILE, "status lab.mine") == "my status\n" * 2
     assert {"lab.mine", "lab.up"} <= parse_task_names(fab(USER_FABFILE, "--list"))
     assert fab(USER_FABFILE, "help").startswith("Usage: fab TASK")
 
 
-def test_calling_fleet_task_from_plain_task_fails_with_hint(fab):
+def test_calling_cluster_task_from_ordinary_fabric_task_fails_with_hint(fab):
     assert "call it only from a `@cluster_task`" in fab(USER_FABFILE, "wrongly -H web1", status=2)
 
 
 @pytest.mark.parametrize(
     "settings", ["", "tasks: {executor_class: overweave.cli.execution.executor.FleetExecutor}"]
 )
-def test_released_fabfile_works_with_and_without_fabric_yaml(fab, tmp_path, settings):
+def test_fabfile_from_earlier_release_still_works_with_and_without_fabric_yaml(fab, tmp_path, settings):
     if settings:
         (tmp_path / "fabric.yaml").write_text(settings)
     assert "web1" in fab(RELEASED_FABFILE, "show-inventory -H web1")

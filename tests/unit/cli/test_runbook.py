@@ -28,7 +28,7 @@ class FakeRunbook:
         self.done.append(name)
 
 
-def test_steps_run_in_order_and_are_announced(capsys):
+def test_steps_run_in_order_and_each_prints_a_progress_line(capsys):
     book = FakeRunbook()
     book.follow()
     assert book.done == ["a", "b", "c"]
@@ -66,7 +66,7 @@ def test_runbook_resumes_from_given_step(capsys):
     assert "step 2 of 3, b" in capsys.readouterr().err.splitlines()[0]
 
 
-def test_unknown_from_step_is_refused_before_any_step_runs():
+def test_resuming_from_unknown_step_name_is_refused_before_any_step_runs():
     book = FakeRunbook()
     with pytest.raises(UsageError) as caught:
         book.follow("d")
@@ -105,13 +105,13 @@ class FakeRollingRestart:
         )
 
 
-def test_engines_restart_in_turn_while_proof_passes():
+def test_docker_restarts_host_by_host_while_connectivity_proof_keeps_passing():
     engines = FakeRollingRestart()
     engines.restart()
     assert engines.done == ["h1", "h2", "h3"]
 
 
-def test_rolling_restart_stops_after_failed_proof():
+def test_rolling_restart_stops_after_failed_connectivity_proof():
     engines = FakeRollingRestart(red="h2")
     with pytest.raises(Exit) as caught:
         engines.restart()

@@ -87,7 +87,7 @@ def test_secrets_compare_by_value_and_never_equal_strings():
     assert Secret("a") != "a"
 
 
-def test_query_differs_from_change_with_same_arguments():
+def test_read_only_command_is_not_equal_to_mutating_command_with_same_arguments():
     assert query("true") != change("true")
     assert query("true") == query("true")
 

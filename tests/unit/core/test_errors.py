@@ -93,7 +93,7 @@ def test_fleet_error_deduplicates_messages_and_has_worst_exit_code():
         (change("systemctl", "restart", "x"), "`systemctl restart x`"),
     ],
 )
-def test_failure_names_step_instead_of_script_but_quotes_plain_command(command, subject):
+def test_error_names_plan_step_for_failed_script_but_shows_failed_command_verbatim(command, subject):
     error = FleetError([CommandFailed(str(command), 1, "x is a shell script", host="h", hint="y")])
     error.name_step("start x")
     assert str(error) == f"h: {subject} ended with exit code 1:\n    x is a shell script\n  -> y"

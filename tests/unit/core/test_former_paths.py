@@ -62,13 +62,13 @@ def test_former_module_path_reexports_objects_with_deprecation_warning(former):
         assert adapted == ({"summarize"} if former == "state" else set())
 
 
-def test_former_path_runs_as_a_program():
+def test_deprecated_module_path_still_runs_with_python_dash_m():
     assert "deploy-overlay" in subprocess.check_output(
         (sys.executable, "-m", "overweave.cli.reference"), text=True
     )
 
 
-def test_former_paths_provide_no_top_level_module():
+def test_deprecated_module_names_cannot_be_imported_without_package_prefix():
     with pytest.raises(ModuleNotFoundError):
         importlib.import_module("swarm_recovery")
 
@@ -91,7 +91,7 @@ def test_calls_in_released_runbooks_match_current_signatures(path):
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_former_summarize_works_with_and_without_fleet():
+def test_deprecated_summarize_function_accepts_both_old_and_new_signature():
     former = importlib.import_module("overweave.state").summarize
     session = FakeSessionFleet(backend="swarm", store={}).begin().session()
     facts = importlib.import_module("overweave.session").look(session)

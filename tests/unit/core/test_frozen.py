@@ -21,7 +21,7 @@ def make_frozen_class():
     return Port
 
 
-def test_first_instance_behaves_as_frozen_dataclass():
+def test_lazily_built_frozen_dataclass_is_hashable_and_immutable_from_first_use():
     cls = make_frozen_class()
     port = cls(22, names=["ssh"])
     assert {port, cls(22), copy.deepcopy(port)} == {port}

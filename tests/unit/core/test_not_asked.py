@@ -120,7 +120,7 @@ def test_hung_engine_counts_as_unreachable_host():
         (("host2",), set(), ()),
     ],
 )
-def test_store_servers_among_skipped_hosts_are_identified(silent, away, carry):
+def test_unreachable_hosts_are_matched_to_missing_cluster_store_servers(silent, away, carry):
     missing = UnreachableHosts(("host1", "host2", "host3")).with_more_hosts(
         dict.fromkeys(silent, HOST2_UNREACHABLE), {name: (f"10.0.0.1{name[-1]}", None) for name in silent}
     )
@@ -233,7 +233,7 @@ def test_skipped_host_raises_exit_code_to_at_least_3(ends, missing, code):
     assert exit_code == code
 
 
-def test_refusal_mentions_skipped_host():
+def test_error_message_also_names_host_that_was_skipped_as_unreachable():
     fleet_session = make_swarm_session()
     fleet_session.leave_out({"host2": HOST2_UNREACHABLE})
     with pytest.raises(Refused) as caught, report_unreachable_on_exit(fleet_session):

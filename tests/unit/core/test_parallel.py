@@ -34,7 +34,7 @@ def test_results_keep_input_order():
     assert list(outcome.errors) == ["c"]
 
 
-def test_concurrency_reaches_but_never_exceeds_width():
+def test_concurrency_reaches_but_never_exceeds_configured_limit():
     width, running, peak, lock = 3, [0], [0], threading.Lock()
     together = threading.Barrier(width, timeout=TIMEOUT_SECONDS)
 
@@ -137,7 +137,7 @@ def test_ctrl_c_cancels_running_and_pending_work_and_raises_interrupted():
     assert (str(caught.value), caught.value.exit_code) == ("interrupted", 130)
 
 
-def test_cancellation_can_be_lifted_for_tidying_up():
+def test_cancel_flag_can_be_cleared_so_that_cleanup_work_can_run():
     cancel = CancelFlag()
     cancel.check()
     assert cancel.lift() is False
@@ -148,6 +148,6 @@ def test_cancellation_can_be_lifted_for_tidying_up():
     cancel.check()
 
 
-def test_turn_count_is_1_up_to_25_hosts_and_never_exceeds_16():
+def test_probing_takes_one_round_up_to_25_hosts_and_at_most_16_up_to_512_hosts():
     assert {count_probe_rounds(hosts) for hosts in range(1, 26)} == {1}
     assert max(count_probe_rounds(hosts) for hosts in range(1, 513)) == 16

@@ -30,7 +30,7 @@ def test_builtin_backend_lookup_skips_entry_point_scan(installed):
     assert registry.list_installed_backends.cache_info().misses == 0
 
 
-def test_inventory_and_option_accept_plugin_backend(installed):
+def test_plugin_backend_can_be_selected_in_inventory_or_on_command_line(installed):
     assert backend_of(parse_fleet("{backend: minimal, hosts: [a]}")) is minimal_backend.BACKEND
     assert load_fleet(["a"], may_be_lab=False, backend="minimal").backend == "minimal"
 

@@ -91,12 +91,12 @@ def find_step_names():
                     yield cls.__name__
 
 
-def test_released_modules_are_found():
+def test_modules_of_released_public_api_still_exist():
     # Importing `cli.fabfile` would change Fabric's program for the other tests.
     assert [name for name in read_section("modules") if not importlib.util.find_spec(name)] == []
 
 
-def test_released_names_resolve_with_their_parameters():
+def test_released_public_api_names_still_exist_with_compatible_signatures():
     assert {entry: reason for entry in read_section("names") if (reason := find_breakage(entry))} == {}
 
 
@@ -111,11 +111,11 @@ def test_released_names_resolve_with_their_parameters():
         "overweave.cli.runbook:follow(steps, *, missing=)",
     ],
 )
-def test_incompatible_entry_is_detected(entry):
+def test_api_compatibility_check_detects_missing_name_or_changed_signature(entry):
     assert find_breakage(entry)
 
 
-def test_step_classes_keep_the_names_in_json_reports():
+def test_plan_step_class_names_exposed_in_json_reports_are_unchanged_since_release():
     assert set(read_section("steps")) - set(find_step_names()) == set()
 
 

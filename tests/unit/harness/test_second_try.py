@@ -78,7 +78,7 @@ def test_timeout_passing_on_retry_is_listed_flaky_and_counted_as_passed(tmp_path
     assert not (tmp_path / "build/flaky.txt").exists()
 
 
-def test_repeated_timeout_non_lab_timeout_and_worker_crash_stay_failures(tmp_path):
+def test_retry_does_not_excuse_second_timeout_unit_test_timeout_or_worker_crash(tmp_path):
     """The test that kills its worker is then run again by another worker."""
     files = {
         "test_one.py": PASSING_TEST + FLAKY_TEST + "@lab\ndef test_bad(): time_out(True)\n",
@@ -96,7 +96,7 @@ def test_assertion_failure_is_not_retried(tmp_path):
     assert (status, flaky, count) == (1, [], "1 failed"), output
 
 
-def test_more_than_five_timeouts_are_not_retried(tmp_path):
+def test_no_test_is_retried_when_more_than_five_tests_timed_out(tmp_path):
     many = "@lab\n@pytest.mark.parametrize('n', range(6))\ndef test_it(n): time_out(first(str(n)))\n"
     status, flaky, count, output = run_pytest_with_retry(tmp_path, {"test_it.py": many})
     assert (status, flaky, count) == (1, [], "6 failed")

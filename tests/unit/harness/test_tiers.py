@@ -41,7 +41,7 @@ def test_summary_lists_tiers_that_did_not_run(run_pytest):
 
 
 @pytest.mark.parametrize("words", [(), ("--install",)])
-def test_missing_lab_fails_in_ci(run_pytest, words):
+def test_ci_run_fails_instead_of_skipping_when_machine_cannot_start_test_hosts(run_pytest, words):
     process = run_pytest(*words, OVERWEAVE_REQUIRE_ALL="1")
     assert (process.returncode, "this machine lacks" in process.stdout) == (1, True)
 

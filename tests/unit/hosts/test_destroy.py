@@ -12,7 +12,7 @@ from overweave.hosts.destroy import DETACH_STORE_COMMAND, gather_teardown_facts
 HANG_MESSAGE = "reading the engine's state: the engine hangs: it accepted the call, but does not answer"
 
 
-def test_destroy_explains_how_to_unblock_engines_waiting_for_store():
+def test_destroy_explains_how_to_unblock_docker_daemons_waiting_for_cluster_store():
     """Otherwise an overlay whose store is gone could not be removed."""
     session = FakeSessionFleet(3).session()
 

@@ -50,7 +50,7 @@ def list_step_types_and_hosts(plan):
     return [(type(step), step.host) for step in plan.steps]
 
 
-def test_leave_plan_reports_join_address_of_host(fleet):
+def test_host_removal_plan_demotes_and_removes_node_and_returns_its_swarm_address(fleet):
     plan, address = plan_remove_live_host(fleet.session(), "host3")
     assert list_step_types_and_hosts(plan) == [
         (ChangeRole, "host1"),
@@ -60,7 +60,7 @@ def test_leave_plan_reports_join_address_of_host(fleet):
     assert address == "10.0.0.13"
 
 
-def test_leave_plan_keeps_explicit_address(fleet):
+def test_host_removal_plan_uses_given_address_when_host_already_left_swarm(fleet):
     """Once a host has left, its facts no longer contain the address."""
     fleet.engines["host3"].leave_swarm()
     assert plan_remove_live_host(fleet.session(), "host3", address="10.0.0.13")[1] == "10.0.0.13"
@@ -73,7 +73,7 @@ def test_removing_only_host_is_refused():
     ) == ("host1: it is the only host\n  -> to remove the overlay from it, run `fab destroy-overlay`")
 
 
-def test_attached_containers_block_removal_without_disconnect(fleet):
+def test_containers_on_overlay_block_host_removal_unless_disconnect_flag_is_given(fleet):
     fleet.engines["host3"].there = [APP]
     assert capture_refusal(plan_remove_live_host, fleet.session(), "host3") == (
         "host3: containers on this host use the overlay: app (overweave)\n"
@@ -83,7 +83,7 @@ def test_attached_containers_block_removal_without_disconnect(fleet):
     assert plan.steps[0] == LeaveNetwork("host3", "the host leaves", "app", OVERLAY_ID, "overweave")
 
 
-def test_node_is_removed_by_manager_among_selected_hosts(fleet):
+def test_swarm_node_removal_runs_on_a_manager_from_the_hosts_the_user_selected(fleet):
     plan, _ = plan_remove_live_host(fleet.session("host1", "host3"), "host3")
     assert list_step_types_and_hosts(plan)[-1] == (RemoveNode, "host1")
 
@@ -189,7 +189,7 @@ def test_dead_host_removal_waits_until_managers_see_node_down(fleet):
     assert ("", "the swarm's managers still see host3: waiting until they miss it") in fleet.said
 
 
-def test_old_node_is_removed_while_replacement_has_same_name(fleet):
+def test_dead_swarm_node_is_removed_even_if_replacement_machine_has_same_name(fleet):
     """`replace-host`: the new machine is asked, too, and is in no swarm."""
     fleet.engines["host3"].leave_swarm()
     plan, address = plan_remove_dead_host(fleet.session(), "host3", fleet.host("host3"))

@@ -25,7 +25,7 @@ def parse_ansible_host(**variables):
     return found
 
 
-def test_variables_and_groups_become_hosts():
+def test_ansible_host_variables_and_group_membership_become_host_settings():
     hostvars = {
         "web1": {
             "ansible_host": "10.0.0.11",
@@ -78,7 +78,7 @@ def test_boolean_variable_accepts_string():
     assert parse_ansible_host(overweave_store="true", overweave_manager="False").store is True
 
 
-def test_nested_groups_are_flattened_and_overweave_group_selects_hosts():
+def test_hosts_come_from_all_nested_groups_or_only_from_group_named_overweave():
     groups = {
         "all": {"children": ["a", "other"]},
         "a": {"children": ["b"], "hosts": ["one"]},
@@ -173,7 +173,9 @@ def test_group_with_many_parents_is_visited_once():
         ("hosts.yml", "plugin: community.general.proxmox\nurl: https://pve.example.org\n"),
     ],
 )
-def test_native_ansible_file_is_read_through_ansible_inventory(name, text, tmp_path, monkeypatch):
+def test_ansible_ini_or_yaml_file_is_read_by_running_ansible_inventory_command(
+    name, text, tmp_path, monkeypatch
+):
     file, programs = tmp_path / name, tmp_path / "bin"
     file.write_text(text)
     programs.mkdir()

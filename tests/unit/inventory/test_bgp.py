@@ -19,7 +19,7 @@ def parse_bgp_fleet(asn=65001, routers=ROUTER, admit="10.20.0.0/16", more=""):
     return parse_fleet(f"hosts: [web1]\nbgp: {{as: {asn}, routers: [{routers}], admit: {admit}{more}}}\n")
 
 
-def test_overlapping_admitted_networks_are_merged():
+def test_overlapping_subnets_in_bgp_allow_list_are_merged():
     """nftables refuses overlapping networks."""
     found = parse_bgp_fleet(admit="[10.20.1.0/24, 10.20.0.0/16, 192.0.2.7]").bgp
     assert found == BgpConfig(65001, (Router("10.0.0.1", 65000),), ("10.20.0.0/16", "192.0.2.7/32"))
@@ -66,7 +66,7 @@ def test_legacy_host_config_without_bgp_key_still_parses():
     assert parse_routed_config(json.dumps(raw)) == CONFIG
 
 
-def test_host_config_with_packet_filter_injection_is_rejected():
+def test_bgp_config_values_that_would_inject_nftables_rules_are_rejected():
     bgp = parse_bgp_fleet().bgp._replace(uplinks=(Uplink(0, ("eth0",), ("10.20.0.5",)),))
     text = CONFIG._replace(bgp=bgp).text()
     assert parse_routed_config(text).bgp == bgp

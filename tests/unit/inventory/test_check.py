@@ -12,7 +12,7 @@ def parse_check_section(text):
     return parse_fleet(f"hosts: {{a: , b: }}\ncheck:\n  {text}\n").check
 
 
-def test_egress_targets_and_accept_rules_are_parsed():
+def test_check_section_parses_egress_probe_targets_and_rules_for_tolerated_problems():
     assert parse_check_section("") == Check()
     assert parse_check_section("egress: DB.example.com:5432").egress == (Target("db.example.com", 5432),)
     assert parse_check_section("egress: [10.0.0.1, 10.0.0.1:22, 10.0.0.1]").egress == (

@@ -106,7 +106,7 @@ def test_example_inventory_parses_to_documented_fleet():
         ("", None),
     ],
 )
-def test_underlay_accepts_keyword_or_tunnel_settings(underlay, tunnel):
+def test_underlay_setting_accepts_word_wireguard_or_mapping_with_port_or_subnet(underlay, tunnel):
     assert parse_fleet(f"{{hosts: {{a: , b: }}, underlay: {underlay}}}").tunnel == tunnel
 
 
@@ -324,7 +324,7 @@ def test_invalid_inventory_error_names_location_and_problem(text, message):
         ("consul", "consul:next"),
     ],
 )
-def test_supported_or_unversioned_store_images_are_accepted(backend, image):
+def test_consul_and_etcd_images_with_supported_or_unknown_version_are_accepted(backend, image):
     fleet = parse_fleet(f"{{hosts: {{a: }}, backend: {backend}, store: {{image: '{image}'}}}}")
     assert fleet.store.image == image
 
@@ -608,13 +608,13 @@ def test_invalid_external_store_settings_are_refused(store, said):
         ),
     ],
 )
-def test_invalid_or_conflicting_store_run_as_is_refused(store, said):
+def test_invalid_or_conflicting_container_or_service_mode_of_cluster_store_is_refused(store, said):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(f"hosts: {{a: }}\nstore: {store}")
     assert str(caught.value) == add_default_hint(said)
 
 
-def test_store_runs_as_container_unless_service_is_requested():
+def test_cluster_store_runs_as_container_unless_systemd_service_is_requested():
     def store(text):
         return parse_fleet(f"hosts: {{a: }}\nstore: {{{text}}}").store
 
@@ -628,7 +628,7 @@ def test_store_runs_as_container_unless_service_is_requested():
     assert service.start == "systemctl start overweave-consul"
 
 
-def test_store_host_flag_is_refused_with_external_store():
+def test_marking_host_as_store_server_is_refused_when_cluster_store_is_external():
     with pytest.raises(InventoryError) as caught:
         parse_fleet("hosts: {a: {store: true}}\nstore: {external: 10.0.0.1}")
     assert str(caught.value) == (
@@ -775,7 +775,7 @@ def test_line_range_of_host_entry_is_located(text, lines):
 
 
 @pytest.mark.parametrize("names", [["x:1", "x:2"], ["x", "x:2"], ["x:[1-2]"], ["a:1", "10.0.0.1:2"]])
-def test_one_host_name_with_two_ports_is_refused_with_working_remedy(names):
+def test_same_host_with_two_ssh_ports_is_refused_and_suggested_inventory_is_valid(names):
     with pytest.raises(UsageError, match="two hosts would have the name") as caught:
         choose_hosts(names, INVENTORY)
     first, second = choose_hosts([], parse_fleet(caught.value.hint.split("`")[1])).hosts

@@ -1,4 +1,4 @@
-"""The section `parse_monitor_section` of an inventory, and the options that overrule it."""
+"""The section `monitor` of an inventory, and the options that overrule it."""
 
 import pytest
 
@@ -56,7 +56,7 @@ def test_invalid_monitor_settings_are_refused(text, said):
     assert said in str(refused.value)
 
 
-def test_monitor_options_override_inventory_and_keep_other_settings(tmp_path):
+def test_cli_flags_turn_monitoring_on_or_off_but_keep_port_from_inventory(tmp_path):
     file = tmp_path / "inventory.yml"
     file.write_text("hosts: [web1]\nmonitor: {listen: 9100}\n")
     assert load_fleet((), str(file), monitor=True).monitor == Monitor(port=9100, decided=True)

@@ -23,12 +23,12 @@ def parse_lan_networks(text, more=""):
     return parse_fleet(f"{HOSTS}{more}networks: {{lan: {{{text}}}}}").networks
 
 
-def test_missing_networks_section_differs_from_empty_section():
+def test_missing_networks_section_parses_as_none_and_empty_section_as_empty_tuple():
     assert parse_fleet(HOSTS).networks is None
     assert parse_fleet(f"{HOSTS}networks: {{}}").networks == ()
 
 
-def test_subnet_is_split_by_host_position_unless_range_is_explicit():
+def test_each_host_gets_part_of_subnet_in_inventory_order_unless_its_range_is_given():
     (network,) = parse_lan_networks(LAN + "[{subnet: 10.0.0.0/24, slots: 4, ranges: {b: 10.0.0.192/26}}]")
     assert {h: str(r) for h, r in network.subnets[0].ranges.items()} == {
         "a": "10.0.0.0/26",
@@ -44,7 +44,7 @@ def test_selecting_subset_of_hosts_keeps_address_ranges():
     assert fleet.networks[0].subnets[0].ranges["b"] == IPv4Network("10.0.0.16/28")
 
 
-def test_shim_gets_last_usable_address_of_host_range():
+def test_host_side_macvlan_interface_gets_last_usable_address_of_hosts_ip_range():
     text = "{subnet: 10.0.0.0/24, slots: 4, ranges: {a: 10.0.0.192/26}, reserved: {x: 10.0.0.127}}"
     (network,) = parse_lan_networks(f"{LAN}[{text}], shim: true")
     assert {h: str(a) for h, a in network.subnets[0].shims.items()} == {
@@ -54,7 +54,7 @@ def test_shim_gets_last_usable_address_of_host_range():
     }
 
 
-def test_shim_address_is_reserved_only_if_container_address_remains():
+def test_host_side_macvlan_address_is_reserved_only_if_range_still_fits_a_container():
     text = "{subnet: 10.0.0.0/24, ranges: {a: 10.0.0.0/30, b: 10.0.0.8/31, c: 10.0.0.12/32}, %s}"
     (network,) = parse_lan_networks(f"{LAN}[{text % 'slots: 4'}]")
     assert {h: str(a) for h, a in network.subnets[0].shims.items()} == {"a": "10.0.0.3", "b": "10.0.0.9"}
@@ -82,7 +82,7 @@ def test_host_ranges_are_disjoint_and_stable_when_hosts_are_added(count, more):
 
 
 @pytest.mark.parametrize(("hosts", "slots"), [(1, 16), (16, 16), (17, 64), (65, 256), (1024, 1024)])
-def test_default_slot_count_rounds_up_to_power_of_four_from_16(hosts, slots):
+def test_default_number_of_ip_ranges_is_host_count_rounded_up_to_16_64_256_or_1024(hosts, slots):
     assert address_ranges.choose_slot_count(hosts) == slots
 
 
@@ -272,7 +272,7 @@ def test_bridge_allows_same_container_address_on_different_hosts():
         ),
     ],
 )
-def test_conflicting_network_subnet_parent_or_name_is_refused(text, message):
+def test_network_whose_subnet_parent_interface_or_name_is_already_taken_is_refused(text, message):
     with pytest.raises(InventoryError) as caught:
         parse_fleet(f"{HOSTS}networks: {text}")
     assert str(caught.value) == (message if "\n  -> " in message else message + DEFAULT_HINT)

@@ -193,7 +193,7 @@ def test_yaml_strings_are_not_coerced_and_numbers_are_decimal():
     assert fleet.store.backup.every == "23:30"
 
 
-def test_json_label_values_keep_literal_spelling():
+def test_json_numbers_and_booleans_in_labels_become_strings_exactly_as_written():
     labels = '{"version": 1.10, "big": 10000000000000000000000001, "is": true, "team": "\\ud83d\\ude80 web"}'
     text = f'{{"hosts": {{"a": {{}}}}, "networks": {{"shop": {{"driver": "bridge", "labels": {labels}}}}}}}'
     assert (parse_fleet(text).networks or ())[0].labels == {
@@ -204,7 +204,7 @@ def test_json_label_values_keep_literal_spelling():
     }
 
 
-def test_store_options_keep_yaml_types():
+def test_options_passed_to_cluster_store_keep_yaml_booleans_numbers_and_nulls():
     options = (
         "{leave_on_terminate: yes, log_level: warn, port: 25, rate: 1.5, id: '25', none: ~, in: [off, 0125]}"
     )
@@ -329,20 +329,20 @@ def test_port_in_address_overrides_default_ssh_port():
 
 
 @pytest.mark.parametrize("name", ["büro1", "zu\u0308rich", "東京1", "a" * 253, "web_1.example.org", "1"])
-def test_inventory_and_hosts_option_accept_same_names(name):
+def test_unusual_valid_host_names_are_accepted_in_inventory_and_on_command_line(name):
     assert parse_fleet(json.dumps({"hosts": {name: {}}})).names == (name,)
     assert load_piped_inventory(name.encode()).choose((name,)).names == (name,)
 
 
 @pytest.mark.parametrize("name", ["a" * 254, "-a", "a;b", "$(id)", "a\u200bb", "a/b"])
-def test_inventory_and_hosts_option_reject_same_names(name):
+def test_invalid_host_names_are_rejected_in_inventory_and_on_command_line(name):
     with pytest.raises(UsageError):
         parse_fleet(json.dumps({"hosts": {name: {}}}))
     with pytest.raises(UsageError):
         load_piped_inventory(b"web1").choose((name,))
 
 
-def test_host_lines_are_located_only_in_native_inventory():
+def test_line_numbers_of_host_are_found_in_own_yaml_format_but_not_in_other_formats():
     assert find_host_lines(NATIVE_YAML, "web1") == (3, 6, False)
     assert [find_host_lines(text, "web1") for text in (ANSIBLE, SSH, CONTEXTS, HOST_LIST_TEXT)] == [None] * 4
 
@@ -366,7 +366,7 @@ JSON = st.recursive(
 
 
 @given(JSON, JSON, JSON)
-def test_arbitrary_tool_json_yields_fleet_or_usage_error(one, two, three):
+def test_arbitrary_ansible_or_docker_context_json_parses_or_raises_usage_error(one, two, three):
     for data in (
         one,
         {"hosts": one, "groups": two, "ssh": three},

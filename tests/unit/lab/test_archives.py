@@ -96,7 +96,7 @@ def entrypoint(tmp_path):
     return run
 
 
-def test_entrypoint_passes_data_and_config_dirs_to_agent(entrypoint):
+def test_image_entrypoint_passes_data_and_config_dirs_to_consul_agent(entrypoint):
     status, lines, written = entrypoint("agent", "-server", "-ui", "-node-meta=a:b c")
     assert (status, written) == (0, {})
     assert lines == [
@@ -105,7 +105,7 @@ def test_entrypoint_passes_data_and_config_dirs_to_agent(entrypoint):
     ]
 
 
-def test_entrypoint_resolves_interfaces_to_addresses(entrypoint):
+def test_consul_entrypoint_turns_interface_names_into_bind_and_client_addresses(entrypoint):
     _, lines, _ = entrypoint("agent", CONSUL_BIND_INTERFACE="lo", CONSUL_CLIENT_INTERFACE="lo")
     assert lines[4:] == ["-bind=127.0.0.1", "-client=127.0.0.1"]
 
@@ -115,7 +115,7 @@ def test_entrypoint_fails_on_interface_without_address(entrypoint):
     assert (status, lines) == (1, ["Could not find IP for interface 'nosuch0', exiting"])
 
 
-def test_entrypoint_writes_local_config_verbatim(entrypoint):
+def test_consul_entrypoint_writes_config_from_environment_to_file_verbatim(entrypoint):
     text = '{"performance": {"raft_multiplier": 1}, "node_name": "a $b `c`"}'
     _, _, written = entrypoint("agent", CONSUL_LOCAL_CONFIG=text)
     assert written == {"local.json": f"{text}\n"}
@@ -131,5 +131,5 @@ def test_entrypoint_writes_local_config_verbatim(entrypoint):
         (("consul", "kv", "get", "a b"), ["consul", "kv", "get", "a b"]),
     ],
 )
-def test_entrypoint_passes_other_commands_through(entrypoint, words, lines):
+def test_consul_entrypoint_adds_no_options_to_commands_other_than_agent(entrypoint, words, lines):
     assert entrypoint(*words)[:2] == (0, lines)

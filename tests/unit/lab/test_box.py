@@ -15,7 +15,7 @@ from overweave.lab.image import compute_image_key
 from overweave.lab.recipe import RECIPES
 
 
-def test_every_released_debian_suite_has_box_with_engine_packages():
+def test_every_released_debian_suite_has_vagrant_box_with_docker_packages():
     released = [recipe for recipe in RECIPES.values() if recipe.suite != "forky"]
     assert set(BOX_RECIPES) == {recipe.suite for recipe in released}
     for recipe in released:
@@ -45,7 +45,7 @@ def test_box_disables_password_login_and_ships_no_host_keys():
     assert ": > /etc/machine-id" in recipe.customize
 
 
-def test_box_catalog_contains_url_and_checksum():
+def test_vagrant_box_catalog_contains_url_and_checksum():
     catalog = box.catalog("overweave/bullseye", "20261122.1.0", Path("/boxes/a b.box"), "ab" * 32)
     assert catalog == {
         "name": "overweave/bullseye",
@@ -66,7 +66,7 @@ def test_box_catalog_contains_url_and_checksum():
     assert box.metadata() == {"provider": "libvirt", "format": "qcow2", "virtual_size": 10}
 
 
-def test_cached_box_is_reused_unless_recipe_changed(tmp_path, monkeypatch):
+def test_cached_vagrant_box_is_reused_unless_its_build_definition_changed(tmp_path, monkeypatch):
     monkeypatch.setenv("OVERWEAVE_BOX_CACHE", str(tmp_path))
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))
     cached_box = box.VagrantBox("bookworm")
@@ -86,7 +86,7 @@ def test_cached_box_is_reused_unless_recipe_changed(tmp_path, monkeypatch):
     assert cached_box.version == "1.2.3", "the old one stays till there is a new one"
 
 
-def test_missing_box_build_packages_are_listed():
+def test_error_lists_missing_debian_packages_needed_to_build_vagrant_box():
     packages = requirements.list_missing_packages(box.BUILD_PROGRAMS, lambda program: program == "setpriv")
     assert str(requirements.make_requirements_error(root=True, packages=packages, purpose="build a box")) == (
         "this machine can't build a box: it lacks the Debian packages "
@@ -95,7 +95,7 @@ def test_missing_box_build_packages_are_listed():
     )
 
 
-def test_box_images_are_rendered_as_inventory_section():
+def test_container_image_archives_are_rendered_as_images_section_of_inventory():
     assert lab_inventory.images(store="", probe="busybox:1", archives={"busybox:1": Path("/b.tar")}) == (
         'images:\n  probe: "busybox:1"\n  archives:\n    "busybox:1": "/b.tar"\n'
     )

@@ -48,7 +48,7 @@ def test_inventory_omits_store_without_consul_image():
     assert load.parse_fleet(text).store == Store()
 
 
-def test_container_image_comes_from_first_host_image_providing_repository(tmp_path):
+def test_merging_container_image_lists_keeps_first_tag_of_each_repository(tmp_path):
     for name, images in {
         "old": ["busybox:1.30", "consul:1.8.7"],
         "new": ["busybox:1.37", "etcd:3.4"],

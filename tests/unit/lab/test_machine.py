@@ -53,7 +53,7 @@ def test_kernel_limits_are_raised_once_and_restored_after_last_lab(machine, labs
     assert not machine.shared.exists()
 
 
-def test_vanished_lab_does_not_keep_kernel_limits_raised(machine, labs):
+def test_sysctl_limits_are_restored_even_if_another_lab_was_deleted_without_teardown(machine, labs):
     one, two = labs
     machine.register_lab(one)
     machine.register_lab(two)
@@ -70,7 +70,7 @@ def test_externally_changed_kernel_limit_is_not_restored(machine, labs):
     assert read_limits(machine) == {**ORIGINAL_LIMITS, "net/ipv4/neigh/default/gc_thresh3": 100000}
 
 
-def test_kernel_limits_are_raised_again_and_restored_after_reboot(machine, labs):
+def test_sysctl_limits_reset_by_reboot_are_raised_again_and_restored_at_teardown(machine, labs):
     machine.register_lab(labs[0])
     for name, value in ORIGINAL_LIMITS.items():
         (machine.limits / name).write_text(str(value))

@@ -22,7 +22,7 @@ def start_recorded_process(tmp_path, *argv):
         return process.read_live_pid(tmp_path / "record")
 
 
-def test_pid_record_finds_detached_process_until_exit(tmp_path):
+def test_pid_file_yields_pid_of_detached_process_only_while_it_runs(tmp_path):
     pid = start_recorded_process(tmp_path, "sleep", "60")
     assert pid
     try:
@@ -34,7 +34,7 @@ def test_pid_record_finds_detached_process_until_exit(tmp_path):
     process.kill(pid)
 
 
-def test_reused_pid_does_not_match_process_record(tmp_path):
+def test_pid_file_is_ignored_when_pid_was_reused_by_another_process(tmp_path):
     own_start = Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19]
     record = tmp_path / "record"
     record.write_text(f"{os.getpid()} {own_start}\n")
@@ -77,7 +77,7 @@ def test_lock_is_exclusive_and_leaves_no_file(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_lock_of_killed_run_is_held_until_last_child_exits(tmp_path):
+def test_file_lock_of_killed_process_stays_held_until_its_child_exits(tmp_path):
     lock = tmp_path / "lock"
     code = (
         "from pathlib import Path\n"

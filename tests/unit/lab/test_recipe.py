@@ -11,7 +11,7 @@ from overweave.lab.image import compute_image_key
 from overweave.lab.recipe import RECIPES, get_recipe
 
 
-def test_equal_recipes_share_an_image():
+def test_identical_host_image_definitions_have_same_cache_key():
     assert compute_image_key(get_recipe("20.10-consul")) == compute_image_key(
         replace(RECIPES["20.10-consul"])
     )
@@ -32,13 +32,13 @@ def test_equal_recipes_share_an_image():
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_any_recipe_change_gives_new_image_key(change):
+def test_any_change_to_host_image_definition_changes_its_cache_key(change):
     assert compute_image_key(replace(RECIPES["20.10-consul"], **change)) != compute_image_key(
         RECIPES["20.10-consul"]
     )
 
 
-def test_an_unknown_engine_is_refused():
+def test_unknown_docker_version_for_lab_hosts_is_refused():
     with pytest.raises(UsageError) as caught:
         get_recipe("1.9")
     assert str(caught.value) == (
@@ -47,6 +47,6 @@ def test_an_unknown_engine_is_refused():
     )
 
 
-def test_each_engine_uses_different_debian_suite():
+def test_each_docker_variant_for_lab_hosts_comes_from_different_debian_release():
     suites = [compute_image_key(get_recipe(engine)).split("-")[0] for engine in RECIPES]
     assert suites == ["bullseye", "bookworm", "trixie", "forky"]

@@ -17,5 +17,5 @@ from overweave.lab.recipe import choose_store_kind
         (["26"], "consul"),
     ],
 )
-def test_lab_picks_store_all_engines_support_or_falls_back_to_consul(engines, kind):
+def test_lab_picks_cluster_store_supported_by_all_its_docker_versions_or_else_consul(engines, kind):
     assert choose_store_kind(engines) == kind

@@ -60,7 +60,7 @@ def test_spec_round_trips_through_lab_json(state):
     assert [path.name for path in (state / "longname").iterdir()] == ["lab.json"]
 
 
-def test_nat_hosts_are_saved_and_addressed_outside_lab_subnet(state):
+def test_hosts_behind_nat_are_saved_in_spec_and_get_addresses_outside_lab_subnet(state):
     saved = make_spec(subnet="192.168.0.0/16", count=3, behind_nat=(2, 3))
     saved.save()
     assert LabSpec.read("longname") == saved
@@ -89,7 +89,7 @@ def test_nat_host_count_above_host_count_is_refused():
     assert str(caught.value) == ("3 of 2 hosts can't be behind routers\n  -> choose --behind-nat from 0 to 2")
 
 
-def test_engines_are_assigned_to_hosts_round_robin():
+def test_docker_versions_are_assigned_to_hosts_round_robin():
     hosts = Lab(make_spec(count=3)).hosts
     assert [host.engine for host in hosts] == ["20.10-consul", "26", "20.10-consul"]
     assert [str(make_spec().image(n)) for n in (1, 2, 3)] == [
@@ -99,7 +99,7 @@ def test_engines_are_assigned_to_hosts_round_robin():
     ]
 
 
-def test_host_profiles_are_assigned_round_robin_and_cannot_change(state):
+def test_distro_profiles_are_assigned_to_hosts_round_robin_and_fixed_after_creation(state):
     made = make_spec(count=4, engines=("28",), images=(), profiles=("ubuntu+cloud+fresh", "rhel", "debian"))
     made.save()
     assert LabSpec.read("longname") == made

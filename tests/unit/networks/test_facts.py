@@ -17,7 +17,7 @@ from overweave.remote.facts.docker.networks import NetworkEndpoint, parse_inodes
 from overweave.remote.facts.net.namespaces import HOST_NAMESPACE
 
 
-def test_captured_answers_parse_into_networks_and_containers():
+def test_recorded_docker_inspect_output_parses_into_networks_and_containers():
     seen = gather_captured_networks()
     assert seen.problems == ()
     assert [n.fact.name for n in seen.networks] == [
@@ -59,7 +59,7 @@ def test_remote_endpoints_have_no_owning_container():
     assert overlay.fact.options == {}, "the VNI is the kernel's to tell"
 
 
-def test_gathering_takes_single_round_trip_and_devices_are_optional():
+def test_reading_host_networks_takes_one_round_trip_with_or_without_interface_details():
     session = CapturedHost()
     assert set(networks.gather_networks(session, devices=False).namespaces) == {"1-9df9a7e162"}
     assert session.trips == 1
@@ -111,7 +111,7 @@ def test_failed_query_is_recorded_as_problem_with_reason(answers, problems):
     assert (seen.containers is None) == ("containers" in answers)
 
 
-def test_sidecar_of_removed_container_has_no_sandbox_or_endpoints():
+def test_container_sharing_network_of_removed_container_has_no_namespace_or_endpoints():
     lines = CAPTURED["host1"]["containers"].partition("MARK")[0].splitlines()
     alone = next(line for line in lines if '"/sidecar"' in line)
     seen = gather_captured_networks(containers=f"{alone}\nMARK\nMARK\n")
@@ -144,7 +144,9 @@ anything = st.recursive(
 
 @settings(max_examples=25)
 @given(st.lists(anything, max_size=3), st.lists(anything, max_size=3), st.text(), st.text())
-def test_gathering_never_raises_on_arbitrary_answers(networks_told, containers_told, inodes, servers):
+def test_reading_host_networks_never_raises_on_arbitrary_command_output(
+    networks_told, containers_told, inodes, servers
+):
     parts = ["\n".join(map(json.dumps, containers_told)), inodes, servers]
     gather_captured_networks(
         networks="\n".join(map(json.dumps, networks_told)),
@@ -206,7 +208,7 @@ def test_inspect_scripts_keep_other_results_when_object_vanishes(stub, name, arg
     assert stub(name, *arguments, systemctl="exit 0", docker=gone).returncode == 1
 
 
-def test_container_script_prints_all_sections_without_containers(stub):
+def test_container_inspect_script_prints_section_separators_when_host_has_no_containers(stub):
     ran = stub("inspect-containers.sh", "MARK", "10", systemctl="exit 0", docker="exit 0")
     assert (ran.returncode, ran.stdout) == (0, "MARK\nMARK\n")
 

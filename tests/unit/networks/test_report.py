@@ -139,7 +139,7 @@ def test_names_and_subnets_are_not_split_at_80_columns(name, subnets):
     assert max(map(len, shown.splitlines())) <= 80
 
 
-def test_endpoint_counts_are_sorted_descending_with_unknown_after():
+def test_hosts_are_listed_by_descending_endpoint_count_followed_by_unknown_counts():
     (row,) = build_fleet_overview(
         make_host_networks("host1", make_network("n", "a" * 64, plugs=[make_endpoint(1)])),
         make_host_networks("host2", make_network("n", "b" * 64, plugs=[make_endpoint(2), make_endpoint(3)])),
@@ -150,7 +150,7 @@ def test_endpoint_counts_are_sorted_descending_with_unknown_after():
     assert format_endpoint_counts(more) == ["2 on host2", "1 on host1", "? on host3", "1 elsewhere"]
 
 
-def test_report_lists_ten_faults_and_gives_total():
+def test_report_lists_at_most_ten_problems_and_gives_total_count():
     ghosts = [make_endpoint(n << 240, "", f"g{n}") for n in range(1, 14)]
     lines = render_networks_report(
         build_fleet_overview(
@@ -282,7 +282,7 @@ def test_networks_json_reports_faults_and_null_for_unknown_values():
     assert to_json_report(build_fleet_overview(gather_captured_networks(), devices=False))["trees"] is None
 
 
-def test_reference_documents_networks_json_keys():
+def test_manual_lists_keys_of_networks_json_report():
     row = next(
         line
         for line in (REFERENCE / "reports.md").read_text().splitlines()

@@ -26,7 +26,7 @@ def build_table_rows(*hosts, **more):
     return build_fleet_overview(*hosts, devices=False, **more).rows
 
 
-def test_captured_hosts_merge_into_row_per_network():
+def test_recorded_networks_of_two_hosts_merge_into_one_table_row_per_network():
     told = [
         (row.name, row.driver, row.scope, {h: its.endpoints for h, its in row.hosts.items()})
         for row in TWO_HOST_OVERVIEW.rows
@@ -97,7 +97,7 @@ def test_swarm_network_row_shows_flags_and_vnis():
     assert (row.hosts["h1"].endpoints, row.elsewhere) == (1, ())
 
 
-def test_captured_swarm_yields_expected_rows_without_faults():
+def test_recorded_swarm_networks_show_scope_flags_vni_and_endpoint_count():
     found = build_fleet_overview(gather_captured_networks("swarm1"))
     told = {
         row.name: (row.scope, row.flags, row.hosts["swarm1"].vnis, row.hosts["swarm1"].endpoints)
@@ -231,7 +231,7 @@ def test_rows_come_from_containers_when_network_listing_times_out():
     assert not any("does not list it" in note for note in found.notes), "its problem has told that"
 
 
-def test_only_unique_addresses_map_to_host_names():
+def test_ip_address_is_labelled_with_host_name_only_if_no_other_host_has_it():
     assert TWO_HOST_OVERVIEW.names["10.96.1.11"] == "host1"
     assert TWO_HOST_OVERVIEW.names["10.96.1.12"] == "host2"
     # docker0's.

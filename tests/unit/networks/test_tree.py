@@ -50,7 +50,7 @@ def test_tree_shows_gwbridge_endpoint_of_overlay_container():
     assert web.sandbox == WEB
 
 
-def test_bridge_lists_stopped_container_as_waiting():
+def test_bridge_network_lists_stopped_containers_apart_from_active_endpoints():
     shop = find_network(build_host_tree(), "shop")
     assert [b.name for b in shop.bridges] == ["br-8c9a62ccc699"]
     assert [(e.holder, e.interface.name, e.port.master) for e in shop.endpoints] == [
@@ -59,7 +59,7 @@ def test_bridge_lists_stopped_container_as_waiting():
     assert shop.waiting == ("old",)
 
 
-def test_tree_distinguishes_shared_host_and_isolated_sandboxes():
+def test_tree_shows_namespaces_for_network_modes_container_host_and_none():
     host_tree = build_host_tree()
     web = host_tree.find_sandbox(WEB)
     assert [(m.name, m.pid, m.joined) for m in web.members] == [("web", 1465, False), ("sidecar", 1552, True)]
@@ -79,7 +79,7 @@ def test_tree_distinguishes_shared_host_and_isolated_sandboxes():
     assert host_tree.find_sandbox("") is None
 
 
-def test_endpoint_belongs_to_sandbox_owner_not_sidecar():
+def test_endpoint_is_attributed_to_container_owning_the_namespace_not_to_its_sidecar():
     (sidecar,) = (c for c in HOST1_NETWORKS.containers if c.name == "sidecar")
     others = [c for c in HOST1_NETWORKS.containers if c is not sidecar]
     its = build_host_tree(replace(HOST1_NETWORKS, containers=(*others, replace(sidecar, name="zz"))))
@@ -90,7 +90,7 @@ def test_endpoint_belongs_to_sandbox_owner_not_sidecar():
     assert [m.name for m in its.find_sandbox(WEB).members] == ["web", "zz"]
 
 
-def test_sandbox_lists_stopped_sidecar_as_waiting():
+def test_network_namespace_lists_stopped_sidecar_apart_from_running_containers():
     containers = [
         replace(c, running=False, pid=0, key="") if c.name == "sidecar" else c
         for c in HOST1_NETWORKS.containers
@@ -147,11 +147,11 @@ def change_link(name, **changes):
         (HOST_NAMESPACE, drop_links("br-8c9a62ccc699"), "there is no bridge br-8c9a62ccc699"),
     ],
 )
-def test_each_link_fault_is_reported_exactly_once(space, change, seen):
+def test_each_missing_down_or_unbridged_interface_is_reported_exactly_once(space, change, seen):
     assert build_host_tree(replace_links(HOST1_NETWORKS, space, change)).wrong == (seen,)
 
 
-def test_bridge_veth_without_sandbox_peer_is_reported():
+def test_bridge_veth_whose_peer_is_in_no_container_namespace_is_reported():
     stray = replace(
         HOST1_NETWORKS.host_namespace.link("docker0"),
         name="veth9",
@@ -170,7 +170,7 @@ def test_bridge_veth_without_sandbox_peer_is_reported():
     assert its.wrong == ("veth9 is in docker0, and no sandbox has its other end",)
 
 
-def test_missing_and_orphan_sandboxes_are_reported():
+def test_missing_and_orphaned_container_network_namespaces_are_reported():
     spaces = {n: s for n, s in HOST1_NETWORKS.namespaces.items() if n != WEB}
     assert build_host_tree(replace(HOST1_NETWORKS, namespaces=spaces)).wrong == (
         "veth1 is in br0, and no sandbox has its other end",
@@ -191,7 +191,7 @@ def test_missing_and_orphan_sandboxes_are_reported():
     assert its.find_sandbox("ingress_sbox").members == ()
 
 
-def test_container_process_outside_sandbox_is_reported():
+def test_container_process_outside_its_network_namespace_is_reported():
     its = build_host_tree(replace(HOST1_NETWORKS, inodes={**HOST1_NETWORKS.inodes, 1465: 1}))
     assert its.wrong == ("web (pid 1465) is not in its sandbox 46af1713ddd3",)
 

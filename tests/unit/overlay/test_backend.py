@@ -66,7 +66,7 @@ def clear_store_settings(machines):
         ({"host2": ETCD_FLAGS}, ("etcd", "host2 uses a cluster store already")),
     ],
 )
-def test_auto_falls_back_to_etcd_when_engine_lacks_consul(changes, expected):
+def test_automatic_backend_choice_falls_back_to_etcd_when_docker_lacks_consul_support(changes, expected):
     machines = clear_store_settings(make_site(3, changes))
     assert choose_backend(parse_inventory(machines), get_host_facts(machines)) == expected
     fleet = with_backend(parse_inventory(machines), get_host_facts(machines))
@@ -77,7 +77,7 @@ def test_auto_falls_back_to_etcd_when_engine_lacks_consul(changes, expected):
         assert fleet.agents == fleet.servers
 
 
-def test_inventory_store_kind_excludes_other_store_kinds():
+def test_store_kind_set_in_inventory_falls_back_to_swarm_never_to_the_other_store_kind():
     for kind, changes, chosen in (
         ("consul", {"host2": DEBIAN_12}, "swarm"),
         ("etcd", {}, "etcd"),
@@ -118,7 +118,7 @@ def test_inventory_store_kind_excludes_other_store_kinds():
         ({"host1": {"has_unit": False}}, ("consul", "all engines have a cluster store")),
     ],
 )
-def test_auto_prefers_running_backend_then_backend_all_engines_support(changes, expected):
+def test_automatic_choice_prefers_backend_in_use_then_one_that_all_hosts_support(changes, expected):
     machines = make_site(changes=changes)
     found = choose_backend(parse_inventory(machines), get_host_facts(machines))
     assert found == (expected or ("swarm", "host2 has Docker 26.1.5+dfsg1, without a cluster store"))
@@ -153,7 +153,7 @@ def test_explicit_backend_is_not_overridden(asked):
     assert with_backend(parse_inventory(machines), get_host_facts(machines)).backend == asked
 
 
-def test_auto_resolves_backend_and_assigns_servers_or_managers():
+def test_automatic_backend_choice_also_picks_consul_servers_or_swarm_managers():
     machines = make_site()
     found = with_backend(parse_inventory(machines), get_host_facts(machines))
     assert (found.backend, found.servers, found.managers) == ("consul", ("host1", "host2", "host3"), ())
@@ -196,7 +196,7 @@ def test_existing_swarm_keeps_managers_unless_more_are_requested():
     assert select_managers(machines) == ("host1", "host2", "host4")
 
 
-def test_reduced_manager_count_keeps_first_or_marked_managers():
+def test_reducing_swarm_managers_selects_first_host_or_hosts_flagged_in_inventory():
     machines = make_deployed_site(inventory_of(4, **SWARM, swarm={"managers": 3}))
     machines.wanted |= {"swarm": {"managers": 1}}
     assert select_managers(machines) == ("host1",)
@@ -216,7 +216,7 @@ def test_no_manager_is_chosen_when_swarm_is_managed_outside_fleet():
     ] == []
 
 
-def test_manager_down_at_first_gather_is_recognized_at_second():
+def test_swarm_manager_that_was_down_at_first_inspection_is_recognized_once_back_up():
     """The second resolution starts from the fleet that the first returned."""
     machines = make_deployed_site(inventory_of(4, **SWARM))
     machines.boxes["host2"].running = False
@@ -225,7 +225,7 @@ def test_manager_down_at_first_gather_is_recognized_at_second():
     assert with_backend(first, get_host_facts(machines)).managers == ("host1", "host2", "host3")
 
 
-def test_abilities_list_unsupported_backends_per_host():
+def test_backend_support_overview_lists_unsupported_backends_per_host_with_reasons():
     machines = make_site(3, {"host1": NEW_ENGINE, "host2": OLD_ENGINE, "host3": {"installed": False}})
     found = assess_backend_support(parse_inventory(machines), get_host_facts(machines))
     assert [
@@ -255,14 +255,14 @@ def test_abilities_list_unsupported_backends_per_host():
     assert (found.chosen, found.why, found.fits) == ("consul", "no backend fits all engines", False)
 
 
-def test_abilities_report_backend_in_use_per_host():
+def test_backend_support_overview_shows_backend_in_use_per_host():
     machines = make_site(2, {"host1": SWARM_MEMBER, "host2": CONSUL_FLAGS})
     found = assess_backend_support(parse_inventory(machines), get_host_facts(machines))
     assert [ability.uses for ability in found.hosts] == ["swarm", "consul"]
     assert found.fits
 
 
-def test_stopped_engine_deployed_without_cluster_flags_implies_swarm():
+def test_swarm_is_assumed_for_deployed_host_with_docker_down_and_no_cluster_store_flags():
     machines = make_deployed_site(inventory_of(2, **SWARM))
     del machines.wanted["backend"]
     for box in machines.boxes.values():
@@ -285,7 +285,7 @@ def test_stopped_engine_deployed_without_cluster_flags_implies_swarm():
         ({"host2": {"live_restore": True}}, {}, False),
     ],
 )
-def test_swarm_is_advised_when_new_store_would_restart_engines(changes, inventory, advised):
+def test_swarm_is_suggested_when_setting_up_a_cluster_store_would_restart_docker(changes, inventory, advised):
     machines = clear_store_settings(make_site(changes=changes, **inventory))
     advice = suggest_swarm_backend(parse_inventory(machines), get_host_facts(machines))
     assert advice == ("With `--backend swarm`, no engine restarts." if advised else "")

@@ -9,7 +9,7 @@ from overweave.overlay.doctor import checks as doctor
 from overweave.overlay.preflight import checks as preflight
 
 
-def test_added_checks_are_inserted_first_or_after_named_check():
+def test_backend_specific_checks_are_inserted_at_start_or_after_a_given_common_check():
     assert merge_checks("abc", {}) == list("abc")
     assert merge_checks("abc", {"b": "xy", FIRST: "z"}) == list("zabxyc")
 

@@ -31,13 +31,13 @@ def test_empty_plan_needs_no_confirmation():
     assert run_converge(Plan()) == (Plan(), [])
 
 
-def test_converge_shows_each_plan_and_returns_all_stages():
+def test_each_successive_plan_is_shown_before_it_is_applied_and_included_in_result():
     done, events = run_converge(PLAN_A, PLAN_B, Plan())
     assert done == Plan(PLAN_A.stages + PLAN_B.stages)
     assert events == [("shown", PLAN_A), ("did", PLAN_A), ("shown", PLAN_B), ("did", PLAN_B)]
 
 
-def test_converge_replans_after_prompt_and_applies_only_shown_plan():
+def test_plan_is_recomputed_after_confirmation_and_confirmed_again_if_it_changed():
     assert run_converge(PLAN_A, PLAN_A, Plan(), answers=[True]) == (
         PLAN_A,
         [("shown", PLAN_A), ("did", PLAN_A)],
@@ -55,7 +55,7 @@ def test_declined_plan_is_not_applied():
         converge(PLAN_A, lambda plan: pytest.fail("it was done"), lambda: PLAN_A, confirm=no)
 
 
-def test_converge_fails_with_remaining_steps_after_last_round():
+def test_error_lists_pending_steps_when_plan_is_still_not_empty_after_maximum_attempts():
     with pytest.raises(NotConverged) as caught:
         run_converge(*[PLAN_A] * (MAX_ROUNDS + 1))
     assert caught.value.message == (

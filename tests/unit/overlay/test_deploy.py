@@ -36,7 +36,7 @@ def test_missing_archive_is_refused_only_for_needed_image(tmp_path):
     ]
 
 
-def test_refuse_raises_single_error_directly_and_groups_several():
+def test_one_precondition_error_is_raised_as_is_and_several_as_a_combined_error():
     raise_refusals([])
     one, two = Refused("x", host="a"), Refused("y", host="b")
     with pytest.raises(Refused) as caught:
@@ -60,7 +60,7 @@ class RollingSite:
         return make_rolling_upgrade(self.session(), self.site.facts(), "apt-get install it", version)
 
 
-def test_rolling_restart_takes_store_servers_last():
+def test_rolling_docker_restart_handles_cluster_store_servers_last():
     rolling = RollingSite()
     plans = make_rolling_restart(rolling.session(), rolling.site.facts())
     assert [[type(step) for step in plan.steps] for plan in plans] == [
@@ -71,7 +71,7 @@ def test_rolling_restart_takes_store_servers_last():
     assert [plan.steps[0].host for plan in plans] == ["host2", "host3", "host1"]
 
 
-def test_swarm_rolling_restart_takes_managers_last_without_gossip_join():
+def test_swarm_rolling_restart_handles_managers_last_and_plans_no_gossip_rejoin_step():
     rolling = RollingSite(swarm=True)
     plans = make_rolling_restart(rolling.session(), rolling.site.facts())
     assert [plan.steps[0] for plan in plans] == [
@@ -91,7 +91,7 @@ def test_rolling_upgrade_skips_hosts_at_target_version():
     assert rolling.upgrade("20.10") == []
 
 
-def test_upgrade_refuses_invalid_version_or_engine_without_cluster_store():
+def test_upgrade_refuses_malformed_version_and_docker_too_new_for_cluster_store_in_use():
     with pytest.raises(Refused) as refused:
         RollingSite().upgrade("26.1")
     assert str(refused.value) == (
@@ -132,7 +132,7 @@ def test_teardown_is_refused_while_user_containers_are_attached(wanted):
     assert make_teardown(session, site.facts())
 
 
-def test_validate_refuses_missing_network_before_providing_images():
+def test_validate_command_reports_missing_network_before_fetching_any_image():
     fleet = FakeSessionFleet()
     with pytest.raises(Refused) as refused:
         validate(fleet.session(), OVERLAY_ONLY)
@@ -144,7 +144,7 @@ def test_validate_refuses_missing_network_before_providing_images():
 
 
 @pytest.mark.parametrize("wanted", [{}, SWARM_SETTINGS])
-def test_validate_refuses_single_host(wanted):
+def test_connectivity_validation_refuses_to_run_with_only_one_host(wanted):
     with pytest.raises(UsageError) as refused:
         validate(FakeSessionFleet(3, **wanted).session("host1"), OVERLAY_ONLY)
     assert refused.value.exit_code == 2

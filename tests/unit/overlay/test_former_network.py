@@ -46,7 +46,7 @@ def recover_from_failure(session, plan):
     return error.also
 
 
-def test_failed_replacement_restores_anchors_on_former_network(session, plan):
+def test_failed_network_replacement_restarts_idle_anchor_containers_on_old_network(session, plan):
     (removal,) = (step for step in plan[1].steps if isinstance(step, RemoveNetwork))
     for host in session.hosts.values():
         host.engine.create_network(removal.former)

@@ -25,28 +25,28 @@ def capture_refusal(call, *arguments):
     return str(caught.value)
 
 
-def test_store_gather_refuses_existing_swarm():
+def test_cluster_store_commands_are_refused_on_hosts_already_in_a_swarm():
     assert (
         capture_refusal(gather_for_store, FakeSessionFleet(2, **SWARM).begin().session()) == NO_STORE_MESSAGE
     )
 
 
-def test_store_gather_refuses_planned_swarm():
+def test_cluster_store_commands_are_refused_when_inventory_selects_swarm_backend():
     assert capture_refusal(gather_for_store, FakeSessionFleet(2, **SWARM).session()) == NO_STORE_MESSAGE
 
 
-def test_store_gather_refuses_autodetected_swarm():
+def test_cluster_store_commands_are_refused_when_swarm_backend_is_autodetected():
     fleet = FakeSessionFleet(2).begin()
     assert capture_refusal(gather_for_store, fleet.session()) == NO_STORE_MESSAGE
     assert ("", "the overlay uses Docker's own swarm mode: host1 is in a swarm already") in fleet.said
 
 
-def test_store_key_lookup_is_refused_in_swarm_session():
+def test_reading_cluster_store_keys_is_refused_with_swarm_backend():
     session = FakeSessionFleet(2, **SWARM).begin().session()
     assert capture_refusal(lambda: step_context(session).store.keys("docker/")) == NO_STORE_MESSAGE
 
 
-def test_gather_does_not_modify_wanted_fleet():
+def test_gathering_host_facts_leaves_requested_inventory_settings_unchanged():
     session = FakeSessionFleet(3).begin(managers=3).session()
     facts = gather_facts(session)
     assert (facts.fleet.backend, facts.fleet.managers) == ("swarm", ("host1", "host2", "host3"))
@@ -54,7 +54,7 @@ def test_gather_does_not_modify_wanted_fleet():
     assert session.wanted == FakeSessionFleet(3).session().fleet
 
 
-def test_store_gather_accepts_hosts_outside_swarm():
+def test_cluster_store_commands_accept_hosts_that_are_not_in_a_swarm():
     session = FakeSessionFleet(2).session()
     facts = gather_for_store(session)
     assert (session.fleet.backend, session.fleet.servers, facts.store, facts.swarm) == (
@@ -92,7 +92,7 @@ def test_gather_reads_swarm_nodes_from_manager():
     assert [host.advertised for host in facts.hosts.values()] == ["10.0.0.11", "10.0.0.12", "10.0.0.13"]
 
 
-def test_gather_on_workers_only_returns_no_swarm_without_waiting():
+def test_querying_only_swarm_workers_returns_no_cluster_state_and_does_not_wait():
     fleet = FakeSessionFleet(3, **SWARM).begin()
     assert gather_facts(fleet.session("host2", "host3")).swarm is None
     assert fleet.clock.pauses == [], "nobody becomes a manager by waiting"

@@ -53,7 +53,7 @@ def test_errors_sort_from_lowest_layer_up_and_before_warnings():
     assert [layers.get_check_layer(one.check) for one in ordered[:-1]] == list(layers.Layer)
 
 
-def test_every_check_has_layer_and_tables_list_no_unknown_checks():
+def test_every_check_maps_to_a_network_layer_and_cause_tables_name_only_real_checks():
     folder = Path(overweave.__file__).parent
     source = "".join(
         path.read_text()
@@ -91,35 +91,35 @@ def test_blocked_tunnel_port_is_root_cause_of_dependent_findings():
         ),
     ],
 )
-def test_independent_fault_is_not_folded_under_other_cause(cause, other):
+def test_unrelated_problem_is_not_grouped_as_consequence_of_another_problem(cause, other):
     assert dict(group_by_cause([cause, other])) == {cause: set(), other: set()}
 
 
-def test_blocked_relay_explains_errors_between_relayed_hosts():
+def test_blocked_wireguard_port_on_relay_host_is_root_cause_for_hosts_it_connects():
     effect = make_gossip_error("a", "b")
     assert group_by_cause([effect, TUNNEL_BLOCKED], {frozenset("ab"): "c"}) == [(TUNNEL_BLOCKED, {effect})]
 
 
-def test_refolding_findings_preserves_nested_effects():
+def test_grouping_problems_by_root_cause_again_keeps_already_grouped_consequences():
     once = layers.fold_effects([NO_HANDSHAKE, make_gossip_error("a", "c")])
     assert group_by_cause([*once, TUNNEL_BLOCKED]) == [
         (TUNNEL_BLOCKED, {NO_HANDSHAKE, make_gossip_error("a", "c")})
     ]
 
 
-def test_fault_explained_by_root_cause_is_not_repaired():
+def test_problem_that_only_follows_from_another_problem_gets_no_repair_step():
     restart = Fault(make_gossip_error("c", "a"), (RestartEngine("c", "the gossip"),))
     assert faults.fold_fault_effects([restart]) == (restart,)
     assert faults.fold_fault_effects([restart, Fault(TUNNEL_BLOCKED)]) == (Fault(TUNNEL_BLOCKED),)
 
 
-def test_doctor_does_not_wait_for_effects_of_firewall_rule_to_clear():
+def test_doctor_skips_recheck_delay_for_problems_caused_by_a_firewall_rule():
     found, clock = [Fault(TUNNEL_BLOCKED, moment=0), Fault(NODE_DOWN, moment=10)], FakeClock()
     assert keep_persistent_faults(found, lambda: found, clock) == tuple(found)
     assert clock.now == clock.started
 
 
-def test_symptom_is_reported_after_root_cause_clears():
+def test_problem_that_persists_after_its_presumed_cause_clears_is_still_reported():
     down, node = Fault(error("tunnel.down", "down", host="c")), Fault(NODE_DOWN, moment=10)
     assert keep_persistent_faults([down, node], lambda: [node], FakeClock()) == (node,)
 
@@ -138,7 +138,7 @@ def test_firewall_fault_explains_hung_engine_but_not_dead_host(problem, checks):
     assert [fault.finding.check for fault in found] == checks
 
 
-def test_root_cause_on_other_host_blocks_affected_new_host():
+def test_error_on_existing_host_is_not_downgraded_if_it_affects_the_host_being_added():
     (cause,) = layers.fold_effects(
         [TUNNEL_BLOCKED, error("pairs.path", "nothing arrives", host="a", peer="c")]
     )
@@ -162,7 +162,7 @@ def test_reports_show_single_error_and_fix_per_root_cause():
     assert [(e["layer"], e["fix"]) for e in finding["effects"]] == [("control plane", "")] * 2
 
 
-def test_proof_blames_firewall_rule_only_for_blocked_pairs():
+def test_connectivity_failures_are_blamed_on_firewall_rule_only_for_host_pairs_it_blocks():
     symptom = Cause("vxlan-port", "to c", "VXLAN is lost", "open 4789", pairs=(("a", "c"), ("b", "c")))
     size = Cause("mtu", "c", "large packets are lost", "lower it", pairs=(("c", "a"),))
     first, *rest = attribute_to_lower_layers([size, symptom], [VXLAN_BLOCKED], {})
@@ -171,7 +171,7 @@ def test_proof_blames_firewall_rule_only_for_blocked_pairs():
     assert rest == [size, replace(symptom, pairs=(("b", "c"),))]
 
 
-def test_nonforwarding_relay_explains_only_relayed_pairs():
+def test_relay_host_without_ip_forwarding_is_blamed_only_for_host_pairs_it_relays():
     relay, relayed, direct = (
         error("tunnel.relay", "no forwarding", host="c"),
         make_gossip_error("a", "b"),

@@ -65,7 +65,7 @@ def test_status_reports_gossip_partitions_and_leaderless_store():
     assert [host.sees for host in found.hosts] == [0, 1, 1]
 
 
-def test_status_names_hosts_of_partially_visible_network():
+def test_status_lists_which_hosts_have_a_network_when_some_hosts_lack_it():
     site = make_deployed_site()
     site.boxes["host3"].arguments = ["dockerd"]
     assert summarize_site(site).networks == (

@@ -37,7 +37,7 @@ def listen_for_ready(*chunks, seconds=5, cancel=None):
     )
 
 
-def test_agent_lines_are_reassembled_and_noise_is_ignored():
+def test_remote_program_output_is_reassembled_into_lines_ignoring_login_banner():
     _, lines, came = listen_for_ready(b"Last login: today\r\nt rea", TimeoutError(), b"dy\nmore")
     assert came
     assert lines == [["ready"]]
@@ -49,7 +49,7 @@ def test_unterminated_line_is_ignored():
     assert lines == []
 
 
-def test_listening_to_silent_agent_times_out():
+def test_waiting_for_output_of_remote_program_times_out_when_it_prints_nothing():
     agent, _, is_ready = listen_for_ready(*[TimeoutError()] * 1000)
     assert not is_ready
     assert not agent.ended
@@ -78,7 +78,7 @@ def test_broken_socket_raises_connection_problem():
     )
 
 
-def test_cancellation_interrupts_listening():
+def test_cancellation_interrupts_wait_for_remote_program_output():
     cancel = CancelFlag()
     cancel.set()
     with pytest.raises(Interrupted):
@@ -93,7 +93,7 @@ def test_agent_input_is_sent_as_lines_with_timeout():
     assert place.said.seconds == SEND_SECONDS
 
 
-def test_failed_send_shows_as_end_of_agent_output():
+def test_failed_write_to_remote_program_does_not_raise_and_next_read_sees_it_ended():
     place = ScriptedStreamHost(refuses=OSError("Socket is closed"))
     agent, _ = start_program(place)
     agent.send_lines(["one"])
@@ -109,7 +109,7 @@ def test_close_is_idempotent_and_ignores_stream_errors():
     assert not place.said.open
 
 
-def test_agent_source_goes_to_stdin_and_parameters_to_argv():
+def test_remote_program_gets_its_source_code_on_stdin_and_its_parameters_in_argv():
     place = ScriptedStreamHost()
     start_program(place, namespace="/proc/7/ns/net")
     namespace, _, *words = place.command.words[4:]
@@ -141,7 +141,7 @@ def test_python_lookup_picks_supported_interpreter_or_none(tmp_path, programs, f
     assert find_python_among(programs, tmp_path / "bin") == found
 
 
-def test_python_lookup_skips_broken_shim(tmp_path):
+def test_python_lookup_skips_version_manager_wrapper_that_fails_to_run(tmp_path):
     assert (
         find_python_among({"python3.8": "/bin/false", "python3": sys.executable}, tmp_path / "shims")
         == "python3"

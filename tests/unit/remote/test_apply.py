@@ -142,7 +142,7 @@ def test_renamed_drop_in_replaces_former_file_without_restart(hosts):
     assert (hosts["a"].root / "systemctl.log").read_text() == "daemon-reload\n"
 
 
-def test_prior_state_record_is_readable_only_by_root(hosts):
+def test_file_saving_host_state_before_deployment_is_readable_only_by_root(hosts):
     before = Before(frozenset({"bridge"}), frozenset(), True)
     hosts.do(RecordBefore("b", "why", before))
     path = hosts["b"].path(RECORD_PATH)
@@ -304,7 +304,7 @@ def test_only_large_image_upload_reports_progress(hosts, tmp_path):
     assert hosts.said == [("a", "upload image x:1")]
 
 
-def test_container_steps_run_replace_start_and_remove_container(hosts):
+def test_plan_steps_can_create_replace_start_and_remove_a_container(hosts):
     run = prepare_run_step(hosts, "a")
     engine = hosts["a"].engine
     hosts.do(run)
@@ -357,7 +357,7 @@ def test_gwbridge_is_removed_despite_stale_gateway_endpoints(hosts):
     assert "docker_gwbridge" not in [network["Name"] for network in engine.networks()]
 
 
-def test_remove_network_fails_on_foreign_stale_endpoint(hosts):
+def test_network_removal_fails_rather_than_clear_stale_endpoint_of_users_container(hosts):
     engine = create_stale_endpoints(hosts, "db")
     assert capture_error(lambda: hosts.do(RemoveNetwork("a", "why", "n")), EngineError) == (
         "a: removing network n: error while removing network: network n has active endpoints\n"
@@ -366,7 +366,7 @@ def test_remove_network_fails_on_foreign_stale_endpoint(hosts):
     assert engine.left_behind == {("n", "db")}
 
 
-def test_await_leader_polls_until_election(hosts):
+def test_waiting_for_cluster_store_polls_until_a_leader_is_elected(hosts):
     hosts.store = FakeStore(elects_after=5)
     hosts.do(AwaitLeader("a", "why"))
     assert len(hosts.clock.pauses) == 5
@@ -453,7 +453,7 @@ def test_hosts_in_same_stage_run_in_parallel(hosts):
     assert len(hosts.do(*(ProvideImage(n, "why", "x:1") for n in "abc")).steps) == 3
 
 
-def test_file_write_overlaps_image_pull_and_restart_waits_for_both(hosts):
+def test_file_write_and_image_pull_run_concurrently_and_docker_restart_waits_for_both(hosts):
     def pull(image):
         wait_for(hosts["a"].path(DROP_IN).exists, 10, "the file")
 
@@ -464,7 +464,9 @@ def test_file_write_overlaps_image_pull_and_restart_waits_for_both(hosts):
 
 
 @pytest.mark.parametrize(("image", "path", "made"), [("y:1", "/b", "/a /b /c"), ("x:1", "/a/b", "/a x:1")])
-def test_failed_pull_or_write_stops_host_after_concurrent_steps_finish(hosts, image, path, made):
+def test_failed_image_pull_or_file_write_lets_parallel_steps_finish_but_skips_later_ones(
+    hosts, image, path, made
+):
     hosts["a"].engine = FakeEngine("a", registry=["x:1"])
     files = (WriteFile("a", "why", file_path, "new") for file_path in ("/a", path, "/c"))
     steps, done = (ProvideImage("a", "why", image), *files, RestartEngine("a", "why", ())), Done()
@@ -472,7 +474,7 @@ def test_failed_pull_or_write_stops_host_after_concurrent_steps_finish(hosts, im
     assert [str(step).split()[-1] for step in done.steps] == made.split()
 
 
-def test_step_error_stops_host_and_later_stages_but_other_hosts_finish(hosts):
+def test_failure_on_one_host_lets_other_hosts_finish_current_stage_then_aborts_plan(hosts):
     (hosts["b"].root / "wont-start").touch()
     with pytest.raises(OverweaveError, match=r"^b: the engine does not start:"):
         hosts.stages(
@@ -501,7 +503,7 @@ class StuckNamespaceEngine(FakeEngine):
         )
 
 
-def test_step_error_without_rollback_includes_known_cause(hosts):
+def test_known_docker_error_gets_cause_and_fix_appended_even_when_no_rollback_runs(hosts):
     cause = "cause on {0}: the engine is stuck with a namespace of that network that it has made only half of"
     error = '{0}: starting container c: failed to create bridge "ov-000100-d2641": file exists'
     journal_hint = "  -> see `journalctl -u docker` on the host"
@@ -531,7 +533,7 @@ def test_a_cancelled_run_changes_nothing(hosts):
     assert not hosts["a"].path("/x").exists()
 
 
-def test_join_gossip_does_not_wait_without_partition(hosts):
+def test_waiting_for_gossip_to_converge_returns_immediately_when_there_is_no_partition(hosts):
     hosts.speak("a")
     assert hosts.do(hosts.join("a")).islands == []
     assert hosts.clock.pauses == []
@@ -562,7 +564,7 @@ def test_join_gossip_revives_member_marked_dead(hosts):
     assert hosts.gossip["a"].seen() == ["node-b"]
 
 
-def test_join_gossip_waits_for_late_engine(hosts):
+def test_gossip_join_waits_for_docker_daemon_that_opens_its_gossip_port_late(hosts):
     hosts.speak("a", "b")
     listens = hosts["b"].listens
     late = dict(listens)
@@ -614,7 +616,7 @@ class HangUpOnPushStream:
         return b"" if self.told else self.inner.recv(size)
 
 
-def test_join_gossip_timeout_names_engine_that_hangs_up_on_push(hosts):
+def test_gossip_join_timeout_names_host_that_closes_connection_when_sent_member_list(hosts):
     hosts.speak("a", "b")
     hosts.gossip["a"].merge(hosts.gossip["b"].members())
     hosts["b"].listens[hosts["b"].reached_at, PORT] = lambda: HangUpOnPushStream(hosts.gossip["b"])
@@ -622,7 +624,7 @@ def test_join_gossip_timeout_names_engine_that_hangs_up_on_push(hosts):
     assert message.startswith("not all engines see each other by gossip after 45 s: b does not see a\n")
 
 
-def test_gossip_view_lists_members_or_is_none_without_valid_reply(hosts):
+def test_fetching_hosts_gossip_state_returns_its_members_or_none_without_valid_reply(hosts):
     hosts.speak("a")
     found = fetch_gossip_view(hosts["a"], "10.0.0.1")
     assert (found.address, [m.name for m in found.members]) == (IPv4Address("10.0.0.1"), ["node-a"])
@@ -651,7 +653,7 @@ ADDRESS_MASK = (
 )
 
 
-def test_rejoin_reserves_given_address_and_assigns_new_address(hosts):
+def test_network_reconnect_gives_container_new_ip_and_marks_requested_ip_as_allocated(hosts):
     hosts["a"].engine = FakeEngine("a", registry=["x:1"])
     hosts.do(
         CreateNetwork("a", "why", "n", NETWORK),
@@ -768,7 +770,7 @@ MANUAL_RECONNECT_HINT = (
 
 
 @pytest.mark.parametrize("fails", [0, 1, 3])
-def test_rejoin_preserves_aliases_and_options_on_every_retry(hosts, fails):
+def test_network_reconnect_keeps_container_aliases_and_options_on_every_retry(hosts, fails):
     hosts["a"].engine = FlakyConnectEngine(fails)
     hosts.do(REJOIN)
     assert hosts["a"].engine.on
@@ -776,7 +778,7 @@ def test_rejoin_preserves_aliases_and_options_on_every_retry(hosts, fails):
 
 
 @pytest.mark.parametrize("there", [None, "another"])
-def test_rejoin_skips_removed_or_replaced_container(hosts, there):
+def test_network_reconnect_skips_container_that_was_removed_or_replaced_meanwhile(hosts, there):
     class Other(FlakyConnectEngine):
         def container(self, name):
             if there is None:
@@ -799,7 +801,7 @@ def test_continue_on_error_runs_later_stages_and_reports_all_failures(hosts):
     assert hosts["a"].path(DROP_IN).read_text() == "x"
 
 
-def test_rejoin_reconnects_and_reports_failed_address_reservation(hosts):
+def test_container_is_reconnected_and_error_raised_when_reserving_ip_in_store_fails(hosts):
     hosts["a"].engine = FlakyConnectEngine()
     keep = HoldAddresses("a", "why", "k", "10.9.0.0/24", ("10.9.0.7",))
     message = capture_error(lambda: hosts.do(RejoinNetwork("a", "why", "web", "n", "n", keep)))
@@ -807,7 +809,7 @@ def test_rejoin_reconnects_and_reports_failed_address_reservation(hosts):
     assert hosts["a"].engine.on
 
 
-def test_failed_rejoin_suggests_manual_connect_command(hosts):
+def test_failed_network_reconnect_suggests_docker_network_connect_command(hosts):
     hosts["a"].engine = FlakyConnectEngine(fails=1000)
     assert (
         capture_error(lambda: hosts.do(REJOIN))
@@ -815,7 +817,7 @@ def test_failed_rejoin_suggests_manual_connect_command(hosts):
     )
 
 
-def test_interrupted_rejoin_reconnects_container_before_exiting(hosts):
+def test_ctrl_c_after_network_disconnect_reconnects_container_before_exiting(hosts):
     class Cancels(FlakyConnectEngine):
         def disconnect(self, network, endpoint):
             super().disconnect(network, endpoint)
@@ -827,7 +829,7 @@ def test_interrupted_rejoin_reconnects_container_before_exiting(hosts):
     assert hosts["a"].engine.settings == [PRESERVED_SETTINGS] * 2
 
 
-def test_interrupted_rejoin_suggests_command_when_reconnect_fails(hosts):
+def test_ctrl_c_prints_manual_connect_command_if_container_cannot_be_reconnected(hosts):
     hosts["a"].engine = FlakyConnectEngine(fails=1000, error=Interrupted("interrupted"))
     message = capture_error(lambda: hosts.do(REJOIN), Interrupted)
     assert message == f"a: interrupted: web is disconnected from n\n  -> {MANUAL_RECONNECT_HINT}"
@@ -903,7 +905,7 @@ def test_put_keys_refuses_to_overwrite_concurrent_change(hosts, other):
     assert hosts.store.get("k/new") == b"1"
 
 
-def test_forget_agent_removes_store_member_idempotently(hosts):
+def test_removing_consul_agent_from_cluster_is_idempotent(hosts):
     hosts.store.join("host3", "10.0.0.3", server=True)
     assert [peer["ID"] for peer in hosts.store.servers()][1:] == ["id of host3"]
     step = ForgetAgent("a", "why", "host3", "id of host3")
@@ -914,7 +916,7 @@ def test_forget_agent_removes_store_member_idempotently(hosts):
     hosts.do(ForgetAgent("a", "why", "nobody"))
 
 
-def test_forget_agent_times_out_when_agent_stays_listed(hosts):
+def test_removing_consul_agent_times_out_when_it_stays_in_member_list(hosts):
     """An agent that is still running announces itself again at once."""
     hosts.store.join("host3", "10.0.0.3")
     hosts.store.force_leave = lambda node: None
@@ -939,7 +941,7 @@ def test_leave_network_disconnects_container_idempotently(hosts):
     assert hosts.clock.pauses == []
 
 
-def test_announce_left_fails_when_gossip_port_is_unreachable(hosts):
+def test_telling_docker_that_an_endpoint_is_gone_fails_when_gossip_port_is_unreachable(hosts):
     gone = (
         DepartedEndpoint("10.0.0.3", "a" * 64, "b" * 64, "10.9.0.2", "255.255.255.0", "02:42:0a:09:00:02"),
     )

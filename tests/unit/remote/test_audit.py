@@ -211,7 +211,7 @@ def test_audit_write_on_lost_connection_warns_instead_of_raising(place):
     ]
 
 
-def test_audit_write_propagates_interruption(place):
+def test_ctrl_c_during_audit_log_write_is_not_swallowed(place):
     class Cancelled:
         def do(self, change):
             raise Interrupted("interrupted")
@@ -224,7 +224,7 @@ def test_audit_write_propagates_interruption(place):
         log.end("", audit.OK)
 
 
-def test_silent_audit_accepts_entries_without_error():
+def test_no_op_audit_logger_accepts_entries_without_error():
     log = NullAudit()
     log.begin("a", "", ["x"])
     log.step("", "x", audit.OK, 1)

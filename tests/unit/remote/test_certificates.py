@@ -173,7 +173,7 @@ def test_reissue_waits_until_all_hosts_trust_new_ca():
     )
 
 
-def test_deferred_server_keeps_old_certificate_during_ca_rotation():
+def test_server_can_postpone_getting_its_new_certificate_during_ca_rotation():
     """A store's only server has to wait for its engines."""
     old = issue_tls_files(SERVER, CLIENT)
     trust = {w.host: make_issuer(old, SECOND).file(w).reveal() for w in (SERVER, CLIENT)}

@@ -114,7 +114,7 @@ def test_known_journal_line_yields_expected_cause_with_remedy(line, cause):
 
 
 @pytest.mark.parametrize("signature", SIGNATURES, ids=lambda signature: signature.cause)
-def test_every_signature_is_first_cause_of_a_sample_line(signature, monkeypatch):
+def test_every_known_error_pattern_is_top_match_for_some_sample_journal_line(signature, monkeypatch):
     first_causes = {line: find_logged_causes(line)[0] for line in CAUSE_BY_LINE}
     monkeypatch.setattr("overweave.remote.journal.SIGNATURES", (signature,))
     assert any(find_logged_causes(line) == (cause,) for line, cause in first_causes.items())
@@ -183,13 +183,13 @@ def list_cause_texts(journal):
     return [cause.text for cause in find_logged_causes(journal)]
 
 
-def test_store_errors_are_ignored_once_engine_joins_gossip():
+def test_cluster_store_errors_in_journal_are_ignored_once_docker_has_joined_gossip():
     assert list_cause_texts(LOG_BEFORE_STORE) == [STORE_UNREACHABLE]
     assert list_cause_texts(LOG_BEFORE_STORE + LOG_WITH_STORE) == []
     assert list_cause_texts(LOG_WITH_ETCD) == []
 
 
-def test_store_errors_count_only_when_recent():
+def test_cluster_store_errors_in_journal_are_reported_only_when_recent():
     """An engine logs an unreachable store every 2 s. After a short outage, only silence shows recovery."""
     assert list_cause_texts(f"{LOG_BEFORE_STORE}{RECENT_LINES_MARKER}\n") == []
     assert list_cause_texts(f"{LOG_BEFORE_STORE}{RECENT_LINES_MARKER}{LOG_BEFORE_STORE}") == [
@@ -221,7 +221,7 @@ def test_startup_failures_are_ignored_after_successful_start():
     assert list_cause_texts(f"{failed}{LOG_BEFORE_STORE}{LOG_WITH_STORE}") == []
 
 
-def test_vxlan_conflict_cause_is_cleared_by_engine_restart():
+def test_vxlan_conflict_logged_before_last_docker_restart_is_not_reported():
     """The engine may log the conflict while starting its containers, before it is fully up."""
     stuck = "error creating vxlan interface: file exists\n"
     up = 'msg="Daemon has completed initialization"\n'
@@ -239,7 +239,7 @@ def test_very_long_journal_lines_are_scanned_quickly(word):
     assert time.process_time() - started < 5
 
 
-def test_unreachable_store_explains_only_timeout_of_waiting_host():
+def test_logged_store_outage_is_given_as_cause_only_for_a_timeout_on_the_same_host():
     late = DeadlineExceeded("host1: the engine is not registered in the store after 20 s")
     assert [cause.text for cause in find_error_causes(late, "host1", LOG_BEFORE_STORE)] == [STORE_UNREACHABLE]
     assert find_error_causes(late, "host2", LOG_BEFORE_STORE) == []
@@ -284,7 +284,7 @@ def make_store_host_journal(folder, log, *, restarts):
     return run_journal_query(folder, programs)
 
 
-def test_invalid_store_config_explains_missing_leader(tmp_path):
+def test_leader_election_timeout_is_attributed_to_config_error_in_consul_log(tmp_path):
     journal = make_store_host_journal(tmp_path, INVALID_CONFIG_LOG * 8, restarts=8)
     assert [cause.text for cause in find_error_causes(NO_LEADER, "host1", journal)] == [
         "the store does not stay up: failed to parse /etc/overweave/consul.json: 1 error occurred: "
@@ -294,7 +294,7 @@ def test_invalid_store_config_explains_missing_leader(tmp_path):
     assert find_error_causes(refused, "host1", journal) == []
 
 
-def test_crashing_store_service_explains_missing_leader(tmp_path):
+def test_leader_election_timeout_is_attributed_to_crash_looping_consul_service(tmp_path):
     (tmp_path / "engine").write_text(LOG_BEFORE_STORE)
     (tmp_path / "log").write_text("==> Error starting agent: the data are of another version\n")
     programs = {
@@ -308,7 +308,7 @@ def test_crashing_store_service_explains_missing_leader(tmp_path):
     ]
 
 
-def test_engine_errors_after_store_swap_do_not_explain_missing_leader(tmp_path):
+def test_leader_election_timeout_is_not_attributed_to_dockers_store_connection_errors(tmp_path):
     log = "    2026-12-18T17:54:12.655Z [INFO]  agent: Synced node info\n"
     journal = make_store_host_journal(tmp_path, log, restarts=0)
     assert find_error_causes(NO_LEADER, "host1", journal) == []

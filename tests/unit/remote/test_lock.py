@@ -148,7 +148,7 @@ def test_locking_same_machine_under_two_names_is_refused_immediately(fleet, name
     assert all(map(fleet.is_free, "abc"))
 
 
-def test_cloned_machine_with_copied_holder_file_can_be_locked(fleet):
+def test_cloned_machine_can_be_locked_despite_copied_lock_owner_file(fleet):
     """A machine that was cloned while a run had its lock has that run's note, and no lock."""
     with fleet.hold("a"):
         note = fleet.hosts["a"].path(f"{LOCK_PATH}.by").read_text()
@@ -159,7 +159,7 @@ def test_cloned_machine_with_copied_holder_file_can_be_locked(fleet):
 
 
 @pytest.mark.parametrize("text", ["", "junk", "10.0.0.9 [1]", "10.0.0.9 {}", "x" * 5000, "\x1b[2J \x00"])
-def test_unparsable_holder_file_is_reported_as_unknown_run(fleet, text):
+def test_lock_conflict_reports_unknown_owner_when_lock_owner_file_is_corrupt(fleet, text):
     with fleet.hold("a"):
         fleet.hosts["a"].path(f"{LOCK_PATH}.by").write_text(text)
         with pytest.raises(Locked) as caught, fleet.hold("a"):
@@ -199,7 +199,7 @@ def write_pending_undo(fleet, name):
     return host.path(undo.UNDO_FOLDER)
 
 
-def test_dead_run_is_rolled_back_before_next_run(fleet):
+def test_changes_of_crashed_lock_holder_are_rolled_back_before_lock_is_granted_again(fleet):
     held = fleet.hold("a")
     lock = held.__enter__()
     notes = write_pending_undo(fleet, "a")
@@ -233,7 +233,7 @@ def assert_next_run_waits(fleet, news, *, changes=True):
 
 
 @pytest.mark.parametrize("changes", [True, False])
-def test_next_run_waits_for_engine_restart_of_dead_run(fleet, changes):
+def test_locking_waits_for_docker_restart_left_running_by_crashed_lock_holder(fleet, changes):
     host = fleet.hosts["a"]
     with ThreadPoolExecutor(1) as pool:
         with fleet.hold("a"):
@@ -243,7 +243,7 @@ def test_next_run_waits_for_engine_restart_of_dead_run(fleet, changes):
         restart.result()
 
 
-def test_next_run_waits_for_dead_run_rollback_but_not_for_live_run(fleet):
+def test_locking_waits_for_rollback_of_crashed_holder_but_fails_at_once_on_active_holder(fleet):
     host = fleet.hosts["a"]
     host.path(undo.UNIT_LINK).parent.mkdir(parents=True)
     with fleet.hold("a") as held:
@@ -256,14 +256,14 @@ def test_next_run_waits_for_dead_run_rollback_but_not_for_live_run(fleet):
         assert not fleet.is_free("a")
 
 
-def test_locking_rolls_back_undo_records_from_before_reboot(fleet):
+def test_acquiring_lock_rolls_back_unfinished_changes_left_from_before_reboot(fleet):
     notes = write_pending_undo(fleet, "a")
     with fleet.hold("a"):
         assert not notes.exists()
     assert fleet.said == ["rolling back the unfinished changes of a run that died"]
 
 
-def test_refused_lock_attempt_keeps_undo_records_of_live_run(fleet):
+def test_failed_lock_attempt_does_not_roll_back_pending_changes_of_current_holder(fleet):
     with fleet.hold("a"):
         notes = write_pending_undo(fleet, "a")
         assert not fleet.is_free("a")
@@ -304,7 +304,7 @@ LOST_LOCK_MESSAGE = (
 )
 
 
-def test_lock_check_fails_after_long_silence_until_next_heartbeat(fleet):
+def test_lock_counts_as_lost_after_heartbeat_gap_until_a_heartbeat_is_answered_again(fleet):
     clock = FakeClock()
     with fleet.hold("a", clock=clock) as held:
         assert not get_lost_lock_error(held)
@@ -321,7 +321,7 @@ def test_lock_is_lost_when_lock_script_exits(fleet):
         assert not get_lost_lock_error(held, "b")
 
 
-def test_read_only_run_warns_of_dead_run_without_rolling_back(fleet):
+def test_read_only_command_warns_of_crashed_commands_changes_without_rolling_them_back(fleet):
     notes = write_pending_undo(fleet, "a")
     with fleet.hold("a", changes=False):
         pass
@@ -331,7 +331,7 @@ def test_read_only_run_warns_of_dead_run_without_rolling_back(fleet):
     ]
 
 
-def test_failed_rollback_of_dead_run_warns(fleet):
+def test_locking_only_warns_when_changes_of_crashed_holder_cannot_be_rolled_back(fleet):
     host = fleet.hosts["a"]
     host.path(undo.UNIT_LINK).parent.mkdir(parents=True)
     host.do(undo.build_write_record_command(undo.UndoRecord("file", "false\n")))
@@ -466,7 +466,7 @@ def test_writer_times_out_and_names_long_running_reader(fleet):
 
 
 @pytest.mark.parametrize("closes", [True, False], ids=["killed", "lost its power"])
-def test_dead_waiting_writer_does_not_block_readers(fleet, closes):
+def test_writer_that_died_while_waiting_for_lock_does_not_block_readers(fleet, closes):
     with fleet.read("a"), closing(start_lock_script(fleet.hosts["a"], "change", patience=1)) as stream:
         assert stream.recv(5) == b"wait "
         if closes:
@@ -485,7 +485,7 @@ def start_released_lock_script(host, mode):
 
 @pytest.mark.parametrize("changes", [True, False])
 @pytest.mark.parametrize("mode", ["change", "look"])
-def test_current_and_released_lock_scripts_exclude_each_other(fleet, changes, mode):
+def test_locks_of_current_version_and_previous_release_exclude_each_other(fleet, changes, mode):
     host = fleet.hosts["a"]
     with fleet.hold("a", task="ours", changes=changes):
         try_lock(fleet.read("a"))
@@ -496,7 +496,7 @@ def test_current_and_released_lock_scripts_exclude_each_other(fleet, changes, mo
         assert try_lock(fleet.hold("a", changes=changes)) == "a in use: doctor"
 
 
-def test_measurement_turn_blocks_other_run_until_released(fleet):
+def test_network_measurement_lock_makes_other_measuring_command_wait_until_released(fleet):
     first = fleet.turns()
 
     def follow():
@@ -515,7 +515,7 @@ def test_measurement_turn_blocks_other_run_until_released(fleet):
     assert message.startswith("waiting for another run's measurement: preflight by kim@desk from ")
 
 
-def test_measurement_turns_never_overlap_in_any_host_order(fleet):
+def test_network_measurement_lock_is_exclusive_and_deadlock_free_in_any_host_order(fleet):
     """Other addresses of the same machines turn the order round."""
     fleet.name_again("b", "b2")
     fleet.name_again("a", "-", "a2")
@@ -535,7 +535,7 @@ def test_measurement_turns_never_overlap_in_any_host_order(fleet):
             fleet.cancel.set()
 
 
-def test_measurement_turn_refuses_same_machine_under_two_names(fleet):
+def test_network_measurement_lock_refuses_same_machine_under_two_names(fleet):
     fleet.name_again("a", "nfs")
     with (
         pytest.raises(Refused, match="a and nfs are one machine"),

@@ -122,7 +122,7 @@ def test_http_redirect_cannot_divert_client_to_other_server(own, call, scheme):
 
 
 @pytest.mark.parametrize("proxies", [{}, {"http": "http://127.0.0.1:1"}])
-def test_both_adapter_connection_methods_return_stream_pool(proxies):
+def test_old_and_new_requests_adapter_api_both_use_the_ssh_stream_connection_pool(proxies):
     """`get_connection` is what versions before 2.32 call."""
     adapter = StreamAdapter(RecordingHttpServer(), timeout=1)
     request = requests.Request("GET", f"http://{PLACEHOLDER_HOST}/").prepare()
@@ -131,7 +131,7 @@ def test_both_adapter_connection_methods_return_stream_pool(proxies):
         assert adapter.get_connection(request.url, proxies) is adapter.pool
 
 
-def test_unknown_pool_manager_method_raises_attribute_error():
+def test_substitute_urllib3_pool_manager_raises_attribute_error_for_unknown_method():
     session = StreamSession(StreamAdapter(RecordingHttpServer(), timeout=1))
     with pytest.raises(AttributeError):
         _ = session.get_adapter("https://other/").poolmanager.connection_from_elsewhere

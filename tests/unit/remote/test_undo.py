@@ -209,7 +209,7 @@ FORMER_NETWORK = {
         (RemoveContainer("h", "w", "c"), None),
     ],
 )
-def test_each_step_produces_expected_undo_record(step, note):
+def test_each_plan_step_generates_shell_script_that_reverts_it_or_none(step, note):
     assert step.undo() == note
 
 
@@ -269,7 +269,7 @@ def test_committed_changes_survive_rollback(host):
     assert read_host_files(host) == {"etc/x.conf": "new"}
 
 
-def test_undo_records_are_root_only_and_install_boot_rollback_unit(host):
+def test_rollback_scripts_are_saved_root_only_with_systemd_unit_that_runs_them_at_boot(host):
     write_undo_record(host, RestartEngine("h", "w"))
     notes = host.path(undo.UNDO_FOLDER)
     assert stat.S_IMODE(notes.stat().st_mode) == 0o700
@@ -281,7 +281,7 @@ def test_undo_records_are_root_only_and_install_boot_rollback_unit(host):
     subprocess.run(["sh", "-n", notes / "take-back"], check=True)
 
 
-def test_rollback_restarts_engine_only_after_attempted_restart(host):
+def test_rollback_restarts_docker_only_if_the_reverted_changes_included_a_docker_restart(host):
     path = host.path("/etc/x.conf")
     write_undo_record(host, WriteFile("h", "w", str(path), "new"))
     host.do(undo.build_rollback_command())
@@ -295,7 +295,7 @@ def test_rollback_restarts_engine_only_after_attempted_restart(host):
     ]
 
 
-def test_failed_undo_record_is_kept_and_retried(host):
+def test_failed_rollback_script_is_kept_and_run_again_by_next_rollback(host):
     write_undo_record(host, UndoRecord("file", "test -e may-go\n"))
     with pytest.raises(Exception, match="exit code 1"):
         host.do(undo.build_rollback_command())
@@ -318,7 +318,7 @@ def test_retried_rollback_skips_completed_undo_records(host):
     assert not host.path(undo.UNDO_FOLDER).exists()
 
 
-def test_engine_undo_records_are_kept_until_engine_responds(host):
+def test_rollback_scripts_that_need_docker_stay_pending_until_docker_responds(host):
     write_undo_record(host, UndoRecord("engine", "echo done >> said\n"))
     (host.root / "wont-start").touch()
     with pytest.raises(Exception, match="exit code 1"):
@@ -329,7 +329,7 @@ def test_engine_undo_records_are_kept_until_engine_responds(host):
     assert (host.root / "said").read_text() == "done\n"
 
 
-def test_cleanup_record_runs_on_commit_but_not_on_rollback(host):
+def test_cleanup_script_runs_when_changes_are_committed_but_not_on_rollback(host):
     write_undo_record(host, UndoRecord("settle", "echo removed >> said\n"))
     host.do(undo.build_commit_command())
     assert (host.root / "said").read_text() == "removed\n"
@@ -339,7 +339,7 @@ def test_cleanup_record_runs_on_commit_but_not_on_rollback(host):
     assert not host.path(undo.UNDO_FOLDER).exists()
 
 
-def test_committing_store_move_removes_old_container_or_service():
+def test_committing_consul_switch_between_container_and_systemd_removes_old_installation():
     def settled(step):
         _, note = step.set_aside()
         assert note.kind == "settle"
@@ -370,7 +370,7 @@ def test_replaced_secret_is_backed_up_in_sibling_file_and_restored(host, tmp_pat
     assert (path.read_text(), (tmp_path / "secret.before").exists()) == ("old", False)
 
 
-def test_next_undo_record_restores_emptied_rollback_script(host):
+def test_truncated_rollback_runner_script_is_rewritten_when_next_undo_step_is_saved(host):
     write_undo_record(host, UndoRecord("file", "echo first >> said\n"))
     (host.path(undo.UNDO_FOLDER) / "take-back").write_text("")
     write_undo_record(host, UndoRecord("file", "echo second >> said\n"))
@@ -378,7 +378,7 @@ def test_next_undo_record_restores_emptied_rollback_script(host):
     assert (host.root / "said").read_text() == "second\nfirst\n"
 
 
-def test_unwritable_undo_record_fails_without_changing_host(host):
+def test_failure_to_save_rollback_script_raises_and_leaves_host_unchanged(host):
     host.path("/var/lib/overweave").write_text("in the way")
     with pytest.raises(Exception, match="overweave"):
         write_undo_record(host, RestartEngine("h", "w"))

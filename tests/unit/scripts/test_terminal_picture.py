@@ -53,7 +53,7 @@ def test_failing_command_produces_no_svg(tmp_path):
     assert result.stderr.replace("\r", "") == "sh -c 'echo broken; exit 3': exit code 3\nbroken\n\n"
 
 
-def test_deploy_svg_in_docs_shows_all_pairs_passing():
+def test_deploy_screenshot_in_docs_shows_connectivity_passing_between_all_hosts():
     lines = read_svg_lines(ROOT / "docs/deploy.svg")
     assert "$ overweave deploy-overlay -H host1,host2,host3" in [line.strip() for line in lines]
     assert any("6 of 6 directed pairs green" in line for line in lines)

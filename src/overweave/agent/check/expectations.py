@@ -34,7 +34,7 @@ UNTESTED = Denial(EGRESS, ())
 
 
 class PolicyExpectations:
-    """The verdicts that a policy is expected to give on probes.
+    """A predictor of which probes the network's firewall policy will allow, and which it will deny.
 
     Two hosts have the same rules if they have the same ``digest``.
     """
@@ -54,8 +54,8 @@ class PolicyExpectations:
         return Endpoint(name, name, network=config.network, address=address, address6=address6)
 
     def filter_selector_terms(self, container_terms: Iterable[str]) -> tuple[str, ...]:
-        """Return those of a container's terms that a selector of the policy uses. Only these leave the host,
-        because labels may be secret."""
+        """Return those of a container's terms (its name and labels) that a selector of the policy uses. Only
+        these leave the host, because labels may be secret."""
         return tuple(sorted(self.policy.terms.intersection(container_terms)))
 
     def find_denial(
@@ -68,6 +68,7 @@ class PolicyExpectations:
         return self._denial(self._to_policy_end(client), self._to_policy_end(server), kind, port)
 
     def _to_policy_end(self, end: Endpoint | str) -> ConnectionEnd:
+        """Convert a container, a host or a bare address to the client or server that policy rules match."""
         if isinstance(end, str):
             return ConnectionEnd(end)
         return (
@@ -114,7 +115,10 @@ class PolicyExpectations:
         self, direction: str, terms: tuple[str, ...], peer_terms: tuple[str, ...], protocol: str = TCP
     ) -> list[int]:
         """Return a few ports that the rules for one container allow, starting with those allowed for its
-        peer. Port 0 stands for all of UDP or ICMP."""
+        peer. Port 0 stands for all of UDP or ICMP.
+
+        ``terms`` and ``peer_terms`` are the names and labels by which rules select the two containers.
+        """
         allows = sorted(
             self.policy.list_allowed_peers(direction, frozenset(terms)) or (),
             key=lambda allow: allow.kind == CONTAINERS and not set(allow.values).issubset(peer_terms),
@@ -163,6 +167,8 @@ class DeployedPolicy:
         return self._expected
 
     def _load_expectations(self) -> PolicyExpectations | None:
+        """Build the predictor from the policy and config files. Return None without rules or a readable
+        config."""
         rules = read_policy(self._files[0])[1]
         try:
             with open(self._files[1], "rb") as file:

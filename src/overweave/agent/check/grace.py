@@ -32,7 +32,11 @@ class GracePeriodTracker:
         self, results: Sequence[tuple[Result, bool]], accepts: Sequence[Accept], now: float
     ) -> list[Result]:
         """Return a round's results with each failure marked as accepted, suspect or failed. Each input result
-        is paired with whether one of its containers has just started."""
+        is paired with whether one of its containers has just started.
+
+        A failure is accepted if the user tolerates it in ``accepts``, and suspect until its grace period is
+        over.
+        """
         ports = {get_result_key(r): r.port for r, _ in results if r.problem and r.kind == PEERS}
         # A container that stops fails twice, seconds apart: at its port when its program closes that, and
         # at any other when its network goes. So only a failure at the same port confirms one.
@@ -51,6 +55,7 @@ class GracePeriodTracker:
         ]
 
     def _classify_failure(self, result: Result, accepts: Sequence[Accept], now: float) -> Result:
+        """Mark a failure as accepted by the user, suspect (within its grace period) or failed (past it)."""
         if any(accept.covers_result(result) for accept in accepts):
             return result._replace(state=ACCEPTED)
         is_past_grace = now - self.failing[get_result_key(result)] >= GRACE_SECONDS

@@ -71,15 +71,17 @@ class HostSurveyor:
         self._cache: dict[str, tuple[float, Any]] = {}
 
     def survey(self, networks: Mapping[str, Any], running: Collection[str]) -> HostSurvey:
-        """Ask the engine for the host's survey.
+        """Ask Docker for the host's routing mesh ports, failed container starts and address pool usage.
 
-        ``networks`` are the engine's descriptions of those that span the fleet, by id. ``running`` has
-        the ids and the names of their containers.
+        ``networks`` are the engine's descriptions of those that span the fleet, by id. ``running`` has the
+        ids and the names of their containers.
         """
         now, skipped = time.monotonic(), []
         self._cache = {path: entry for path, entry in self._cache.items() if entry[0] > now}
 
         def collect_or_skip(part: str, found: Iterator[Any]) -> tuple[Any, ...]:
+            """Return the items of ``found``. On a Docker API error, note the ``part`` as skipped and return
+            none."""
             try:
                 return tuple(found)
             except EngineError as e:
@@ -95,11 +97,13 @@ class HostSurveyor:
         )
 
     def _get_cached(self, path: str, reduce: Callable[[Any], Any]) -> Any:
+        """GET a Docker API path, and return what ``reduce`` extracts from the answer, cached for a while."""
         if path not in self._cache:
             self._cache[path] = time.monotonic() + CACHE_SECONDS, reduce(self._engine.get(path) or {})
         return self._cache[path][1]
 
     def _list_mesh_ports(self) -> Iterator[MeshPort]:
+        """Yield each port that a Swarm service with tasks publishes in the routing mesh."""
         if not os.path.exists(INGRESS_NAMESPACE):
             return
         self._ingress = self._ingress or self._get_cached("/networks", _find_ingress_network_id)
@@ -131,6 +135,7 @@ class HostSurveyor:
                 yield min(entry["Names"], key=lambda name: name.count("/")).lstrip("/"), error[:300]
 
     def _count_pool_usage(self, networks: Mapping[str, Any]) -> Iterator[PoolUse]:
+        """Yield the used and total IPv4 addresses of each network that is small enough to count."""
         for network_id, network in networks.items():
             subnets = (pool.get("Subnet", ":") for pool in (network.get("IPAM") or {}).get("Config") or ())
             size = sum(

@@ -38,8 +38,10 @@ class CheckRequestHandler:
     """The handler of a check's requests on one host. Each request names the method to call."""
 
     def start(self, settings: Any, label: str, kinds: list[str]) -> object:
-        """Take the first survey, and return its listing and what it skipped. The check measures only these
-        ``kinds``, from the containers that have this ``label``."""
+        """Find the host's containers, and return their endpoints and ports, and what was skipped and why.
+
+        The check makes only these ``kinds`` of measurement, from the containers that have this ``label``.
+        """
         decoded = ProbeSettings.decode(settings)
         self._surveyor, self._rounds = (
             ContainerSurveyor(decoded.host, label, ENGINE_SECONDS),
@@ -49,7 +51,7 @@ class CheckRequestHandler:
         return self._survey.listing, self._survey.skipped
 
     def survey(self) -> Listing:
-        """Survey the host's containers again, and return the new listing.
+        """Inspect the host's containers again, and return their current endpoints and published ports.
 
         Containers that started after the first survey are left out, so that a check comes to an end.
         """
@@ -62,23 +64,27 @@ class CheckRequestHandler:
         return self._survey.listing
 
     def measure(self, others: dict[str, Any]) -> list[Result]:
-        """Run one round of probes, given the other hosts' encoded listings, and return the results."""
+        """Run one round of probes, and return the results. ``others`` has each other host's endpoints and
+        published ports, as JSON data."""
         return self._rounds.run(
             self._survey, {host: Listing.decode(listing) for host, listing in others.items()}
         )
 
     def capture(self, run: int, paths: list[str]) -> None:
-        """Start capturing the probes of a run in the network namespaces at ``paths``."""
+        """Start capturing probe packets tagged with the id ``run``, in the network namespaces at
+        ``paths``."""
         self._capture = HopCapture(run, paths)
 
     def resend(self, probes: list[dict[str, Any]]) -> list[str]:
-        """Send the probes again, and return the kind of each answer."""
+        """Send probes again so that they can be captured, and return each answer's kind, such as open or
+        closed."""
         sent = [Probe(**probe)._replace(watch=()) for probe in probes]
         answers = send_probes(sent, 0.6)
         return [answers[probe].kind for probe in sent]
 
     def expect(self, run: int) -> None:
-        """Start watching for SYN probes to the published ports. Each probe's number is its port."""
+        """Start watching for SYN probes, tagged with the id ``run``, to this host's published ports. Each
+        probe carries its port as its number."""
         self._run, self._watchers = run, {}
         for path in (
             HOST_NAMESPACE,
@@ -112,6 +118,7 @@ class CheckRequestHandler:
 
 
 def main(token: str) -> None:
+    """Answer each JSON request on stdin with an output line that is marked with ``token``."""
     requests = CheckRequestHandler()
     for line in sys.stdin:
         name, *arguments = load_json_text(line)

@@ -94,7 +94,10 @@ def measure_tcp_reach(
     check: str, namespace: str, address: str, ports: Sequence[int], *, listens: bool
 ) -> Measurement:
     """Measure whether one of the ports answers a SYN, and tell an MTU problem from a total loss. A reset
-    counts as an answer unless the target ``listens``."""
+    counts as an answer unless the target ``listens``.
+
+    ``check`` is the name under which the outcome is reported.
+    """
     accepted_kinds = (OPEN,) if listens else (OPEN, CLOSED)
     # A host's route may have a larger MTU than the containers.
     large = [Probe(namespace, address, port, full=namespace != HOST_NAMESPACE) for port in ports]
@@ -114,11 +117,11 @@ def measure_tcp_reach(
 
 
 def measure_forbidden_probe(probe: Probe, denial: Denial, *, reset_is_hole: bool = True) -> Measurement:
-    """Measure that a probe which the policy forbids does not get through.
+    """Measure that a probe which the firewall policy forbids does not get through.
 
-    For a watched probe, its arrival is a hole in the policy, even if the answer is dropped. For any other
-    probe, an answer is a hole. With ``reset_is_hole``, so is a reset, because no firewall on the path would
-    send one.
+    If the probe's destination is being captured, its arrival is a hole in the policy, even if the answer is
+    dropped. Otherwise an answer is a hole. With ``reset_is_hole``, so is a TCP reset, because no firewall on
+    the path would send one.
     """
     if not denial.numbers:
         return MeasurementOutcome("")
@@ -198,8 +201,8 @@ def _build_container_probe(namespace: str, host_probe: Probe) -> Probe:
 
 
 def _compare_with_host_answer(large_probe: Probe, answer: ProbeAnswer, expected: str) -> Measurement:
-    """Compare a container's answer with the kind that its host got. If they differ, probe again to tell
-    blocked egress from an MTU problem."""
+    """Compare the answer to a container's probe with ``expected``, the kind of answer that its host got. If
+    they differ, probe again to tell blocked egress from an MTU problem."""
     small_probe = large_probe._replace(full=False)
     if answer.kind == expected:
         return MeasurementOutcome(TO_FLEET)
@@ -269,6 +272,7 @@ def _format_probe_target(probe: Probe) -> str:
 
 
 def describe_failure(probe: Probe, answer: ProbeAnswer) -> str:
+    """Describe how a probe failed: a send error, a reset, a wrong answer or no answer."""
     if answer.error:
         return f"can't send to {_format_probe_target(probe)} ({answer.error})"
     if answer.kind:

@@ -81,6 +81,7 @@ def _measure_alias_lookup(
 def _measure_full_name_lookup(
     source: Endpoint, resolvers: Sequence[str], target: Endpoint, options: ResolverOptions
 ) -> Measurement:
+    """Measure that the target container's DNS name resolves to its address in the source container."""
     resolver, answer = yield from query_name_servers(
         source.namespace, resolvers, target.name, by_tcp=options.by_tcp
     )
@@ -141,8 +142,8 @@ def query_name_servers(
 def measure_egress_target(
     namespace: str, resolvers: Sequence[str], target: Target, find_denial: Outward | None = None
 ) -> Measurement:
-    """Measure whether a container resolves and reaches a target of the inventory, or is blocked if the policy
-    forbids that target."""
+    """Measure whether a container resolves and reaches an outside destination that the user configured, or is
+    blocked if the policy forbids that destination."""
     addresses = [target.host]
     if not is_ip(target.host):
         resolver, answer = yield from query_name_servers(namespace, resolvers, target.host)

@@ -19,7 +19,7 @@ NEIGHBOUR_LIMIT_FILE, DEFAULT_NEIGHBOUR_LIMIT = "/proc/sys/net/ipv4/neigh/defaul
 
 
 def compute_pair_budget() -> int:
-    """Return how many pairs a host may probe, given the size of its neighbour table.
+    """Return how many container pairs a host may probe, given the size of its neighbour (ARP) table.
 
     Each pair takes a neighbour entry at both ends, which the kernel can't evict for half a minute. All
     namespaces of a host share that table, and when it is full, the users' packets are lost, too. Other hosts
@@ -45,9 +45,10 @@ def choose_peer_pairs(
 ) -> list[Pair]:
     """Choose the pairs of containers between which this host probes reachability.
 
-    Each network gets its pairs with the next host. Pairs within this host and with further hosts are added as
-    far as the budget allows (`compute_pair_budget`). The ``rotating_host`` gets only a few pairs, because it
-    is a different host each time.
+    On each network, local containers are paired with those of the first host of ``others`` that has any.
+    Pairs within this host and with further hosts are added up to ``budget`` pairs (by default
+    `compute_pair_budget`). ``rotating_host`` is an extra host that differs each time, so it gets only a few
+    pairs.
     """
     budget = budget or compute_pair_budget()
     remote = [

@@ -23,7 +23,7 @@ class PlannedMeasurement(NamedTuple):
 
 
 def start_result_from(kind: str, source: Endpoint) -> Result:
-    """Return a partial result with only its kind and its source filled in."""
+    """Return a new measurement result with only its kind and its source container filled in."""
     return Result(kind, source_host=source.host, source=source.container, source_id=source.id)
 
 

@@ -82,16 +82,17 @@ class RoundRunner:
         self.apply_settings(settings)
 
     def apply_settings(self, settings: ProbeSettings) -> None:
-        """Use new settings from the next round on. Current failures keep counting."""
+        """Use new probe settings from the next round on, without restarting the grace period of failures."""
         self._settings, self._outside = settings, [host for host in settings.other_hosts if host.address]
 
     def run(
         self, survey: Survey, others: Mapping[str, Listing], more: Iterable[Result] = (), briefly: str = ""
     ) -> list[Result]:
-        """Run one round of measurements with fresh listings, and return its results.
+        """Run one round of measurements from this host's containers, and return the results.
 
-        ``more`` come from the caller, and also count as failures only if they last. For ``briefly``, see
-        `choose_peer_pairs`.
+        ``others`` has the other hosts' current endpoints and ports. ``more`` are the caller's own results,
+        which also count as failures only if they last. ``briefly`` names a host that gets only a few probes
+        (see `choose_peer_pairs`).
         """
         started = time.monotonic()
         planned = [
@@ -121,6 +122,8 @@ class RoundRunner:
     def _plan_measurements(
         self, survey: Survey, others: Mapping[str, Listing], rotating_host: str
     ) -> Iterator[PlannedMeasurement]:
+        """Yield a round's measurements of peers, DNS names, Swarm services, egress, published ports and the
+        policy. ``rotating_host`` is an extra host that gets only a few probes."""
         local_listing, expected = survey.listing, survey.expected
         containers = {e.id: owner for owner in survey.containers for e in owner.endpoints}
         endpoints = {e.id: e for owner in (*others.values(), local_listing) for e in owner.endpoints}
@@ -182,6 +185,8 @@ class RoundRunner:
     def _plan_egress(
         self, container: SurveyedContainer, expected: PolicyExpectations | None, name_servers: list[str]
     ) -> Iterator[PlannedMeasurement]:
+        """Plan a container's outbound probes: to another host, to outside DNS and to configured
+        destinations."""
         endpoint = container.endpoints[0]
         subject, find_denial, can_resolve = start_result_from(EGRESS, endpoint), None, True
         if expected and (client := find_policy_endpoint(container.endpoints, container.outward)):
@@ -216,6 +221,8 @@ class RoundRunner:
     def _plan_local_ports(
         self, container: SurveyedContainer, local_listing: Listing, expected: PolicyExpectations | None
     ) -> Iterator[PlannedMeasurement]:
+        """Plan probes from this host to a local container's published ports, which must arrive unless the
+        policy forbids them."""
         namespace = container.endpoints[0].namespace
         for port in container.published:
             outer = [self._settings.local_host.address] if port.address == ANY_ADDRESS else []

@@ -31,7 +31,8 @@ MAX_MESH_TASKS = 10
 def plan_service_calls(
     local_endpoints: Iterable[Endpoint], known: Iterable[Endpoint]
 ) -> Iterator[PlannedMeasurement]:
-    """Plan a call of each service that has an active task among the ``known`` endpoints."""
+    """Plan a DNS lookup and a SYN probe from a local container to each Swarm service that has an active task
+    among the ``known`` endpoints."""
 
     def rank_endpoint(endpoint: Endpoint) -> tuple[bool, bool, str]:
         """Return a sort key that puts the preferred endpoints last: those that have run for a while and are
@@ -77,7 +78,7 @@ def _measure_service_call(caller: Endpoint, task: Endpoint) -> Measurement:
 
 
 def plan_mesh_calls(host: str, address: str, ports: Iterable[MeshPort]) -> Iterator[PlannedMeasurement]:
-    """Plan a call of each port of the routing mesh, at the host's own ``address``."""
+    """Plan a SYN probe of each port of Swarm's routing mesh, at the host's own ``address``."""
     for port in ports:
         # A failure has to last with the same tasks.
         identity = f"{port.number} {crc32(repr(port.tasks).encode())}"

@@ -73,7 +73,7 @@ class SurveyedContainer(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """What there is to probe on one host.
+    """A snapshot of one host's containers and network state, from which probes are planned.
 
     ``skipped`` are containers that are not probed, each with the reason. ``expected`` is None on a host
     without a policy.
@@ -124,7 +124,11 @@ class _InspectedContainer(NamedTuple):
 
 
 class ContainerSurveyor:
-    """Inspects each container and network once, so that a survey of the same containers is one request."""
+    """A finder of the running containers on multi-host networks.
+
+    It inspects each container and network once, so that listing the same containers again is one Docker
+    request.
+    """
 
     def __init__(self, host: str, label: str = "", seconds: float = ENGINE_SECONDS) -> None:
         """``label``: only containers that have it. ``seconds``: how long the engine may be silent."""
@@ -141,6 +145,8 @@ class ContainerSurveyor:
             raise EngineError(f"the engine's answer makes no sense: {type(e).__name__}: {e}") from e
 
     def _build_survey(self, listed: list[Any]) -> Survey:
+        """Turn Docker's container list into a snapshot of what to probe, inspecting only new or changed
+        containers."""
         known, self._inspected = self._inspected, {}
         inspected, running, skipped = [], [], []
         for entry in listed:
@@ -182,6 +188,8 @@ class ContainerSurveyor:
         return Survey(containers, (*skipped, *host.skipped), host, expected)
 
     def _survey_host(self, entries: list[Any]) -> HostSurvey:
+        """Gather the routing mesh ports, and the failed starts and pool usage of the multi-host networks that
+        the containers in ``entries`` use."""
         used = {
             network["NetworkID"]
             for entry in entries
@@ -282,7 +290,10 @@ def _is_dns_name(name: str) -> bool:
 
 
 def _list_short_names(container: Any, endpoint: Any, service: str) -> tuple[str, ...]:
-    """List the names that a user has chosen. Before Docker 25, aliases include the id and the host name."""
+    """List a container's user-chosen DNS names: its own or its service's name, and its aliases.
+
+    The id and the host name, which Docker before 25 adds to the aliases, are left out.
+    """
     name, config = container["Name"].lstrip("/"), container["Config"]
     if not set(OVERWEAVE_LABELS).isdisjoint(config["Labels"] or ()):
         return ()
@@ -343,7 +354,10 @@ def _add_live_state(
     new_policy: bool,
 ) -> SurveyedContainer:
     """Return an inspected container with its current listening ports, resolver settings, /etc/hosts entries
-    and policy terms."""
+    and the policy selectors that it matches.
+
+    With ``new_policy``, the policy has just changed, so the container is treated as just started.
+    """
     listening: list[tuple[str, int]] = []
     udp_ports: tuple[int, ...] = (UNKNOWN_PORTS,)
     with contextlib.suppress(OSError), enter_namespace(inspected.container.endpoints[0].namespace):
@@ -354,6 +368,7 @@ def _add_live_state(
     young = new_policy or abs(time.time() - inspected.started) < YOUNG_SECONDS
 
     def refresh_endpoint(endpoint: Endpoint) -> Endpoint:
+        """Return the endpoint with its current DNS name, listening ports and matching policy selectors."""
         ports = {port for address, port in listening if address in (ANY_ADDRESS, endpoint.address)}
         probed_ports = tuple(
             sorted(ports, key=lambda port: (port not in inspected.exposed, port))[:MAX_PROBED_PORTS]

@@ -34,10 +34,12 @@ MAX_REPEATED_PAIRS = 100
 
 
 class PolicyTrialPlanner:
-    """Plans each round's policy probes, and tracks which hosts have a different policy."""
+    """A planner of the test connections that verify the firewall policy in each round. It also tracks which
+    hosts have a different policy."""
 
     def __init__(self, host: str, *, in_turns: bool) -> None:
-        """``in_turns``: a round has only some of a large policy's probes, and the next one others."""
+        """Set up planning for ``host``. With ``in_turns``, a large policy's probes are spread over several
+        rounds."""
         self._host, self._turn = host, 0 if in_turns else None
         self._differing: dict[str, float] = {}
 
@@ -97,6 +99,7 @@ class PolicyTrialPlanner:
 
 
 def _plan_trial_measurements(trial: PolicyTrial) -> Iterator[PlannedMeasurement]:
+    """Plan the probes that show whether one test connection is allowed or blocked as the policy says."""
     client, server, ports, denial, protocol = trial
     subject = add_result_target(start_result_from(FORBIDDEN if denial else ALLOWED, client), server)
     is_local = client.host == server.host

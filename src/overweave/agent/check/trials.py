@@ -46,8 +46,8 @@ class PolicyTrial(NamedTuple):
 def choose_tcp_trials(
     expected: PolicyExpectations, client: Endpoint, server: Endpoint
 ) -> Iterator[PolicyTrial]:
-    """Yield the TCP trials from a client to a server: at the ports where the server listens, at those that
-    the rules name, and at one more that they forbid."""
+    """Yield the TCP connections that test the policy from a client to a server: to the ports where the server
+    listens, to those that the rules name, and to one more that they forbid."""
     forbidden_ports = [
         port for port in (DISCARD_PORT, LAST_PORT) if expected.find_denial(client, server, port)
     ][:1]
@@ -73,7 +73,8 @@ def choose_tcp_trials(
 def choose_udp_icmp_trials(
     expected: PolicyExpectations, client: Endpoint, server: Endpoint
 ) -> Iterator[PolicyTrial]:
-    """Yield the trials of UDP and ICMP: what the rules name, and one more of each that they forbid."""
+    """Yield the UDP probes and pings that test the policy from a client to a server: those that the rules
+    name, and one more of each protocol that they forbid."""
     for protocol in (UDP, ICMP) if server.container else ():
         named = expected.named(INGRESS, server.terms, client.terms, protocol)
         # A container may have a firewall that admits only its own ports.
@@ -99,9 +100,10 @@ def choose_round_trials(
     remote_endpoints: Iterable[Endpoint],
     turn: int | None,
 ) -> Iterator[PolicyTrial]:
-    """Yield the trials that this host runs in one round, within the limits on pairs.
+    """Yield the connections with which this host tests the policy in one round, for a limited number of
+    container pairs.
 
-    ``turn`` counts a monitor's rounds, which get to all pairs in turn. It is None for `check`.
+    ``turn`` is the monitor's round number, by which it rotates through all pairs. It is None for `check`.
     """
     local, remote = _group_by_terms(expected, local_endpoints), _group_by_terms(expected, remote_endpoints)
     (linear_limit, quadratic_limit), turn = (
@@ -140,8 +142,11 @@ def choose_round_trials(
 
 
 def _group_by_terms(expected: PolicyExpectations, endpoints: Iterable[Endpoint]) -> list[Group]:
-    """Group the containers that have the same terms. Those of a host with other rules are left out: it lists
-    other terms, so nothing is known of them."""
+    """Group the containers that the policy treats alike, because they match the same names and labels.
+
+    Containers of a host with other rules are left out: it reports other names and labels, so nothing is known
+    of them.
+    """
     groups: dict[tuple[str, ...], list[Endpoint]] = {}
     for endpoint in endpoints:
         if endpoint.policy == expected.digest:
@@ -153,20 +158,27 @@ def _group_by_terms(expected: PolicyExpectations, endpoints: Iterable[Endpoint])
 
 
 def _select_rotating_window(count: int, limit: int, turn: int) -> Iterable[int]:
-    """Return up to ``limit`` indexes below ``count``, as a window that moves on with each turn."""
+    """Return up to ``limit`` indexes below ``count``, as a window that advances with the round number
+    ``turn``."""
     return range(count) if count <= limit else ((turn * limit + step) % count for step in range(limit))
 
 
 def _extend_trial_to_members(
     trial: PolicyTrial, clients: Group, servers: Group, covered: set[tuple[str, str, str]]
 ) -> list[PolicyTrial]:
-    """Return copies of a trial for the group members that have not yet been tested for its verdict in their
-    role, and add them to ``covered``."""
+    """Return copies of a test connection for the other containers that have the same rights as its client or
+    server.
+
+    ``covered`` has each container, role and verdict that is already tested. These are skipped, and new ones
+    are added.
+    """
     # The other host would hide a hole.
     if trial.denial and trial.client.host != trial.server.host:
         return []
 
     def take_uncovered_members(group: Group, role: str) -> list[Endpoint]:
+        """Return the group's containers that still need this test in ``role`` (as client or server), and mark
+        the group as tested."""
         if trial.direction not in ("", role):
             return []
         found = [

@@ -99,7 +99,7 @@ def fetch_store_json(server: str, path: str, certificate: str, headers: Mapping[
 
 
 def read_consul_records(server: str, certificate: str) -> dict[str, str]:
-    """Return the records of endpoints in Consul, by key."""
+    """Return the JSON that Docker stores in Consul for each overlay endpoint, by Consul key."""
     headers = {}
     with contextlib.suppress(OSError), open(ENGINE_ENV_FILE) as file:
         for token in re.findall(r"^CONSUL_HTTP_TOKEN=(\S+)", file.read(), re.MULTILINE):
@@ -113,7 +113,8 @@ def read_consul_records(server: str, certificate: str) -> dict[str, str]:
 
 
 def read_etcd_records(servers: Iterable[str], certificate: str) -> dict[str, str]:
-    """Return the records of endpoints by key, from the first server of etcd that has a quorum."""
+    """Return the JSON that Docker stores for each overlay endpoint, by etcd key, from the first server that
+    has a quorum."""
     for server in servers:
         answer = fetch_store_json(
             server, f"/v2/keys/{ENDPOINT_KEY_PREFIX}?recursive=true&quorum=true", certificate, {}
@@ -158,12 +159,15 @@ def select_peer_endpoints(stored: Collection[SerfEndpoint], peers: Collection[st
 
 
 def merge_split_gossip(store: str, certificate: str, local_address: str, *peers: str) -> int:
-    """Make this engine and the peers that answer see each other. An engine joins the gossip through one
-    neighbour, once, so engines that start together end up in islands (moby#35807).
+    """Join this Docker engine and its reachable peers into one gossip cluster, and return an exit code.
 
-    If the gossip is whole, announce again this host's endpoints, which standard input has, and those of the
-    peers that it sees. An engine that puts a container on an overlay before it is in the gossip announces
-    nothing, and answers all later queries for it with "vtep:<nil>" (measured with 20.10, after reboots).
+    An engine joins the gossip through one neighbour, once, so engines that start together end up in islands
+    (moby#35807).
+
+    If there is no split, announce to the cluster again this host's endpoints, read from standard input, and
+    those of the peers that it sees. An engine that puts a container on an overlay before it is in the gossip
+    announces nothing, and answers all later queries for it with "vtep:<nil>" (measured with 20.10, after
+    reboots).
     """
     state = exchange_gossip_state(local_address)
     known = index_members_by_address(state)
@@ -199,8 +203,8 @@ def print_peer_endpoints(store: str, certificate: str, local_address: str, *peer
 
 
 def announce_leave(store: str, certificate: str, local_address: str, network: str, name: str) -> int:
-    """Announce that a container's endpoint is gone, as its engine would have. Fails unless it is this
-    host's."""
+    """Tell the other engines by gossip that the container ``name`` has left an overlay, as its engine would
+    have. Return exit code 1 unless the cluster store has the container on this host."""
     stored = read_stored_endpoints(store, certificate)
     endpoints = [endpoint for endpoint in stored if endpoint.network == network and stored[endpoint] == name]
     if {endpoint.vtep for endpoint in endpoints} != {local_address}:
@@ -212,6 +216,8 @@ def announce_leave(store: str, certificate: str, local_address: str, network: st
 
 
 def main(action: str, *arguments: str) -> int:
+    """Run an action: ``leave`` announces that a container is gone, ``merge`` repairs a split gossip cluster,
+    and any other prints the peers' endpoints."""
     if action == "leave":
         return announce_leave(*arguments)
     return merge_split_gossip(*arguments) if action == "merge" else print_peer_endpoints(*arguments)

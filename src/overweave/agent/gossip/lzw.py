@@ -8,10 +8,8 @@ MAX_UNPACKED_BYTES = 4 << 20
 
 
 def decompress(data: bytes) -> bytes:
-    """Decompress LZW data.
-
-    Raises `ValueError`, whose text continues "the answer …".
-    """
+    """Decompress LZW data. Raises `ValueError` for bad data, with a message that is worded to follow "the
+    answer"."""
     out = bytearray()
     table: list[bytes] = []
     previous = b""

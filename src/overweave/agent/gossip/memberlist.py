@@ -40,10 +40,10 @@ class SocketLike(Protocol):
 
 @dataclass(frozen=True)
 class GossipMember:
-    """One engine as another engine knows it.
+    """A Docker engine's entry in another engine's list of gossip members.
 
-    Of two statements about it, the one with the higher ``incarnation`` wins. ``meta`` and ``versions`` are
-    sent back as they were read.
+    Of two entries for an engine, the higher ``incarnation`` (a version counter) wins. ``meta`` and
+    ``versions`` are sent back as they were read.
     """
 
     name: str
@@ -78,7 +78,8 @@ class GossipState:
 
 
 def push_pull(connection: SocketLike, members: Iterable[GossipMember] = ()) -> GossipState:
-    """Push members to an engine, and pull what it knows. Without ``members`` nothing changes."""
+    """Send ``members`` to an engine's gossip port, and return its member list and Serf state. Without
+    ``members``, this only reads."""
     data = b""
     deadline = time.monotonic() + PUSH_PULL_SECONDS
     connection.settimeout(PUSH_PULL_SECONDS)
@@ -129,6 +130,7 @@ def decode_push_pull(data: bytes) -> GossipState:
 
 
 def _decode_compressed(buffer: object) -> GossipState:
+    """Decompress and parse the LZW payload of a push/pull message."""
     if not isinstance(buffer, bytes):
         raise ValueError("has no compressed part")
     inner = decompress(buffer)

@@ -29,9 +29,10 @@ def pack(value: Mapping[str, int | str | bytes] | int | str | bytes) -> bytes:
 
 
 class Unpacker:
-    """A msgpack decoder.
+    """A msgpack decoder for untrusted bytes.
 
-    Reads untrusted bytes. Raises `Truncated`, or a `ValueError` whose text continues "the answer …".
+    It raises `Truncated` for incomplete data, and for bad data a `ValueError` that is worded to follow "the
+    answer".
     """
 
     def __init__(self, data: bytes) -> None:
@@ -55,6 +56,7 @@ class Unpacker:
         return int.from_bytes(self.read_bytes(size), "big", signed=signed)
 
     def _read_value(self, depth: int) -> object:
+        """Decode the next value of any type. ``depth`` is its nesting level, which is limited."""
         (kind,) = self.read_bytes(1)
         if kind < 0x80 or kind >= 0xE0:
             return kind if kind < 0x80 else kind - 0x100

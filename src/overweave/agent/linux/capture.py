@@ -73,6 +73,7 @@ def match_ip(version: int, *protocols: int) -> Filter:
 
 
 def match_target_port(port: int) -> Filter:
+    """Return BPF instructions that drop the packet unless it has this destination port."""
     return load_payload(2, 2) + match_one_of(port)
 
 
@@ -135,7 +136,7 @@ def read_big_endian(data: bytes, offset: int, size: int) -> int:
 
 
 class IpPacket:
-    """An IP packet. Bytes that its header lacks count as zeros."""
+    """A parsed IPv4 or IPv6 packet. A truncated header is padded with zeros."""
 
     def __init__(self, data: bytes) -> None:
         header = data.ljust(40, b"\0")

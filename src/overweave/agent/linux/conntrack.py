@@ -113,6 +113,8 @@ def delete_unanswered_connections(
     ranges = [ip_network(subnet) for subnet in internal_ranges]
 
     def is_stale(connection: ConntrackEntry) -> bool:
+        """Return whether a sender's connection leaves the internal ranges without source NAT, and is
+        unanswered."""
         client, server = ip_address(connection.original.source), ip_address(connection.reply.source)
         return (
             not connection.status & SEEN_REPLY

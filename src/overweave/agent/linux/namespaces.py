@@ -46,7 +46,7 @@ def _restore_namespace_on_exit() -> Iterator[None]:
 
 @functools.lru_cache(maxsize=None)
 def load_system_call(name: str) -> Callable[..., None]:
-    """Return a function of the C library that raises `OSError` where it would not return 0."""
+    """Return a wrapper of the named C library function that raises `OSError` if the call fails."""
     if native := getattr(os, name, None):
         return native  # type: ignore[no-any-return]
     # Before Python 3.12. It is slow to load, and Debian's python3-minimal lacks it.
@@ -57,6 +57,7 @@ def load_system_call(name: str) -> Callable[..., None]:
     function = getattr(ctypes.CDLL(None, use_errno=True), name)
 
     def call_checked(*arguments: int | bytes) -> None:
+        """Call the C function, and raise `OSError` from errno unless it returns 0."""
         if function(*arguments):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 

@@ -41,6 +41,7 @@ def parse_attributes(data: bytes) -> dict[int, bytes]:
 
 
 def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the type and payload of each netlink message in a buffer."""
     offset = 0
     while offset + MESSAGE_HEADER.size <= len(data):
         size, kind, _ = MESSAGE_HEADER.unpack_from(data, offset)
@@ -76,6 +77,8 @@ def _pack_message(kind: int, body: bytes, flags: int) -> bytes:
 
 
 def _read_reply(sock: socket.socket) -> Iterator[bytes]:
+    """Yield the payloads of a netlink reply until it ends. Raises `OSError` if the kernel reports an
+    error."""
     while True:
         for kind, message in split_messages(sock.recv(1 << 16)):
             if kind not in (ERROR, DONE):
@@ -89,8 +92,8 @@ def _read_reply(sock: socket.socket) -> Iterator[bytes]:
 def drain_notifications(
     sock: socket.socket, matters: Callable[[int, bytes], bool] = lambda kind, message: True
 ) -> bool:
-    """Read all pending notifications, and return whether any was relevant. Those lost to an overflow count as
-    relevant."""
+    """Read all pending netlink notifications, and return whether ``matters`` is true for any. Notifications
+    lost to an overflow also give True."""
     has_relevant = False
     while True:
         try:

@@ -42,7 +42,7 @@ def enlarge_receive_buffer(sock: socket.socket) -> bool:
 
 
 def disable_fragmentation(sock: socket.socket) -> None:
-    """Send each packet whole, whatever the kernel has learned of the path."""
+    """Make a socket send packets unfragmented, ignoring the path MTU that the kernel has cached."""
     if sock.family == socket.AF_INET:
         sock.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
     else:
@@ -93,7 +93,7 @@ def read_pending_payloads(sock: socket.socket) -> Iterator[bytes]:
 
 
 def read_payloads_with_senders(sock: socket.socket) -> Iterator[tuple[bytes, str]]:
-    """Yield what `read_pending_payloads` does, each payload with its sender's address."""
+    """Yield the IP payload and the sender's address of each packet that waits in a raw socket."""
     has_header = sock.family == socket.AF_INET
     for packet, sender in read_pending_packets(sock):
         yield strip_ipv4_header(packet) if has_header else packet, sender[0]

@@ -34,17 +34,19 @@ MAX_POLICY_RULES, MAX_POLICY_BYTES = 10_000, 4 << 20
 
 
 def make_name_term(name: str) -> str:
-    """Return the selector term that matches a container's name."""
+    """Return the string ``name:NAME``, by which a policy rule selects a container by name."""
     return f"name:{name}"
 
 
 def make_label_term(label: str) -> str:
-    """Return the selector term for a label, given as ``KEY=VALUE``, or as ``KEY`` for any value."""
+    """Return the string by which a policy rule selects containers with a label, given as ``KEY=VALUE``, or as
+    ``KEY`` for any value."""
     return f"label:{label}"
 
 
 def build_container_terms(name: str, labels: Mapping[str, str]) -> frozenset[str]:
-    """Return the terms by which selectors match a container. Overweave's own containers have none."""
+    """Return a container's terms: the strings, made of its name and labels, by which policy rules select it.
+    Overweave's own containers have none."""
     if any(label in labels for label in OVERWEAVE_LABELS):
         return frozenset()
     # The key "role=db" would pass for a label with a value.
@@ -79,6 +81,7 @@ class Allow(NamedTuple):
     ports: tuple[Ports, ...] = ()
 
     def has_port(self, protocol: str, port: int) -> bool:
+        """Return whether this entry allows the protocol and port. An entry without ports allows all."""
         return not self.ports or any(p.protocol == protocol and p.first <= port <= p.last for p in self.ports)
 
 
@@ -96,6 +99,7 @@ DENY_ALL_RULES = (Rule(INGRESS, (EVERY_CONTAINER,)), Rule(EGRESS, (EVERY_CONTAIN
 
 
 def iter_selectors(rules: Iterable[Rule]) -> Iterator[tuple[str, ...]]:
+    """Yield every container selector in the rules, including those of allowed peers."""
     for rule in rules:
         yield rule.selector
         yield from (allow.values for allow in rule.allow if allow.kind == CONTAINERS)
@@ -158,7 +162,8 @@ def _parse_string_list(value: Any) -> tuple[str, ...]:
 def read_policy(path: str = POLICY_FILE) -> tuple[bytes, tuple[Rule, ...]]:
     """Return the content of the host's policy file, and its rules.
 
-    A damaged file allows nothing. Nor does a missing file, if the host still has the policy's gate.
+    A damaged file gives deny-all rules. So does a missing file, if the systemd unit that blocks new
+    containers for a policy is still installed.
     """
     text = b""
     try:
@@ -172,22 +177,26 @@ def read_policy(path: str = POLICY_FILE) -> tuple[bytes, tuple[Rule, ...]]:
 
 
 class ConnectionEnd(NamedTuple):
-    """One end of a connection. Only a container has ``terms``."""
+    """The client or server of a connection. Only a container has ``terms``: its name and labels, as policy
+    rules match them."""
 
     address: str
     terms: frozenset[str] = frozenset()
 
 
 class Denial(NamedTuple):
-    """Why a connection is denied: the rules, numbered from 1, that select one of its ends in this
-    ``direction``. None of them allows the connection."""
+    """The reason why the policy denies a connection: the numbers, from 1, of the rules that apply to its
+    client (egress) or server (ingress). None of these rules allows the connection."""
 
     direction: str
     numbers: tuple[int, ...]
 
 
 class Policy:
-    """The rules on one network. ``terms`` are those that any selector has: the others don't matter."""
+    """The firewall rules of one network, which decide whether a connection is allowed.
+
+    ``terms`` are the container names and labels that any rule selects by; others don't matter.
+    """
 
     def __init__(self, rules: tuple[Rule, ...], config: RoutedConfig) -> None:
         self.rules, self.config = rules, config
@@ -196,8 +205,8 @@ class Policy:
         self.selecting = lru_cache(maxsize=4096)(self._find_selecting_rules)
 
     def _find_selecting_rules(self, direction: str, terms: frozenset[str]) -> tuple[int, ...]:
-        """Return the numbers, from 1, of the rules in this direction that select a container with these
-        terms."""
+        """Return the numbers, from 1, of the ingress or egress rules that apply to a container with this name
+        and these labels (``terms``)."""
         numbered = enumerate(self.rules, 1)
         return tuple(n for n, rule in numbered if rule.direction == direction and terms >= {*rule.selector})
 
@@ -210,9 +219,9 @@ class Policy:
     def list_host_addresses(self, direction: str, names: Collection[str]) -> list[str]:
         """Return the addresses that stand for the named hosts in a rule, or for all hosts if none is named.
 
-        A host calls containers from the first address of its slice. Its own address counts only for egress,
-        since it does not prove that the host is the caller: its containers also have that address when they
-        call a published port.
+        A host connects to containers from the gateway address of its container subnet. Its own address counts
+        only for egress, since it does not prove that the host is the caller: its containers also have that
+        address when they call a published port.
         """
         hosts = [member for member in self.config.members if not names or member.name in names]
         underlay_addresses = [
@@ -237,6 +246,8 @@ class Policy:
         return None
 
     def _matches_peer(self, direction: str, allow: Allow, peer: ConnectionEnd) -> bool:
+        """Return whether ``peer`` is among the containers, hosts or outside address ranges that ``allow``
+        names."""
         if allow.kind == CONTAINERS:
             return peer.terms >= {*allow.values}
         if allow.kind == HOSTS:

@@ -43,13 +43,15 @@ MAX_RECORDS, MAX_TEXT_LENGTH, MAX_FIELD_ITEMS = 100_000, 1000, 1000
 
 
 class Endpoint(NamedTuple):
-    """A running container on a network that spans the fleet.
+    """A running container's attachment to a multi-host network.
 
     ``id`` changes when the container restarts. ``name`` is what other containers resolve, "" for nothing.
-    ``ports`` are TCP ports at which it accepts connections. ``young``: it or its policy is new, and the other
-    hosts may not know that yet. On a network with a policy, ``policy`` is the digest of its host's rules, and
-    ``terms`` are those of its terms that these rules have, and ``udp_ports`` those that it has bound.
-    ``aliases`` are the short names that applications ask for. ``service`` is the swarm service of a task.
+    ``ports`` are its listening TCP ports. ``young`` means that it or its policy is new, and the other hosts
+    may not know that yet. ``aliases`` are the short names that applications ask for. ``service`` is the swarm
+    service of a task.
+
+    On a network with a policy, ``policy`` is the digest of its host's rules, ``terms`` are its name and
+    labels as far as these rules use them, and ``udp_ports`` are its bound UDP ports.
     """
 
     id: str = ""
@@ -125,7 +127,7 @@ class Result(NamedTuple):
 
 
 class Hop(NamedTuple):
-    """Where a packet of a trace was seen: the SYN, or the ``reply`` to it."""
+    """An interface at which a traced SYN probe, or the ``reply`` to it, was captured."""
 
     trace: int = 0
     reply: bool = False
@@ -136,7 +138,7 @@ class Hop(NamedTuple):
 
 
 class Accept(NamedTuple):
-    """A finding that the operator accepts as intended.
+    """An inventory entry that marks a reported problem as intended, so that it does not count as a failure.
 
     ``finding`` is the name of a check, or its part before a dot. Without ``hosts`` or ``containers`` it
     applies to all; containers may have wildcards.
@@ -160,6 +162,7 @@ class Accept(NamedTuple):
         )
 
     def covers_result(self, result: Result) -> bool:
+        """Return whether this entry marks the failed measurement as intended."""
         # Egress is a matter of the sender's host alone.
         hosts = (result.source_host, *([result.target_host] if result.kind != EGRESS else []))
         return self.covers(result.check, hosts, filter(None, (result.source, result.target)))
@@ -229,7 +232,7 @@ class ProbeSettings(NamedTuple):
 
     @property
     def other_hosts(self) -> tuple[Host, ...]:
-        """The other hosts, beginning with the next one in the ring."""
+        """The other hosts, starting after this one in ``hosts`` and wrapping around."""
         index = self.hosts.index(self.local_host)
         return self.hosts[index + 1 :] + self.hosts[:index]
 
@@ -264,7 +267,7 @@ def decode_records(kind: type[R], rows: Any) -> tuple[R, ...]:
 
 
 def _upgrade_format_1_row(kind: type[R], row: Any) -> Any:
-    """Pad a row of format 1 with the defaults of the newer fields."""
+    """Pad a JSON row from an older monitor (wire format 1) with the defaults of the fields added since."""
     if isinstance(row, list) and len(row) == FIELDS_IN_FORMAT_1.get(kind):
         return row + [
             list(default) if isinstance(default, tuple) else default for default in kind()[len(row) :]
@@ -279,6 +282,8 @@ def _require_array(value: Any, length: int) -> list[Any]:
 
 
 def _validate_field(name: str, default: object, value: Any) -> object:
+    """Return an untrusted JSON value if it has the type of the field's ``default`` and is within limits.
+    Raises `ValueError`."""
     if isinstance(default, tuple) and isinstance(value, list) and len(value) <= MAX_FIELD_ITEMS:
         return tuple(_validate_field(name, 0 if name.endswith("ports") else "", item) for item in value)
     if type(value) is type(default):

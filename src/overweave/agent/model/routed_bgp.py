@@ -20,8 +20,11 @@ class Router(NamedTuple):
 
 
 class Uplink(NamedTuple):
-    """The ``interfaces`` by which the host with slice ``number`` reaches its routers, and those of its own
-    ``addresses`` that are in an admitted network."""
+    """One host's connection to its BGP routers.
+
+    ``number`` is the index of the host's container subnet. ``interfaces`` lead to the routers. ``addresses``
+    are the host's own in the outside networks that may reach containers.
+    """
 
     number: int
     interfaces: tuple[str, ...]
@@ -38,7 +41,7 @@ class BgpConfig(NamedTuple):
     uplinks: tuple[Uplink, ...] = ()
 
     def without_host(self, number: int) -> BgpConfig:
-        """Return a copy without the uplink of the host with this slice number."""
+        """Return a copy without the uplink of the host whose container subnet has the index ``number``."""
         return self._replace(uplinks=tuple(uplink for uplink in self.uplinks if uplink.number != number))
 
 
@@ -81,8 +84,8 @@ def _validate_interface_name(name: str) -> str:
 class BgpMatches(NamedTuple):
     """The nftables matches that BGP needs, for one address family.
 
-    They match packets from an admitted network, packets to one without NAT, and packets to a router's BGP
-    port. Each is empty if there are no such packets.
+    They match packets from the outside networks that may reach containers, packets to those networks without
+    NAT, and packets to a router's BGP port. Each is empty if there are no such packets.
     """
 
     arriving: str = ""
@@ -93,8 +96,11 @@ class BgpMatches(NamedTuple):
 def build_bgp_matches(
     bgp: BgpConfig | None, number: int, subnet: str, host_addresses: Iterable[str]
 ) -> BgpMatches:
-    """Build the nftables matches for the host with slice ``number``. ``subnet`` is the network's range, and
-    ``host_addresses`` are those of its members."""
+    """Build one host's nftables matches for traffic with its BGP routers and the permitted outside networks.
+
+    ``number`` is the index of the host's container subnet, ``subnet`` the whole network's range, and
+    ``host_addresses`` the addresses of all its hosts.
+    """
     if not bgp:
         return BgpMatches()
     ip = "ip6" if ":" in subnet else "ip"

@@ -24,7 +24,8 @@ GUARD_TABLE, NAMES_TABLE, POLICY_TABLE = "overweave_routed", "overweave_names", 
 
 
 class RoutedMember(NamedTuple):
-    """A host with the ``number`` of its slice. ``address6`` is its next hop for direct IPv6 routes."""
+    """A host of a routed network. ``number`` is the index of its container subnet (its slice) in the
+    network's range. ``address6`` is its next hop for direct IPv6 routes."""
 
     number: int
     name: str
@@ -33,12 +34,13 @@ class RoutedMember(NamedTuple):
 
     @property
     def mac(self) -> str:
-        """The MAC address of the host's VXLAN device, derived from its slice number."""
+        """The MAC address of the host's VXLAN device, derived from the index of its container subnet."""
         return f"02:4f:57:00:{self.number >> 8:02x}:{self.number & 255:02x}"
 
 
 class RoutedConfig(NamedTuple):
-    """The configuration of a routed network, as one host has it. ``number`` is that host's slice.
+    """One host's copy of the configuration of a routed network. Each host has a container subnet, its slice,
+    and ``number`` is the index of this host's.
 
     ``length`` is the prefix length of a slice, and ``subnet6`` is "" without IPv6. ``mtu`` is that of
     containers. ``serial`` grows with each change of the ``members``, so the newest list can be told from that
@@ -66,6 +68,7 @@ class RoutedConfig(NamedTuple):
 
     @property
     def peers(self) -> tuple[RoutedMember, ...]:
+        """The network's other hosts."""
         return tuple(member for member in self.members if member.number != self.number)
 
     @property
@@ -76,8 +79,8 @@ class RoutedConfig(NamedTuple):
 
     @property
     def guarded_ranges(self) -> tuple[str, ...]:
-        """The ranges whose packets this host's firewall may block. With flannel that is only its own slice,
-        because flannel's range has other users."""
+        """The address ranges whose packets this host's firewall may block. With flannel that is only the
+        host's own container subnet, because flannel's range has other users."""
         return tuple(map(str, self.slices(self.number))) if self.mode == FLANNEL else self.ranges
 
     @property
@@ -86,14 +89,15 @@ class RoutedConfig(NamedTuple):
         return {VXLAN: DEVICE, TUNNEL: TUNNEL_DEVICE}.get(self.mode, self.interface)
 
     def slices(self, number: int) -> tuple[IPv4Network | IPv6Network, ...]:
-        """Return the subnets of the host with this slice number: IPv4, then IPv6 if the network has it."""
+        """Return the container subnets of the host with this ``number``: IPv4, then IPv6 if the network has
+        it."""
         ipv4_base, *ipv6_bases = (int(ip_address(cidr.partition("/")[0])) for cidr in self.ranges)
         ipv6_slices = (IPv6Network((ipv6_base + (number << 64), 64)) for ipv6_base in ipv6_bases)
         return (IPv4Network((ipv4_base + (number << (32 - self.length)), self.length)), *ipv6_slices)
 
     def gateways(self, number: int) -> tuple[str, ...]:
-        """Return the gateway addresses of the host with this slice number: the first address of each of its
-        subnets."""
+        """Return the gateway, which is the first address, of each container subnet of the host with this
+        ``number``."""
         return tuple(str(subnet.network_address + 1) for subnet in self.slices(number))
 
     def text(self) -> str:

@@ -60,6 +60,7 @@ class Monitor:
         self._prober = RoundScheduler(config.settings, self._surveys, self._output)
 
     def run(self) -> None:
+        """Start serving metrics and the other monitors, then run rounds of probes until the process stops."""
         config, scraping, peers = self._config, EventLoop(), EventLoop()
         _listen_or_exit(
             scraping,
@@ -86,14 +87,16 @@ class Monitor:
             self._output.stop()
 
     def _answer_peer(self, request: bytes) -> bytes | None:
+        """Answer another monitor's request for this host's containers, trying each shared key. Return None
+        while the request is incomplete."""
         for key in self._keys.read():
             if reply := answer_listing_request(key, self._host, self._surveys.get_listing, request):
                 break
         return reply
 
     def _reload_changed_settings(self) -> None:
-        """Reload the settings if their file has changed. Hosts thus come and go without a restart, which
-        would leave a gap in the verdict."""
+        """Reload the settings if their file has changed. Hosts can thus be added and removed without a
+        restart, during which health would be unknown."""
         if (change_time := os.stat(self._config_path).st_ctime_ns) != self._written:
             self._written = change_time
             self._prober.apply_settings(_read_config(self._config_path).settings)
@@ -101,12 +104,16 @@ class Monitor:
     def _fetch_peer_listings(
         self, hosts: Sequence[Host], max_age_seconds: int
     ) -> tuple[dict[str, Listing], list[Result]]:
-        """Fetch the listings of other hosts in parallel, and return them with a result for each host's
-        monitor. A dead engine is no failure here: its own host reports that."""
+        """Fetch the other hosts' container lists from their monitors in parallel.
+
+        Return the lists by host, and a result for each host that says whether its monitor answered. A dead
+        Docker engine is no failure here: its own host reports that.
+        """
         listings: dict[str, Listing | None] = {}
         problems: dict[str, str] = {}
 
         def fetch_from_host(host: Host) -> None:
+            """Store one host's container list, or the reason why its monitor did not answer."""
             port = self._config.peer_port
             try:
                 listings[host.name] = fetch_peer_listing(self._keys.read()[0], host, port, max_age_seconds)
@@ -127,6 +134,7 @@ class Monitor:
         return {name: listing for name in names if (listing := listings.get(name))}, results
 
     def _watch_for_hung_round(self, loop: EventLoop) -> None:
+        """Mark the monitor unhealthy if a round of probes is overdue, and schedule this check again."""
         self._output.report_if_hung()
         loop.call_later(INTERVAL_SECONDS / 2, partial(self._watch_for_hung_round, loop))
 
@@ -163,7 +171,8 @@ def _listen_or_exit(
 
 
 def main(config_path: str, key_path: str, folder: str) -> None:
-    """``folder`` gets the state after each round, for `fab watch`."""
+    """Run the monitor daemon. After each round of probes, it writes its state into ``folder`` for `fab
+    watch`."""
     exit_on_thread_crash()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     Monitor(config_path, KeyFiles(key_path), folder).run()

@@ -37,7 +37,8 @@ class VerdictPublisher:
     def __init__(
         self, host: str, state_file: str, textfile: str, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        """A file that is "" is not written."""
+        """Set where the state goes: as JSON to ``state_file``, and as metrics to ``textfile``. An empty path
+        turns that output off."""
         self.state = MonitorState(host)
         self._state_file, self._textfile, self._clock = state_file, textfile, clock
         self._last_round = self._last_red = clock()
@@ -45,14 +46,18 @@ class VerdictPublisher:
         self._unwritten: set[str] = set()
 
     def start(self) -> None:
-        """Publish the initial state."""
+        """Write the monitor's initial "starting" state to the state and metrics files."""
         with self._lock:
             self._publish(self.state)
 
     def end_round(
         self, results: Sequence[Result], containers: int, date: float, seconds: float, pool_use: float = 0.0
     ) -> None:
-        """Update the state with a finished round's results, and publish it."""
+        """Update the monitor's state with the results of a round of probes, and write it out.
+
+        ``date`` is when the round ended, ``seconds`` its duration, and ``pool_use`` the used share of the
+        fullest address pool.
+        """
         with self._lock:
             self._last_round = now = self._clock()
             holding = now - self._last_red < HOLD_SECONDS
@@ -74,6 +79,7 @@ class VerdictPublisher:
             self._publish(self.state._replace(why=STOPPED))
 
     def _publish(self, state: MonitorState) -> None:
+        """Make ``state`` current, log what changed, and rewrite the state and metrics files."""
         for line in format_state_changes(self.state, state):
             print(line, flush=True)
         self.state = state

@@ -39,8 +39,8 @@ def _compute_hmac(key: bytes, *parts: bytes) -> bytes:
 def answer_listing_request(
     key: bytes, host: str, get_listing: Callable[[int], Listing | None], request: bytes
 ) -> bytes | None:
-    """Return this host's signed listing for another monitor, or None while the request is incomplete. An
-    unauthorized client gets an empty answer."""
+    """Return this host's signed list of containers and ports for another monitor, or None while the request
+    is incomplete. A client without the shared ``key`` gets an empty answer."""
     if b"\n" not in request:
         return None
     signed_part, _, mac = request.rstrip(b"\n").rpartition(b" ")
@@ -62,8 +62,8 @@ def answer_listing_request(
 def fetch_peer_listing(
     key: bytes, host: Host, port: int, seconds: int, timeout: float = ANSWER_SECONDS
 ) -> Listing | None:
-    """Fetch and verify the listing of another host's monitor. Return None if that host's engine does not
-    answer.
+    """Fetch another monitor's list of containers and ports, at most ``seconds`` old, and verify it with the
+    shared ``key``. Return None if that host's Docker engine does not answer.
 
     Raises `OSError`, and `ValueError` for an invalid answer.
     """
@@ -115,7 +115,8 @@ class PeerRotation:
     def advance(
         self, local_listing: Listing, others: Mapping[str, Listing], failing: Collection[str]
     ) -> None:
-        """Decide which hosts to keep probing, and move on to the next host in turn."""
+        """Choose the next round's hosts: rotate to the next extra host, and keep those that are ``failing``
+        or that alone share one of this host's networks."""
         uncovered_networks = {endpoint.network_id for endpoint in local_listing.endpoints}
         kept = []
         for host in self.now:

@@ -53,14 +53,16 @@ class RoundScheduler:
         self._neighbours = PeerRotation(settings.other_hosts)
 
     def begin(self) -> tuple[list[Host], int]:
-        """Start a round, and return the hosts whose listings it needs and the maximum age of those listings
-        in seconds."""
+        """Start a round of probes. Return the hosts whose container lists the caller must fetch, and how many
+        seconds old those lists may be."""
         self._started = time.monotonic()
         return self._neighbours.now, RETRY_SECONDS if self.suspects else INTERVAL_SECONDS + 1
 
     def finish_round(self, others: Mapping[str, Listing], more: Iterable[Result] = ()) -> float:
-        """Send the round's probes, publish their results together with the caller's ``more``, and return the
-        seconds until the next round."""
+        """Send the round's probes, update the monitor's state, and return the seconds until the next round.
+
+        ``others`` has the other hosts' container lists. ``more`` are extra results to report.
+        """
         survey, problem = self._surveys.get(RETRY_SECONDS)
         if problem:
             more = (*more, Result(NO_ENGINE, source_host=self._host, problem=problem))

@@ -81,17 +81,17 @@ class MonitorState(NamedTuple):
 
     @property
     def failed(self) -> list[Result]:
-        """The first results that make the host not healthy."""
+        """The stored failures that make the host unhealthy. Closed ports of other hosts don't count."""
         return [r for r in self.failures if r.state == FAILED and r.check != REMOTE_PORT]
 
     def apply_round(
         self, results: Sequence[Result], containers: int, now: float, seconds: float, *, holding: bool = True
     ) -> MonitorState:
-        """Return the state that follows from a round's results.
+        """Return the monitor's state after a round of probes that ended at ``now`` and took ``seconds``.
 
-        With ``holding``, an unconfirmed failure keeps the host from turning healthy, because one fault may
-        show next as another failure that is not yet confirmed. Hold only for a while: a busy host may have a
-        suspect in every round.
+        With ``holding``, an unconfirmed failure keeps an unhealthy host unhealthy, because one fault may show
+        next as another failure. Set it only for a while: a busy host may have an unconfirmed failure in every
+        round.
         """
         # Only `fab check` can tell a firewall that closes a port from a fault: it reads the rules.
         closed = sum(r.check == REMOTE_PORT and r.state == FAILED for r in results)

@@ -15,14 +15,15 @@ if TYPE_CHECKING:
 
 
 class SurveyCache:
-    """A thread-safe cache of the host's latest survey."""
+    """A thread-safe cache of the latest snapshot of the host's containers and network state."""
 
     def __init__(self, survey: Callable[[], Survey], clock: Callable[[], float] = time.monotonic) -> None:
         self._survey, self._clock, self._lock = survey, clock, threading.Lock()
         self._latest, self._problem, self._time = Survey(), "", float("-inf")
 
     def get(self, max_age_seconds: float) -> tuple[Survey, str]:
-        """Return a survey of at most this age, and the engine's error, which is empty on success."""
+        """Return a snapshot of the host's containers, renewed if it is too old, and Docker's error, "" on
+        success."""
         requested_at = self._clock()
         with self._lock:
             if requested_at - self._time > max_age_seconds:
@@ -36,6 +37,7 @@ class SurveyCache:
             return self._latest, self._problem
 
     def get_listing(self, max_age_seconds: float) -> Listing | None:
-        """Return the host's listing of at most this age, or None if the engine does not answer."""
+        """Return the host's container endpoints and published ports, renewed if too old, or None if Docker
+        does not answer."""
         survey, problem = self.get(max_age_seconds)
         return None if problem else survey.listing

@@ -33,7 +33,8 @@ class WatchRequestHandler:
     """The handler of the requests of `fab watch` on one host. Each request names the method to call."""
 
     def __init__(self, host: str, unit_file: str, folder: str) -> None:
-        """``unit_file`` and ``folder`` are those of the monitor, which may not be installed."""
+        """Set up the handler with the paths of the monitor's systemd unit and state folder, which may not
+        exist."""
         self._unit_file, self._unit, self._folder = unit_file, os.path.basename(unit_file), folder
         # What the output prints for a journal has no token, so the tool ignores it.
         self._surveys, self._output = (
@@ -72,7 +73,8 @@ class WatchRequestHandler:
         return lines[:MAX_JOURNAL_LINES], more if len(entries) > MAX_JOURNAL_LINES and when >= since else ""
 
     def survey(self, seconds: float) -> tuple[Listing, str]:
-        """Return a listing that is at most ``seconds`` old, and the engine's error, if any."""
+        """Return the host's container endpoints and published ports, at most ``seconds`` old, and Docker's
+        error, if any."""
         survey, problem = self._surveys.get(seconds)
         return survey.listing, problem
 
@@ -81,14 +83,14 @@ class WatchRequestHandler:
         self._prober = RoundScheduler(ProbeSettings.decode(settings), self._surveys, self._output)
 
     def begin(self) -> tuple[list[str], int]:
-        """Start a round, and return the names of the hosts whose listings it needs and the maximum age of
-        those listings in seconds."""
+        """Start a round of probes. Return the names of the hosts whose container lists it needs, and how many
+        seconds old those lists may be."""
         hosts, seconds = self._prober.begin()
         return [host.name for host in hosts], seconds
 
     def measure(self, listings: dict[str, Any]) -> tuple[float, MonitorState, bool, float]:
-        """Finish the round. Return the host's time, the new state, whether a failure is still unconfirmed,
-        and the seconds until the next round."""
+        """Send the round's probes, given the other hosts' container lists. Return the host's time, the new
+        health state, whether a failure is still unconfirmed, and the seconds until the next round."""
         pause = self._prober.finish_round(
             {host: Listing.decode(listing) for host, listing in listings.items()}
         )
@@ -96,6 +98,7 @@ class WatchRequestHandler:
 
 
 def main(token: str, *arguments: str) -> None:
+    """Answer each JSON request of `fab watch` on stdin with an output line that is marked with ``token``."""
     requests = WatchRequestHandler(*arguments)
     for line in sys.stdin:
         signal.alarm(IDLE_SECONDS)

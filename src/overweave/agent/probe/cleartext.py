@@ -151,8 +151,12 @@ def build_routed_filters(subnets: list[str], skipped_interfaces: list[int]) -> l
 
 
 def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges: str, *peers: str) -> None:
-    """``vnis`` are separated by commas, and the ``ranges`` of a routed network by blanks. ``tunnel_port`` is
-    0 where the engines encrypt with ESP."""
+    """Count the encrypted and unencrypted overlay packets that this host sends to ``peers``, and print
+    examples of unencrypted ones.
+
+    ``vnis`` are separated by commas, and the ``ranges`` of a routed network by blanks. ``tunnel_port`` is
+    0 where the engines encrypt with ESP.
+    """
     try:
         links = run_command("ip", "-o", "-d", "link")
     except OSError as e:
@@ -178,6 +182,7 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges
     clear_gossip = 0
 
     def report_example(example: str) -> None:
+        """Print the description of an unencrypted packet, unless it is a repeat or enough were printed."""
         if len(examples) < MAX_EXAMPLES and example not in examples:
             examples.add(example)
             report(token, "saw", example)
@@ -189,6 +194,7 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges
         ]
 
     def read_vxlan() -> None:
+        """Report captured unencrypted VXLAN packets, and stop reading once there are enough examples."""
         for packet in read_packets(vxlan):
             vni, ethertype, data = packet.decode_vxlan()
             report_example(f"{packet.target} vxlan {vni} {describe_frame(ethertype, data)}")
@@ -197,6 +203,7 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges
             loop.on_readable(vxlan, None)
 
     def read_gossip() -> None:
+        """Count and report the captured gossip messages that are not encrypted."""
         nonlocal clear_gossip
         for packet in read_packets(gossip):
             if (kind := parse_clear_gossip_type(packet)) is not None:
@@ -204,6 +211,7 @@ def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges
                 report_example(f"{packet.target} gossip {kind}")
 
     def report_totals(*_: str) -> None:
+        """Print how many packets were sent unencrypted and encrypted, then ``bye``."""
         read_vxlan()
         read_gossip()
         report(

@@ -40,6 +40,8 @@ def build_probe_datagram(source: str, target: str, data: bytes) -> bytes:
 
 
 def main(token: str) -> None:
+    """Test whether packets with container addresses pass between hosts unencapsulated: send the probes that
+    stdin asks for, and report those that arrive. ``token`` marks this run's packets and output."""
     arrives = load_header(DIRECTION) + match_one_of(socket.PACKET_HOST) + match_ip(4, UDP)
     try:
         watched = open_packet_socket(arrives + load_payload(8) + match_one_of(int(token[:8], 16)))
@@ -54,11 +56,14 @@ def main(token: str) -> None:
             sender.sendto(build_probe_datagram(source, target, bytes.fromhex(token)), (next_hop, 0))
 
     def report_arrivals() -> None:
+        """Print the source address of each probe that reached this host, then ``bye``."""
         for source in {IpPacket(data).source for data, _ in read_pending_packets(watched, SNAP_BYTES)}:
             report(token, "came", source)
         report(token, "bye")
 
     def handle_command(command: str, *words: str) -> None:
+        """Schedule the final report for ``end``, or else a few copies of the probe that ``words``
+        describe."""
         if command == "end":
             return loop.call_later(LINGER_SECONDS, report_arrivals)
         for delay in SEND_DELAYS:

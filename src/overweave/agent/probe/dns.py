@@ -92,6 +92,7 @@ class DnsSocket:
         self._socket.send(struct.pack("!H", len(query)) + query if self._by_tcp else query)
 
     def read_replies(self) -> None:
+        """Pass each waiting DNS reply, with its query ID, to the ``on_reply`` callback."""
         for reply in self._read_stream() if self._by_tcp else self._read_datagrams():
             if len(reply) >= HEADER_BYTES:
                 self._on_reply(int.from_bytes(reply[:2], "big"), reply)
@@ -108,6 +109,8 @@ class DnsSocket:
                     self._on_refused()
 
     def _read_stream(self) -> Iterator[bytes]:
+        """Yield the complete DNS replies received over TCP, and call ``on_refused`` if the connection has
+        ended."""
         try:
             chunk = self._socket.recv(1 << 16)
         except OSError:
@@ -157,9 +160,11 @@ class DnsLookups:
         self.errors[number] = format_errno_name(error)
 
     def _mark_pending_refused(self) -> None:
+        """Record ECONNREFUSED as the error of every unresolved lookup."""
         self.errors.update(dict.fromkeys(self.pending, "ECONNREFUSED"))
 
     def _record_reply(self, number: int, reply: bytes) -> None:
+        """Store the first address, or else the error, from the reply to the query with the ID ``number``."""
         if number not in self.pending:
             return
         if addresses := parse_answer_addresses(reply, self._kind):

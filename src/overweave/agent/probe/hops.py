@@ -35,8 +35,8 @@ INNER_TCP_OFFSETS = {ETHER_IPV4: 50, ETHER_IPV6: 70}
 
 
 def compute_trace_sequence(run: int, trace: int) -> int:
-    """Return the TCP sequence number that marks the SYN of one of at most 16 traces. An answer adds up to 64
-    KiB to it."""
+    """Return the TCP sequence number by which a capture recognizes a SYN probe. It combines the ``run`` id
+    with the probe's index ``trace`` (below 16), and leaves room for the 64 KiB that an answer may add."""
     return run + (trace << 16)
 
 
@@ -61,7 +61,7 @@ class HopCapture:
                 self._sockets[path] = open_hop_socket(*filters)
 
     def read_last_hops(self) -> list[Hop]:
-        """Return, for each trace, where its SYN and its answer were last seen."""
+        """Return the last interface at which each traced SYN probe, and its answer, was captured."""
         seen = sorted(
             timed_hop
             for path, sock in self._sockets.items()
@@ -70,6 +70,8 @@ class HopCapture:
         return list({(hop.trace, hop.reply): hop for _, hop in seen}.values())
 
     def _read_timestamped_hops(self, path: str, sock: socket.socket) -> Iterator[tuple[tuple[int, ...], Hop]]:
+        """Yield when and at which interface each traced SYN or answer was captured in the namespace at
+        ``path``."""
         for packet in read_captured_packets(sock):
             start = INNER_TCP_OFFSETS.get(packet.decode_vxlan()[1], 0) if packet.protocol == UDP else 0
             header = packet.payload[start:]

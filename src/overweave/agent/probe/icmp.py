@@ -42,5 +42,6 @@ class EchoSocket:
         return lambda: self._raw.sendto(packet, (address, 0))
 
     def read_messages(self) -> None:
+        """Pass the waiting ICMP messages, with their senders, to the ``on_message`` callback."""
         for message, sender in itertools.islice(read_payloads_with_senders(self._raw), self._max_burst):
             self._on_message(sender, message)

@@ -66,9 +66,11 @@ class PeerEchoSeries:
         self.error = format_errno_name(error)
 
     def is_lossy(self) -> bool:
+        """Return whether any small ping is unanswered."""
         return len(self.round_trips) < self.sent
 
     def is_complete(self) -> bool:
+        """Return whether enough small pings were sent, and all of them and a full-size ping were answered."""
         return self.sent >= FIRST_COUNT and self.full_passes and not self.is_lossy()
 
     def should_send(self, sequence: int) -> bool:
@@ -106,7 +108,8 @@ def build_echo_schedule(mtu: int) -> list[tuple[float, int, int]]:
 
 
 class HostPairPinger:
-    """Sends and counts requests on a raw ICMP socket."""
+    """A pinger that measures loss, round trip and MTU to other hosts, and counts the pings that they send
+    here."""
 
     def __init__(self, loop: EventLoop, sock: socket.socket, token: str, number: int, mtu: int) -> None:
         self.arrived: dict[int, ReceivedEchoes] = {}
@@ -129,10 +132,11 @@ class HostPairPinger:
         self._loop.call_later(DEADLINE_SECONDS, self._expire)
 
     def is_done(self) -> bool:
+        """Return whether all peers have answered their pings, or the deadline has passed."""
         return self._expired or all(series.is_complete() for series in self._series.values())
 
     def stop(self) -> dict[int, PeerEchoSeries]:
-        """Stop sending, and return each peer's series."""
+        """Stop sending, and return the ping results of each peer, by host number."""
         series, self._series = self._series, {}
         return series
 
@@ -141,6 +145,7 @@ class HostPairPinger:
         self._echoes.read_messages()
 
     def _record_message(self, _address: str, packet: bytes) -> None:
+        """Count a peer's echo request, or record a reply to ours. Ignore packets that are not of this run."""
         if len(packet) < ECHO_BODY_OFFSET + ECHO_BODY.size:
             return
         sequence, token, sender, receiver = ECHO_BODY.unpack_from(packet, ECHO_BODY_OFFSET)
@@ -155,12 +160,16 @@ class HostPairPinger:
             self._series[receiver].answer(sequence, time.monotonic())
 
     def _expire(self) -> None:
+        """Note that the deadline for ping replies has passed."""
         self._expired = True
 
     def _watch_socket(self) -> None:
+        """Have the event loop read the ICMP socket when packets arrive."""
         self._loop.on_readable(self._sock, self._on_readable)
 
     def _on_readable(self) -> None:
+        """Read the waiting ICMP packets. If this host is not pinging and its buffer is large, pause reading
+        briefly."""
         self.read()
         # Outside its own turn it only counts, and need not wake up for each packet.
         if self._may_rest and not self._series:
@@ -168,6 +177,7 @@ class HostPairPinger:
             self._loop.call_later(READ_PAUSE_SECONDS, self._watch_socket)
 
     def _send_to_peers(self, sequence: int, size: int) -> None:
+        """Send a ping of ``size`` bytes to each peer that still needs this sequence number."""
         on_error = PeerEchoSeries.record_error if sequence < FULL_SIZE_SEQUENCE else None
         send_each(self._prepare_requests(sequence, size), on_error, self._echoes.read_messages)
 

@@ -29,7 +29,8 @@ WILDCARD_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104
 
 
 def parse_probe_sender(data: bytes, token: str, receiver: int) -> int | None:
-    """Return the sender's number, or None unless the data is a probe of this run for this host.
+    """Return the sending host's number from a port probe, or None unless the probe has this run's ``token``
+    and is addressed to the host numbered ``receiver``.
 
     The receiver is checked because hosts behind routers may share an address.
     """
@@ -105,20 +106,25 @@ class ProbeListeners:
         return sender is not None
 
     def _answer_datagrams(self, sock: socket.socket, port: int) -> None:
+        """Record each waiting UDP probe, and echo it to its sender."""
         for data, source in read_pending_packets(sock, READ_BYTES):
             if self._record_probe("udp", port, data):
                 with contextlib.suppress(OSError):
                     sock.sendto(data, source)
 
     def _record_sniffed_probes(self, sock: socket.socket, port: int) -> None:
+        """Record the UDP probes that a raw socket captured for a port that another process holds."""
         for datagram in read_pending_payloads(sock):
             if int.from_bytes(datagram[2:4], "big") == port:
                 self._record_probe("udp", port, datagram[UDP_HEADER:])
 
     def _accept_connection(self, listener: socket.socket, port: int) -> None:
+        """Accept a TCP connection, and answer the probe that arrives on it."""
         bulk_received = -1
 
         def answer_probe() -> None:
+            """Echo the client's probe, then answer its bulk data with as many bytes. Close when the client
+            does."""
             nonlocal bulk_received
             with contextlib.suppress(OSError):
                 if data := connection.recv(BULK_BYTES):
@@ -157,6 +163,7 @@ class PeerPortProbe:
         self._missing = BULK_BYTES
 
     def start(self, source: str) -> None:
+        """Start the probe and its timeout. ``source`` is this host's address, from which UDP is sent."""
         is_udp = self._protocol == "udp"
         self._loop.call_later(UDP_SECONDS if is_udp else TCP_SECONDS, lambda: self._finish(self._on_timeout))
         try:
@@ -178,6 +185,8 @@ class PeerPortProbe:
         return self._send_message(sock)
 
     def _on_connect_result(self, sock: socket.socket) -> None:
+        """Handle the end of the TCP connect: finish on an error or if connecting suffices, or else send the
+        probe."""
         self._loop.on_writable(sock, None)
         if error := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._finish(format_errno_name(OSError(error, "")))
@@ -188,6 +197,7 @@ class PeerPortProbe:
             self._send_message(sock)
 
     def _send_message(self, sock: socket.socket) -> None:
+        """Send the probe's payload and watch for the answer, unless the result is already known."""
         if self.result:
             return
         self._loop.on_readable(sock, lambda: self._receive_answer(sock))
@@ -197,6 +207,7 @@ class PeerPortProbe:
             self._on_timeout = format_errno_name(error)
 
     def _receive_answer(self, sock: socket.socket) -> None:
+        """Read the peer's reply. If it is the expected one, pass the probe, or go on to the bulk transfer."""
         try:
             if sock.recv(READ_BYTES) == self._message or self._mode == GOSSIP:
                 return self._send_bulk(sock) if self._mode == BULK else self._finish("ok")
@@ -208,7 +219,12 @@ class PeerPortProbe:
         return self._finish(self._on_timeout) if self._protocol == "tcp" else None
 
     def _send_bulk(self, sock: socket.socket) -> None:
+        """Send more than a jumbo frame of data and await as much back, to detect a path that drops large
+        packets."""
+
         def count_bulk_reply() -> None:
+            """Count the bytes that the peer sends back, and pass the probe when all have come or the
+            connection ends."""
             data = b""
             with contextlib.suppress(OSError):
                 data = sock.recv(BULK_BYTES)
@@ -222,6 +238,7 @@ class PeerPortProbe:
         sock.send(bytes(BULK_BYTES))
 
     def _finish(self, result: str) -> None:
+        """Store the probe's result and close its socket, unless it already has a result."""
         if not self.result:
             self.result = result
             if self._sock:

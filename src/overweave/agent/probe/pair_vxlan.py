@@ -23,6 +23,7 @@ def derive_inner_address(number: int) -> str:
 
 
 def derive_mac_address(number: int) -> str:
+    """Return the MAC address of the test VXLAN device on the host with this number."""
     return "02:6f:76:00:{:02x}:{:02x}".format(*divmod(number, 256))
 
 

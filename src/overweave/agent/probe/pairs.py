@@ -45,8 +45,8 @@ VXLAN_DELAY = 0.002
 
 
 class HostPairProber:
-    """One host's end of a measurement between hosts. Each public method handles the input command of the same
-    name."""
+    """The program on one host that probes the other hosts' ports, pings them, and answers their probes. Each
+    public method handles the input command of the same name."""
 
     def __init__(
         self,
@@ -71,7 +71,8 @@ class HostPairProber:
         self._forwarded[int(number)] = int(port)
 
     def listen(self, protocol: str, port: str, address: str, sniff: str) -> None:
-        """Start answering probes at a port."""
+        """Start answering other hosts' probes at a port. If ``sniff`` is "1", capture UDP probes even if
+        another process holds the port."""
         self._listeners.open(protocol, int(port), address, sniff=sniff == "1")
 
     def prepare(self) -> None:
@@ -92,7 +93,8 @@ class HostPairProber:
         report(self._token, READY)
 
     def probe(self, protocol: str, port: str, number: str, mode: str) -> None:
-        """Queue a probe of one port of a peer."""
+        """Queue a probe of a port of the host with this ``number``. ``mode`` says what counts as an answer
+        (see `PeerPortProbe`)."""
         peer = int(number)
         target = self._peers[peer], self._forwarded[peer] or int(port)
         message = f"{self._token} {self._number} {peer}".encode()
@@ -107,7 +109,7 @@ class HostPairProber:
         self._send_probes(DONE)
 
     def again(self) -> None:
-        """Send the probes that were queued since the last results, and report theirs."""
+        """Send the port probes that were queued since the last report, and print their results."""
         self._send_probes(REPEATED)
 
     def end(self) -> None:
@@ -123,14 +125,19 @@ class HostPairProber:
         report(self._token, BYE)
 
     def _add_pinger(self, plane: str, sock: socket.socket, mtu: int) -> None:
+        """Create the pinger for one ``plane``: the underlay, or inside VXLAN."""
         self._pingers[plane] = HostPairPinger(self._loop, sock, self._token, self._number, mtu)
 
     def _send_probes(self, stage: str) -> None:
+        """Start the queued port probes. When they finish, print the results and then the marker word
+        ``stage``."""
         for probe in self._probes.values():
             probe.start(self._address)
         self._report_when_done(stage)
 
     def _report_when_done(self, stage: str) -> None:
+        """Poll until all port probes and pings have finished, then print their results and the marker word
+        ``stage``."""
         probed = all(probe.result for probe in self._probes.values())
         if not (probed and all(pinger.is_done() for pinger in self._pingers.values())):
             return self._loop.call_later(POLL_SECONDS, lambda: self._report_when_done(stage))
@@ -145,8 +152,12 @@ class HostPairProber:
 
 
 def main(token: str, number: str, address: str, mtu: str, vni: str, port: str, inner_mtu: str) -> None:
-    """Packets of ``mtu`` bytes have to pass on the underlay, and of ``inner_mtu`` inside VXLAN, whose frames
-    go to the UDP ``port``, unless that is 0."""
+    """Probe the other hosts' ports and ping them, as the commands on stdin direct. ``number`` identifies this
+    host, and ``token`` this run.
+
+    Packets of ``mtu`` bytes have to pass on the underlay, and of ``inner_mtu`` inside VXLAN, whose frames
+    go to the UDP ``port``, unless that is 0.
+    """
     loop = EventLoop()
     device = ProbeVxlanDevice(vni, port, int(inner_mtu), get_address_family(address)) if int(port) else None
     endpoint = HostPairProber(loop, token, int(number), address, int(mtu), device)

@@ -40,6 +40,8 @@ def parse_mtu_probe(packet: bytes, token: str, receiver: str, port: int) -> tupl
 
 
 def main(token: str, number: str, port: str) -> None:
+    """Send unfragmented UDP probes of the sizes that stdin asks for, and report the largest that arrives at
+    ``port`` from each peer. ``number`` identifies this host, and ``token`` this run."""
     try:
         incoming = open_udp_sniffer(socket.AF_INET, token)
     except OSError:
@@ -50,6 +52,7 @@ def main(token: str, number: str, port: str) -> None:
     largest: dict[int, int] = {}
 
     def receive_probes() -> None:
+        """Read the waiting MTU probes, and report each that is its sender's largest so far."""
         for packet, _ in read_pending_packets(incoming):
             sender, size = parse_mtu_probe(packet, token, number, int(port)) or (0, 0)
             if size > largest.get(sender, 0):
@@ -57,6 +60,8 @@ def main(token: str, number: str, port: str) -> None:
                 report(token, "came", sender, size)
 
     def schedule_probes(_: str, receiver: str, host: str, target_port: str, *sizes: str) -> None:
+        """Handle a ``send`` command: resolve the host, and schedule a few probes of each size."""
+
         def send_all_sizes() -> None:
             for size in sizes:
                 with contextlib.suppress(OSError):

@@ -58,7 +58,8 @@ class Pinger:
         return bool(select.select([self._socket], [], [], 0)[0])
 
     def send(self, series: PingSeries, delays: Iterable[float], *, replies: float = float("inf")) -> None:
-        """Send a request after each of the delays, until there are so many ``replies``."""
+        """Schedule a ping after each of the ``delays``, in seconds. Pings are skipped once the series has
+        received ``replies`` answers."""
         for delay in delays:
             self._loop.call_later(
                 delay, lambda: self._send_request(series) if len(series.trips) < replies else None
@@ -73,6 +74,7 @@ class Pinger:
         send_each([(series, transmit)], PingSeries.record_error, self._echoes.read_messages)
 
     def _record_message(self, sender: str, message: bytes) -> None:
+        """Record the round trip of an echo reply, or pass any other ICMP message to ``on_error``."""
         mark = message[8 : 16 + len(self._token)]
         if message[:1] != bytes([self._echoes.reply_type]):
             if self._on_error:

@@ -55,10 +55,10 @@ def compute_warm_up_delays(timeout: float) -> list[float]:
 
 
 class ProofPeer:
-    """Another container of the proof, with its checks and the pings sent to it.
+    """A remote container in the connectivity test, with the checks to run against it and its ping results.
 
-    The pings to a peer begin with a warm-up. The first packets may wait until the engines have looked up
-    each other's FDB entries, for a second after a restart. That is neither loss nor a round trip.
+    The pings to a peer begin with a warm-up. The first packets may wait until the engines have looked up each
+    other's FDB entries, for a second after a restart. That is neither loss nor a round trip.
     """
 
     def __init__(self, mtu: int, address: str, name: str, tcp: str, udp: str, *checks: str) -> None:
@@ -93,12 +93,14 @@ class ProofPeer:
 
 
 class ProofEndpoint:
-    """One container's end of a proof: it answers its peers, and runs the checks against them."""
+    """One container's side of the connectivity test: it answers the other containers, and checks DNS, ping,
+    MTU, UDP and TCP towards them."""
 
     def __init__(
         self, loop: EventLoop, token: str, number: int, address: str, mtu: int, timeout: float
     ) -> None:
-        """Raises `OSError` if it can't listen."""
+        """Open the TCP, UDP and ICMP sockets for the container at ``address``. Raises `OSError` if it can't
+        listen."""
         self._loop, self._token, self._number, self._mtu, self._timeout = loop, token, number, mtu, timeout
         self._peers: dict[int, ProofPeer] = {}
         self._avoided: list[PingSeries] = []
@@ -117,7 +119,8 @@ class ProofEndpoint:
         self.ports = receiver.port, self._udp.getsockname()[1]
 
     def handle_command(self, command: str, *words: str) -> None:
-        """Handle one input line: register a peer or an address that must not answer, or run a stage."""
+        """Handle one input line: register a peer or an address that must not answer, or start the low-traffic
+        checks, the TCP transfers or the final report."""
         if command == "peer":
             self._peers[int(words[0])] = ProofPeer(self._mtu, *words[1:])
         elif command == "avoid":
@@ -131,6 +134,7 @@ class ProofEndpoint:
             }[command]()
 
     def _select_peers_by_check(self, *checks: str) -> dict[int, ProofPeer]:
+        """Return the peers, by number, that are to get any of the named checks, such as "dns" or "tcp"."""
         return {number: peer for number, peer in self._peers.items() if {*checks} & {*peer.checks}}
 
     def _start_light_checks(self) -> None:
@@ -159,10 +163,13 @@ class ProofEndpoint:
         """Ping a peer until it first answers, and then start the pings that count."""
 
         def send_extra_pings() -> None:
+            """Send more pings if the first ones showed loss or were slow."""
             if peer.needs_more_pings:
                 self._pinger.send(peer.small, (0.02 * index for index in range(EXTRA_PINGS)))
 
         def send_measured_pings() -> None:
+            """Send the pings that measure loss, round trip and MTU, and repeat the UDP probes if the peer was
+            slow to first answer."""
             peer.warm_since = time.monotonic()
             self._pinger.send(peer.small, (0.01 * index for index in range(PINGS)))
             self._loop.call_later(0.3, send_extra_pings)
@@ -176,17 +183,20 @@ class ProofEndpoint:
         self._pinger.send(peer.warm_up, compute_warm_up_delays(self._timeout), replies=1)
 
     def _send_datagram(self, index: int, *peers: ProofPeer) -> None:
+        """Send the UDP test datagram numbered ``index`` to each peer, ignoring errors."""
         for peer in peers:
             with contextlib.suppress(OSError):
                 self._udp.sendto(f"{self._token} {self._number} {index}".encode(), (peer.address, peer.udp))
 
     def _receive_datagrams(self) -> None:
+        """Record which of the peers' UDP test datagrams have arrived."""
         for data, _ in itertools.islice(read_pending_packets(self._udp, 64), MAX_BURST):
             words = data.split()
             if len(words) == 3 and words[0] == self._token.encode() and words[1].isdigit():
                 self._datagrams.add((int(words[1]), words[2]))
 
     def _are_light_checks_done(self) -> bool:
+        """Return whether all DNS lookups, pings and TCP connects have finished or timed out."""
         now = time.monotonic()
         overdue_seconds = now - self._began - self._timeout
         return (
@@ -200,6 +210,7 @@ class ProofEndpoint:
         )
 
     def _report_light_when_done(self) -> None:
+        """Poll until the DNS lookups, pings and TCP connects have finished, then print their results."""
         if not self._are_light_checks_done():
             return self._loop.call_later(POLL_SECONDS, self._report_light_when_done)
         answers = {**self._lookups.errors, **self._lookups.addresses}
@@ -216,11 +227,13 @@ class ProofEndpoint:
         return report(self._token, "light-done")
 
     def _start_tcp_transfers(self) -> None:
+        """Start sending the test stream to each peer with a TCP check, a few at a time."""
         unfinished = set(self._select_peers_by_check("tcp"))
         # Each host begins with the one after it, so that they don't all load the first one at once.
         queue = iter(sorted(unfinished, key=lambda number: (number < self._number, number)))
 
         def report_transfer(number: int, outcome: str) -> None:
+            """Print the outcome of the transfer to one peer, and ``heavy-done`` after the last."""
             report(self._token, "tcp", number, outcome)
             unfinished.remove(number)
             if not unfinished:
@@ -241,6 +254,8 @@ class ProofEndpoint:
             start_next_transfer()
 
     def _report_datagrams_and_end(self) -> None:
+        """Print how many UDP datagrams came from each peer, then ``bye``. First wait for late replies from
+        addresses that must not answer."""
         if (remaining_seconds := self._listen_until - time.monotonic()) > 0:
             return self._loop.call_later(remaining_seconds, self._report_datagrams_and_end)
         self._receive_datagrams()
@@ -251,7 +266,10 @@ class ProofEndpoint:
 
 
 def main(token: str, number: str, address: str, mtu: str, timeout: str) -> None:
-    """``timeout``: the seconds that a check waits."""
+    """Run one container's side of the connectivity test, as the commands on stdin direct.
+
+    ``token`` identifies the run, and ``number`` this container. Each check waits ``timeout`` seconds.
+    """
     loop = EventLoop()
     try:
         endpoint = ProofEndpoint(loop, token, int(number), address, int(mtu), float(timeout))

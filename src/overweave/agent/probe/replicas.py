@@ -79,7 +79,12 @@ def call_all_services(token: str, services: list[tuple[str, int]], replicas: int
 
 
 def main(token: str, node: str, replicas: str, robin: str, virtual: str) -> None:
-    """``node`` is the answer. ``robin`` and ``virtual`` are the network namespaces of the two replicas."""
+    """Answer connections to this host's replicas of two Swarm test services, and connect to the services that
+    stdin names.
+
+    Each replica answers with ``node``. ``robin`` and ``virtual`` are the network namespaces of the DNS
+    round-robin and the virtual IP replica. ``replicas`` is how many each service should have.
+    """
     try:
         for namespace in (robin, virtual):
             serve_fixed_answer(namespace, PORT, f"{node}\n".encode())

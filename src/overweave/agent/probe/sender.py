@@ -113,6 +113,7 @@ def send_probes(probes: Iterable[Probe], seconds: float = PROBE_TIMEOUT_SECONDS)
 
 
 def split_into_batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
+    """Yield batches of probes that stay within the limits on namespaces, and on probes per namespace."""
     waiting = list(probes)
     while waiting:
         batch, later = [], []
@@ -132,8 +133,8 @@ def split_into_batches(probes: Iterable[Probe]) -> Iterator[list[Probe]]:
 
 
 def read_syn_arrivals(sock: socket.socket, run: int) -> dict[int, int]:
-    """Return the destination port of each SYN that a socket from `open_syn_watcher` has received, by the
-    SYN's number."""
+    """Return the destination port of each SYN probe that a socket from `open_syn_watcher` captured. The key
+    is the probe's number: its TCP sequence number minus the id ``run``."""
     return {
         read_big_endian(header, 4, 4) - run: read_big_endian(header, 2, 2)
         for header in read_pending_payloads(sock)
@@ -201,6 +202,7 @@ class _ProbeBatch:
             self._answers[probe].error = _describe_os_error(error)
 
     def _mark_unsendable(self, probe: Probe, reason: str) -> None:
+        """Record why a probe can't be sent, and stop waiting for its answer."""
         self._answers[probe].error = reason
         self._unanswered.pop(probe, None)
 
@@ -232,6 +234,8 @@ class _ProbeBatch:
                     yield number, probe, answer
 
     def _prepare_syn_probes(self, probes: dict[int, Probe]) -> None:
+        """Open raw TCP sockets in the current namespace, reserve source ports, and queue the SYNs for
+        sending."""
         for family in {get_address_family(probe.address) for probe in probes.values()}:
             header = IPV4_HEADER if family == socket.AF_INET else IPV6_HEADER
             ports: list[int] = []
@@ -258,6 +262,7 @@ class _ProbeBatch:
                 )
 
     def _prepare_udp_probes(self, probes: dict[int, Probe]) -> None:
+        """Queue the empty datagrams for sending, and listen for ICMP "port unreachable" answers."""
         if not probes:
             return
         # An ICMP error quotes the datagram from its byte 8 on, beginning with the IP header.
@@ -292,6 +297,7 @@ class _ProbeBatch:
         expected = {(a.source, p.port): p for p, a in self._answers.items() if p.by_udp and path in p.watch}
 
         def read_arrivals() -> None:
+            """Mark each captured UDP probe as arrived in this namespace."""
             for packet, (sender, _) in read_pending_packets(raw):
                 port = read_big_endian(strip_ipv4_header(packet), 2, 2)
                 if answer := self._record_answer(expected.get((sender, port)), OPEN):
@@ -300,6 +306,7 @@ class _ProbeBatch:
         self._loop.on_readable(raw, read_arrivals)
 
     def _prepare_pings(self, probes: dict[int, Probe]) -> None:
+        """Open an ICMP socket in the current namespace, and queue the pings for sending."""
         if not probes:
             return
         tests = load_payload(0, 1) + match_one_of(ECHO_REPLY) + load_payload(8) + match_one_of(self._run)
@@ -315,6 +322,7 @@ class _ProbeBatch:
         self._loop.on_readable(raw, echoes.read_messages)
 
     def _prepare_dns_queries(self, probes: dict[int, Probe]) -> None:
+        """Connect to each name server from the current namespace, and queue the queries for sending."""
         for address, port, by_tcp in {(p.address, p.port, p.by_tcp) for p in probes.values()}:
             queries = {
                 n: p for n, p in probes.items() if (p.address, p.port, p.by_tcp) == (address, port, by_tcp)
@@ -344,6 +352,8 @@ class _ProbeBatch:
             self._mark_queries_refused(queries)
 
     def _mark_queries_refused(self, queries: dict[int, Probe]) -> None:
+        """Record "connection refused" for the unanswered DNS queries. Only a container's UDP queries are
+        retried."""
         for probe in self._unanswered.keys() & queries.values():
             # Only a container's resolver may be just starting, and only a datagram can be sent again.
             if probe.namespace == HOST_NAMESPACE or probe.by_tcp:

@@ -45,6 +45,8 @@ def send_with_retries(
     """
 
     def send_and_wait(seconds: float, *later: float) -> None:
+        """Send the unanswered probes. After ``seconds``, retry with the ``later`` waits, or stop if none is
+        left."""
         send_each(list(unanswered.items()), on_error)
         loop.call_later(seconds, (lambda: send_and_wait(*later)) if later else loop.stop)
         if not unanswered:

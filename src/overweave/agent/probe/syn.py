@@ -42,7 +42,8 @@ def build_syn_segment(
 
 
 def open_syn_watcher(family: int, run: int) -> socket.socket:
-    """Open a socket that gets the SYNs of a run that this namespace's firewall admits. Raises `OSError`."""
+    """Open a socket that captures the SYN probes that pass this namespace's firewall and have the id ``run``
+    in their sequence number. Raises `OSError`."""
     syn_filter = (
         load_payload(13, 1)
         + match_one_of(SYN)
@@ -54,8 +55,8 @@ def open_syn_watcher(family: int, run: int) -> socket.socket:
 
 
 def reserve_source_port(sockets: ExitStack, family: int, address: str = "") -> int:
-    """Hold a free TCP port until ``sockets`` closes. It belongs to no real connection, which a probe would
-    disturb."""
+    """Bind and return a free TCP port, held until ``sockets`` closes, so that a probe from it disturbs no
+    real connection."""
     holder = sockets.enter_context(socket.socket(family))
     holder.bind((address, 0))
     return int(holder.getsockname()[1])
@@ -84,6 +85,8 @@ class SynSocket:
         )
 
     def read_answers(self) -> None:
+        """Match each waiting SYN-ACK or reset to its probe, and tell ``on_answer`` that the port is open or
+        closed."""
         for header, sender in read_payloads_with_senders(self._raw):
             ends = sender, read_big_endian(header, 0, 2), read_big_endian(header, 2, 2)
             number = self._numbers.get(read_big_endian(header, 8, 4) - 1 if self._match_by_sequence else ends)

@@ -30,13 +30,14 @@ MAX_PARALLEL_PROBES = 200
 
 
 def probe_and_report(token: str, family: int, targets: dict[int, tuple[str, int]]) -> None:
-    """Probe addresses and ports at once, and report the first answer of each. Raises `OSError` without
-    sockets."""
+    """Send a SYN to all the numbered ``targets`` at once, and print "open" or "closed" for each that answers.
+    Raises `OSError` if it can't open sockets."""
     loop = EventLoop()
     sources: dict[int, str] = {}
     unanswered: dict[int, Callable[[], object]] = {}
 
     def report_answer(number: int, kind: str) -> None:
+        """Print a probe's first answer (open or closed), and stop the loop when all are answered."""
         if unanswered.pop(number, None):
             report(token, "answer", number, kind, sources[number])
         if not unanswered:
@@ -62,6 +63,8 @@ def _find_source_address(target: tuple[str, int]) -> str:
 
 
 def main(token: str) -> None:
+    """Resolve the names and send the SYN probes that stdin lists, and print the results marked with
+    ``token``."""
     by_family: dict[int, list[tuple[int, tuple[str, int]]]] = {}
     try:
         for command, *words in map(str.split, sys.stdin):

@@ -19,6 +19,8 @@ from .syn import open_syn_watcher
 
 
 def main(token: str, first_number: str, *paths: str) -> None:
+    """Print which SYN probes arrive in the network namespaces at ``paths``. The probes' sequence numbers
+    start at ``first_number``."""
     loop = EventLoop()
     watched: list[tuple[str, socket.socket]] = []
 
@@ -27,6 +29,7 @@ def main(token: str, first_number: str, *paths: str) -> None:
             report(token, "saw", path, read_big_endian(header, 4, 4), source)
 
     def flush_and_say_bye(*_: str) -> None:
+        """Print the SYNs that are still unread, then the closing line ``bye``."""
         for path, sock in watched:
             report_arrived_syns(path, sock)
         report(token, "bye")

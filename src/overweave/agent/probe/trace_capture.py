@@ -22,8 +22,8 @@ ECHO_TYPE_NAMES = {ECHO_REQUEST: "request", ECHO_REPLY: "reply"}
 
 
 def describe_traced_ping(packet: IpPacket, token: bytes) -> str:
-    """Return the last fields of a ``saw`` line, or "" unless the packet is a ping with the token, plain or
-    inside VXLAN."""
+    """Describe a captured ping by its type, size, TTL and any VXLAN addresses and VNI. Return "" unless the
+    packet is a ping that carries ``token``."""
     outer = ""
     if packet.protocol == UDP:
         vni, ethertype, inner = packet.decode_vxlan()
@@ -40,6 +40,7 @@ def describe_traced_ping(packet: IpPacket, token: bytes) -> str:
 
 
 def main(token: str, vxlan_port: str) -> None:
+    """Print each interface that pings carrying ``token`` pass in this namespace, plain or inside VXLAN."""
     try:
         sock = open_hop_socket(
             match_ip(4, ICMP),
@@ -61,6 +62,7 @@ def main(token: str, vxlan_port: str) -> None:
                     report(token, "saw", index, f"{seconds}.{nanoseconds // 1000:06}", ping)
 
     def flush_and_say_bye(*_: str) -> None:
+        """Print the captured pings that are still unread, then the closing line ``bye``."""
         report_captured_pings()
         report(token, "bye")
 

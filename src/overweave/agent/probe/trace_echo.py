@@ -29,6 +29,8 @@ def is_error_for_ping(message: bytes, address: str, identifier: int) -> bool:
 
 
 def main(token: str, address: str, size: str) -> None:
+    """Ping an address with small packets and with ``size`` bytes, and print the results and any ICMP
+    errors."""
     loop, small, full = EventLoop(), PingSeries(address), PingSeries(address, int(size))
     refusals: set[str] = set()
 
@@ -37,6 +39,7 @@ def main(token: str, address: str, size: str) -> None:
             refusals.add(f"{message[0]} {message[1]} {sender} {read_big_endian(message, 6, 2)}")
 
     def stop_if_answered() -> None:
+        """Poll, and stop the loop once enough small pings and a full-size ping are answered."""
         if len(small.trips) >= SMALL_REPLIES and full.trips:
             loop.stop()
         loop.call_later(0.005, stop_if_answered)

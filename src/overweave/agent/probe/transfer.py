@@ -34,7 +34,8 @@ def build_test_stream(token: str) -> bytes:
 
 
 class StreamReceiver:
-    """Listens at a free port, and answers whether each stream is the expected one. Raises `OSError`."""
+    """A TCP server on a free port that tells each client whether its test data arrived unchanged. Creating it
+    may raise `OSError`."""
 
     def __init__(self, loop: EventLoop, address: str, token: str, stream: bytes) -> None:
         self._loop, self._token, self._stream = loop, token.encode(), stream
@@ -64,6 +65,7 @@ class StreamReceiver:
                 sock.close()
 
     def _verify_client_stream(self, sock: socket.socket, client: str) -> None:
+        """Compare what a client sends with the expected test data, and reply "right" or "wrong"."""
         position, answered = 0, False
 
         def verify_next_chunk() -> None:
@@ -93,8 +95,8 @@ class StreamReceiver:
 
 
 class StreamSender:
-    """Connects to a `StreamReceiver`. ``outcome`` becomes the milliseconds that it took, or an error's
-    name."""
+    """A TCP client that sends test data to a `StreamReceiver`. ``outcome`` becomes the connect time in
+    milliseconds, or an error's name."""
 
     def __init__(self, loop: EventLoop, address: str, port: int, timeout: float) -> None:
         self._loop, self._timeout = loop, timeout
@@ -144,6 +146,7 @@ class StreamSender:
         position, last_progress, busy = 0, time.monotonic(), True
 
         def notify_idle_once() -> None:
+            """Call ``on_idle``, at most once, so that the next transfer can start."""
             nonlocal busy
             if busy:
                 busy = False
@@ -162,9 +165,11 @@ class StreamSender:
                 self._loop.on_writable(self._socket, None)
 
         def read_verdict() -> None:
+            """Read the receiver's reply on whether the data arrived unchanged, and end the transfer."""
             finish_transfer({RIGHT: "ok", b"": "closed"}.get(self._socket.recv(64), "other bytes came"))
 
         def run_or_fail_transfer(action: Callable[[], None]) -> None:
+            """Run a socket action, and end the transfer with the error's name if it fails."""
             try:
                 action()
             except BlockingIOError:
@@ -173,6 +178,8 @@ class StreamSender:
                 finish_transfer(format_errno_name(e))
 
         def watch_for_stall() -> None:
+            """Poll for progress: call ``on_idle`` after a short stall, and fail the transfer after the
+            timeout."""
             if not self.connected:
                 return
             stalled = time.monotonic() - last_progress

@@ -40,7 +40,8 @@ def is_refused(address: str, port: int) -> bool:
 
 
 def main(token: str, role: str, peer: str, port: str) -> None:
-    """``role`` is ``send`` or ``watch``, and ``peer`` the address of the other end."""
+    """Test a UDP port. With the ``role`` "send", send empty datagrams to the address ``peer`` and report a
+    refusal; with "watch", report when one arrives from there."""
     if role == "send":
         if is_refused(peer, int(port)):
             report(token, "refused")

@@ -39,7 +39,8 @@ HOLD_QUERY_SECONDS = 1.5
 
 
 class _ContainerSockets:
-    """A container's sockets. Until it ``is_served``, its queries wait in them."""
+    """The sockets that receive and answer one container's DNS queries. Queries wait in them until
+    ``is_served`` is set."""
 
     def __init__(self, port: str, udp: socket.socket, tcp: socket.socket, raw: socket.socket) -> None:
         self.port, self.udp, self.tcp, self.raw = port, udp, tcp, raw
@@ -56,7 +57,8 @@ class ContainerResolver:
         threads: WorkerThreads,
         open_stream: Callable[[str], socket.socket],
     ) -> None:
-        """``open_stream`` opens a TCP socket in the container at a port of the bridge."""
+        """Set up the DNS server. ``open_stream`` takes the name of a container's veth on the bridge, and
+        opens a TCP socket in that container's namespace."""
         self._loop, self._directory, self._threads, self._open_stream = loop, directory, threads, open_stream
         self._clients: dict[str, _ContainerSockets] = {}
         self._containers: dict[str, RoutedContainer] = {}
@@ -80,8 +82,8 @@ class ContainerResolver:
             self._loop.close(sock)
 
     def describe(self, containers: Iterable[RoutedContainer]) -> None:
-        """Store what the engine reports about this host's containers, and serve those whose queries waited
-        for it."""
+        """Store Docker's details of this host's containers, and start answering the DNS queries that waited
+        for those details."""
         # One that has left the list keeps its description until its sockets are gone.
         kept = {port: container for port, container in self._containers.items() if port in self._clients}
         self._containers = {**kept, **{container.port: container for container in containers}}
@@ -89,7 +91,7 @@ class ContainerResolver:
             self._serve_if_ready(client)
 
     def start(self) -> None:
-        """Begin to answer. Call it when the names of the other hosts are known."""
+        """Start answering DNS queries. Call this once the other hosts' container names are known."""
         self._has_started = True
         self.describe(())
 
@@ -100,6 +102,7 @@ class ContainerResolver:
         self._loop.call_later(HOLD_QUERY_SECONDS, partial(self._on_hold_timeout, client))
 
     def _on_hold_timeout(self, client: _ContainerSockets) -> None:
+        """Stop waiting for Docker to report a container, and let its queued DNS queries be answered."""
         client.is_overdue = True
         if self._clients.get(client.port) is client:
             self._serve_if_ready(client)
@@ -118,6 +121,8 @@ class ContainerResolver:
             self._loop.on_readable(client.tcp, partial(self._threads.start_next, client.tcp, accept))
 
     def _answer_datagrams(self, client: _ContainerSockets) -> None:
+        """Answer a container's waiting UDP queries for known names, and pass the rest to Docker's
+        resolver."""
         container = self._containers.get(client.port, self._undescribed)
         for _ in range(MAX_BURST):
             try:
@@ -143,6 +148,8 @@ class ContainerResolver:
         return partial(serve_stream, client.tcp.accept()[0], partial(self._answer_tcp_query, client.port))
 
     def _answer_tcp_query(self, port: str, query: bytes) -> bytes:
+        """Answer a query from the container at this bridge ``port``, asking Docker's resolver for unknown
+        names."""
         container, question = self._containers.get(port, self._undescribed), parse_question(query)
         if question and (records := self._directory.resolve(container, question)):
             return build_answer(question, records, TCP_BYTES)

@@ -59,7 +59,7 @@ SWEEP_SECONDS, RETRY_SECONDS = 30.0, 1.0
 
 
 class Attachment(NamedTuple):
-    """A container's ``namespace`` as a descriptor, and our sockets in it."""
+    """The file descriptor of a container's network namespace, and the agent's DNS sockets in it."""
 
     namespace: int
     udp: socket.socket
@@ -67,20 +67,22 @@ class Attachment(NamedTuple):
 
     @property
     def path(self) -> str:
+        """The path in /proc by which the container's network namespace can be entered."""
         return f"/proc/self/fd/{self.namespace}"
 
 
 class NamespaceFollower:
-    """Watches containers' network namespaces come and go, and sets up routes and DNS sockets in each.
+    """A watcher of containers' network namespaces, which sets up routes and DNS sockets in each.
 
-    ``attachments`` are by the container's port of the bridge. A namespace counts only if it has such a
-    port, so a container can't get the names by giving itself an address of the slice.
+    ``attachments`` is keyed by the container's veth on the bridge. A namespace counts only if it has such a
+    veth, so a container can't get the network's DNS names just by giving itself an address of the subnet.
     """
 
     def __init__(
         self, loop: EventLoop, config: RoutedConfig, send: Callable[[str, Sequence[int]], None]
     ) -> None:
-        """``send`` passes a message with descriptors to the agent's main process."""
+        """Subscribe to address and route changes in all namespaces. ``send`` passes a message with file
+        descriptors to the agent's main process."""
         self.attachments: dict[str, Attachment] = {}
         self._loop, self._config, self._send = loop, config, send
         self._slices = config.slices(config.number)
@@ -120,10 +122,13 @@ class NamespaceFollower:
         self._loop.call_later(SWEEP_SECONDS, self._resync_periodically)
 
     def _retry_sync(self) -> None:
+        """Set up all containers' namespaces again after a failure."""
         self._is_retrying = False
         self._sync_namespaces(None)
 
     def _read_events(self) -> None:
+        """Read the netlink notifications, and set up or release the namespaces that joined or left the
+        network."""
         changed: set[bytes] = set()
         has_left = False
         while True:
@@ -146,8 +151,8 @@ class NamespaceFollower:
             self._loop.call_later(RETRY_SECONDS, lambda: self._sync_namespaces(set()))
 
     def _find_slice(self, route: bytes) -> int | None:
-        """Return the position in `RoutedConfig.slices` of a route's destination, if that is this host's
-        slice."""
+        """Return 0 if a netlink route leads to this host's IPv4 container subnet, 1 for its IPv6 subnet, or
+        else None."""
         destination = parse_attributes(route[ROUTE_HEADER.size :]).get(DESTINATION)
         for position, subnet in enumerate(self._slices):
             if (destination, route[1]) == (subnet.network_address.packed, subnet.prefixlen):
@@ -155,7 +160,8 @@ class NamespaceFollower:
         return None
 
     def _sync_namespaces(self, changed: set[bytes] | None) -> None:
-        """Set up the namespaces with these ids (None for all), and let go of those that have left."""
+        """Set up routes and DNS in the container namespaces with the ids in ``changed`` (None for all), and
+        release those that have left the bridge."""
         names, error = list_bridge_ports(), ""
         wanted = {key: port for key, port in names.items() if changed is None or key in changed}
         unknown = {key for key, port in wanted.items() if port not in self.attachments}
@@ -190,12 +196,15 @@ class NamespaceFollower:
         notify_systemd(f"FDSTORE=1\nFDNAME={FD_STORE_NAME}", udp.fileno(), tcp.fileno())
 
     def _restore_routes_and_redirect(self, attachment: Attachment) -> None:
+        """Add a container's routes to other hosts and its DNS redirect again, if they are missing."""
         with enter_namespace(attachment.path):
             self._add_routes()
             if not has_redirect():
                 install_redirect(attachment.udp.getsockname()[1], attachment.tcp.getsockname()[1])
 
     def _pass_sockets_to_main(self, port: str, attachment: Attachment) -> None:
+        """Send a container's DNS sockets, and a raw socket for replies, to the agent's unprivileged main
+        process."""
         with enter_namespace(attachment.path), open_bypass_socket(socket.SOCK_RAW) as raw:
             self._send(f"attach {port}", (attachment.udp.fileno(), attachment.tcp.fileno(), raw.fileno()))
         self.attachments[port] = attachment
@@ -211,8 +220,12 @@ class NamespaceFollower:
         os.close(attachment.namespace)
 
     def _add_routes(self) -> None:
-        """Route the whole range by the gateway of the slice. Docker gives the default route to only one of a
-        container's networks. The routes go with the interface."""
+        """In the current container namespace, route the network's whole range through this host's bridge
+        gateway.
+
+        Docker gives the default route to only one of a container's networks. The routes vanish with the
+        interface.
+        """
         with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
             for route in list(send_netlink_request(sock, GET_ROUTE, bytes(ROUTE_HEADER.size), DUMP)):
                 interface = parse_attributes(route[ROUTE_HEADER.size :]).get(INTERFACE)
@@ -224,6 +237,8 @@ class NamespaceFollower:
                         list(send_netlink_request(sock, NEW_ROUTE, request, ACK | CREATE | EXCLUSIVE))
 
     def _encode_route(self, family: int, position: int) -> bytes:
+        """Encode a netlink route to the network's range through the bridge gateway. ``position`` is 0 for
+        IPv4, and 1 for IPv6."""
         address, _, length = self._config.ranges[position].partition("/")
         return (
             ROUTE_HEADER.pack(family, int(length), MAIN_TABLE, int(ROUTE_PROTOCOL), 0, UNICAST)
@@ -240,8 +255,11 @@ def release_socket(sock: socket.socket) -> None:
 
 
 def _find_namespace_files(wanted: set[bytes]) -> Iterator[tuple[bytes, str]]:
-    """Yield the id and the path of the wanted namespaces. Engines mount them, in a folder that may be
-    configured. The newest come first, since it is usually the newest that is wanted."""
+    """Yield the id and mount path of each network namespace whose id is in ``wanted``.
+
+    Docker's folder for them is configurable, so all mounts are searched, newest first, since the newest is
+    usually wanted.
+    """
     if not wanted:
         return
     with open("/proc/self/mountinfo", errors="replace") as file:

@@ -44,7 +44,8 @@ STOP_SECONDS = 60
 
 
 class LocalState(NamedTuple):
-    """This host's ``containers`` on the network, and the names on the other networks that those are on."""
+    """This host's containers on the routed network, and the DNS names on each other Docker network that they
+    have joined."""
 
     containers: list[RoutedContainer]
     other_names: dict[str, frozenset[bytes]]
@@ -85,6 +86,7 @@ class ContainerWatcher:
         self._told: LocalState | None = None
 
     def run(self) -> None:
+        """Follow Docker's events and containers' exits forever, and pass each change to the callback."""
         events: socket.socket | None = None
         changed = True
         while True:
@@ -133,6 +135,7 @@ class ContainerWatcher:
         return bool(chunk)
 
     def _record_stop_signal(self, container_id: str, number: int) -> None:
+        """Mark a container as stopping if the signal ``number`` is its stop signal or SIGKILL."""
         now = time.monotonic()
         self._stopping_until = {pid: until for pid, until in self._stopping_until.items() if until > now}
         for key, running in self._known.items():
@@ -140,6 +143,8 @@ class ContainerWatcher:
                 self._stopping_until[running.pid] = now + running.stop_seconds
 
     def _report_state_if_changed(self) -> None:
+        """Pass the running containers, their readiness and their DNS names to the callback, if any
+        changed."""
         containers: list[RoutedContainer] = []
         other_names: dict[str, frozenset[bytes]] = {}
         now = time.monotonic()
@@ -161,6 +166,8 @@ class ContainerWatcher:
             os.close(running.ends)
 
     def _refresh_containers(self) -> None:
+        """List Docker's containers, inspect the relevant new or changed ones, and forget those that are
+        gone."""
         listed = [(entry, _find_endpoints(entry)) for entry in self._engine.get("/containers/json")]
         self._healthy = {entry["Id"] for entry, _ in listed if "(healthy)" in entry["Status"]}
         shared = {network for _, endpoints in listed if self._network in endpoints for network in endpoints}
@@ -186,6 +193,8 @@ class ContainerWatcher:
             self._networks.clear()
 
     def _parse_inspected_container(self, inspected: Any, port_names: dict[bytes, str]) -> _RunningContainer:
+        """Convert `docker inspect` data to a watched container. ``port_names`` maps namespace ids to veths on
+        the bridge."""
         pid, config, endpoints = inspected["State"]["Pid"], inspected["Config"], _find_endpoints(inspected)
         container, pidfd = None, -1
         if (endpoint := endpoints.get(self._network)) and endpoint["IPAddress"]:
@@ -215,10 +224,11 @@ class ContainerWatcher:
         return _RunningContainer(container, other_names, pid, pidfd, has_check, stop_signal, stop_seconds)
 
     def _sort_networks(self, endpoints: dict[str, Any]) -> tuple[str, ...]:
-        """Sort a container's networks as the engine does for names: a swarm's first, then by priority, those
-        that are not internal, those with both address families, and by name."""
+        """Sort a container's networks in the order in which Docker's DNS searches them: Swarm scope first,
+        then by gateway priority, non-internal first, dual-stack first, and by name."""
 
         def rank_network(name: str) -> tuple[bool, int, bool, bool, str]:
+            """Return a network's sort key in Docker's DNS search order."""
             endpoint = endpoints[name]
             if (key := endpoint["NetworkID"]) not in self._networks:
                 raw = self._engine.get(f"/networks/{key}") or {}
@@ -262,6 +272,7 @@ def _parse_links(network: str, endpoint: Any) -> Iterator[tuple[str, str, str]]:
 
 
 def _parse_published_ports(port_bindings: dict[str, Any]) -> Iterator[tuple[str, str, int, int]]:
+    """Yield the protocol, host address ("" for any), host port and container port of each binding."""
     for key, bindings in port_bindings.items():
         container_port, _, protocol = key.partition("/")
         for binding in bindings or ():

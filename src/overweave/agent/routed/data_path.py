@@ -107,7 +107,8 @@ def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def converge_data_path(config: RoutedConfig | None) -> list[str]:
-    """Fix all drift, and return a message for each difference. Raises `OSError` if a vital command fails."""
+    """Make the kernel's routes, devices and firewall rules match ``config``, or remove them for None. Return
+    a message for each difference. Raises `OSError` if an essential command fails."""
     messages = []
     for drift in find_kernel_drift(config):
         try:
@@ -163,6 +164,7 @@ def _diff_entries(
     """
 
     def find_address(entry: str) -> str:
+        """Return the address that identifies a route, address, neighbour or FDB entry."""
         return entry.replace("unreachable ", "").split()[0]
 
     missing = [entry for entry in wanted if entry not in found]
@@ -176,10 +178,13 @@ def _diff_entries(
 
 
 def _list_guard_table() -> str:
+    """Return nft's listing of the table that isolates the routed network, or "" if it is missing."""
     return _read_command_output("nft", "-s", "-nn", "list", "table", "inet", GUARD_TABLE)
 
 
 def _find_guard_table_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield the fix if the nftables table that isolates the network is missing or changed. Without
+    ``config``, yield the removal of all the network's tables."""
     if not config:
         if tables := _read_command_output("nft", "list", "tables"):
             # A kernel may lack the family bridge.
@@ -199,6 +204,8 @@ def _find_guard_table_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _find_xfrm_policy_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield the fix for the IPsec policies that keep outsiders from containers even if nftables is
+    flushed."""
     found = {}
     for line in _read_command_output("ip", "-o", "xfrm", "policy", "list", "dir", "fwd").splitlines():
         if priority := re.search(rf" priority ({ALLOW_PRIORITY}|{BLOCK_PRIORITY})\b", line):
@@ -239,6 +246,7 @@ def _split_at_user_jump(forward: list[str]) -> tuple[list[str], list[str]]:
 
 
 def _find_iptables_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield the fixes for the iptables and ip6tables rules that let the network's traffic be forwarded."""
     for family_index, tool in enumerate(("iptables", "ip6tables")):
         yield from _find_forward_chain_drift(
             tool,
@@ -254,6 +262,7 @@ def _find_forward_chain_drift(tool: str, wanted: list[str]) -> Iterator[Drift]:
     """
 
     def make_drift(description: str, words: str) -> Drift:
+        """Pair the description of a difference with the iptables arguments, ``words``, that fix it."""
         return Drift(f"{tool} {description}", (tool, "-w", "10", *words.split()))
 
     if (forward := _list_iptables_rules(tool, "FORWARD")) is None:
@@ -348,7 +357,7 @@ def _find_vxlan_device_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _list_next_hops(config: RoutedConfig, peer: RoutedMember) -> tuple[str, ...]:
-    """Return the IPv4 and the IPv6 next hop towards a peer's slice."""
+    """Return the IPv4 and the IPv6 next hop towards another host's container subnet."""
     if config.mode == DIRECT:
         return peer.address, peer.address6
     return config.gateways(peer.number)[0], f"fe80::{peer.number + 1:x}"
@@ -383,8 +392,8 @@ def _find_fdb_neighbour_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _find_allowed_ips_drift(config: RoutedConfig | None) -> Iterator[Drift]:
-    """Yield a reload of the tunnel if WireGuard's allowed IPs lack a peer's slice. The tunnel adds the slices
-    whenever it loads its peers."""
+    """Yield a reload of WireGuard's peers if their allowed IPs lack a host's container subnet. Each reload
+    adds those subnets."""
     if (
         config
         and config.mode == TUNNEL
@@ -414,6 +423,8 @@ def _find_route_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _list_wanted_routes(config: RoutedConfig) -> Iterator[str]:
+    """Yield, in `ip route` syntax, an unreachable route for each whole range and a route to each peer's
+    container subnet. With flannel, yield none."""
     if config.mode == FLANNEL:
         return
     # Without these, packets for a slice that has no route would leave by the default route. When it picks a

@@ -70,7 +70,8 @@ def render_divert_table(config: RoutedConfig) -> str:
 
 
 def _render_sets() -> Iterator[str]:
-    """Yield the sets of name parts, of query types, and of clients that got a truncated answer."""
+    """Yield the nftables sets for chunks of container names, for DNS query types, and for clients that got a
+    truncated answer."""
     for size in range(1, PART_BYTES + 1):
         yield f"set part{size} {{ typeof @th,{NAME_BIT},{8 * size}; }}"
     yield f"set kinds {{ typeof @th,{NAME_BIT},24; elements = {{ {A}, {AAAA}, {PTR} }}; }}"
@@ -79,7 +80,8 @@ def _render_sets() -> Iterator[str]:
 
 
 def _render_query_selection() -> Iterator[str]:
-    """Yield the rules that look a query's name up, and that record who gets a truncated answer."""
+    """Yield the nftables rules that match the host's DNS queries against container names, and that note
+    clients with a truncated answer so that their TCP retry is diverted too."""
     # A recursive resolver's own queries don't ask for recursion, and may be for a top-level domain.
     yield f"udp dport 53 meta mark & {MARK:#x} == 0 @th,{FLAGS_BIT},8 & 0xf9 == 1 jump known"
     for ip in ("ip", "ip6"):
@@ -95,6 +97,7 @@ def _render_destination_nat(config: RoutedConfig) -> Iterator[str]:
 
 
 def is_divert_table_installed() -> bool:
+    """Return whether nftables has the rules that divert the host's DNS queries to the agent."""
     try:
         return "dnat" in run_command("nft", "list", "chain", "inet", NAMES_TABLE, "divert")
     except OSError:
@@ -109,7 +112,8 @@ def _group_by_size(parts: Collection[bytes]) -> dict[int, list[bytes]]:
 
 
 def install_divert_table(config: RoutedConfig, parts: set[bytes]) -> None:
-    """Replace the nftables table, and fill its sets with these name parts. Raises `OSError`."""
+    """Replace the nftables table that diverts the host's DNS queries for container names to the agent.
+    ``parts`` are those names in chunks of up to 16 bytes. Raises `OSError`."""
     elements = (
         f"add element inet {NAMES_TABLE} part{size} "
         f"{{ {', '.join(f'0x{part.hex()}' for part in same_size)} }}\n"
@@ -119,7 +123,8 @@ def install_divert_table(config: RoutedConfig, parts: set[bytes]) -> None:
 
 
 def update_diverted_names(installed: set[bytes], parts: set[bytes]) -> None:
-    """Add and delete set elements so that the table has ``parts`` instead of ``installed``.
+    """Change which container names nftables diverts to the agent's DNS server, from the name chunks in
+    ``installed`` to those in ``parts``.
 
     This uses netlink: each host does it for each container of the fleet, and `nft` would first read all
     rules. Raises `OSError`.

@@ -67,7 +67,8 @@ def open_bypass_socket(kind: socket.SocketKind) -> socket.socket:
 
 
 def install_redirect(udp_port: int, tcp_port: int) -> None:
-    """Write the table, or replace its rules, in one transaction. Raises `OSError`."""
+    """Redirect this namespace's queries for Docker's resolver to the agent's ports, in one nftables
+    transaction. Raises `OSError`."""
     table = FAMILY_HEADER + pack_attribute(1, TABLE)
     hook = pack_attribute(4 | NESTED, _encode_numbers(PREROUTING, MANGLE_PRIORITY))
     chain = table + pack_attribute(3, CHAIN) + hook + pack_attribute(7, b"filter\0")
@@ -82,7 +83,8 @@ def install_redirect(udp_port: int, tcp_port: int) -> None:
 
 
 def has_redirect() -> bool:
-    """Return whether the redirect's table exists. Raises `OSError`."""
+    """Return whether this namespace has the nftables table that redirects DNS to the agent. Raises
+    `OSError`."""
     with open_netlink_socket(NETFILTER) as sock:
         try:
             return bool(
@@ -97,12 +99,14 @@ def has_redirect() -> bool:
 
 
 def remove_redirect() -> None:
-    """Delete the table. Raises `OSError`, also if there is none."""
+    """Delete this namespace's nftables table that redirects DNS to the agent. Raises `OSError`, also if there
+    is none."""
     change_nftables((DELETE_TABLE, FAMILY_HEADER + pack_attribute(1, TABLE), 0))
 
 
 def _encode_rule(protocol: int, port: int) -> bytes:
-    """Encode the expressions of a rule. Each test loads register 1, and compares it."""
+    """Encode for netlink the nftables tproxy rule that sends queries for Docker's resolver to ``port``. Each
+    match loads register 1, and compares it."""
     address = socket.inet_aton(RESOLVER[0])
     expressions = (
         _encode_expression("payload", _encode_numbers(1, NETWORK_HEADER, DESTINATION_OFFSET, len(address))),
@@ -124,19 +128,22 @@ def _encode_rule(protocol: int, port: int) -> bytes:
 
 
 def _encode_expression(name: str, data: bytes) -> bytes:
+    """Encode one nftables expression, such as "meta" or "cmp", as a netlink attribute."""
     return pack_attribute(
         1 | NESTED, pack_attribute(1, f"{name}\0".encode()) + pack_attribute(2 | NESTED, data)
     )
 
 
 def _encode_comparison(operator: int, value: bytes) -> bytes:
+    """Encode the nftables expression that compares register 1 with ``value``."""
     return _encode_expression("cmp", _encode_numbers(1, operator) + _encode_value(3, value))
 
 
 def _encode_numbers(*numbers: int) -> bytes:
-    """Encode numbers as the attributes 1, 2, 3 and so on."""
+    """Encode 32-bit numbers as netlink attributes of the types 1, 2, 3 and so on."""
     return b"".join(pack_attribute(kind, struct.pack("!i", number)) for kind, number in enumerate(numbers, 1))
 
 
 def _encode_value(kind: int, value: bytes) -> bytes:
+    """Encode an nftables constant as a nested netlink attribute of the type ``kind``."""
     return pack_attribute(kind | NESTED, pack_attribute(1, value))

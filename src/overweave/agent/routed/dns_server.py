@@ -129,7 +129,8 @@ def _write_message(sock: socket.socket, message: bytes) -> None:
 
 
 class WorkerThreads:
-    """Runs the work that may block. Each socket has a limit, so that no container can use up all threads."""
+    """The threads that serve DNS requests which may block. Each listening socket has a limit, so that no
+    container can use up all threads."""
 
     def __init__(self, loop: EventLoop) -> None:
         self._loop = loop

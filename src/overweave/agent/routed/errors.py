@@ -27,8 +27,8 @@ _listeners: list[Callable[[], None]] = []
 
 
 def report_error(part: str, message: str) -> None:
-    """Remember the last error of a part, and log it unless it repeats the one before. The message is shown
-    without the name of the part, so it has to say what fails."""
+    """Store the current error of a component (``part``) of the agent, and log it unless it is a repeat. The
+    message is shown without the component's name, so it has to say what fails."""
     message = message[:MAX_MESSAGE_LENGTH]
     with _lock:
         if _errors.get(part) == message:
@@ -39,7 +39,7 @@ def report_error(part: str, message: str) -> None:
 
 
 def clear_error(part: str) -> None:
-    """Forget the error of a part that works again. This is cheap if it has none."""
+    """Forget the error of an agent component that works again. This is cheap if it has none."""
     with _lock:
         if _errors.pop(part, None) is None:
             return
@@ -47,7 +47,7 @@ def clear_error(part: str) -> None:
 
 
 def get_current_errors() -> dict[str, str]:
-    """Return the last error of each part that has not recovered."""
+    """Return the last error of each agent component that has not recovered."""
     with _lock:
         return dict(_errors)
 
@@ -63,7 +63,8 @@ def explain_nft_crash(message: str) -> str:
 
 
 def parse_errors(state: str | bytes) -> dict[str, str]:
-    """Read the errors from the text of a state. Earlier agents wrote none."""
+    """Return each component's error from the JSON of the agent's state file. A file that is invalid, or from
+    an older agent, gives none."""
     try:
         return {
             part: str(message)[:MAX_MESSAGE_LENGTH]

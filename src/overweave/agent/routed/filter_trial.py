@@ -48,6 +48,8 @@ NAMESPACE, BESIDE_OTHERS, RELOAD = "namespace", "beside", "reload"
 
 
 def _build_example_config(mode: str, features: Collection[str]) -> RoutedConfig:
+    """Return a made-up network of two hosts, with IPv6 and BGP if ``features`` names them, for test-loading
+    its firewall rules."""
     members = (RoutedMember(1, "one", "192.0.2.1"), RoutedMember(2, "two", "192.0.2.2"))
     subnet6 = f"{PREFIX6}00::/48" if IPV6 in features else ""
     bgp = BgpConfig(64512, (Router("192.0.2.9", 64513),), ("198.51.100.0/24",), (Uplink(1, ("eth0",), ()),))
@@ -56,7 +58,8 @@ def _build_example_config(mode: str, features: Collection[str]) -> RoutedConfig:
 
 
 def _build_policy_tables(config: RoutedConfig) -> str:
-    """Write the tables of a policy that needs each kind of rule."""
+    """Return the nftables text of an example policy that uses each kind of rule, to test the host's
+    support."""
     ports = (Ports("tcp", 443, 443), Ports("tcp", 8000, 8100), Ports("udp", 53, 53), Ports("icmp"))
     rules = (
         Rule(
@@ -76,8 +79,8 @@ def _load_nft_ruleset(text: str, *options: str) -> None:
 
 
 def _run_trial(name: str, trial: Callable[[], object]) -> Iterator[tuple[str, str]]:
-    """Yield the name of a trial and its error, if it fails. A program that is not installed is no error: the
-    deployment installs nft, and without iptables nothing has to be opened."""
+    """Run one test of firewall support, and yield its name and error if it fails. A program that is not
+    installed is no error: the deployment installs nft, and without iptables nothing has to be opened."""
     try:
         trial()
     except OSError as e:
@@ -99,7 +102,8 @@ def _check_ruleset_reloads() -> None:
 
 
 def _run_all_trials(config: RoutedConfig, features: Collection[str]) -> dict[str, str]:
-    """Return the error of each trial that fails. Raises `OSError` if there is no namespace to try them in."""
+    """Test-load each set of firewall rules that the network needs in a scratch namespace, and return the
+    errors by test name. Raises `OSError` if no namespace can be created."""
     trials = {
         GUARD: partial(_load_nft_ruleset, render_guard_table(config)),
         NAMES: partial(install_divert_table, config, {b"\x03WEB"}),
@@ -127,7 +131,8 @@ def _run_all_trials(config: RoutedConfig, features: Collection[str]) -> dict[str
 
 
 def main(token: str, mode: str, *features: str) -> None:
-    """Report the failures. With any, also report the versions of nft and of the kernel."""
+    """Test whether this host can load a routed network's firewall rules, and print the failures. With any,
+    also report the versions of nft and of the kernel."""
     os.environ.update(PATH=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin:/usr/bin:/bin", LC_ALL="C")
     try:
         # The agent drops its capabilities with this function, which only ctypes offers.

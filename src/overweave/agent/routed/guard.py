@@ -58,7 +58,8 @@ def render_guard_table(config: RoutedConfig) -> str:
 
 
 class _Guard:
-    """The rules of each chain, in order, for a network that has its range to itself."""
+    """A generator of the nftables rules that isolate a routed network whose address range nothing else
+    uses."""
 
     def __init__(self, config: RoutedConfig) -> None:
         self._config = config
@@ -124,6 +125,7 @@ class _Guard:
         yield from self._render_leak_drops()
 
     def _render_leak_drops(self) -> Iterable[str]:
+        """Yield the rules that drop packets for containers if they would leave by an unrelated interface."""
         for ip, subnet, *_ in self._families:
             yield f'{ip} daddr {subnet} oifname != {{ "lo", "{BRIDGE}", "{self._config.device}" }} drop'
 
@@ -137,7 +139,8 @@ class _Guard:
 
 
 class _FlannelGuard(_Guard):
-    """The rules that differ on flannel. Its range has other users, so only the fleet's slices are guarded."""
+    """A generator of the isolation rules for a network on flannel. Flannel's range has other users, so only
+    the container subnets of our hosts are protected."""
 
     def __init__(self, config: RoutedConfig) -> None:
         super().__init__(config)
@@ -150,28 +153,37 @@ class _FlannelGuard(_Guard):
         self._container_frames = f'iifname "{BRIDGE}" udp dport {config.port}'
 
     def render_prerouting(self) -> Iterator[str]:
+        """Yield the base marking rules, and a reverse-path check for packets from flannel's range."""
         yield from super().render_prerouting()
         # Only flannel's routes say by which interface another subnet arrives.
         yield f"ip saddr {self._ipv4.subnet} ip daddr {self._fleet} fib saddr . iif oif missing drop"
 
     def _render_spoofing_drops(self) -> Iterator[str]:
+        """Yield the base anti-spoofing rules, and one that stops containers from sending their own VXLAN
+        frames out."""
         yield from super()._render_spoofing_drops()
         yield f"{self._container_frames} ip daddr != {self._fleet} drop"
 
     def _render_admission(self) -> Iterator[str]:
+        """Yield the rules that let only flannel's address range open connections to our containers."""
         yield f"ip saddr {self._ipv4.subnet} accept"
         yield f"ip daddr {self._fleet} drop"
 
     def render_input(self) -> Iterator[str]:
+        """Yield the rules that shield the host from remote containers, its gateway address from outsiders,
+        and its VXLAN port from local containers."""
         yield f"{FROM_OUTSIDE} ip saddr {self._fleet} ct state new drop"
         yield f"{FROM_OUTSIDE} ip daddr {self._ipv4.gateway} ct state new drop"
         yield f"{self._container_frames} drop"
 
     def _render_leak_drops(self) -> Iterable[str]:
-        """Return no rules, because flannel chooses the interface."""
+        """Return no rules that restrict the outgoing interface of container traffic, because flannel chooses
+        it."""
         return ()
 
     def render_source_nat(self) -> Iterator[str]:
+        """Yield the masquerading rules, and one that gives the host's packets to remote containers its
+        gateway address."""
         yield from super().render_source_nat()
         # Flannel's routes name no source, and a policy knows a host by its gateway.
         to_other_slices = f"ip daddr {self._fleet} ip daddr != {self._ipv4.local_slice}"

@@ -62,12 +62,14 @@ class PrivilegedHelper:
         self._lock = threading.Lock()
 
     def open_stream(self, port: str) -> socket.socket:
-        """Open a TCP socket in a container that reaches the engine's resolver. Raises `OSError`."""
+        """Open a TCP socket that reaches Docker's resolver, inside the container whose veth on the bridge is
+        named ``port``. Raises `OSError`."""
         if sockets := self._send_request(f"connect {port}")[1]:
             return sockets[0]
         raise OSError("the container is gone")
 
     def is_engine_socket(self, inode: int) -> bool:
+        """Ask the privileged process whether dockerd owns the socket with this inode."""
         return self._send_request(f"owner {inode}")[0] == "yes"
 
     def exit_if_hung(self) -> NoReturn:
@@ -90,6 +92,7 @@ class PrivilegedHelper:
 
 
 def send_message(channel: socket.socket, text: str, descriptors: Sequence[int] = ()) -> None:
+    """Send text and file descriptors to the agent's other process."""
     channel.sendmsg([text.encode()], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", descriptors))])
 
 
@@ -113,6 +116,8 @@ def _drop_capabilities() -> None:
 
 
 def _run_helper(config: RoutedConfig, events: socket.socket, requests: socket.socket) -> NoReturn:
+    """Run the privileged child process: set up containers' namespaces, and answer the main process until it
+    ends."""
     # It ends with the main process, which needs it until its last TCP query is answered.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     try:
@@ -130,6 +135,8 @@ def _run_helper(config: RoutedConfig, events: socket.socket, requests: socket.so
 
 
 def _answer_request(follower: NamespaceFollower, requests: socket.socket) -> None:
+    """Answer one request of the main process: for a socket in a container, whether dockerd owns a socket, or
+    a ping."""
     verb, _, argument = receive_message(requests)[0].partition(" ")
     if verb == "connect" and argument in follower.attachments:
         with enter_namespace(follower.attachments[argument].path), open_bypass_socket(
@@ -141,6 +148,7 @@ def _answer_request(follower: NamespaceFollower, requests: socket.socket) -> Non
 
 
 def _is_engine_socket(inode: str) -> bool:
+    """Return whether dockerd has the socket with this inode open."""
     with contextlib.suppress(OSError, ValueError), open(ENGINE_PID_FILE) as file:
         folder = f"/proc/{int(file.read())}/fd"
         for name in os.listdir(folder):

@@ -47,7 +47,8 @@ ENGINE_WAIT_SECONDS = 4
 
 
 class HostResolver:
-    """The DNS server for the host's own diverted queries."""
+    """The DNS server that lets the host itself resolve container names. nftables diverts those queries to
+    it."""
 
     def __init__(
         self,
@@ -69,6 +70,7 @@ class HostResolver:
                     self._listen(address, kind)
 
     def _listen(self, address: str, kind: socket.SocketKind) -> None:
+        """Open a DNS server socket, and have systemd keep it across restarts. A host may lack ::1."""
         try:
             sock = open_server_socket(address, DNS_PORT, kind)
         except OSError as e:
@@ -81,8 +83,12 @@ class HostResolver:
             notify_systemd("FDSTORE=1", sock.fileno())
 
     def start(self, loop: EventLoop, *, is_upgrade: bool) -> None:
-        """Begin to answer. Before an upgrade from format 1, the network's own containers asked by way of
-        the engine, and their last queries are still waiting."""
+        """Start answering the host's DNS queries.
+
+        ``is_upgrade`` means that the previous agent was of the older version (format 1), under which
+        containers asked through Docker's resolver. Their last queries are still waiting, so Docker's queries
+        are briefly answered too.
+        """
         if is_upgrade:
             self._answers_engine_until = time.monotonic() + ENGINE_WAIT_SECONDS
         for sock in self._sockets:
@@ -97,6 +103,8 @@ class HostResolver:
         return partial(self._answer_datagram, sock, *sock.recvfrom(UDP_BYTES))
 
     def _answer_datagram(self, sock: socket.socket, query: bytes, client: Any) -> None:
+        """Answer a UDP query from the container names, or relay it to its original server if dockerd sent
+        it."""
         with contextlib.suppress(OSError):
             if server := self._find_engine_upstream(sock.family, socket.IPPROTO_UDP, client[1]):
                 sock.sendto(_forward_past_divert(socket.SOCK_DGRAM, server, query), client)
@@ -119,7 +127,8 @@ class HostResolver:
         return _forward_past_divert(socket.SOCK_STREAM, _find_original_server(client), query)
 
     def _find_engine_upstream(self, family: int, protocol: int, port: int) -> str:
-        """Return the name server that the socket at a local port is connected to, if it is the engine's."""
+        """Return the name server that dockerd is querying from this local ``port``, or "" if the query should
+        be answered as the host's own."""
         if time.monotonic() < self._answers_engine_until:
             return ""
         with open_netlink_socket(NETLINK_SOCK_DIAG) as sock:

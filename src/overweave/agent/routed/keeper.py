@@ -42,8 +42,8 @@ STATE_BYTES = 8192
 
 
 class DataPathKeeper:
-    """Watches the kernel and repairs the data path. It runs in its own thread, since commands take longer
-    than a DNS answer may."""
+    """A repair loop for the routed network's routes, devices and firewall rules. It runs in its own thread,
+    since commands take longer than a DNS answer may."""
 
     def __init__(
         self,
@@ -51,7 +51,11 @@ class DataPathKeeper:
         parts: Callable[[], set[bytes] | None],
         state: Callable[[], Mapping[str, object]],
     ) -> None:
-        """``parts`` gives those of all names, or None while those of an earlier agent are still better."""
+        """Subscribe to the kernel's routing and firewall changes.
+
+        ``parts`` returns the chunks of all container names for nftables' DNS matching, or None to keep those
+        of the previous agent. ``state`` returns the content for the agent's state file.
+        """
         self._config, self._parts, self._state = config, parts, state
         self._installed: set[bytes] | None = None
         self._written = ""
@@ -67,10 +71,12 @@ class DataPathKeeper:
         on_errors_changed(self.wake)
 
     def wake(self) -> None:
+        """Have the repair thread update the DNS names in nftables and the state file now."""
         self._waker.wake()
 
     def restore(self) -> None:
-        """Repair all drift of the data path. Raises `OSError` if a vital part is still missing."""
+        """Restore the network's missing or changed routes, devices and firewall rules. Raises `OSError` if an
+        essential one can't be restored."""
         try:
             self._restore_data_path()
             if not is_divert_table_installed():
@@ -83,6 +89,8 @@ class DataPathKeeper:
             raise
 
     def run(self) -> None:
+        """Loop forever: repair the kernel state after changes and at intervals, and keep the DNS names in
+        nftables and the state file current."""
         last_check = time.monotonic()
         while True:
             is_woken = self._waker.wait(max(last_check + self._pause - time.monotonic(), 0), *self._watched)
@@ -106,6 +114,8 @@ class DataPathKeeper:
             self._write_state()
 
     def _restore_data_path(self) -> None:
+        """Repair routes, devices and firewall rules, log the outcome, and set the time until the next
+        check."""
         try:
             lines = converge_data_path(self._config)
         except OSError as e:
@@ -124,6 +134,8 @@ class DataPathKeeper:
             self._device_index = socket.if_nametoindex(DEVICE).to_bytes(4, sys.byteorder)
 
     def _sync_diverted_names(self, parts: set[bytes]) -> None:
+        """Make nftables divert the host's DNS queries for these name chunks, reinstalling the table if
+        needed."""
         installed, self._installed = self._installed, None
         try:
             if installed is not None:
@@ -152,6 +164,7 @@ class DataPathKeeper:
         return family == socket.AF_INET or protocol == int(ROUTE_PROTOCOL)
 
     def _write_state(self) -> None:
+        """Write the agent's status and current errors to its state file, if they changed."""
         if (text := json.dumps({**self._state(), "errors": get_current_errors()})) != self._written:
             self._written = text
             save_run_file(AGENT_STATE_FILE, text.ljust(STATE_BYTES))

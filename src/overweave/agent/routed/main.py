@@ -68,7 +68,8 @@ class RoutedAgent:
     maintains the data path and the policy."""
 
     def __init__(self, config: RoutedConfig, key_files: KeyFiles) -> None:
-        """Raises `OSError` if a port is taken."""
+        """Fork the privileged process, read the policy, and open the DNS and peer ports. Raises `OSError` if
+        a port is taken."""
         self._helper = PrivilegedHelper(config)
         self._config, self._loop = config, EventLoop()
         self._read_keys, self._keys = key_files.read, key_files.read()
@@ -165,6 +166,8 @@ class RoutedAgent:
         self._loop.call_later(WATCHDOG_SECONDS, self._feed_watchdog)
 
     def _reload_fleet_keys(self) -> None:
+        """Reread the secret keys that the hosts share, close connections that use a removed key, and
+        recompute the label digests if the keys changed."""
         keys = self._read_keys()
         self._publisher.close_retired(keys)
         for subscription in self._subscriptions.values():
@@ -174,6 +177,8 @@ class RoutedAgent:
             self._apply_policy(self._policy)
 
     def _run_periodic_tasks(self) -> None:
+        """Reread the shared keys, mark the saved peer lists as fresh, wake the worker threads, and
+        reschedule."""
         self._reload_fleet_keys()
         for peer in self._config.peers:
             if not (self._subscriptions[peer.number].problem and peer.number in self._containers):
@@ -182,6 +187,7 @@ class RoutedAgent:
         self._loop.call_later(TICK_SECONDS, self._run_periodic_tasks)
 
     def _drain_and_stop(self, deadline: float) -> None:
+        """Stop the agent once the DNS requests in progress are answered, or at the ``deadline``."""
         if not self._threads.drain() and time.monotonic() < deadline:
             self._loop.call_later(0.01, partial(self._drain_and_stop, deadline))
             return
@@ -193,6 +199,8 @@ class RoutedAgent:
         self._loop.stop()
 
     def _handle_helper_event(self) -> None:
+        """Handle a message of the privileged process: a container came or left, setup is done, or an error
+        changed."""
         text, sockets = receive_message(self._helper.events)
         verb, _, argument = text.partition(" ")
         if verb == "attach":
@@ -208,7 +216,8 @@ class RoutedAgent:
             clear_error("containers")
 
     def _end_warm_up(self) -> None:
-        """Stop waiting for the peers' lists, and start answering queries and updating the policy's tables."""
+        """End the wait at startup for the other hosts' container lists, and start answering DNS and enforcing
+        the policy."""
         if not self._is_warm:
             self._is_warm = True
             self._resolver.start()
@@ -220,6 +229,7 @@ class RoutedAgent:
         self._keeper.wake()
 
     def _read_policy(self) -> tuple[str, Policy]:
+        """Return the SHA-256 of the policy file, and the parsed policy."""
         text, rules = read_policy()
         return hashlib.sha256(text).hexdigest(), Policy(rules, self._config)
 
@@ -227,6 +237,8 @@ class RoutedAgent:
         self._apply_policy(self._read_policy())
 
     def _apply_policy(self, policy: tuple[str, Policy]) -> None:
+        """Switch to a policy, given with its digest: match the peers' containers against it, and send ours to
+        the peers again."""
         # The enforcer must not see the new rules with the terms of the old ones.
         with self._view_lock:
             self._policy, self._digests = policy, TermDigests(self._keys, policy[1].terms)
@@ -244,6 +256,7 @@ class RoutedAgent:
         self._resolver.describe(state.containers)
 
     def _publish_local_containers(self, containers: list[RoutedContainer]) -> None:
+        """Send this host's container list to the other hosts, and use it for local DNS and the policy."""
         self._publisher.publish(encode_containers(containers, self._policy[1].terms, self._digests))
         self._set_host_containers(self._config.number, containers)
 
@@ -256,7 +269,8 @@ class RoutedAgent:
         return PolicySnapshot(*policy, containers) if is_complete else None
 
     def _on_peer_connected(self, number: int) -> bool:
-        """Subscribe in turn to a peer that has connected, and return whether it is a known peer."""
+        """Connect back to the host with this ``number``, which has just subscribed to our container list.
+        Return whether it belongs to the network."""
         if subscription := self._subscriptions.get(number):
             subscription.connect()
         return bool(subscription)
@@ -282,6 +296,8 @@ class RoutedAgent:
         self._lists[peer] = body
 
     def _parse_peer_list(self, peer: RoutedMember, body: bytes) -> list[RoutedContainer]:
+        """Parse another host's container list, and recover from its digests the names and labels that our
+        policy uses."""
         listed = parse_containers(body, self._config.slices(peer.number))
         return [container._replace(terms=self._digests.reveal(container.terms)) for container in listed]
 
@@ -299,8 +315,8 @@ class RoutedAgent:
         self._wake_worker_threads()
 
     def _collect_name_parts(self) -> set[bytes] | None:
-        """Return the parts of all hosts' names for the nftables sets that divert queries, or None during the
-        warm-up."""
+        """Return all container names, in the chunks by which nftables matches DNS queries, or None while the
+        starting agent still waits for other hosts' lists."""
         return set().union(*self._parts.values()) if self._is_warm else None
 
     def _build_status(self) -> dict[str, object]:
@@ -314,13 +330,18 @@ class RoutedAgent:
 
 
 def _write_stable_run_marker() -> None:
+    """Create the file that tells the systemd unit that the agent is not crash-looping, so that it keeps the
+    containers' DNS sockets."""
     with contextlib.suppress(OSError), open(STABLE_RUN_FILE, "w"):
         pass
 
 
 def main(config_path: str, key_path: str, verb: str = "serve") -> int:
-    """``check`` prints what differs from the settings, ``gate`` closes all containers if there is a policy
-    that is not enforced yet, and ``down`` removes the data path."""
+    """Run the routed network's daemon, or the one-off action ``verb``, and return an exit code.
+
+    ``check`` prints how the kernel differs from the configuration. ``gate`` blocks all containers if there is
+    a policy that is not enforced yet. ``down`` removes the routes, devices and firewall rules.
+    """
     os.environ.update(PATH=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin:/usr/bin:/bin", LC_ALL="C")
     try:
         if verb == "down":

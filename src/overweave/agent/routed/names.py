@@ -55,7 +55,11 @@ def select_valid_names(names: Iterable[str]) -> tuple[str, ...]:
 def encode_containers(
     containers: Iterable[RoutedContainer], terms: frozenset[str], digests: TermDigests | None = None
 ) -> bytes:
-    """Encode a host's list, with the ``terms`` that the policy has, and only the ``digests`` of others."""
+    """Encode this host's containers as JSON for the other hosts.
+
+    Labels may be secret, so only the selector strings that the policy uses (``terms``) go in clear, and
+    others only as keyed ``digests``.
+    """
     listed = []
     for container in containers:
         announced = [term for term in container.terms if term in terms]
@@ -73,7 +77,8 @@ def encode_containers(
 
 
 def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -> list[RoutedContainer]:
-    """Parse a host's list. Raises `ValueError`, also for an address outside of its ``slices``."""
+    """Parse the JSON container list that another host sent. Raises `ValueError`, also for an address outside
+    that host's subnets, ``slices``."""
     try:
         listed = load_json_text(body)
         if not isinstance(listed, list) or len(listed) > MAX_CONTAINERS:
@@ -98,7 +103,7 @@ def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -
 
 
 class _NameOwner(NamedTuple):
-    """A container that has a name, with the records that it adds to the answer."""
+    """One container behind a DNS name: its address records, and whether it is ready for traffic."""
 
     records: tuple[Record, ...]
     is_ready: bool
@@ -113,14 +118,14 @@ class _HostNames(NamedTuple):
 
 
 class DnsZone:
-    """The names on one network that spans the fleet. One thread changes it, and any may read."""
+    """The DNS records of all hosts' containers on one network. One thread changes them, and any may read."""
 
     def __init__(self, network: str) -> None:
         self.suffix = encode_name(network)
         self._hosts: dict[int, _HostNames] = {}
 
     def replace_host(self, number: int, containers: Iterable[RoutedContainer]) -> None:
-        """Replace the records of the host with this slice number by those of these containers."""
+        """Replace all DNS records of the host with this ``number`` by those of ``containers``."""
         names = _HostNames({}, {})
         for container in containers:
             addresses = [ip_address(address) for address in container.addresses]
@@ -148,11 +153,13 @@ class DnsZone:
         return [host.pointers[name] for host in self._hosts.values() if name in host.pointers]
 
     def find_for_host(self, name: bytes) -> list[Record]:
-        """Return the records that a host may see: a dotted alias would take a public name from it."""
+        """Return the records for a query from the host itself. Bare aliases with dots are not resolved, since
+        they could shadow a public domain."""
         return self.find(name) if name and is_single_label(name) else self.find_qualified(name)
 
     def list_host_names(self, number: int) -> Iterator[bytes]:
-        """Yield the names of one host's containers for which `find_for_host` has records."""
+        """Yield the DNS names, including reverse names, by which hosts can look up the containers of the host
+        with this ``number``."""
         owners, pointers = self._hosts[number]
         names = (*filter(is_single_label, owners), *(name + self.suffix for name in owners), *pointers)
         return (name for name in names if len(name) <= MAX_HOST_NAME_BYTES)

@@ -57,13 +57,15 @@ def _compute_hmac(key: bytes, purpose: bytes, publisher: int, *parts: bytes) -> 
 def build_subscribe_request(
     key: bytes, publisher: int, challenge: bytes, subscriber: int, nonce: bytes
 ) -> bytes:
+    """Build the request for another host's container list, which answers its ``challenge`` with an HMAC of
+    the shared ``key``. ``publisher`` and ``subscriber`` are host numbers."""
     proof = _compute_hmac(key, b"subscribe", publisher, challenge, nonce, struct.pack("!H", subscriber))
     return REQUEST.pack(subscriber, nonce, proof)
 
 
 class SignedListStream:
-    """Signs or verifies the lists that one publisher sends on one connection. Each end has its own
-    instance."""
+    """A signer or verifier of the container lists that one host sends to another on one connection. Each side
+    has its own instance."""
 
     def __init__(self, key: bytes, publisher: int, challenge: bytes, nonce: bytes) -> None:
         self.key = key
@@ -72,16 +74,17 @@ class SignedListStream:
         self._buffer = bytearray()
 
     def _compute_next_mac(self, body: bytes) -> bytes:
+        """Return the HMAC of the next message, which covers its position in the stream to prevent replays."""
         self._count += 1
         return self._sign(struct.pack("!Q", self._count), hashlib.sha256(body).digest())
 
     def build_frame(self, body: bytes) -> bytes:
-        """Return the next list with its size and MAC in front."""
+        """Return an encoded container list with its size and HMAC in front."""
         return LIST_HEADER.pack(len(body), self._compute_next_mac(body)) + body
 
     def read(self, chunk: bytes) -> Iterator[bytes]:
-        """Buffer received bytes, and yield each list that is now complete and verified. Raises
-        `ValueError`."""
+        """Buffer received bytes, and yield each container list that is now complete. Raises `ValueError` for
+        a wrong HMAC or an oversized list."""
         self._buffer += chunk
         while len(self._buffer) >= LIST_HEADER.size:
             size, mac = LIST_HEADER.unpack_from(self._buffer)
@@ -97,8 +100,8 @@ class SignedListStream:
 
 
 class _Subscriber:
-    """The publisher's connection to one subscriber. A subscriber that reads slowly gets only the latest
-    list."""
+    """A connection to another host that receives this host's container lists. A slow reader gets only the
+    latest list."""
 
     def __init__(self, loop: EventLoop, sock: socket.socket, stream: SignedListStream) -> None:
         self._loop, self._socket, self.stream = loop, sock, stream
@@ -106,11 +109,13 @@ class _Subscriber:
         loop.on_readable(sock, self.close)
 
     def send(self, body: bytes) -> None:
+        """Start sending a container list, in place of any older list that is still queued."""
         self._next = body
         if self._socket.fileno() >= 0:
             self._write_pending()
 
     def _write_pending(self) -> None:
+        """Write as much of the queued container list as the socket takes, and close it on an error."""
         if self._next and not self._unsent:
             self._unsent, self._next = self.stream.build_frame(self._next), b""
         try:
@@ -137,8 +142,11 @@ class ContainerListPublisher:
         port: int,
         greeted: Callable[[int], bool],
     ) -> None:
-        """``greeted`` gets the number of each subscriber, and says whether it is a member. Raises `OSError`
-        if the port is taken."""
+        """Listen for other hosts' agents at the address of this host, ``own``. Raises `OSError` if the port
+        is taken.
+
+        ``greeted`` gets each subscriber's host number, and returns whether it belongs to the network.
+        """
         self._loop, self._read_keys, self._number, self._greeted = loop, read_keys, own.number, greeted
         self._strangers: dict[socket.socket, bytes] = {}
         self._subscribers: dict[int, _Subscriber] = {}
@@ -147,18 +155,21 @@ class ContainerListPublisher:
         loop.on_readable(self.socket, self._accept_and_challenge)
 
     def publish(self, body: bytes) -> None:
+        """Send this host's encoded container list to all subscribers, and keep it for new ones."""
         self._body = body
         for subscriber in self._subscribers.values():
             subscriber.send(body)
 
     def close_retired(self, keys: Sequence[bytes]) -> None:
-        """End the subscriptions that began with another key than these. Members subscribe again."""
+        """Close the connections that authenticated with a shared key that is no longer in ``keys``. Hosts
+        with a current key reconnect."""
         for number in [
             number for number, subscriber in self._subscribers.items() if subscriber.stream.key not in keys
         ]:
             self._subscribers.pop(number).close()
 
     def _accept_and_challenge(self) -> None:
+        """Accept waiting connections, and send each a random authentication challenge."""
         for _ in range(MAX_BURST):
             try:
                 sock = self.socket.accept()[0]
@@ -219,7 +230,8 @@ class PeerSubscription:
         idle: int,
         tell: Callable[[bytes | None], None],
     ) -> None:
-        """``idle``: seconds between keepalives."""
+        """Prepare the subscription without connecting. ``own`` is this host's number, ``idle`` the seconds
+        between TCP keepalives, and ``tell`` the callback for each container list."""
         self._loop, self._read_keys, self._own, self._peer, self._port = loop, read_keys, own, peer, port
         self._idle, self._tell = idle, tell
         self._socket: socket.socket | None = None
@@ -249,7 +261,7 @@ class PeerSubscription:
             self._disconnect_and_retry(error, os.strerror(error))
 
     def close_retired(self, keys: Sequence[bytes]) -> None:
-        """Subscribe again if the connection began with another key than these."""
+        """Reconnect if the connection authenticated with a shared key that is no longer in ``keys``."""
         if self._stream and self._stream.key not in keys:
             self._disconnect_and_retry(0, "the key has changed")
 
@@ -258,6 +270,8 @@ class PeerSubscription:
             self._disconnect_and_retry(errno.ETIMEDOUT, "no answer")
 
     def _read_challenge_or_lists(self, sock: socket.socket) -> None:
+        """Answer the peer's authentication challenge, or pass its container lists to the callback. Reconnect
+        on errors."""
         try:
             if not (chunk := sock.recv(1 << 18)):
                 return self._disconnect_and_retry(0, "it has closed the connection")
@@ -277,6 +291,8 @@ class PeerSubscription:
         return None
 
     def _disconnect_and_retry(self, error: int, reason: str) -> None:
+        """Close the connection, and reconnect with backoff. The peer's containers are dropped at once, or
+        after a grace period if the errno ``error`` shows that its host is alive."""
         if self._socket:
             self._loop.close(self._socket)
         was_heard, self._socket, self._stream, self.problem = not self.problem, None, None, reason.lower()
@@ -288,10 +304,11 @@ class PeerSubscription:
         self._retry = min(2 * self._retry, MAX_RETRY_SECONDS)
 
     def expire_saved_list(self, seconds: float) -> None:
-        """Drop the list that the previous agent has saved, unless the peer is heard within ``seconds``."""
+        """Drop the peer's container list, saved before this agent's restart, unless a new one arrives within
+        ``seconds``."""
         self._loop.call_later(seconds, partial(self._expire_list, self._lists))
 
     def _expire_list(self, list_count: int) -> None:
-        """Drop the peer's list unless a newer one has arrived since the count was taken."""
+        """Drop the peer's container list if the number of lists received is still ``list_count``."""
         if list_count == self._lists:
             self._tell(None)

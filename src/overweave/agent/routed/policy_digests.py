@@ -22,13 +22,14 @@ DIGEST_BYTES, DIGEST_CHARACTERS, MAX_TERMS = 6, 8, 402
 
 
 def _digest_term(key: bytes, term: str) -> str:
+    """Return a short HMAC, in base64, of a container's name or label."""
     digest = hmac.digest(key, b"term" + term.encode(errors="replace"), "sha256")
     return binascii.b2a_base64(digest[:DIGEST_BYTES], newline=False).decode()
 
 
 class TermDigests:
-    """Hides a container's terms in keyed digests, and recognises the local policy's terms in other hosts'
-    digests."""
+    """A codec that hides containers' names and labels (their terms) in HMAC digests, and recognises in other
+    hosts' digests those that the local policy selects by."""
 
     def __init__(self, keys: Sequence[bytes], policy_terms: Iterable[str]) -> None:
         self._key = keys[0]
@@ -36,13 +37,14 @@ class TermDigests:
         self.conceal = lru_cache(maxsize=1024)(self._conceal)
 
     def _conceal(self, terms: tuple[str, ...]) -> str:
-        """Pack the digests of a container's terms into one term."""
+        """Return one string with the HMAC digests of a container's name and labels."""
         return DIGEST_TERM_PREFIX + "".join(
             _digest_term(self._key, term) for term in sorted(terms, key=len)[:MAX_TERMS]
         )
 
     def reveal(self, announced: Sequence[str]) -> tuple[str, ...]:
-        """Return a container's announced terms, with those of the policy in place of the digests."""
+        """Return the name and labels that another host sent for a container: those in clear, and those of the
+        local policy that match one of its digests."""
         terms = {term for term in announced if not term.startswith(DIGEST_TERM_PREFIX)}
         for packed in (term for term in announced if self._terms and term.startswith(DIGEST_TERM_PREFIX)):
             starts = range(len(DIGEST_TERM_PREFIX), len(packed), DIGEST_CHARACTERS)

@@ -33,8 +33,8 @@ TABLE_DELETED, RETRY_SECONDS = 2, 1.0
 
 
 class PolicySnapshot(NamedTuple):
-    """The policy and the containers from which the tables are built. ``digest`` is that of the policy's file,
-    and ``containers`` are by slice, as for `render_policy_tables`."""
+    """The policy and the containers from which the nftables rules are built. ``digest`` is the hash of the
+    policy file, and ``containers`` is keyed by host number."""
 
     digest: str
     policy: Policy
@@ -76,7 +76,11 @@ class PolicyEnforcer:
     """
 
     def __init__(self, view: Callable[[], PolicySnapshot | None], done: Callable[[], None]) -> None:
-        """``view`` gives None while the tables of an earlier agent are still better."""
+        """Subscribe to changes of nftables.
+
+        ``view`` returns the current policy and containers, or None to keep the previous agent's rules for
+        now. ``done`` is called when a new policy is in force.
+        """
         self.in_force: str | None = None
         self._view, self._done = view, done
         self._loaded, self._is_intact, self._bridge = read_run_file(LOADED_RULESET_FILE), False, 0
@@ -84,9 +88,12 @@ class PolicyEnforcer:
         self._changes = open_netlink_socket(NETFILTER, NFTABLES_GROUP)
 
     def wake(self) -> None:
+        """Have the enforcer's thread bring the nftables rules up to date now."""
         self._waker.wake()
 
     def run(self) -> None:
+        """Loop forever, updating the policy's nftables rules when woken or when something else changes
+        them."""
         seconds: float | None = None
         while True:
             is_woken = self._waker.wait(seconds, self._changes)
@@ -104,6 +111,7 @@ class PolicyEnforcer:
                 self._is_intact, seconds = False, RETRY_SECONDS
 
     def _sync_tables(self, snapshot: PolicySnapshot) -> None:
+        """Load the snapshot's nftables rules unless they are in place, and note which policy is in force."""
         ruleset = (
             render_policy_tables(snapshot.policy, snapshot.containers, read_host_name_servers())
             if snapshot.policy.rules
@@ -166,6 +174,7 @@ class PolicyEnforcer:
         ranges = [ip_network(item) for item in config.ranges]
 
         def is_stale(connection: ConntrackEntry) -> bool:
+            """Return whether a connection stays within the network and involves a new container's address."""
             ends = {connection.original.source, connection.reply.source}
             is_internal = all(any(ip_address(end) in subnet for subnet in ranges) for end in ends)
             return is_internal and not new_addresses.isdisjoint(ends)

@@ -85,8 +85,8 @@ def _build_port_matches(allows: Sequence[Allow], ip: str) -> Iterator[str]:
 
 
 class _FamilyRules:
-    """Builds a policy's nftables rules for one address family, IPv4 or IPv6. ``whole`` is the network's
-    range, ``own`` is this host's slice, and ``bound`` maps local addresses to bridge ports."""
+    """A builder of a policy's nftables rules for IPv4 or for IPv6. ``whole`` is the network's range, ``own``
+    is this host's container subnet, and ``bound`` maps local addresses to bridge ports."""
 
     def __init__(self, policy: Policy, at: int, containers: Mapping[int, Sequence[RoutedContainer]]) -> None:
         config = policy.config
@@ -111,7 +111,8 @@ class _FamilyRules:
         return [address for address in addresses if (":" in address) == bool(self._at)]
 
     def build_boundary_rules(self) -> Iterator[str]:
-        """Yield the rules that drop bridge traffic from or to addresses outside this host's slice.
+        """Yield the rules that drop packets from the bridge whose source, or to the bridge whose destination,
+        is outside this host's container subnet.
 
         Otherwise forged senders would gain rights, and broadcasts and link-local addresses would reach
         anybody.
@@ -134,8 +135,9 @@ class _FamilyRules:
             yield f"{self._server} != {self.whole} {local_client} goto exempt"
 
     def build_fast_path_rule(self) -> str:
-        """Return the rule that lets established connections to containers skip the exemptions. Most packets
-        belong to those, and no exemption applies to them."""
+        """Return the rule that sends established connections to containers straight to the policy check, past
+        the exemptions for DNS, ICMP and egress. Most packets belong to such connections, and no exemption
+        applies to them."""
         server = f"{self._server} {self.whole} {self._server} != {self._gateway}"
         return f"ct state established {server} goto ends_{self.ip}"
 
@@ -166,7 +168,11 @@ class _FamilyRules:
         yield f"meta nfproto ipv{6 if self._at else 4} goto ends_{self.ip}"
 
     def _render_end_checks(self, jumps: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-        """Yield the rules that check client and server. ``jumps`` has each end's chains by address."""
+        """Yield the rules that apply the client's egress and the server's ingress policy, and mark allowed
+        packets.
+
+        ``jumps`` maps the nftables expression for each side's address to the chain name for each address.
+        """
         yield from self.build_boundary_rules()
         yield f"meta mark & {UNKNOWN_MARK:#x} != 0 drop"
         for end, chain_names in jumps.items():
@@ -257,11 +263,13 @@ class _FamilyRules:
 
 
 def _build_drop_recording() -> tuple[list[str], str]:
-    """Return the sets that record drops, and the chain that fills them."""
+    """Return the nftables sets that remember which connections the policy dropped, and the chain that fills
+    them."""
     return list(_render_drop_sets()), format_nft_chain("denied", _render_denied())
 
 
 def _render_drop_sets() -> Iterator[str]:
+    """Yield the definitions of the nftables sets that remember recently dropped connections."""
     limits = f"flags dynamic,timeout; timeout {DROPPED_SECONDS}s; size {MAX_DROPPED};"
     for ip, address in (("ip", "ipv4_addr"), ("ip6", "ipv6_addr")):
         yield f"dropped_{ip} {{ type {address} . {address} . inet_proto . inet_service; {limits} }}"
@@ -288,7 +296,7 @@ def render_policy_tables(
 ) -> str:
     """Return the nftables transaction that enforces the policy on this host.
 
-    ``containers`` are by slice number, for this host and the peers whose lists it has.
+    ``containers`` has the known containers by host number. ``resolvers`` are name servers that all may query.
     """
     families = [
         _FamilyRules(policy, family_index, containers) for family_index in range(len(policy.config.ranges))
@@ -311,7 +319,7 @@ def render_policy_tables(
 
 
 def _render_judge(families: Sequence[_FamilyRules], resolvers: Collection[str]) -> Iterator[str]:
-    """Yield the rules that decide on each packet to or from a container."""
+    """Yield the rules of the main policy chain, which allows or drops each packet to or from a container."""
     for family in families:
         yield family.build_fast_path_rule()
     yield f"icmpv6 type {{ {NEIGHBOUR_ICMP_TYPES} }} goto exempt"
@@ -328,7 +336,8 @@ def _render_judge(families: Sequence[_FamilyRules], resolvers: Collection[str]) 
 
 
 def _render_exempt(families: Sequence[_FamilyRules]) -> Iterator[str]:
-    """Yield the rules that accept a packet, and mark it to pass the gate to any port."""
+    """Yield the rules that accept a packet that is exempt from the policy, and mark it so that the bridge
+    filter delivers it even to a container that the agent does not know yet."""
     for family in families:
         yield f"{family.to_slice} {_format_set_mark(JUDGED_MARK | UNKNOWN_MARK)}"
     yield "accept"
@@ -354,8 +363,8 @@ def _render_output(families: Sequence[_FamilyRules]) -> Iterator[str]:
 
 
 def _build_gate_chains(families: Sequence[_FamilyRules]) -> list[str]:
-    """Return the chains of the bridge table. That table sees all bridges of the host, and recognises ours by
-    the addresses."""
+    """Return the nftables bridge chains that block a container until the agent has tied its address to its
+    bridge port. They see all bridges of the host, and recognise ours by the addresses."""
     return [
         format_nft_chain("entering", _render_gate_entry(families), "filter hook prerouting priority -200"),
         format_nft_chain("leaving", _render_gate_exit(families), "filter hook postrouting priority 0"),
@@ -372,7 +381,8 @@ def _render_gate_entry(families: Sequence[_FamilyRules]) -> Iterator[str]:
 
 
 def _render_gate_exit(families: Sequence[_FamilyRules]) -> Iterator[str]:
-    """Yield the rules that deliver only exempt frames, and allowed frames to their bound bridge port."""
+    """Yield the bridge rules that deliver a frame only if it is exempt from the policy, or is allowed and
+    leaves by the port of the container that owns its destination address."""
     exempt = JUDGED_MARK | UNKNOWN_MARK
     for family in families:
         yield family.build_gate_rule("daddr", "oifname", f"meta mark & {JUDGED_MARK:#x} != 0")
@@ -383,9 +393,11 @@ def _render_gate_exit(families: Sequence[_FamilyRules]) -> Iterator[str]:
 
 
 def _render_non_ip_drop(interface: str, ports: Collection[str]) -> Iterator[str]:
-    """Yield the rule that drops all frames except IP and ARP on these bridge ports.
+    """Yield the rule that drops all frames except IP and ARP on these bridge ports. ``interface`` is
+    "iifname" or "oifname".
 
-    The judge does not see what is inside a VLAN tag, and a container's kernel takes VLAN 0 for none.
+    VLAN frames would bypass the policy: its IP rules don't see inside the tag, and a container's kernel
+    treats VLAN 0 as untagged.
     """
     if ports:
         names = _format_set(f'"{port}"' for port in ports)

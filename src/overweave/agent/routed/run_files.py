@@ -17,7 +17,8 @@ _unsaved: dict[str, str] = {}
 
 
 def read_run_file(path: str) -> str:
-    """Return what was saved last, even if it has not reached the file; "" if there is nothing."""
+    """Return the text last saved for a state file in /run, from memory if the write failed; "" if there is
+    none."""
     if (text := _unsaved.get(path)) is not None:
         return text
     try:
@@ -28,7 +29,8 @@ def read_run_file(path: str) -> str:
 
 
 def save_run_file(path: str, text: str) -> None:
-    """Replace a file. Without the agent's folder, do nothing."""
+    """Replace one of the agent's state files in /run. On failure, report it and keep the text for a retry. Do
+    nothing if the agent's folder is missing."""
     if not os.path.isdir(RUN_FOLDER):
         return
     with _lock:

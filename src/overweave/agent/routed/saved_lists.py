@@ -21,7 +21,8 @@ SAVED_LISTS_FOLDER = f"{RUN_FOLDER}/peers"
 
 
 def create_saved_lists_folder() -> bool:
-    """Create the folder, and say whether it is new. Agents of format 1 had none."""
+    """Create the folder for other hosts' container lists, and return False if it already exists. Its absence
+    can reveal an upgrade, since older agents (format 1) had none."""
     try:
         os.mkdir(SAVED_LISTS_FOLDER)
     except OSError as e:
@@ -30,6 +31,8 @@ def create_saved_lists_folder() -> bool:
 
 
 def save_peer_list(peer: RoutedMember, body: bytes) -> None:
+    """Save another host's container list in /run for the agent's next start. If that fails, delete the old
+    copy."""
     path = _build_list_path(peer)
     try:
         with open(f"{path}.new", "wb") as file:
@@ -60,6 +63,6 @@ def load_peer_list(peer: RoutedMember) -> tuple[bytes, float] | None:
 
 
 def _build_list_path(peer: RoutedMember) -> str:
-    """Return the path of a peer's saved list. It includes the address, because a slice may be given to
-    another machine."""
+    """Return the path of a peer's saved container list. It includes the address, because a host number may be
+    given to another machine."""
     return f"{SAVED_LISTS_FOLDER}/{peer.number}-{peer.address}"

@@ -27,7 +27,7 @@ class EngineClient:
     """A minimal client of the local Docker engine's API. Only one thread may use it at a time."""
 
     def __init__(self, seconds: float) -> None:
-        """``seconds``: how long the engine may be silent."""
+        """Create a client that connects on first use, with a socket timeout of ``seconds``."""
         self._seconds = seconds
         self._stream: BufferedRWPair | None = None
 

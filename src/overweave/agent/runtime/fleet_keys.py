@@ -10,8 +10,8 @@ SPARE_KEYS_SUFFIX = ".spare"
 
 
 class KeyFiles:
-    """A fleet's shared key and its spare keys. The files are read at each use, so a rotation needs no
-    restart."""
+    """The files with the secret by which hosts authenticate each other, and the spare keys accepted during a
+    rotation. They are read at each use, so a rotation needs no restart."""
 
     def __init__(self, path: str) -> None:
         self._path, self._own = path, _read_key(path)
@@ -19,7 +19,8 @@ class KeyFiles:
             raise SystemExit(f"the key in {path} is missing or too short: run `overweave deploy-overlay`")
 
     def read(self) -> tuple[bytes, ...]:
-        """Return the accepted keys. The first one signs, and stays if its file gets damaged."""
+        """Return the signing key, followed by the spare keys that are also accepted. If the signing key's
+        file is damaged, its last good value is used."""
         self._own = _read_key(self._path) or self._own
         return (self._own, *filter(_is_long_enough_key, _read_key(self._path + SPARE_KEYS_SUFFIX).split()))
 

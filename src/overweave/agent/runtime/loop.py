@@ -83,6 +83,7 @@ class EventLoop:
                 heapq.heappop(self._timers)[2]()
 
     def _set_poll_action(self, fd: int, event: int, action: Action | None) -> None:
+        """Set the callback for a poll event on a descriptor, or remove it with None."""
         actions = self._actions.setdefault(fd, {})
         actions.pop(event, None)
         if action:

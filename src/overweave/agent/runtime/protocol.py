@@ -6,7 +6,8 @@ import os
 
 
 def report(token: str, *words: object) -> None:
-    """Print the token and the words as one unbuffered line for the tool. Exit if nobody reads any more."""
+    """Print one unbuffered line for the controlling Overweave process, prefixed with the ``token`` by which
+    it recognises this run's output. Exit if stdout is closed."""
     line = " ".join(map(str, (token, *words))).encode() + b"\n"
     try:
         while line:

@@ -55,8 +55,8 @@ class ResolverOptions(NamedTuple):
     stays_private: bool = False
 
     def list_earlier_names(self, name: str) -> list[str]:
-        """List the names with a search domain that a client tries before the name itself, if we may query
-        them."""
+        """List the search-domain expansions that a resolver tries before ``name`` itself. Return none if
+        querying them could reach a public name server."""
         is_searched = name.count(".") < self.ndots and self.stays_private
         return [f"{name}.{domain}" for domain in self.search] if is_searched else []
 

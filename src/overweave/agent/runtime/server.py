@@ -47,8 +47,11 @@ class RequestServer:
         answer: Callable[[bytes], bytes | None],
         seconds: float = MAX_CONNECTION_SECONDS,
     ) -> None:
-        """``answer`` gets what a client has sent so far, and returns None while that is incomplete. Raises
-        `OSError` if the port is taken."""
+        """Start listening, with connections limited to ``seconds``. Raises `OSError` if the port is taken.
+
+        ``answer`` gets what a client has sent so far, and returns the reply, or None while the request is
+        incomplete.
+        """
         self._loop, self._answer, self._seconds = loop, answer, seconds
         self._clients: dict[socket.socket, bytes] = {}
         self._accepted: dict[socket.socket, tuple[str, float]] = {}

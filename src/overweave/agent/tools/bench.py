@@ -63,7 +63,7 @@ def listen_tcp_and_udp(
 
 
 class WorkerProcesses:
-    """The benchmark's child processes; threads would share one processor.
+    """The benchmark's child processes, used because Python threads would share one processor.
 
     Each child runs one task, and ends by itself, at its deadline, or with this program.
     """
@@ -93,6 +93,7 @@ class WorkerProcesses:
             os.kill(pid, signal.SIGKILL)
 
     def _run_in_child(self, work: Callable[[], object]) -> None:
+        """In the forked child, close stdin and the listeners, run ``work`` under a deadline, and exit."""
         try:
             os.close(0)
             for listener in self._listeners:
@@ -104,6 +105,7 @@ class WorkerProcesses:
 
 
 def main(token: str, address: str, port: str) -> None:
+    """Serve other hosts' benchmark traffic at this address and port, and send traffic as stdin directs."""
     try:
         tcp, udp = listen_tcp_and_udp(address, int(port))
     except OSError as error:
@@ -119,10 +121,13 @@ def main(token: str, address: str, port: str) -> None:
     def start_senders(
         kind: str, number: str, host: str, target_port: str, seconds: str, streams: str
     ) -> None:
+        """Fork a sender of this ``kind`` of traffic for each of ``streams``. ``number`` identifies the
+        measurement."""
         order = TrafficSender(token, number, (host, int(target_port)), float(seconds))
         running = set(range(int(streams)))
 
         def finish_stream(stream: int) -> None:
+            """Note that one sender has ended, and report the measurement as done after the last."""
             running.remove(stream)
             if not running:
                 report(token, "done", number)
@@ -135,6 +140,8 @@ def main(token: str, address: str, port: str) -> None:
                 finish_stream(stream)
 
     def handle_command(kind: str, number: str, *words: str) -> None:
+        """Report the CPU counters for "cpu", or else start sending this ``kind`` of traffic. ``number`` is
+        the request's id."""
         if kind != "cpu":
             return start_senders(kind, number, *words)
         with contextlib.suppress(OSError), open("/proc/stat", encoding="utf-8") as stat:

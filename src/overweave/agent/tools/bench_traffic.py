@@ -48,7 +48,8 @@ def format_histogram(counts: Mapping[int, int]) -> list[str]:
 
 
 def serve_connection(token: str, connection: socket.socket) -> None:
-    """Receive a stream or answer requests, as the first message says."""
+    """Serve a benchmark client that presents ``token``: measure its bulk transfer or echo its requests, as
+    its first message asks."""
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     client_token, kind, number, stream, seconds = connection.recv(MESSAGE_BYTES, socket.MSG_WAITALL).split()
     if client_token != token.encode():
@@ -119,6 +120,7 @@ class TrafficSender:
             report(self._token, "failed", self._number, format_errno_name(error))
 
     def _build_message(self, *words: object) -> bytes:
+        """Join the run's token and the words into a message padded to the fixed size."""
         return " ".join(map(str, (self._token, *words))).encode().ljust(MESSAGE_BYTES)
 
     def _send_stream(self, sock: socket.socket) -> None:
@@ -161,6 +163,8 @@ class TrafficSender:
         self._report_round_trips(counts, lost, before - start)
 
     def _report_round_trips(self, counts: Mapping[int, int], lost: int, seconds: float) -> None:
+        """Print the latency histogram (``counts`` by microseconds), the lost requests and the test's
+        duration."""
         buckets = format_histogram(counts)
         for offset in range(0, len(buckets), BUCKETS_PER_LINE):
             report(self._token, "trips", self._number, *buckets[offset : offset + BUCKETS_PER_LINE])

@@ -41,8 +41,8 @@ def _hold_namespaces(events: socket.socket, held: dict[int, Any]) -> None:
 def _read_ended_containers(
     held: dict[int, Any], network: str, ranges: list[str], host_addresses: list[str]
 ) -> list[object]:
-    """Return an answer like that of `flows.read_host_flows` for each held container that has ended, and let
-    it go."""
+    """Return the connections of each exited container whose namespace is kept open in ``held``, and close
+    that namespace. Each entry has the form that `flows.read_host_flows` returns."""
     answers: list[object] = []
     for descriptor, inspected in list(held.items()):
         if not os.path.exists(f"/proc/{inspected['State']['Pid']}"):
@@ -58,6 +58,8 @@ def _read_ended_containers(
 
 
 def main(token: str) -> None:
+    """Keep new containers' network namespaces open, and answer each request on stdin with the connections of
+    those that have exited since."""
     held: dict[int, Any] = {}
     try:
         events = EngineClient(ENGINE_SECONDS).stream(START_EVENTS_PATH)

@@ -53,8 +53,8 @@ PROTOCOL_NAMES = {1: "icmp", 6: "tcp", 17: "udp", 47: "gre", 58: "icmp", 132: "s
 class AddressOwner(NamedTuple):
     """A container or swarm service that owns addresses of the network.
 
-    Overweave's containers and load balancers have no ``terms``. ``tracks`` means that the owner's namespace
-    tracks all its IPv4 connections.
+    ``terms`` are its name and labels for policy rules; Overweave's containers and load balancers have none.
+    ``tracks`` means that conntrack in its namespace sees all its IPv4 connections.
     """
 
     name: str
@@ -82,8 +82,8 @@ class FlowCount(NamedTuple):
     last: str = ""
 
     def joined(self, other: FlowCount) -> FlowCount:
-        """Combine this flow with another table's record of it, keeping the higher counts and all
-        witnesses."""
+        """Merge two observations of the same flow, keeping the higher counts, and each side (client or
+        server) that saw it."""
         return self._replace(
             connections=max(self.connections, other.connections),
             open=max(self.open, other.open),
@@ -100,11 +100,14 @@ def merge_duplicate_flows(flows: Iterable[FlowCount]) -> list[FlowCount]:
 
 
 def _build_flow_count(client: str, server: str, protocol: int, port: int, *counts: Any) -> FlowCount:
+    """Build a `FlowCount`, turning the IP protocol number into its name. ``counts`` are the remaining
+    fields."""
     return FlowCount(client, server, PROTOCOL_NAMES.get(protocol, str(protocol)), port, *counts)
 
 
 def _sum_into_flows(groups: Iterable[tuple[ConnectionGroup, int, int]]) -> Iterator[FlowCount]:
-    """Sum one table's connection groups into flows. Each item is a group, its count and its witnesses."""
+    """Add up connections by client, server, protocol and port. Each item is a group of connections, its size,
+    and a bit mask of the sides (client, server) that saw it."""
     sums: dict[tuple[str, str, int, int], list[int]] = {}
     for group, count, witnesses in groups:
         totals = sums.setdefault(group[:4], [0, 0, witnesses])
@@ -147,8 +150,11 @@ class FlowCollector:
     def read_container(
         self, inspected: Any, listed: Any, ingress: Collection[str], namespace: str = ""
     ) -> Iterator[FlowCount]:
-        """Yield a container's flows, and add it to the owners. Pass ``namespace`` for a container that has
-        ended."""
+        """Yield a container's connection counts, and record its addresses in ``owners``.
+
+        ``inspected`` and ``listed`` are Docker's inspect and list data for it, and ``ingress`` names Swarm's
+        ingress networks. Pass ``namespace`` for a container that has ended.
+        """
         endpoints = (
             inspected["NetworkSettings"]["Networks"] if inspected and inspected["State"]["Pid"] else {}
         )
@@ -182,6 +188,8 @@ class FlowCollector:
         def select_container_groups(
             table: dict[ConnectionGroup, int],
         ) -> Iterator[tuple[ConnectionGroup, int, int]]:
+            """Yield the container's connections with others, under its address on the network, each with its
+            count and the side that saw it."""
             for group, count in table.items():
                 if group.client in network_addresses and group.server in network_addresses:
                     continue
@@ -197,8 +205,8 @@ class FlowCollector:
             yield from _sum_into_flows(select_container_groups(table))
 
     def _read_host_conntrack(self) -> Iterator[tuple[ConnectionGroup, int, int]]:
-        """Yield the connection groups in the host's own table that involve a local container, with their
-        counts and witnesses."""
+        """Yield the groups of connections in the host's conntrack table that involve a local container, each
+        with its count and a bit mask of the sides (client, server) that count as having seen it."""
         for group, count in count_tracked_connections().items():
             translated = group.called != (group.server, group.port)
             if group.server in self._own and group.client not in self._own and not translated:
@@ -318,6 +326,7 @@ def read_host_flows(
 
 
 def main(token: str) -> None:
+    """Answer each JSON request on stdin with the connection counts of this host's containers."""
     for line in sys.stdin:
         try:
             report(token, "answer", encode_json_word(read_host_flows(*load_json_text(line)[1:])))

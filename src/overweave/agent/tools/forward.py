@@ -70,6 +70,8 @@ class ContainerPortRelay:
             return False
 
     def _serve_channel(self, channel: Channel) -> None:
+        """Connect to the container's port and relay one forwarded connection, or tell the other end why that
+        failed."""
         try:
             sock = connect_to_local_port(self._addresses, self._port)
         except OSError as e:
@@ -90,6 +92,8 @@ def _write_to_stdout(data: bytes) -> None:
 
 
 def main(token: str, pid: str, port: str, *addresses: str) -> None:
+    """Relay the connections multiplexed on stdin and stdout to a port of the container whose process is
+    ``pid``."""
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     relay = ContainerPortRelay(pid, int(port), addresses)

@@ -38,6 +38,7 @@ class Channel:
         self._credit, self._unconfirmed, self._over = WINDOW_BYTES, 0, False
 
     def send(self, kind: int, data: bytes = b"") -> None:
+        """Send a frame of this ``kind``, such as `DATA` or `EOF`, for this connection."""
         self._link.send(kind, self._number, data)
 
     def receive_frame(self, kind: int, data: bytes = b"") -> None:
@@ -114,6 +115,7 @@ class Channel:
         return EOF in ended
 
     def _copy_from_socket(self, sock: socket.socket) -> None:
+        """Send the socket's data to the other end as flow control allows, then signal EOF or a reset."""
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._credit or self._over)

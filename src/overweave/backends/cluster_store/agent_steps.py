@@ -28,10 +28,11 @@ from . import store_agent
 
 
 def plan_store_agent(fleet: Fleet, host: HostFacts, config: str, *, force_restart: bool) -> list[Step]:
-    """Return the steps that run a host's store server or agent with this configuration file, or none if it
-    already runs so.
+    """Return the steps that run Consul or etcd on a host with the configuration text ``config``, or none if
+    it already does.
 
-    ``force_restart`` is for one that has read outdated secrets. A container needs a running engine.
+    ``force_restart`` restarts it anyway, for when it has read outdated secrets. A container needs a running
+    engine.
     """
     part = store_agent.find_managed_agent(host)
     wanted = fleet.store.run_as
@@ -49,6 +50,8 @@ def plan_store_agent(fleet: Fleet, host: HostFacts, config: str, *, force_restar
 
 
 def _plan_store_container(fleet: Fleet, host: HostFacts, config: str, force_restart: bool) -> list[Step]:
+    """Return the step, if one is needed, that creates, replaces or starts a host's Consul or etcd
+    container."""
     part = store_agent.find_agent(host)
     why = "its settings have changed" if part else "the engines need a store"
     step = _build_run_container_step(fleet, host, config, why)
@@ -64,12 +67,14 @@ def _plan_store_container(fleet: Fleet, host: HostFacts, config: str, force_rest
 
 
 def _build_run_container_step(fleet: Fleet, host: HostFacts, config: str, why: str) -> RunContainer:
+    """Return the step that runs the Consul or etcd container. ``why`` is the reason shown in the plan."""
     if fleet.store.is_etcd:
         return RunContainer(host.name, why, etcd.CONTAINER, etcd.build_container_spec(fleet.store, config))
     return RunContainer(host.name, why, consul.CONTAINER, consul.build_container_spec(fleet.store, config))
 
 
 def _plan_store_service(host: HostFacts, config: str, force_restart: bool) -> list[Step]:
+    """Return the step, if one is needed, that installs, restarts or starts Consul's systemd service."""
     text, digest = render_consul_unit(host.service, config)
     service = host.service
     started_from = digest if not service.running else service.made_from
@@ -82,6 +87,8 @@ def _plan_store_service(host: HostFacts, config: str, force_restart: bool) -> li
 
 
 def _build_run_service_step(host: HostFacts, config: str, why: str, *, moved: bool = False) -> Step:
+    """Return the step that installs and runs Consul's systemd service. ``moved`` means that its data comes
+    from a former container."""
     text, _ = render_consul_unit(host.service, config)
     service = host.service
     new_data_folder = "" if service.data or moved else consul.DATA
@@ -108,8 +115,8 @@ def plan_store_agent_removal(host: HostFacts, why: str) -> list[Step]:
 
 
 def list_unused_store_images(host: HostFacts, *former: str) -> list[str]:
-    """Return the store images that a deployment brought and no other container uses. The candidates are the
-    ``former`` images and the image of Consul's container."""
+    """Return the store's images that Overweave brought to the host and no other container uses. The
+    candidates are the image of Consul's container, and ``former``, those that the store ran before."""
     if host.before is None or not isinstance(host.engine, Engine):
         return []
     store_images = (c.image for c in host.containers if c.name == consul.CONTAINER)
@@ -128,6 +135,8 @@ def find_stopping_servers(
     """Return the hosts whose store server stops with their engine, or is stopped by one of the steps."""
 
     def will_server_stop(name: str) -> bool:
+        """Return whether this host's store server stops with Docker, or is started anew by one of the
+        steps."""
         part = store_agent.find_agent(hosts[name])
         run_as = part.run_as if part else fleet.store.run_as
         return run_as == CONTAINER or any(is_store_run_step(step) and step.host == name for step in steps)
@@ -156,6 +165,7 @@ def render_consul_unit(service: StoreService, config: str) -> tuple[str, str]:
     digest changes."""
 
     def render_with_digest(digest: str) -> str:
+        """Render Consul's systemd unit with this hash of its settings embedded."""
         return render_template(
             "backends/cluster_store/consul.service.j2",
             made_from=SPEC_DIGEST_VARIABLE,

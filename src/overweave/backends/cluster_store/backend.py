@@ -31,6 +31,8 @@ PROOF_KEY_PREFIX = "overweave/proven/"
 
 
 class ClusterStoreBackend(OverlayDriverBackend):
+    """The backend for Docker overlays whose state is in Consul or etcd, for engines up to 20.10."""
+
     noun, scope = "store", "global"
     unique_names = needs_anchors = True
 
@@ -41,18 +43,21 @@ class ClusterStoreBackend(OverlayDriverBackend):
 
     @cached_property
     def checks(self) -> Checks:
+        """The checks that this backend adds to `preflight` and `doctor`."""
         from .checks import ClusterStoreChecks
 
         return ClusterStoreChecks()
 
     @cached_property
     def status(self) -> Status:
+        """The object that reports the state of the cluster store and its hosts."""
         from .status import ClusterStatus
 
         return ClusterStatus()
 
     @cached_property
     def removal(self) -> Removal:
+        """The object that plans the removal of hosts, or of the whole deployment."""
         from .removal import ClusterRemoval
 
         return ClusterRemoval()
@@ -64,6 +69,7 @@ class ClusterStoreBackend(OverlayDriverBackend):
         return placement.mark_servers(fleet, hosts)
 
     def is_member(self, host: HostFacts) -> bool:
+        """Return whether the host's Docker engine is set up to use a cluster store."""
         return host.uses_store
 
     def creates_networks(self, host: HostFacts) -> bool:
@@ -101,13 +107,15 @@ class ClusterStoreBackend(OverlayDriverBackend):
         return {name: advertise.address for name, advertise in require_advertise_addresses(facts).items()}
 
     def write_proof(self, session: Session, value: bytes) -> None:
-        """Record in the store that the network passed its proof, unless the store is external."""
+        """Save ``value`` in the store to note that the network passed its connectivity test, unless somebody
+        else runs the store."""
         # We write nothing of our own into a store that somebody else runs.
         if session.found.store_at and not session.fleet.store.external:
             make_store_client(session).put(PROOF_KEY_PREFIX + session.fleet.network.name, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
-        """Return whether the store has this record of a passed proof for the network."""
+        """Return whether the store holds ``value`` as the note of the network's last passed connectivity
+        test."""
         if not facts.led_store:
             return False
         return make_store_client(session).get(PROOF_KEY_PREFIX + session.fleet.network.name) == value

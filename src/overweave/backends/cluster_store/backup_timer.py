@@ -67,4 +67,5 @@ def plan_backup_timer_removal(host: str, backup_unit: BackupUnit, why: str) -> l
 
 
 def _to_installed_unit(backup_unit: BackupUnit) -> systemd_unit.InstalledUnit:
+    """Convert the backup timer's state on a host to the form that the systemd unit planner takes."""
     return systemd_unit.InstalledUnit(UNIT, FOLDER, backup_unit.files, backup_unit.runs)

@@ -23,10 +23,10 @@ def plan_batched_restarts(
     *,
     already_restarted: list[str],
 ) -> list[Stage]:
-    """Return the stages that restart the engines in batches, with a health gate after each.
+    """Return the plan stages that restart the Docker engines in batches, with a health check after each.
 
-    ``already_restarted`` are hosts of the store whose engines have restarted before. If there is only one
-    batch they share its gate; otherwise they have their own.
+    ``already_restarted`` are store hosts whose engines restarted earlier in the plan. With only one batch
+    they share its health check; otherwise they get their own.
     """
     hosts = list(dict.fromkeys(step.host for step in engine_steps))
     # Nobody reaches a host at its new address before its restart, so no other gate could be passed.
@@ -73,7 +73,11 @@ def build_health_gates(
     registered: bool = True,
     prove: bool = False,
 ) -> Iterator[PassGate]:
-    """Yield a health gate for each group of hosts. The groups restart one after the other."""
+    """Yield a health check step for each group of hosts. The groups restart one after the other.
+
+    With ``registered``, the engines must also be listed in the store and see each other by gossip. With
+    ``prove``, container connectivity is tested too, if all hosts have the network.
+    """
     names = facts.fleet.names
     prove = prove and all(facts.hosts[name].network(facts.fleet.network.name) for name in names)
     pending_hosts = [name for group in groups for name in group]

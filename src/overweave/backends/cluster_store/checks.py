@@ -23,6 +23,8 @@ FIRST_VNI = 256
 
 
 class ClusterStoreChecks(Checks):
+    """The checks and facts that a Consul or etcd store adds to `preflight` and `doctor`."""
+
     harm_of_live_restore = (
         "if the engine restarts while the store is away, it deletes the records of its containers' "
         "endpoints: they run on, cut off"
@@ -119,7 +121,7 @@ class ClusterStoreChecks(Checks):
         return Vnis(FIRST_VNI, {} if facts.fleet.store.external else {FIRST_VNI: facts.fleet.network.name})
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return the conditions of advisories that this backend meets."""
+        """Return the tags that select which known Docker bugs apply to this backend."""
         return frozenset({"store"})
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
@@ -133,20 +135,25 @@ class ClusterStoreChecks(Checks):
         )
 
     def can_migrate(self, fleet: Fleet) -> bool:
+        """Return whether to offer a migration to Swarm mode when an upgraded engine no longer starts with the
+        store flags. It is not offered for etcd."""
         return not fleet.store.is_etcd
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
+        """Return whether the host needs the service that starts overlay containers after a reboot, as it does
+        if Overweave has configured its engine."""
         return bool(host.drop_in)
 
     def with_records(self, session: Session, live: Live) -> Live:
-        """Return the live state with the store's records added."""
+        """Return the hosts' observed state, extended by the networks, endpoints and address pools that Docker
+        keeps in the store."""
         from .doctor import records
 
         return records.gather_store_records(session, live)
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        """Return, by host, the addresses and MACs of the outdated peer entries that this backend's checks
-        already report."""
+        """Return, by host, the IP and MAC addresses of departed containers that its engine still remembers.
+        This backend reports them itself, so the shared checks can skip them."""
         from .doctor.gossip import find_outdated_peer_entries
 
         return {

@@ -38,6 +38,7 @@ def make_etcd_client(session: Session, at: str = "", server: str = "") -> EtcdSt
     host, store = session.hosts[at or get_store_host(session)], session.fleet.store
 
     def open_tls_stream() -> Stream:
+        """Connect to etcd through ssh, using TLS with the operator's client certificate."""
         assert session.found.issuer is not None
         stream = host.stream(server or "127.0.0.1", store.port)
         return TlsStream(stream, session.found.issuer.build_operator_pem(), seconds=etcd.TIMEOUT_SECONDS)

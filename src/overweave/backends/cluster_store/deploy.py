@@ -43,8 +43,8 @@ from .host_steps import HostSteps, StoreDeployContext, plan_host_steps
 
 @frozen
 class StorePlanner(StoreDeployContext):
-    """The steps of all hosts for a deployment with a cluster store, from which the phases build their
-    stages."""
+    """A planner that computes each host's steps for deploying an overlay with Consul or etcd. The functions
+    in `PHASES` put those steps in order."""
 
     batch: Batch = ALL_AT_ONCE
 
@@ -55,7 +55,8 @@ class StorePlanner(StoreDeployContext):
 
     @cached_property
     def configuration_steps(self) -> list[Step]:
-        """The steps of all hosts that write files, and that start the store where it may stop at once."""
+        """The steps that write each host's files, and that start or restart the store on hosts that need no
+        rolling restart."""
         return [step for host in self.hosts for step in host.configuration]
 
     @property
@@ -65,7 +66,7 @@ class StorePlanner(StoreDeployContext):
 
     @cached_property
     def late_engine_steps(self) -> list[Step]:
-        """The restarts of those servers' engines that can start only when the store answers."""
+        """The Docker restarts on the store's server hosts that must wait until the store answers."""
         return [step for host in self.hosts for step in host.late_engine]
 
     @cached_property
@@ -75,7 +76,7 @@ class StorePlanner(StoreDeployContext):
 
     @property
     def access(self) -> list[Step]:
-        """The step that restricts the store to the fleet, if it is needed."""
+        """The step, if needed, that sets up Consul's ACLs so that only the fleet's hosts may use it."""
         return plan_store_access(self.facts, is_new_store=self.store_is_new)
 
     @property
@@ -86,7 +87,8 @@ class StorePlanner(StoreDeployContext):
 
     @property
     def one_server_stops(self) -> bool:
-        """Whether only one host waits for the leader, so that the others need no phase for it."""
+        """Whether exactly one store server is handled outside the rolling restarts. Its own steps then
+        include the wait for a leader, which needs no separate stage."""
         return len(self.servers_stopping_together) == 1
 
     @property
@@ -113,13 +115,13 @@ class StorePlanner(StoreDeployContext):
 
     @property
     def anchors_are_gone(self) -> bool:
-        """Whether the anchor containers must be created anew, because their network is removed or the store
-        is new."""
+        """Whether the idle anchor containers, which keep each host on the overlay, must be recreated because
+        the network is removed or the store is new."""
         return bool(self.removals) or self.store_is_new
 
 
 def start_engines_of_store(planner: StorePlanner) -> Iterator[Stage]:
-    """Start the engines that run the store: everything else needs it."""
+    """Plan starting the stopped Docker engines that run the store, which everything else needs."""
     down_hosts = planner.store_hosts_down
     steps = tuple(
         step
@@ -140,14 +142,17 @@ def start_engines_of_store(planner: StorePlanner) -> Iterator[Stage]:
 
 
 def pull_images(planner: StorePlanner) -> Stage:
-    """Pull the images that no archive brings."""
+    """Plan pulling the images that no local archive provides."""
     fleet, facts = planner.fleet, planner.facts
     pulls = (s for name in fleet.names for s in provide_images(fleet, facts.hosts[name]) if s.pulls)
     return Stage("images from a registry", tuple(pulls))
 
 
 def configure_hosts_and_start_store(planner: StorePlanner) -> Stage:
-    """Write the files of all hosts, and start the store. Its engines restart first if they all may."""
+    """Plan writing all hosts' configuration files and starting the store.
+
+    The engines of its servers restart first, if all of them may stop at once.
+    """
     steps = planner.configuration_steps
     if planner.one_server_stops:
         steps = [*steps, *planner.leader, *planner.access]
@@ -155,17 +160,20 @@ def configure_hosts_and_start_store(planner: StorePlanner) -> Stage:
 
 
 def wait_for_leader(planner: StorePlanner) -> Stage:
-    """Wait until the store has a leader."""
+    """Plan waiting until the store has elected a leader."""
     return Stage("leader", () if planner.one_server_stops else tuple(planner.leader))
 
 
 def let_engines_in(planner: StorePlanner) -> Stage:
-    """Let the fleet's agents and engines use the store, and nobody else."""
+    """Plan the ACLs that let only the fleet's Consul agents and Docker engines use the store."""
     return Stage("access", () if planner.one_server_stops else tuple(planner.access))
 
 
 def check_moved_stores(planner: StorePlanner) -> Iterator[Stage]:
-    """Check the hosts whose store became a service or a container, before its old form is removed."""
+    """Plan a health check of hosts whose store switches between container and systemd service.
+
+    The check comes before the old form is removed.
+    """
     engines = planner.engines
     moved = [s.host for s in (*planner.configuration_steps, *engines) if isinstance(s, MoveStore)]
     without_batch = [host for host in moved if host not in {step.host for step in engines}]
@@ -177,12 +185,12 @@ def check_moved_stores(planner: StorePlanner) -> Iterator[Stage]:
 
 
 def restart_engines_of_servers(planner: StorePlanner) -> Sequence[Stage]:
-    """Restart the engines that need the store's leader to start, one after the other."""
+    """Plan restarting, one by one, the store servers' engines that need a store leader to start."""
     return batches.plan_serial_server_restarts(planner.fleet, planner.late_engine_steps)
 
 
 def restart_engines_in_batches(planner: StorePlanner) -> Sequence[Stage]:
-    """Restart the other engines in batches, with a health gate after each."""
+    """Plan restarting the remaining Docker engines in batches, with a health check after each."""
     in_engine = planner.fleet.store.runs_as_container
     with_store = [
         host for host in planner.restarting_hosts if in_engine and host in planner.servers_stopping_together
@@ -193,7 +201,7 @@ def restart_engines_in_batches(planner: StorePlanner) -> Sequence[Stage]:
 
 
 def join_gossip(planner: StorePlanner) -> Stage:
-    """Make the gossip of the engines complete, if no restart does that."""
+    """Plan joining all Docker engines into one gossip cluster, unless a restart does that."""
     facts, why = planner.facts, ""
     if planner.restarting_hosts:
         return Stage("gossip", ())
@@ -207,7 +215,7 @@ def join_gossip(planner: StorePlanner) -> Stage:
 
 
 def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
-    """Restart the engines that had an anchor on the old network.
+    """Plan restarting the engines whose idle anchor container was on the removed network.
 
     Each of them has a stuck thread now (see `anchor`), and would sometimes fail to reach the store while the
     new network is created.
@@ -231,8 +239,8 @@ def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
 
 
 def plan_store_access(facts: FleetFacts, *, is_new_store: bool = False) -> list[Step]:
-    """Return the step that restricts the store to the fleet, if it is needed. ``is_new_store`` means that
-    earlier steps create the store."""
+    """Return the step, if needed, that sets up Consul's ACLs so that only the fleet may use it.
+    ``is_new_store`` means that earlier steps create the store."""
     has_access = facts.led_store and facts.led_store.admits
     if facts.credentials is None or (has_access and not is_new_store):
         return []

@@ -89,8 +89,8 @@ def gather_for_consul(session: Session) -> FleetFacts:
 
 
 def _build_certificate_issuer(previous_facts: FleetFacts, hosts: Mapping[str, HostFacts]) -> Issuer:
-    """Return the issuer of the previous facts, or a new issuer, with the certificates that the hosts have
-    now."""
+    """Build the issuer of the store's TLS certificates from the CA and the hosts' current certificate files.
+    What was issued earlier in this session is kept."""
     previous_issuer, now = previous_facts.issuer, certificates.now()
     texts = {name: host.credentials.text(consul.TLS) for name, host in hosts.items()}
     authority = previous_facts.next_ca or certificates.resolve_ca(
@@ -107,7 +107,8 @@ def _build_certificate_issuer(previous_facts: FleetFacts, hosts: Mapping[str, Ho
 
 
 def _gather_store_and_gossip(session: Session, facts: FleetFacts) -> FleetFacts:
-    """Ask the store and the gossip, and repeat that for some seconds until all engines are in both.
+    """Return the facts with the store's state and each engine's gossip members, polling for some seconds
+    until all engines appear in both.
 
     An engine that has just started registers at its next heartbeat, and a busy one may miss an answer.
     Neither is a reason to restart it.
@@ -123,6 +124,7 @@ def _gather_store_and_gossip(session: Session, facts: FleetFacts) -> FleetFacts:
     has_credentials = any(host.credentials.known for host in hosts.values())
 
     def query_store_and_gossip() -> FleetFacts:
+        """Fetch the store's state and each engine's gossip members once, in parallel."""
         store = start_in_background(lambda: _gather_store(session))
         answers = session.each(gossip, lambda name: fetch_gossip_view(session.hosts[name], gossip[name]))
         views = {name: answer for name, answer in answers.all().items() if answer is not None}
@@ -143,6 +145,8 @@ def _gather_store_and_gossip(session: Session, facts: FleetFacts) -> FleetFacts:
 
 
 def _gather_store(session: Session) -> StoreFacts | None:
+    """Ask the store for its leader, its engines, its network and endpoint ids, and whether it accepts our
+    tokens. Return None if no store runs."""
     if not (session.found.store_at or session.fleet.store.external):
         return None
     store = make_store_client(session)
@@ -188,6 +192,8 @@ def _find_unreachable_port_hosts(session: Session) -> dict[str, NoWayToPorts]:
     closed = {}
 
     def try_store_port(name: str) -> None:
+        """Connect to the store's port on a host, and note the error if the host's connection can't forward
+        ports."""
         try:
             session.hosts[name].stream("127.0.0.1", session.fleet.store.port).close()
         except NoWayToPorts as e:

@@ -236,6 +236,7 @@ def plan_credential_writes(facts: FleetFacts, host: HostFacts, certificate: Secr
 
 
 def has_non_store_containers(host: HostFacts) -> bool:
+    """Return whether the host has any container besides Overweave's Consul or etcd."""
     return any(c.name not in (consul.CONTAINER, etcd.CONTAINER) for c in host.containers)
 
 
@@ -245,6 +246,7 @@ def has_no_store(host: HostFacts) -> bool:
 
 
 def _has_outdated_secrets(facts: FleetFacts, host: HostFacts) -> bool:
+    """Return whether the host's Consul secrets file differs from the fleet's current tokens and keys."""
     assert facts.credentials is not None
     wanted = render_secrets_file(facts.credentials, server=host.name in facts.fleet.servers)
     return host.credentials.files.get(consul.SECRETS) != wanted

@@ -23,7 +23,8 @@ from .lost_records import has_lost_networks
 
 @frozen
 class StoreDeployContext(Planner):
-    """The facts of all hosts, and what follows from them for the store."""
+    """The input for planning a Consul or etcd deployment: the hosts' state, and conclusions such as whether
+    the store is new or must keep its quorum."""
 
     @property
     def peers(self) -> dict[str, str]:
@@ -55,13 +56,15 @@ class StoreDeployContext(Planner):
 
     @property
     def servers_stopping_together(self) -> tuple[str, ...]:
-        """Hosts whose servers may all stop at once."""
+        """The hosts whose store servers may restart at the same time: all of them, or none if the store must
+        keep its quorum."""
         return () if self.must_keep_quorum else self.fleet.servers
 
 
 @frozen
 class HostSteps:
-    """The steps of one host. Those of a field run on all hosts before those of the next field begin."""
+    """One host's deployment steps, with a field for each phase. A phase ends on all hosts before the next
+    begins."""
 
     configuration: Sequence[Step]
     """The files, and also the store and the engine if both may stop at once."""
@@ -116,6 +119,8 @@ def _insert_image_uploads(uploads: Sequence[Step], files: Sequence[Step]) -> lis
 
 
 def _plan_boot_and_backup_units(context: StoreDeployContext, name: str) -> list[Step]:
+    """Return the steps that install a host's systemd units for starting containers after a reboot, and for
+    backing up the store."""
     host = context.facts.hosts[name]
     return [
         *boot_unit.plan_boot_unit_install(name, host.boot, context.advertise[name].address, context.peers),
@@ -124,6 +129,8 @@ def _plan_boot_and_backup_units(context: StoreDeployContext, name: str) -> list[
 
 
 def _plan_files_and_restart(context: StoreDeployContext, name: str) -> tuple[list[Step], list[Step]]:
+    """Return the steps that write a host's Docker and store configuration and credentials, and those that
+    restart Docker if needed."""
     fleet, facts, host = context.fleet, context.facts, context.facts.hosts[name]
     advertise = context.advertise[name]
     servers = [context.peers[server.name] for server in fleet.store_hosts]
@@ -178,8 +185,8 @@ def _plan_store_run_and_wait(
 
 
 def _plan_quorum_wait(context: StoreDeployContext, name: str, store_steps: Sequence[Step]) -> list[Step]:
-    """Return the wait that must end before the next server may stop. This server restarts, through
-    ``store_steps`` or with its engine."""
+    """Return the step, if needed, that waits until this host's store server has rejoined the quorum, so that
+    the next may stop. The server restarts through ``store_steps``, or with its Docker engine."""
     fleet, facts = context.fleet, context.facts
     others = tuple(server for server in fleet.servers if server != name)
     servers_now = tuple(n for n in fleet.servers if consul.is_server(facts.hosts[n].store_config))

@@ -58,8 +58,11 @@ MAC_PATTERN = re.compile("[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 def plan_host_removal(
     live: Live, name: str, address: str, membership: StoreMembership, store_host: str
 ) -> Plan:
-    """Plan the removal of a reachable host, which ``live`` includes. See `HostTraces` for the other
-    parameters."""
+    """Plan restoring a reachable host, and deleting its entries from the store and the other hosts.
+
+    ``live`` is the observed state of all hosts, including this one. ``address`` is what its engine
+    advertises. ``store_host`` is a remaining host that runs the store.
+    """
     others = derive_remaining_fleet(live, [other for other in live.fleet.names if other != name])
     endpoints = list_endpoints_at(others, address)
     others = exclude_engine(others, address, {a.endpoint for a in live.hosts[name].attachments or ()})
@@ -91,8 +94,12 @@ def plan_trace_removal(
     store_host: str,
     endpoints: Sequence[EndpointRecord],
 ) -> tuple[Stage, ...]:
-    """Return the stages that remove all traces of a host from the store and the other hosts. See `HostTraces`
-    for the parameters."""
+    """Return the plan stages that delete a departed host's store membership, engine registration,
+    ``endpoints`` and FDB entries.
+
+    ``live`` is the observed state of the remaining hosts, and ``store_host`` is one of them that runs the
+    store.
+    """
     phases = (
         remove_store_agent,
         remove_registration,
@@ -112,6 +119,7 @@ class LeavingHost:
 
     @property
     def host(self) -> HostFacts:
+        """The gathered facts about the leaving host."""
         return self.live.facts.hosts[self.name]
 
     @cached_property
@@ -121,14 +129,17 @@ class LeavingHost:
 
     @cached_property
     def restore_steps(self) -> list[Step]:
-        """The steps of `plan_host_restore`. Containers without a restart policy must run again after a
-        restart of the engine, and a host that leaves needs no undo."""
+        """The steps that remove the store and Docker's cluster flags from the host.
+
+        The engine's restart also starts containers without a restart policy again, and needs no rollback,
+        since the host leaves.
+        """
         steps = plan_host_restore(self.host)
         return [replace(step, same=True) if isinstance(step, RestartEngine) else step for step in steps]
 
 
 def disconnect_containers(leaving: LeavingHost) -> Stage:
-    """Disconnect the users' containers from the overlays."""
+    """Plan disconnecting the users' containers on the leaving host from the overlays."""
     steps = (
         LeaveNetwork(leaving.name, LEAVE_REASON, a.container, a.network or a.network_name, a.network_name)
         for a in leaving.users
@@ -137,17 +148,17 @@ def disconnect_containers(leaving: LeavingHost) -> Stage:
 
 
 def remove_anchor_and_probes(leaving: LeavingHost) -> Stage:
-    """Remove the anchor, and probes that a proof has left."""
+    """Plan removing the idle container that keeps the host on the overlay, and leftover test containers."""
     return Stage("anchor and probes", tuple(remove_own_containers(leaving.host)))
 
 
 def remove_store_and_configuration(leaving: LeavingHost) -> Stage:
-    """Remove the host's part of the store, and restart the engine without the cluster flags."""
+    """Plan removing the host's Consul or etcd, and restarting Docker without the cluster flags."""
     return Stage("store and configuration", tuple(leaving.restore_steps))
 
 
 def wait_for_engine(leaving: LeavingHost) -> Iterator[Stage]:
-    """Wait until the engine and the users' containers run again."""
+    """Plan waiting until the restarted Docker engine and the users' containers run again."""
     disconnected = {a.container for a in leaving.users}
     for step in leaving.restore_steps:
         if isinstance(step, RestartEngine):
@@ -158,7 +169,7 @@ def wait_for_engine(leaving: LeavingHost) -> Iterator[Stage]:
 
 
 def remove_images_and_records(leaving: LeavingHost) -> Stage:
-    """Remove the images that the deployment brought, and the record of the host's first state."""
+    """Plan removing the images that Overweave brought, and its note of the host's original state."""
     return Stage("what was brought along", tuple(forget_deployment(leaving.live.fleet, leaving.host)))
 
 
@@ -174,8 +185,11 @@ class StoreMembership:
 
 @frozen
 class HostTraces:
-    """The traces of the host that was at ``address``. ``live`` describes the other hosts; ``via`` is one of
-    them that runs the store; ``endpoints`` are those that the host had."""
+    """The input for cleaning up after a departed host, which was at ``address`` and had these ``endpoints``.
+
+    ``live`` is the observed state of the other hosts, ``via`` is one of them that runs the store, and
+    ``known`` has the store's members.
+    """
 
     live: Live
     name: str
@@ -186,7 +200,7 @@ class HostTraces:
 
 
 def remove_store_agent(traces: HostTraces) -> Stage:
-    """Remove the host's agent or server from the store."""
+    """Plan removing the departed host's agent or server from the store's membership."""
     membership, store_host, address = traces.known, traces.via, traces.address
     server_ids = {peer.id for peer in membership.peers if peer.address.rpartition(":")[0] == address}
     member_ids = {m.id for m in membership.members}
@@ -203,7 +217,7 @@ def remove_store_agent(traces: HostTraces) -> Stage:
 
 
 def remove_registration(traces: HostTraces) -> Stage:
-    """Remove the engine's registration from the store."""
+    """Plan deleting the key with which the departed host's Docker engine registered in the store."""
     steps = []
     for node, value in sorted(traces.known.registered.items()):
         if node.rpartition(":")[0] == traces.address:
@@ -215,7 +229,7 @@ def remove_registration(traces: HostTraces) -> Stage:
 
 
 def announce_removed_endpoints(traces: HostTraces) -> Stage:
-    """Tell the other engines which containers are gone.
+    """Plan telling the other engines by gossip that the departed host's containers are gone.
 
     An engine that leaves announces that of its own containers, but not the endpoints that other hosts remove
     for it.
@@ -243,7 +257,7 @@ def list_endpoints_to_announce(traces: HostTraces) -> tuple[DepartedEndpoint, ..
 
 
 def disconnect_stale_endpoints(traces: HostTraces) -> Sequence[Stage]:
-    """Remove the endpoints that the host has left in the store."""
+    """Plan removing the container endpoints that the departed host has left in the store."""
     live, address = traces.live, traces.address
     return plan_repair(
         live, check_stale_endpoints(live, _locate_stale_endpoints_at(live, address)), gone=(address,)
@@ -257,14 +271,14 @@ def check_endpoints_deletable(live: Live, address: str) -> list[Refused]:
 
 
 def _locate_stale_endpoints_at(live: Live, address: str) -> Places:
-    """Return the locations of all endpoints, keeping of the stale ones only those that were at this
-    address."""
+    """Return which host has each overlay endpoint. Stale endpoints, which have no container, are included
+    only for the host at ``address``."""
     places = locate_containers(live)
     return replace(places, stale=tuple(e for e in places.stale if e.locator == address))
 
 
 def remove_fdb_entries(traces: HostTraces) -> Stage:
-    """Remove the FDB and neighbour entries that lead to the host from all other hosts."""
+    """Plan deleting the other hosts' FDB and neighbour entries that lead to the departed host."""
     why = f"they lead to {traces.name}, which leaves"
     return Stage("rows", tuple(plan_vtep_entry_removal(traces.live, traces.address, why)))
 
@@ -297,7 +311,8 @@ def plan_vtep_entry_removal(live: Live, address: str, reason: str) -> list[Repai
 
 
 def plan_boot_peer_update(live: Live) -> Stage:
-    """Bring the list of peers in each boot unit in line with these hosts."""
+    """Plan updating the peer addresses in each remaining host's service that rejoins the overlay after a
+    reboot."""
     steps = (
         step
         for name, host in live.facts.hosts.items()

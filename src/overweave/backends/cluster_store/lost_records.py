@@ -116,8 +116,11 @@ def check_lost_records(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _iter_confirmed_unrecorded(facts: FleetFacts) -> Iterator[tuple[str, Attachment]]:
-    """Yield the unrecorded attachments that the second pass also found, if there was one. When a container
-    ends, the store forgets it a moment before its engine lists it as ended."""
+    """Yield the host and attachment of each running container that the store has no entry for, unless a
+    second look at the host found it gone.
+
+    When a container ends, the store forgets it a moment before its engine lists it as ended.
+    """
     for host, attachments in find_unrecorded_attachments(facts).items():
         second_pass = facts.remembered.get(host)
         remaining = None if second_pass is None else {joined.endpoint for joined in second_pass.joined}
@@ -125,6 +128,8 @@ def _iter_confirmed_unrecorded(facts: FleetFacts) -> Iterator[tuple[str, Attachm
 
 
 def _format_vni_suffix(facts: FleetFacts, network: str) -> str:
+    """Return text such as ", VNI 256" with the VXLAN ids that hosts use for a network, or "" if none is
+    known."""
     segments = [s for remembered in facts.remembered.values() for s in remembered.segments.get(network, ())]
     vnis = sorted({segment.vni for segment in segments})
     return f", VNI {abbreviate_names(map(str, vnis))}" if vnis else ""

@@ -21,6 +21,7 @@ from .preflight import store
 
 
 def _has_store_server(live: Live, name: str) -> bool:
+    """Return whether the named host has a Consul or etcd server that Overweave manages."""
     host = live.facts.hosts[name]
     is_managed = bool(host.store_config) or store_agent.find_managed_agent(host) is not None
     config = host.store_config
@@ -30,7 +31,10 @@ def _has_store_server(live: Live, name: str) -> bool:
 
 def check_host_can_leave(live: Live, name: str, address: str, *, disconnect: bool) -> list[Refused]:
     """Return the refusals that prevent the removal of a reachable host. ``live`` includes the host;
-    ``address`` is the one that the other hosts know it by."""
+    ``address`` is the one that the other hosts know it by.
+
+    With ``disconnect``, containers that are still on the overlay are no obstacle.
+    """
     if partial_fleet := findings_to_refusals(
         f for f in store.check_servers_in_fleet(live.facts) if f.host == name
     ):
@@ -49,8 +53,8 @@ def check_host_can_leave(live: Live, name: str, address: str, *, disconnect: boo
 
 
 def check_no_unnamed_engines(live: Live, name: str, address: str) -> list[Refused]:
-    """Return a refusal if engines of hosts that were not named are registered in the store. ``address`` is
-    the leaving host's."""
+    """Return a refusal to remove the host ``name``, at ``address``, if the store lists Docker engines outside
+    the hosts given to this command. Those engines would not be cleaned up."""
     fleet_addresses = {*live.vteps.values(), *live.chosen.values(), address}
     nodes = live.records.nodes if live.records else frozenset[str]()
     foreign_nodes = sorted(node for node in nodes if node.rpartition(":")[0] not in {*fleet_addresses, ""})
@@ -81,6 +85,7 @@ def check_server_not_moved(live: Live, name: str, address: str) -> list[Refused]
 
 
 def make_no_leader_refusal(name: str) -> Refused:
+    """Build the error that the named host can't be removed while the store has no leader."""
     return Refused(
         "the store has no leader, so this host can't be removed from it",
         host=name,

@@ -41,7 +41,7 @@ def detect_store_kind(host: HostFacts) -> str:
 
 
 def mark_servers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-    """The fleet with the hosts marked that run a server of the store.
+    """Return the fleet with ``store`` set on each host that is to run a Consul or etcd server.
 
     These are the hosts that the inventory marks, else the hosts that run a server now. The files on the hosts
     say which: the order of ``-H`` must not move a store with all its networks. Other hosts are added only if
@@ -60,6 +60,8 @@ def mark_servers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
 
 
 def _find_current_server_hosts(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[str]:
+    """Return the hosts that run a store server, according to the most common server list in the hosts'
+    files."""
     server_lists = [addresses for host in hosts.values() if (addresses := list_configured_servers(host))]
     for addresses in dict.fromkeys(sorted(server_lists, key=server_lists.count, reverse=True)):
         servers = [

@@ -24,8 +24,8 @@ T = TypeVar("T")
 
 
 def derive_remaining_fleet(live: Live, names: Collection[str]) -> Live:
-    """Return the live state with only these hosts, with servers and addresses chosen as a deployment of them
-    would."""
+    """Return the observed fleet state reduced to the hosts in ``names``, with store servers and advertised
+    addresses chosen as if only they were deployed."""
     others = restrict_to_hosts(live, names)
     hosts = tuple(host for host in live.fleet.hosts if host.name in names)
     others = others.with_fleet(mark_servers(replace(live.fleet, hosts=hosts), others.facts.hosts))
@@ -34,7 +34,8 @@ def derive_remaining_fleet(live: Live, names: Collection[str]) -> Live:
 
 
 def restrict_to_hosts(live: Live, names: Collection[str]) -> Live:
-    """Return the live state with only these hosts' facts, leaving the fleet's definition as it is."""
+    """Return the observed fleet state with only the facts of the hosts in ``names``. The configured host list
+    is unchanged."""
 
     def filter_hosts(by_host: Mapping[str, T]) -> dict[str, T]:
         return {name: value for name, value in by_host.items() if name in names}
@@ -44,8 +45,8 @@ def restrict_to_hosts(live: Live, names: Collection[str]) -> Live:
 
 
 def exclude_engine(live: Live, address: str, released_endpoints: Collection[str] = ()) -> Live:
-    """Return the state once no host knows the engine at this address any more. ``released_endpoints`` are the
-    endpoints that this engine releases itself."""
+    """Return the fleet state as it will be when the Docker engine at ``address`` has left the gossip and the
+    store. ``released_endpoints`` are the ids of the endpoints that it deletes itself."""
     views = {
         name: replace(view, members=tuple(m for m in view.members if str(m.address) != address))
         for name, view in live.facts.views.items()
@@ -66,6 +67,7 @@ def is_alive_in_gossip(live: Live, members: Sequence[ConsulMember], address: str
 
 
 def list_endpoints_at(live: Live, address: str) -> tuple[EndpointRecord, ...]:
+    """Return the store's container endpoints on the host that advertises this address."""
     return tuple(e for e in live.endpoints if e.locator == address)
 
 
@@ -80,6 +82,7 @@ def find_foreign_engines(
     names_at: dict[str, set[str]] = {}
 
     def add_engine(address: str, name: str = "") -> None:
+        """Note an engine's address and any name for it, unless the address is not valid IPv4."""
         if normalize_ipv4(address):
             names_at.setdefault(address, set()).update({name} - {""})
 

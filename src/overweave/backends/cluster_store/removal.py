@@ -54,6 +54,10 @@ class ClusterRemoval(Removal):
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
     ) -> tuple[Plan, str]:
+        """Plan the removal of a reachable host, and return the plan with the host's advertised address.
+
+        Containers on the overlay cause a refusal, unless ``disconnect`` allows disconnecting them.
+        """
         address = address or live.chosen.get(name, "")
         raise_refusals(obstacles.check_host_can_leave(live, name, address, disconnect=disconnect))
         return leave.plan_host_removal(
@@ -63,8 +67,8 @@ class ClusterRemoval(Removal):
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
     ) -> tuple[Plan, str]:
-        """Plan the removal of a dead host's traces, and return the plan with the address that the host
-        had."""
+        """Plan deleting a dead host's entries from the store and the other hosts, and return the plan with
+        the address that the host had."""
         if live.records is None:
             raise obstacles.make_no_leader_refusal(name)
         membership = read_store_membership(session)
@@ -88,7 +92,8 @@ class ClusterRemoval(Removal):
         return make_plan(*traces, *(store_settings.stages or (plan_boot_peer_update(others),))), address
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
-        """Refuse if only a part of the overlay was named, unless ``alone`` is set. No steps are needed."""
+        """Refuse a teardown if hosts of the overlay are missing from the command, unless ``alone`` says to go
+        on without them. Return an empty plan, since nothing needs preparing."""
         nodes = frozenset(a.node for a in choose_advertise_addresses(facts)[0].values())
         # An external store stays as it is, together with the other engines that use it.
         others = [] if facts.fleet.store.external else store.check_no_foreign_engines(facts, nodes)
@@ -96,6 +101,8 @@ class ClusterRemoval(Removal):
         return Plan()
 
     def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        """Plan removing the overlay, the store and Docker's cluster flags. ``alone`` means that the overlay's
+        other hosts are dead."""
         return teardown.plan_teardown(facts, alone=alone)
 
     def unseen_users(self, session: Session, facts: FleetFacts, plan: Plan) -> list[Refused]:
@@ -103,11 +110,12 @@ class ClusterRemoval(Removal):
         return check_store_only_containers(facts, plan, lambda name: session.hosts[name].engine)
 
     def begin_destroy(self, session: Session) -> None:
-        """Do nothing, because the record of a proof is removed together with the store."""
+        """Do nothing before a teardown: the note that the network passed its connectivity test is deleted
+        with the store."""
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        """Return the address of every registered engine and store server, each with the port at which to
-        probe it; empty for an external store."""
+        """Return where to probe for hosts that may be missing from the command: the address of every
+        registered engine and store server, each with a port. It is empty for an external store."""
         if facts.fleet.store.external:
             return {}
         engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
@@ -123,6 +131,7 @@ class ClusterRemoval(Removal):
 
 
 def read_store_membership(session: Session) -> StoreMembership:
+    """Fetch the Docker engines registered in the store, and Consul's agents and Raft peers."""
     in_etcd = session.fleet.store.is_etcd
     return StoreMembership(
         members=list_store_agents(session),
@@ -160,7 +169,8 @@ def _find_dead_host_address(
 
 
 def _require_forgettable(live: Live, others: Live, name: str, address: str) -> None:
-    """Refuse if the traces of the dead host at this address can't be removed safely.
+    """Refuse if the entries of the dead host at ``address`` can't safely be deleted from the store and the
+    other hosts.
 
     ``live`` includes the new machine if there is one; ``others`` are the hosts that stay.
     """
@@ -188,6 +198,7 @@ def _wait_until_declared_dead(session: Session, live: Live, name: str, address: 
     gossip = {other: str(gossip_view.address) for other, gossip_view in live.facts.views.items()}
 
     def is_silent() -> bool:
+        """Return whether neither Docker's nor Consul's gossip still lists the address as alive."""
         answers = session.each(
             gossip, lambda other: fetch_gossip_view(session.hosts[other], gossip[other])
         ).all()

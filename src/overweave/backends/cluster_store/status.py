@@ -14,6 +14,8 @@ from .placement import collect_server_addresses
 
 
 class ClusterStatus(Status):
+    """The parts of `fab status` that are specific to a network with a Consul or etcd store."""
+
     words = Words("store", "server of the store", "has the store", "store: ", gossip=True)
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
@@ -75,6 +77,8 @@ def _describe_store_agent(host: HostFacts) -> str:
 
 
 def _describe_membership_problem(facts: FleetFacts, host: HostFacts) -> str:
+    """Return why the host is no working member of the cluster, such as an unregistered engine; "" if it is
+    one."""
     if (part := store_agent.find_managed_agent(host)) and not part.running:
         return "its part of the store is stopped"
     if facts.led_store and host.advertised not in {node.rpartition(":")[0] for node in facts.led_store.nodes}:

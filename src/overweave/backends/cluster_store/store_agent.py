@@ -35,6 +35,7 @@ def find_agent(host: HostFacts) -> StoreAgent | None:
 
 
 def _find_service(host: HostFacts) -> StoreAgent | None:
+    """Return the store agent that is installed as a systemd service, if there is one."""
     if not host.service.unit:
         return None
     return StoreAgent(SERVICE, host.service.running, True, host.service.made_from, UNIT)
@@ -77,12 +78,14 @@ def is_managed_agent_running(host: HostFacts) -> bool:
 
 
 def has_data(host: HostFacts) -> bool:
-    """Whether a host has data of a server or an agent, as far as its engine answers."""
+    """Return whether the host has Consul or etcd data on disk. Docker volumes are seen only while the engine
+    answers."""
     return host.service.data or bool(list_store_volumes(host))
 
 
 def get_managed_container_name(host: HostFacts) -> str:
-    """The name of the store's container that Overweave made, also beside a service; "" for none."""
+    """Return the name of the store container that Overweave created on the host, even if the host also has
+    the store as a service; "" for none."""
     agent = _find_container(host)
     return agent.container if agent is not None and agent.ours else ""
 

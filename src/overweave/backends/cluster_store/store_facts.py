@@ -43,6 +43,7 @@ def gather_store_state(session: Session) -> StoreState:
 
 
 def _gather_consul_state(session: Session, facts: FleetFacts, answers: ConsulAnswers) -> StoreState:
+    """Add Consul's members, raft peers, sessions and keys to ``answers``, and return the status report."""
     store = make_consul_client(session)
     try:
         members = store_facts.fetch_members(store)
@@ -75,6 +76,7 @@ def _gather_consul_state(session: Session, facts: FleetFacts, answers: ConsulAns
 
 
 def _gather_etcd_state(session: Session, facts: FleetFacts, answers: EtcdAnswers) -> StoreState:
+    """Add etcd's servers and keys to ``answers``, and return the status report."""
     store = make_etcd_client(session)
     try:
         servers = gather_etcd_servers(session, facts)
@@ -96,6 +98,7 @@ def gather_etcd_servers(
     members = etcd_facts.fetch_members(make_etcd_client(session))
 
     def query_member(id_: str) -> etcd_facts.ServerState:
+        """Ask the etcd server with this member id for its state."""
         address = next(member.client for member in members if member.id == id_)
         if not address:
             raise StoreError("it has never started")

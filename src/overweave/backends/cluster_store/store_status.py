@@ -74,7 +74,8 @@ class EtcdAnswers(StoreAnswers):
 
 @frozen
 class EtcdRaft:
-    """Raft on a server of etcd, which does not say when it last heard from the leader."""
+    """The raft state of one etcd server. ``last_contact`` is always None: etcd does not report when it last
+    heard from the leader."""
 
     state: str
     term: int
@@ -210,6 +211,8 @@ def _build_store_state(
     clients: tuple[ConsulMember, ...] = (),
     other_sessions: int = 0,
 ) -> StoreState:
+    """Assemble the report of `fab store-status`, still without its problems. ``store`` is the product's
+    display name."""
     sizes = records.sizes if records else {}
     expiries = {**answers.certificates, **({"": answers.authority} if answers.authority else {})}
     return StoreState(
@@ -230,6 +233,8 @@ def _build_store_state(
 
 
 def _build_etcd_server_status(member: etcd.EtcdMember, answer: etcd.ServerState | str) -> ServerStatus:
+    """Build one etcd server's row of the report. A string as ``answer`` is an error, and marks the server as
+    failed."""
     if isinstance(answer, str):
         return ServerStatus(member.name, member.address, False, True, "failed", "", None)
     return ServerStatus(
@@ -272,8 +277,10 @@ def _list_consul_servers(answers: ConsulAnswers) -> tuple[ServerStatus, ...]:
 def _list_engine_registrations(
     answers: StoreAnswers, registered: Mapping[str, tuple[str, str]]
 ) -> tuple[EngineRegistration, ...]:
-    """List the registrations of the fleet's engines, then of all others. ``registered`` has the session and
-    the TTL of each node."""
+    """List each Docker engine's registration in the store, the fleet's engines first.
+
+    ``registered`` maps each registered engine's address and port to its session id and TTL.
+    """
     hosts = {node: host for host, node in answers.engines.items()}
     return tuple(
         EngineRegistration(hosts.get(node, ""), node, *registered.get(node, ("", "")), node in registered)

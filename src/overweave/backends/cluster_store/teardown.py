@@ -24,7 +24,8 @@ def plan_teardown(facts: FleetFacts, *, alone: bool = False) -> Plan:
 
     The network is removed while the store still answers, and the store before its engine restarts.
 
-    ``alone``: other hosts are dead. Their endpoints keep the network, so it goes with the store.
+    Pass ``alone`` if other hosts are dead. Their stale endpoints block the network's removal, so it is left
+    to disappear with the store.
     """
     network_phases = () if alone else (remove_network,)
     store_phases = (
@@ -36,13 +37,13 @@ def plan_teardown(facts: FleetFacts, *, alone: bool = False) -> Plan:
 
 
 def remove_anchors_and_probes(facts: FleetFacts) -> Stage:
-    """Remove the anchors, and probes that a proof has left."""
+    """Plan the removal of the idle anchor containers, and of probes left by connectivity tests."""
     probes = (step for host in facts.hosts.values() for step in remove_left_over_probes(host))
     return Stage("probes and anchors", (*remove_anchors(facts, TEARDOWN_REASON), *probes))
 
 
 def remove_network(facts: FleetFacts) -> Stage:
-    """Remove the network, on one host for all."""
+    """Plan the overlay's removal on one host, which removes it for all hosts."""
     name = facts.fleet.network.name
     hosts = [
         h for h in facts.fleet.names if any(n.name == name for n in _list_global_overlays(facts.hosts[h]))
@@ -51,7 +52,7 @@ def remove_network(facts: FleetFacts) -> Stage:
 
 
 def remove_store_and_configuration(facts: FleetFacts) -> Stage:
-    """Remove the store with its data, and restart the engines without it."""
+    """Plan to remove the store with its data, and to restart the engines without it."""
     store_is_down = facts.led_store is None
     steps = (
         step
@@ -66,6 +67,7 @@ def _list_global_overlays(host: HostFacts) -> list[NetworkFact]:
 
 
 def must_keep_store(facts: FleetFacts) -> bool:
+    """Return whether the store survives the teardown, because it is external or other overlays use it."""
     return bool(facts.fleet.store.external) or _store_has_other_networks(facts)
 
 
@@ -104,7 +106,8 @@ def plan_host_restore(host: HostFacts, *, store_is_down: bool = False) -> list[S
 
 
 def remove_store(host: HostFacts, why: str) -> list[Step]:
-    """Remove a host's part of the store, with its data and all files that only the store needs."""
+    """Return the steps that remove a host's store server or agent, with its data and all files that only the
+    store needs."""
     steps = [
         *backup_timer.plan_backup_timer_removal(host.name, host.backup, why),
         *agent_steps.plan_store_agent_removal(host, why),

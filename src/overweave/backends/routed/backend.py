@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 
 class RoutedBackend(BaseBackend):
+    """The backend that gives each host a bridge with its own subnet, and routes between the bridges."""
+
     noun, scope = "routed network", "local"
     data_path = DATA_PATH
     ipv6 = True
@@ -42,18 +44,21 @@ class RoutedBackend(BaseBackend):
 
     @cached_property
     def checks(self) -> Checks:
+        """The checks that this backend adds to `fab preflight` and `fab doctor`."""
         from .checks import RoutedChecks
 
         return RoutedChecks()
 
     @cached_property
     def status(self) -> Status:
+        """The object that describes a routed network for `fab status`."""
         from .status import RoutedStatus
 
         return RoutedStatus()
 
     @cached_property
     def removal(self) -> Removal:
+        """The object that plans the removal of hosts or of the whole routed network."""
         from .removal import RoutedRemoval
 
         return RoutedRemoval()
@@ -70,9 +75,11 @@ class RoutedBackend(BaseBackend):
         return FleetFacts(fleet, hosts)
 
     def is_member(self, host: HostFacts) -> bool:
+        """Return whether the routed network's agent is installed on the host."""
         return host.routed.there
 
     def creates_networks(self, host: HostFacts) -> bool:
+        """Return False: no host creates a Docker network on behalf of the others."""
         return False
 
     def vxlan_port(self, facts: FleetFacts) -> int:
@@ -81,14 +88,15 @@ class RoutedBackend(BaseBackend):
         return facts.fleet.routed.port or deploy.DEFAULT_VXLAN_PORT
 
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
+        """Describe how the existing Docker network differs from the wanted settings."""
         return network.list_differences(facts, existing)
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.plan_deployment(facts)
 
     def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
-        """Return the agents' shared key by its file's path. Raises `Refused` if an agent is not up to
-        date."""
+        """Return the secret with which the hosts' agents authenticate each other, keyed by its file path.
+        Raises `Refused` if an agent is not up to date."""
         key = facts.fleet.routed.key
         assert key
         for name in facts.fleet.names:
@@ -99,8 +107,8 @@ class RoutedBackend(BaseBackend):
         return {KEY: key}
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-        """Add reconnections if the plan replaces the network, and the connections that a new policy would
-        cut."""
+        """Return the plan with steps that reconnect containers if it replaces the network, and with a list of
+        the connections that a new access policy would block."""
         if any(isinstance(step, RemoveNetwork) for step in plan.steps):
             plan = add_reconnections(session, facts, plan)
         if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):

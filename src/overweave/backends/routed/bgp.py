@@ -36,7 +36,7 @@ def resolve_bgp_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> BgpCon
 
 
 def pick_sample_address(network: str) -> str:
-    """Return an address whose route stands for that of the whole network."""
+    """Return one address inside the CIDR ``network``, with which to look up the route to that network."""
     parsed = ip_network(network)
     return str(parsed[-2 if parsed.num_addresses > 1 else 0])
 
@@ -56,8 +56,11 @@ def get_bgp_facts(host: HostFacts) -> BgpFacts:
 
 
 def select_routers(bgp: BgpConfig, bgp_facts: BgpFacts) -> list[Router]:
-    """Return the routers that a host peers with: in each address family those on its links, or else all. So
-    each rack has its own."""
+    """Return the BGP routers that a host peers with: per address family the directly connected routers, or
+    all if there are none.
+
+    This lets hosts in each rack peer with that rack's routers.
+    """
     on_link = [router.address for router in bgp.routers if _is_on_link(router, bgp_facts)]
     return [
         candidate
@@ -76,7 +79,8 @@ def list_uplink_interfaces(bgp: BgpConfig, bgp_facts: BgpFacts) -> tuple[str, ..
 
 
 def build_shared_bgp(facts: FleetFacts, assigned: slices.SliceAssignment) -> BgpConfig | None:
-    """Return the BGP settings that all hosts share, with each host's uplink; None if BGP is off."""
+    """Return the BGP settings that all hosts share, including each host's interfaces towards the routers;
+    None if BGP is off."""
     if not (bgp := resolve_bgp_settings(facts.fleet, facts.hosts)):
         return None
     latest, admitted = (
@@ -105,7 +109,8 @@ def build_shared_bgp(facts: FleetFacts, assigned: slices.SliceAssignment) -> Bgp
 
 
 def get_announced_slice(config: RoutedConfig, router: Router) -> str:
-    """Return the host's slice in the router's address family; "" if the network lacks that family."""
+    """Return the host's container subnet to announce to ``router``; "" if the network lacks the router's
+    address family."""
     return next(iter(filter_same_family(map(str, config.slices(config.number)), router.address)), "")
 
 
@@ -143,7 +148,7 @@ def _resolve_password(facts: FleetFacts) -> Secret | None:
 
 
 def plan_announcement(host: HostFacts, config: RoutedConfig, password: Secret | None) -> Iterator[Step]:
-    """Yield the steps that install and run BIRD to announce the host's slice."""
+    """Yield the steps that install and run BIRD to announce the host's container subnet over BGP."""
     bgp_facts = get_bgp_facts(host)
     if not config.bgp or bgp_facts.is_foreign:
         return
@@ -187,9 +192,10 @@ def plan_bgp_removal(host: HostFacts, why: str) -> Iterator[Step]:
 def add_bgp_stages(
     stages: Sequence[Stage], facts: FleetFacts, configs: Mapping[str, RoutedConfig]
 ) -> list[Stage]:
-    """Put the stage that starts BGP before ``stages``, and the stage that removes it after them.
+    """Return the plan's ``stages`` with a stage that starts BGP before them, and a stage that removes
+    unwanted BGP after them.
 
-    Containers give up NAT only while the routers have sessions to learn their slices from.
+    In this order, containers go without NAT only while the routers can learn their subnets over BGP.
     """
     hosts, password = facts.hosts, _resolve_password(facts)
     start_steps = (

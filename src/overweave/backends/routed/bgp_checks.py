@@ -80,7 +80,8 @@ def check_bgp_preconditions(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _check_routes(host: HostFacts, bgp: BgpConfig) -> Iterator[Finding]:
-    """Check the host's routes to its routers and to the admitted networks."""
+    """Check the host's routes to its BGP routers, and to the outside networks that may reach its
+    containers."""
     bgp_facts = get_bgp_facts(host)
     routers = [router.address for router in select_routers(bgp, bgp_facts)]
     if unreachable := [address for address in routers if address not in bgp_facts.hops]:
@@ -124,6 +125,8 @@ def _check_firewalld_forwarding(host: HostFacts) -> Iterator[Finding]:
 
 
 def _check_routing_daemon(host: HostFacts, config: RoutedConfig) -> Iterator[Finding]:
+    """Warn if the host runs a routing daemon of its own, and yield an error if BIRD is too old or can't be
+    installed."""
     bgp_facts = get_bgp_facts(host)
     if bgp_facts.is_foreign:
         yield warning(
@@ -141,8 +144,8 @@ def _check_routing_daemon(host: HostFacts, config: RoutedConfig) -> Iterator[Fin
 
 
 def format_foreign_daemon_hint(config: RoutedConfig, bgp_facts: BgpFacts) -> str:
-    """Return what to add to the host's own routing daemon so that it announces the slice. Existing sessions
-    keep their settings."""
+    """Return advice on what to add to a routing daemon that Overweave does not manage, so that it announces
+    the host's container subnet. Existing BGP sessions keep their settings."""
     assert config.bgp
     routers = select_routers(config.bgp, bgp_facts)
     new_routers = [router for router in routers if router.address not in bgp_facts.peers]
@@ -228,6 +231,7 @@ def find_bgp_faults(facts: FleetFacts) -> Iterator[Fault]:
 
 
 def _find_foreign_daemon_faults(host: HostFacts, config: RoutedConfig, bgp: BgpConfig) -> Iterator[Fault]:
+    """Warn if a routing daemon that Overweave does not manage lacks a BGP session with one of the routers."""
     bgp_facts = get_bgp_facts(host)
     if missing_peers := [
         router.address for router in select_routers(bgp, bgp_facts) if router.address not in bgp_facts.peers
@@ -244,6 +248,7 @@ def _find_foreign_daemon_faults(host: HostFacts, config: RoutedConfig, bgp: BgpC
 
 
 def _find_managed_bird_faults(host: HostFacts, config: RoutedConfig, bgp: BgpConfig) -> Iterator[Fault]:
+    """Yield faults if the BIRD that Overweave set up is stopped, is disabled, or has sessions down."""
     bgp_facts = get_bgp_facts(host)
     if bgp_facts.runs:
         yield from (Fault(finding, moment=RECONNECT_SECONDS) for finding in _check_sessions_up(host, bgp))

@@ -41,6 +41,8 @@ def _find_bgp_faults_if_used(live: Live, places: Places) -> Iterator[Fault]:
 
 
 class RoutedChecks(Checks):
+    """The checks and repairs that a routed network adds to `fab preflight`, `fab doctor` and `fab repair`."""
+
     same_host_name = (Severity.NOTE, "a routed network knows its hosts by their slices")
     not_joined = "has no slice of the routed network"
 
@@ -71,7 +73,7 @@ class RoutedChecks(Checks):
         }
 
     def preflight_in_doctor(self) -> Sequence[Check]:
-        """Return the preflight-style checks that doctor runs as well."""
+        """Return the pre-deployment checks that `fab doctor` also runs on a deployed network."""
         return (
             flannel.check_deployed_network,
             policy.check_packet_mark_conflicts,
@@ -88,12 +90,14 @@ class RoutedChecks(Checks):
         return Vnis(other_port="give the network another port: `routed: {port: 8473}` in the inventory")
 
     def knows_all_members(self, facts: FleetFacts) -> bool:
+        """Return whether the routed network's member list covers every host that the firewall rules must let
+        in."""
         # An overlay beside the routed network shares the firewall's rules, and may have other hosts.
         has_overlay = any(host.member.there or host.uses_store for host in facts.hosts.values())
         return not has_overlay and slices.find_newest_config(facts.fleet, facts.hosts) is not None
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Return the names of the network's members that this run does not include."""
+        """Return the names of the network's member hosts that were not given to this command."""
         return [member.name for member in slices.list_unnamed_members(facts)]
 
     def first_repair(

@@ -10,7 +10,8 @@ from . import slices
 
 
 def has_named_twin(facts: FleetFacts, name: str) -> bool:
-    """Say whether another host of this run has the same identity in its settings."""
+    """Return whether another host given to this command has the same member identity as host ``name``, as
+    after cloning a disk."""
     identities = {
         host: config.local_member[:2]
         for host, config in slices.collect_configs(facts.fleet, facts.hosts).items()
@@ -19,7 +20,10 @@ def has_named_twin(facts: FleetFacts, name: str) -> bool:
 
 
 def has_unnamed_original(session: Session, facts: FleetFacts, name: str) -> bool:
-    """Say whether an agent answers at the address in a host's settings, though no host of this run has it."""
+    """Return whether host ``name`` seems to be a clone of a running host that was not given to this command.
+
+    The sign is that an agent answers at the address in its settings, though no given host has that address.
+    """
     config = facts.hosts[name].routed.config
     if not config or config.mode == TUNNEL:
         return False

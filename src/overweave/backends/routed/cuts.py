@@ -39,6 +39,7 @@ def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan
     cuts = group_by_key(_find_cut_connections(gathered.flows, before, Policy(rules, config)))
 
     def annotate_step(step: Step) -> Step:
+        """Attach to a `SetPolicy` step the connections that it would block; return other steps unchanged."""
         if not isinstance(step, SetPolicy) or step.host not in old_rules:
             return step
         return replace(step, cuts=tuple(cuts.get(step.host, ())), unread=gathered.unread.get(step.host, ""))
@@ -56,6 +57,8 @@ def _find_cut_connections(
     """
 
     def was_allowed(flow: Flow) -> bool:
+        """Return whether the old policy allowed the flow on all its hosts. False if the rules of one of them
+        don't change."""
         return all(
             host in before and not flow.with_policy_verdict(before[host]).denial for host in flow.hosts
         )

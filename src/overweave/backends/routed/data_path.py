@@ -43,13 +43,16 @@ class RoutedDataPath(DataPath):
     list_hosts_in_policy = staticmethod(find_hosts_named_in_policy)
 
     def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[RequiredPort]) -> str:
+        """Return the consequence of the first required port that is blocked; "" if none is."""
         return next((need.matters for need in needs if need.port in blocked), "")
 
     def owns_network(self, network: NetworkFact) -> bool:
+        """Return whether the Docker network is a host's bridge of a routed network."""
         return bool(network.routed)
 
     def identify_network(self, network: NetworkFact) -> str:
-        """Return the network's range, because each slice has its own id."""
+        """Return the network's address range as its identity across hosts, because its Docker id differs on
+        each host."""
         return network.routed
 
     def describe_network(self, network: NetworkFact) -> str:
@@ -62,6 +65,8 @@ class RoutedDataPath(DataPath):
         return self.compute_container_mtu(network) + (parse_uint(network.labels.get(OVERHEAD_LABEL, "")) or 0)
 
     def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+        """Describe how packets travel between the hosts (VXLAN or not, device, ranges), from the first
+        agent's settings."""
         from overweave.overlay.proof import signs
 
         config = next(filter(None, (host.routed.config for host in hosts)), None)
@@ -76,31 +81,42 @@ class RoutedDataPath(DataPath):
         )
 
     def carries_network(self, host: HostFacts, network: str) -> bool:
+        """Return whether the host's agent is set up for the routed network of this name."""
         return host.routed.belongs_to_network(network)
 
     def is_installed(self, host: HostFacts) -> bool:
+        """Return whether the routed network's agent is installed on the host."""
         return host.routed.there
 
     def list_uninstalled_hosts(self, removal: Plan) -> set[str]:
+        """Return the hosts from which the ``removal`` plan removes the routed network's agent."""
         from overweave.remote.steps.routed import RemoveRouted
 
         return {step.host for step in removal.steps if isinstance(step, RemoveRouted)}
 
     def keeps_address_in_tunnel(self, host: HostFacts) -> bool:
+        """Return whether the host keeps using its normal address inside the WireGuard tunnel, as it does with
+        VXLAN."""
         return host.routed.has_vxlan
 
     def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
+        """Return ``routes`` without the routes that the routed network ``network`` itself has added on the
+        host."""
         if host.routed.belongs_to_network(network) or ((bridge := host.network(network)) and bridge.routed):
             return [route for route in routes if not route.routed]
         return routes
 
     def find_subnet_manager(self, fleet: Fleet) -> str:
+        """Return "flannel" if flannel assigns the hosts' subnets, else an empty string."""
         return FLANNEL if fleet.routed.mode == FLANNEL else ""
 
     def enforces_policy(self, host: HostFacts) -> bool:
+        """Return whether access policy rules are installed on the host."""
         return bool(host.routed.policy)
 
     def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
+        """Return the network's access policy as installed on the hosts; None if no host has the network's
+        settings."""
         agents = (host.routed for host in hosts if host.routed.belongs_to_network(network))
         best = max(agents, key=lambda agent: (bool(agent.config), bool(agent.policy)), default=None)
         return Policy(best.policy, best.config) if best and best.config else None

@@ -51,8 +51,12 @@ MODE_DESCRIPTIONS = {
 
 
 def resolve_routed_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-    """Return the fleet with its mode, port, key and IPv6 setting filled in. Unspecified settings stay as the
-    hosts have them. A key is generated only if no host has one."""
+    """Return the fleet with the routed network's transport mode, VXLAN port, agent key and IPv6 setting
+    filled in.
+
+    Unspecified settings stay as the hosts have them. The key that authenticates the agents is generated only
+    if no host has one.
+    """
     latest, wanted = slices.find_newest_config(fleet, hosts), fleet.routed
     keys = Counter(key for name in fleet.names if (key := hosts[name].routed.key))
     kept_mode = DIRECT if latest and latest.mode == DIRECT and not fleet.tunnel else VXLAN
@@ -78,11 +82,12 @@ def uses_bgp(facts: FleetFacts) -> bool:
 
 @frozen
 class RoutedPlanner(planner.Planner):
-    """The slices, sizes and agent settings from which a routed deployment is planned."""
+    """Computes the per-host subnets (slices), the MTU and the agent settings for deploying a routed
+    network."""
 
     @cached_property
     def slices(self) -> slices.SliceAssignment:
-        """The assignment of slices to hosts."""
+        """The assignment of container subnets (slices of the network's range) to hosts."""
         return slices.assign_slices(
             self.facts, {name: advertised.address for name, advertised in self.advertise.items()}
         )
@@ -122,6 +127,7 @@ class RoutedPlanner(planner.Planner):
 
     @cached_property
     def policy_changes(self) -> Mapping[str, Step]:
+        """The step that updates the access policy, for each host whose policy is not as wanted."""
         return policy.plan_policy_changes(self.facts)
 
     def build_host_config(self, name: str) -> RoutedConfig:
@@ -130,9 +136,9 @@ class RoutedPlanner(planner.Planner):
         return self.shared._replace(number=self.slices.numbers[name], interface=interface)
 
     def _build_member(self, name: str, number: int) -> RoutedMember:
-        """Build a host's entry in the list of members.
+        """Build a host's entry in the network's member list; ``number`` is the index of its subnet.
 
-        A host keeps the name with which it joined: the next command line may call it otherwise.
+        A host keeps the name with which it joined, because a later command line may name it differently.
         """
         advertised, host = self.advertise[name], self.facts.hosts[name]
         interface = host.interfaces.named(advertised.interface)
@@ -147,6 +153,7 @@ class RoutedPlanner(planner.Planner):
         return RoutedMember(number, name, advertised.address, address6)
 
     def existing_networks(self) -> dict[str, NetworkFact]:
+        """Return the Docker network with the wanted name, for each host that already has one."""
         named = ((name, self.facts.hosts[name].network(self.fleet.network.name)) for name in self.fleet.names)
         return {name: existing for name, existing in named if existing}
 
@@ -169,8 +176,11 @@ def render_agent_files(config: RoutedConfig) -> dict[str, str]:
 
 
 def plan_agent_update(host: str, installed: RoutedFacts, config: RoutedConfig, why: str = "") -> list[Step]:
-    """Return the step that gives a host these settings and a running agent; none if it has both, unless
-    ``why`` gives a reason."""
+    """Return the step that installs and starts the host's routing agent with ``config``; no step if it is up
+    to date and running.
+
+    A non-empty ``why`` forces the step, and is shown as its reason.
+    """
     wanted_files = render_agent_files(config)
     changed = {
         p
@@ -190,7 +200,8 @@ def plan_agent_update(host: str, installed: RoutedFacts, config: RoutedConfig, w
 
 
 def _install_agent(plan: RoutedPlanner, name: str) -> Iterator[Step]:
-    """Yield the steps that install the key, the agent and the policy. They need no engine."""
+    """Yield the steps that install the routing agent, its shared secret and the access policy on a host. They
+    work while Docker is down."""
     fleet, host = plan.fleet, plan.facts.hosts[name]
     installed, key = host.routed, fleet.routed.key
     assert key
@@ -205,12 +216,17 @@ def _install_agent(plan: RoutedPlanner, name: str) -> Iterator[Step]:
 
 
 def _install_nft(fleet: Fleet, host: HostFacts) -> Iterator[Step]:
+    """Yield the step that installs nftables, unless the host has it or gets it with the WireGuard tunnel."""
     if not (host.tunnel.tools.nft or fleet.tunnel):
         yield InstallPackages(host.name, "the routed network needs it", host.package_manager, ("nftables",))
 
 
 def _repair_policy_gate(plan: RoutedPlanner, name: str) -> Iterator[Step]:
-    """Yield what an engine that is down needs first: with a policy, it does not start without our files."""
+    """Yield the steps that restore nftables and the agent on a host with an access policy and a stopped
+    Docker.
+
+    On such a host, Docker does not start unless the policy can be enforced.
+    """
     host = plan.facts.hosts[name]
     if host.routed.policy and not host.running:
         yield from _install_nft(plan.fleet, host)
@@ -220,6 +236,8 @@ def _repair_policy_gate(plan: RoutedPlanner, name: str) -> Iterator[Step]:
 
 
 def _plan_host_steps(plan: RoutedPlanner, name: str) -> Iterator[Step]:
+    """Yield one host's deployment steps: nftables, images, the routing agent and the Docker bridge
+    network."""
     fleet, host = plan.fleet, plan.facts.hosts[name]
     yield from (*remove_left_over_probes(host), *planner.record_first_state(host))
     yield from (*_install_nft(fleet, host), *provide_images(fleet, host), *_install_agent(plan, name))

@@ -33,7 +33,8 @@ RECONNECT_SECONDS = 7.0
 
 
 def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
-    """Yield the faults of each host's agent, settings, Docker network and anchor."""
+    """Yield the faults of each host's routing agent, its settings, its Docker network, and the idle anchor
+    container that keeps that network in use."""
     facts, network = live.facts, live.fleet.network.name
     configs, latest = (
         slices.collect_configs(facts.fleet, facts.hosts),
@@ -91,7 +92,11 @@ def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
-    """Find what the agent lacks for its next start. An agent that still runs shows no sign of the damage."""
+    """Return an error if a file or program that the host's agent needs to start is missing or damaged, else
+    None.
+
+    An agent that is still running shows no sign of such damage.
+    """
     agent, check = host.routed, "routed.files"
     stops_engine = bool(agent.policy)
     if not agent.config:
@@ -115,6 +120,8 @@ def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
 
 
 def _find_lost_address(facts: FleetFacts, host: HostFacts) -> Finding | None:
+    """Return an error if the host no longer has the IP address by which the other hosts know it, else
+    None."""
     config = host.routed.config
     if not config or config.mode == TUNNEL or host.interfaces.find_by_address(config.local_member.address):
         return None
@@ -130,7 +137,8 @@ def _find_lost_address(facts: FleetFacts, host: HostFacts) -> Finding | None:
 
 
 def check_policies(live: Live, places: Places) -> Iterator[Fault]:
-    """Yield a fault for each host whose policy or boot-time policy gate is not as wanted."""
+    """Yield a fault for each host whose access policy is not as wanted, or whose unit that enforces it at
+    boot is missing, changed or disabled."""
     facts = live.facts
     rules = policy.resolve_wanted_rules(facts.fleet, facts.hosts)
     reference = "the others'" if facts.fleet.policy is None else "the inventory's"
@@ -185,7 +193,7 @@ def check_peer_connections(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_slices(live: Live, places: Places) -> Iterator[Fault]:
-    """Report slices that are full, or nearly so."""
+    """Report hosts whose container subnet (slice) has few or no free addresses."""
     configs = slices.collect_configs(live.fleet, live.facts.hosts)
     for pool in count_address_use(live.facts):
         if config := configs.get(pool.host):

@@ -44,9 +44,11 @@ def is_flannel_detected(fleet: Fleet, hosts: Mapping[str, HostFacts], latest: Ro
 def adopt_flannel_settings(
     fleet: Fleet, hosts: Mapping[str, HostFacts], latest: RoutedConfig | None
 ) -> Fleet:
-    """The fleet with flannel's range, size of slices and MTU. What the user has named stays, for
-    `check_preconditions` to compare. The default subnet counts as not named: `fab init` writes it into
-    inventories."""
+    """Return the fleet with flannel's address range, per-host subnet size and MTU filled in.
+
+    Values that the user has set are kept, for `check_preconditions` to compare. The default subnet counts as
+    unset, because `fab init` writes it into inventories.
+    """
     network, host_leases = fleet.network, collect_leases(fleet, hosts).values()
     shapes = Counter((lease.whole, lease.subnet.prefixlen) for lease in host_leases).most_common(1)
     if not (shapes or latest):
@@ -61,8 +63,10 @@ def adopt_flannel_settings(
 
 
 def find_vxlan_port(fleet: Fleet, hosts: Mapping[str, HostFacts], *, shared: bool = False) -> int:
-    """Return the UDP port of flannel's VXLAN device; 0 if it has none. With ``shared``, only a port that a
-    measurement's device can share counts."""
+    """Return the UDP port of flannel's VXLAN device; 0 if it has none.
+
+    ``shared`` skips devices with the GBP extension, whose port a temporary VXLAN test device could not share.
+    """
     all_flannel_facts = (hosts[name].flannel for name in fleet.names)
     return next(
         (
@@ -140,6 +144,8 @@ def _check_leases_consistent(host_leases: Mapping[str, FlannelLease]) -> list[Fi
 
 
 def _check_options_match_lease(fleet: Fleet, lease: FlannelLease) -> Iterator[Finding]:
+    """Yield errors for requested network options that conflict with flannel's lease, and for an unusable
+    subnet size."""
     length = lease.subnet.prefixlen
     for contradicts, message, option in (
         (fleet.network.subnet != lease.whole, f"has {lease.whole}, not {fleet.network.subnet}", "--subnet"),

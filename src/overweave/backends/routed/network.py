@@ -37,9 +37,9 @@ OPTIONS_LABEL = "io.overweave.options"
 
 
 def get_effective_mode(fleet: Fleet) -> str:
-    """Return the mode that carries packets between the hosts.
+    """Return how packets travel between the hosts: by VXLAN, direct routes, flannel or the WireGuard tunnel.
 
-    A network that was encrypted while it ran keeps VXLAN, inside the tunnel.
+    A network that was encrypted after its deployment keeps VXLAN, inside the tunnel.
     """
     return TUNNEL if fleet.tunnel and not fleet.tunnel.keeping else fleet.routed.mode or VXLAN
 

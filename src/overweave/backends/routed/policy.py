@@ -35,8 +35,12 @@ from .policy_mistakes import check_entries, check_selectors
 
 
 def resolve_wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:
-    """Return the inventory's rules, with the names by which the network knows the hosts. If the inventory has
-    no policy, return the hosts' newest: a command line with -H must not open the network."""
+    """Return the access rules to install: the inventory's, with host names translated to the network's member
+    names.
+
+    If the inventory has no policy, return the newest one on the hosts, so that a run with -H and no inventory
+    does not remove all restrictions.
+    """
     if fleet.policy is None:
         return next(iter(_list_newest_policies(fleet, hosts)), ())
     member_names = {
@@ -44,6 +48,7 @@ def resolve_wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[
     }
 
     def translate_host_names(allow: Allow) -> Allow:
+        """Replace the inventory's host names in an allow entry by the names under which the hosts joined."""
         names = tuple(member_names.get(name, name) for name in allow.values)
         return allow._replace(values=names) if allow.kind == HOSTS else allow
 
@@ -51,6 +56,7 @@ def resolve_wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[
 
 
 def get_newest_revision(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> int:
+    """Return the highest revision number of the access policy on any host."""
     return max(hosts[name].routed.revision for name in fleet.names)
 
 
@@ -101,7 +107,8 @@ def plan_policy_changes(facts: FleetFacts) -> dict[str, SetPolicy]:
 
 
 def _list_attached(facts: FleetFacts) -> list[tuple[str, Container, frozenset[str]]]:
-    """List the users' containers on the network, each with its host and its terms."""
+    """List the users' containers on the network, each with its host and the name and label terms that policy
+    selectors match."""
     return [
         (name, container, terms)
         for name in facts.fleet.names
@@ -112,7 +119,8 @@ def _list_attached(facts: FleetFacts) -> list[tuple[str, Container, frozenset[st
 
 
 def _find_protected(rules: tuple[Rule, ...], containers: Mapping[str, frozenset[str]]) -> set[str]:
-    """Return the containers that not everybody may reach."""
+    """Return the names of the containers whose incoming traffic ``rules`` restrict. ``containers`` maps each
+    name to the terms that selectors match."""
     limiting = [rule for rule in rules if rule.direction == INGRESS]
     selected = SelectorIndex({rule.selector for rule in limiting})
     opened = SelectorIndex({rule.selector for rule in limiting if Allow() in rule.allow})
@@ -187,7 +195,11 @@ def check_policy_preconditions(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_wanted_selectors(facts: FleetFacts) -> Iterator[Finding]:
-    """Report selectors without a container. A run that only keeps the hosts' policy is not refused."""
+    """Report policy selectors that match no container.
+
+    A likely typo is an error if the policy comes from the inventory, and only a warning if the hosts'
+    existing policy is kept.
+    """
     return check_selectors(
         resolve_wanted_rules(facts.fleet, facts.hosts),
         {terms for _, _, terms in _list_attached(facts)},

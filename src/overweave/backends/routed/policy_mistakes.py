@@ -37,6 +37,7 @@ class _ContainerTermIndex:
         self.spellings = {term.lower(): term for term in sorted(self._by_term)}
 
     def has_match(self, selector: Sequence[str]) -> bool:
+        """Return whether some container has all the names and labels in ``selector``."""
         candidates = min((self._by_term.get(term, []) for term in selector), key=len)
         return any(terms.issuperset(selector) for terms in candidates)
 
@@ -49,8 +50,11 @@ def check_selectors(
     refuse: bool,
     has_all_hosts: bool,
 ) -> Iterator[Finding]:
-    """Report selectors that match none of the containers with these ``terms``. With ``refuse``, one that
-    would match in its obvious reading is an error."""
+    """Report policy selectors that match no container. ``terms`` has each container's set of name and labels.
+
+    ``refuse`` makes a likely typo an error instead of a warning. Other unmatched selectors are reported only
+    with ``has_all_hosts``, when all containers are known.
+    """
     containers, unmatched = _ContainerTermIndex(terms), []
     for number, rule in enumerate(rules, 1):
         for selector in dict.fromkeys(iter_selectors([rule])):
@@ -76,7 +80,8 @@ def check_selectors(
 
 
 def _suggest_correction(selector: Selector, containers: _ContainerTermIndex) -> str:
-    """Return advice on rewriting a selector that would match in its obvious reading; "" if there is none."""
+    """Return advice on fixing a selector that matches nothing because of a likely syntax or case mistake; ""
+    if no mistake is recognized."""
     reinterpreted = (
         part
         for term in selector
@@ -101,7 +106,8 @@ def _suggest_correction(selector: Selector, containers: _ContainerTermIndex) -> 
 
 
 def _reinterpret_label(term: str) -> Iterator[str]:
-    """Yield the terms that kubectl, YAML or a shell would see in a label."""
+    """Yield the label terms that the author probably meant by a label in kubectl, YAML or shell syntax, such
+    as "a=1,b=2" or "a: 1"."""
     if not term.startswith(LABEL_TERM_PREFIX):
         yield term
         return
@@ -128,7 +134,8 @@ def _format_selector(terms: Sequence[str]) -> str:
 
 
 def check_entries(rules: Sequence[Rule], subnet: IPv4Network) -> Iterator[Finding]:
-    """Warn of entries of ``allow`` that a stray dash has split, and of ranges that can match nothing."""
+    """Warn of ``allow`` entries that a stray YAML dash has split in two, and of address ranges inside the
+    network's ``subnet``, which can match nothing."""
     findings = (
         finding
         for number, rule in enumerate(rules, 1)
@@ -138,6 +145,8 @@ def check_entries(rules: Sequence[Rule], subnet: IPv4Network) -> Iterator[Findin
 
 
 def _check_rule_entries(number: int, rule: Rule, subnet: IPv4Network) -> Iterator[Finding]:
+    """Warn of one rule's ``allow`` entries that look split by mistake, or name a range inside the network.
+    ``number`` is the rule's position."""
     for first, second in pairwise(rule.allow):
         if first.kind != ANYBODY and not first.ports and second.kind == ANYBODY and second.ports:
             yield warning(

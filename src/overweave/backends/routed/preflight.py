@@ -74,8 +74,8 @@ def check_hosts(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_members(facts: FleetFacts) -> Iterator[Finding]:
-    """Yield findings about slices, hosts that would not learn of a change, direct routes, and what
-    `gather_probe_findings` found."""
+    """Yield problems with the assignment of subnets to hosts, with absent hosts that would miss a change, and
+    with direct routes, plus the results of earlier probes."""
     if choose_advertise_addresses(facts)[1]:
         return
     planner = RoutedPlanner(facts)
@@ -93,10 +93,10 @@ def check_members(facts: FleetFacts) -> Iterator[Finding]:
 def _check_partial_change(
     planner: RoutedPlanner, latest: RoutedConfig, absent: list[RoutedMember]
 ) -> Iterator[Finding]:
-    """Yield an error if the network may not change while these members are absent.
+    """Yield an error if the planned change is unsafe while the ``absent`` member hosts are left out.
 
-    Only the list of hosts may change without some of them, and only with a majority. Two majorities share
-    a host, which knows the slices that the earlier run has given out.
+    Only the member list may change without them, and only with a majority of the hosts present. Any two
+    majorities share a host, which knows the subnets that the earlier run assigned.
     """
     names, wanted = abbreviate_names(member.name for member in absent), planner.shared
     fix = f"name all hosts; if one is gone: `fab remove-host {quote(absent[0].name)} --dead`"
@@ -137,7 +137,8 @@ def _check_direct_mode(planner: RoutedPlanner) -> Iterator[Finding]:
 
 
 def gather_probe_findings(session: Session, facts: FleetFacts) -> FleetFacts:
-    """Return the facts with the findings added that need further queries or test packets."""
+    """Probe the hosts for problems with IPv6, packet filters, cloned disks and direct routes, and return the
+    facts with these findings added."""
     leased = flannel.collect_leases(facts.fleet, facts.hosts)
     if facts.fleet.routed.mode == FLANNEL and leased and not slices.collect_configs(facts.fleet, facts.hosts):
         adopted = (
@@ -146,6 +147,7 @@ def gather_probe_findings(session: Session, facts: FleetFacts) -> FleetFacts:
         session.progress("", f"found flannel on {abbreviate_names(leased)}: the network takes {adopted}")
 
     def probe_host(name: str) -> list[Finding]:
+        """Check one host's IPv6 settings and packet filters, and whether it is a clone of another member."""
         words = (
             session.hosts[name].ask(query_script(_IPV6_SETTINGS_SCRIPT))[0].stdout.split() if has_ipv6 else []
         )
@@ -203,6 +205,8 @@ class _ArrivalReport(StagedReport):
     came: set[str] = field(default_factory=set)
 
     def read_result(self, words: list[str]) -> None:
+        """Note the source address of a test packet that arrived, from one split line of the probe's
+        output."""
         self.came.add(words[1])
 
 
@@ -219,12 +223,15 @@ def _probe_direct_paths(session: Session, planner: RoutedPlanner) -> Iterator[Fi
     programs: dict[str, AgentProgram[_ArrivalReport]] = {}
 
     def advance_to_stage(name: str, lines: list[str], wanted: str) -> bool:
+        """Send commands to a host's probe program, and return whether it reports the state ``wanted`` in
+        time."""
         programs[name].send_lines(lines)
         return wait_for_stage(programs[name], wanted, PROBE_STAGE_SECONDS, session.clock, session.cancel)
 
     with ExitStack() as stack:
 
         def start_probe(name: str) -> bool:
+            """Start the probe program on a host, and return whether it became ready."""
             program = AgentProgram(
                 session.hosts[name], "direct", token, (), _ArrivalReport(), seconds=60 + len(member_by_host)
             )

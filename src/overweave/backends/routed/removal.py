@@ -43,11 +43,18 @@ from .deploy import plan_agent_update
 
 
 class RoutedRemoval(Removal):
+    """Plans the removal of hosts from a routed network, and of the whole network."""
+
     readdress_cost = "Its containers keep running"
 
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
     ) -> tuple[Plan, str]:
+        """Plan a running host's removal from the network, and return the plan with the address that the
+        others must forget.
+
+        Raises `Refused` if containers on it use the network, unless ``disconnect`` allows detaching them.
+        """
         facts, network = live.facts, live.fleet.network.name
         if not facts.hosts[name].running:
             raise make_engine_down_refusal(facts, name)
@@ -78,8 +85,8 @@ class RoutedRemoval(Removal):
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
     ) -> tuple[Plan, str]:
-        """Plan that the other hosts retire a dead member, and return the plan with its address. Raises
-        `Refused` if its agent answers or the name is unknown."""
+        """Plan to drop a dead host from the other hosts' member lists, and return the plan with the dead
+        host's address. Raises `Refused` if its agent answers or the name is unknown."""
         facts = live.facts
         latest = slices.find_newest_config(facts.fleet, facts.hosts)
         present_numbers = {
@@ -147,6 +154,8 @@ class RoutedRemoval(Removal):
         return start_engines(facts)
 
     def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        """Plan the network's removal from the given hosts. Raises `Refused` if it has further hosts, unless
+        ``alone`` is set."""
         if not alone and (others := slices.list_unnamed_members(facts)):
             raise Refused(
                 f"the network has more hosts: {abbreviate_names(member.name for member in others)}",
@@ -161,14 +170,18 @@ class RoutedRemoval(Removal):
         )
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        """Return the address of each member outside this run, with the port at which to probe it."""
+        """Map the address of each member host that was not given to this command to a port that shows whether
+        it is alive."""
         return {member.address: PEER_PORT for member in slices.list_unnamed_members(facts)}
 
 
 def _plan_member_removal(
     facts: FleetFacts, removed: RoutedMember, name: str, *, retire: bool
 ) -> Iterator[Step]:
-    """Yield the steps that drop a member from the other hosts' lists, and change nothing else on them."""
+    """Yield the steps that drop a host from the other hosts' member lists, and change nothing else on them.
+
+    ``retire`` is for a dead host, and keeps its subnet reserved.
+    """
     configs = {
         host: config
         for host, config in slices.collect_configs(facts.fleet, facts.hosts).items()
@@ -195,14 +208,16 @@ def _plan_member_removal(
 
 
 def _exclude_member(members: Collection[RoutedMember], removed: RoutedMember) -> tuple[RoutedMember, ...]:
-    """Return the members without ``removed``. The name is compared too, because its slice may be another
-    host's by now."""
+    """Return the members without ``removed``. Both subnet number and name must match, because the subnet may
+    belong to another host by now."""
     return tuple(
         member for member in members if (member.number, member.name) != (removed.number, removed.name)
     )
 
 
 def _make_stale_route_refusal(unnamed_member: RoutedMember) -> Refused:
+    """Build the error for a member host that was left out of the command, and so would keep its route to the
+    leaving host."""
     return Refused(
         f"{unnamed_member.name} at {unnamed_member.address} would keep its route to the host that leaves",
         hint=f"name it, too; if it is gone for good: `fab remove-host {quote(unnamed_member.name)} --dead`",

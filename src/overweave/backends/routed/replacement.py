@@ -26,6 +26,8 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
     detached = session.each(created, lambda host: _plan_detaching(session, facts, created[host])).all()
 
     def expand_step(step: Step) -> list[Step]:
+        """Return the step, preceded by detaching containers if it removes the network, or followed by
+        reattaching them if it creates it."""
         containers = detached.get(step.host, [])
         if isinstance(step, RemoveNetwork):
             return [*containers, step]

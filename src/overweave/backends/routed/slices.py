@@ -19,8 +19,8 @@ MIN_PREFIX_LENGTH, DEFAULT_PREFIX_LENGTH, MAX_PREFIX_LENGTH = 22, 24, 28
 
 
 def choose_slice_length(subnet: IPv4Network, host_count: int) -> int:
-    """Choose the slices' prefix length, with room for twice the hosts as long as a slice stays large enough
-    to use."""
+    """Choose the prefix length of the per-host subnets, leaving room for twice as many hosts unless the
+    subnets get too small."""
     for_growth = subnet.prefixlen + (2 * host_count - 1).bit_length()
     default_length = max(MIN_PREFIX_LENGTH, min(DEFAULT_PREFIX_LENGTH, subnet.prefixlen + 8))
     return max(min(max(for_growth, default_length), MAX_PREFIX_LENGTH), subnet.prefixlen)
@@ -40,11 +40,12 @@ def collect_configs(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, R
 
 
 def find_newest_config(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> RoutedConfig | None:
+    """Return the agent settings with the highest serial number among the hosts; None if no host has any."""
     return max(collect_configs(fleet, hosts).values(), key=lambda config: config.serial, default=None)
 
 
 def list_unnamed_members(facts: FleetFacts) -> list[RoutedMember]:
-    """Return the network's members that are not among the hosts of this run."""
+    """Return the network's member hosts that were not given to this command."""
     latest = find_newest_config(facts.fleet, facts.hosts)
     present_numbers = {config.number for config in collect_configs(facts.fleet, facts.hosts).values()}
     absent_members = (
@@ -55,10 +56,10 @@ def list_unnamed_members(facts: FleetFacts) -> list[RoutedMember]:
 
 @frozen
 class SliceAssignment:
-    """The assignment of slices to hosts.
+    """The assignment of slices (per-host subnets of the network's range) to hosts.
 
-    ``length`` is their prefix length, and ``numbers`` has the slice of each host that gets one. ``others``
-    (members outside this run) and ``retired`` (dead members) keep theirs.
+    ``length`` is their prefix length, and ``numbers`` maps each host to its slice's index. ``others``
+    (members left out of this run) and ``retired`` (dead members) keep their slices.
     """
 
     length: int
@@ -69,8 +70,11 @@ class SliceAssignment:
 
 
 def assign_slices(facts: FleetFacts, addresses: Mapping[str, str]) -> SliceAssignment:
-    """Assign a slice to each host. A host keeps its slice, and a new machine at a member's address gets that
-    member's."""
+    """Assign each host a slice, its own subnet of the network's range. ``addresses`` has each host's IP
+    address.
+
+    A host keeps its slice, and a new machine at a member's address inherits that member's slice.
+    """
     fleet, subnet = facts.fleet, facts.fleet.network.subnet
     latest = find_newest_config(fleet, facts.hosts)
     if latest and (latest.subnet != str(subnet) or fleet.routed.slice not in (None, latest.length)):
@@ -139,7 +143,7 @@ def assign_slices(facts: FleetFacts, addresses: Mapping[str, str]) -> SliceAssig
 
 
 def _assign_from_leases(facts: FleetFacts, latest: RoutedConfig | None, length: int) -> SliceAssignment:
-    """Take the slices from flannel's leases. A host without a lease keeps its slice."""
+    """Assign each host the subnet that flannel has leased to it. A host without a lease keeps its subnet."""
     fleet, network_range = facts.fleet, facts.fleet.network.subnet
     numbers = {name: config.number for name, config in collect_configs(fleet, facts.hosts).items() if latest}
     for name in fleet.names:
@@ -163,20 +167,24 @@ def _compute_slice_number(slice_subnet: IPv4Network, network_range: IPv4Network)
 
 
 def _find_bridge_subnet(host: HostFacts, fleet: Fleet) -> IPv4Network | None:
-    """Return the slice of the host's Docker network, which outlasts the loss of the agent's settings."""
+    """Return the IPv4 subnet of the host's routed Docker network, or None. It shows the host's assignment
+    even if the agent's settings are lost."""
     network = host.network(fleet.network.name)
     subnets = parse_ipv4_subnets(network.subnets) if network and network.routed else ()
     return next((subnet for subnet in subnets if subnet.subnet_of(fleet.network.subnet)), None)
 
 
 def _iter_free_numbers(count: int, taken: set[int], last_resort: list[int]) -> Iterator[int]:
-    """Yield the free slice numbers, and then ``last_resort``. They start at 1, so that host1 has
-    10.211.1.0/24."""
+    """Yield the subnet indexes below ``count`` that are not taken, and then those in ``last_resort``.
+
+    They start at 1, so that host1 has 10.211.1.0/24.
+    """
     yield from (number % count for number in range(1, count + 1) if number % count not in taken)
     yield from last_resort
 
 
 def report_taken_slice(name: str, config: RoutedConfig, holder: str) -> Finding:
+    """Return the error that the subnet of host ``name`` now belongs to the host ``holder``."""
     return error(
         "addresses.slice",
         f"its slice {config.slices(config.number)[0]} is that of {holder} now",
@@ -187,6 +195,7 @@ def report_taken_slice(name: str, config: RoutedConfig, holder: str) -> Finding:
 
 
 def _report_range_full(name: str, subnet: IPv4Network, count: int, length: int) -> Finding:
+    """Return the error that no subnet of the network's range is left for host ``name``."""
     return error(
         "addresses.slice",
         f"no slice is left for it: {subnet} has {count} of /{length}",
@@ -197,6 +206,7 @@ def _report_range_full(name: str, subnet: IPv4Network, count: int, length: int) 
 
 
 def _report_reused_slice(name: str, former: RoutedMember) -> Finding:
+    """Return the warning that host ``name`` gets the subnet of a dead former member."""
     return warning(
         "addresses.slice",
         f"the range is full, so it gets the slice of {former.name}, which was removed while it was dead",

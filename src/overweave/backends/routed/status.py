@@ -11,10 +11,13 @@ from .deploy import MODE_DESCRIPTIONS
 
 
 class RoutedStatus(Status):
+    """The parts of `fab status` that are specific to a routed network."""
+
     words = Words(noun="slice", label="routed: ")
 
     def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
-        """Return each host's membership: its slice, the peers that its agent hears, and its first problem."""
+        """Return each host's membership: its container subnet, how many peers its agent hears from, and its
+        first problem."""
         configs = slices.collect_configs(facts.fleet, facts.hosts)
         present_numbers = {config.number for config in configs.values()}
         members = dict.fromkeys(

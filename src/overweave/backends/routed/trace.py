@@ -53,7 +53,7 @@ REPAIR_HINT = "`fab repair` restores it"
 
 @frozen
 class RoutedCarrier(Carrier):
-    """Holds the settings and the policy that one host has."""
+    """One host's routed network settings and access rules, as needed to trace a packet's path through it."""
 
     config: RoutedConfig
     rules: tuple[Rule, ...] = ()
@@ -62,23 +62,33 @@ class RoutedCarrier(Carrier):
 
     @property
     def vtep(self) -> str:
+        """The host's address as a VXLAN tunnel endpoint."""
         return self.config.local_member.address
 
     @property
     def port(self) -> int:
+        """The UDP port of VXLAN."""
         return self.config.port
 
     def list_route_targets(self, peers: Sequence[ContainerFact], network_id: str) -> list[str]:
+        """Return the peer containers' addresses on the network, for which the trace looks up the host's
+        routes."""
         return [endpoint.address for peer in peers if (endpoint := peer.endpoint(network_id))]
 
     def list_hops(
         self, source: PathEnd, target: PathEnd, network: TracedNetwork, known: Mapping[str, str]
     ) -> list[Hop]:
+        """Return the hops from the source host's bridge to the target's. ``known`` maps addresses to host
+        names."""
         return build_routed_hops(source, target, network, known)
 
     def find_denial(
         self, client: PathEnd, server: PathEnd, packet: Ports, *, dropped: bool
     ) -> ForbiddenPacket | None:
+        """Explain which access rules forbid this packet from client to server; None if it is allowed.
+
+        ``dropped``, whether the packet was seen to be dropped, is copied into the result.
+        """
         if not self.rules:
             return None
         ends = tuple(
@@ -100,11 +110,14 @@ class RoutedCarrier(Carrier):
 
 
 class RoutedTracer(Tracer):
-    """Recognizes a routed network by the files of its agent."""
+    """The packet tracer's support for routed networks, which reads each host's agent settings and policy
+    file."""
 
     queries = (CONFIG_QUERY, POLICY_QUERY)
 
     def parse_carrier(self, results: Sequence[CommandResult], network: str) -> Carrier | None:
+        """Parse a host's agent settings and access policy from the query results; None unless they are for
+        ``network``."""
         settings, rules = results
         config = parse_config_or_none(settings.stdout)
         return (
@@ -116,6 +129,8 @@ class RoutedTracer(Tracer):
     def align_network_ids(
         self, session: Session, first: ContainerFact, second: ContainerFact
     ) -> ContainerFact:
+        """Return ``second`` with the Docker network id that ``first`` has for their common routed network;
+        ids differ per host."""
         return unify_routed_network_id(session, first, second)
 
 
@@ -123,13 +138,17 @@ TRACER = RoutedTracer()
 
 
 def _get_config(end: PathEnd) -> RoutedConfig:
+    """Return the routed network settings of the host at this end of the traced path."""
     assert isinstance(end.side.carrier, RoutedCarrier)
     return end.side.carrier.config
 
 
 def unify_routed_network_id(session: Session, first: ContainerFact, second: ContainerFact) -> ContainerFact:
-    """Return ``second`` with the id that the host of ``first`` has for a routed network that both are on.
-    Each host has its own id for its slice."""
+    """Return the container ``second`` with its routed network's id replaced by the id that ``first`` has for
+    it.
+
+    Each host has its own Docker id for the same routed network, so the ids could not be compared otherwise.
+    """
     ids = {endpoint.network: endpoint.network_id for endpoint in first.endpoints}
     if not any(ids.get(e.network, e.network_id) != e.network_id for e in second.endpoints):
         return second
@@ -198,6 +217,8 @@ def _build_flannel_hops(source: PathEnd, target: PathEnd) -> list[Hop]:
 
 
 def _build_route_hop(source: PathEnd, target: PathEnd, config: RoutedConfig) -> Hop:
+    """Return the trace's hop for the source host's route to the target container, flagged if it uses the
+    wrong device."""
     address = target.endpoint.address
     route, description = (
         source.side.routes[address],

@@ -83,7 +83,7 @@ def try_filters(session: Session, facts: FleetFacts, name: str) -> list[Finding]
 
 
 def report_trial_failures(host: HostFacts, outcome: FilterTrialReport) -> Iterator[Finding]:
-    """Turn the failures of a host's trials into findings. Pure."""
+    """Turn the errors from test-loading the packet filters on a host into findings with fixes."""
     failures = {trials.NAMESPACE: "no answer"} if outcome.failures is None else outcome.failures
     for trial, why in failures.items():
         if trial in FILTERS:
@@ -111,7 +111,8 @@ def report_trial_failures(host: HostFacts, outcome: FilterTrialReport) -> Iterat
 
 
 def _suggest_filter_fix(host: HostFacts, trial: str, outcome: FilterTrialReport) -> str:
-    """Name a version that is too old, or else the modules."""
+    """Advise how to make the packet filter named ``trial`` load: upgrade nftables or Linux if too old, or
+    else add kernel modules."""
     if trial in (trials.GUARD, trials.NAMES, trials.POLICY) and _is_older(outcome.nft, MIN_NFT_VERSION):
         return f"upgrade nftables from {outcome.nft} to 0.9.8 or later"
     if trial not in (trials.IPTABLES, trials.IP6TABLES) and _is_older(outcome.kernel, MIN_KERNEL_VERSION):

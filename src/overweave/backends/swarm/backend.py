@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 
 class SwarmBackend(OverlayDriverBackend):
+    """The backend that builds the network as an attachable overlay in Docker's Swarm mode."""
+
     noun = scope = "swarm"
     attachable = keeps_addresses = ipv6 = True
     convergence_seconds = SWARM_SETTLE_SECONDS
@@ -42,18 +44,21 @@ class SwarmBackend(OverlayDriverBackend):
 
     @cached_property
     def checks(self) -> Checks:
+        """The checks that this backend adds to `fab preflight` and `fab doctor`."""
         from .checks import SwarmChecks
 
         return SwarmChecks()
 
     @cached_property
     def status(self) -> Status:
+        """The object that describes a swarm for `fab status`."""
         from .status import SwarmStatus
 
         return SwarmStatus()
 
     @cached_property
     def removal(self) -> Removal:
+        """The object that plans the removal of hosts or of the whole swarm overlay."""
         from .removal import SwarmRemoval
 
         return SwarmRemoval()
@@ -62,6 +67,7 @@ class SwarmBackend(OverlayDriverBackend):
         return host.member.active
 
     def creates_networks(self, host: HostFacts) -> bool:
+        """Return whether the host can create swarm-wide networks, which only an active manager can."""
         return host.member.active and host.member.manager
 
     def vxlan_port(self, facts: FleetFacts) -> int:
@@ -74,6 +80,7 @@ class SwarmBackend(OverlayDriverBackend):
         return port or facts.fleet.swarm.port
 
     def reserved_subnets(self, facts: FleetFacts) -> list[IPv4Network]:
+        """Return the default address pool chosen for a new swarm, if any, which other subnets must avoid."""
         return [IPv4Network(pool)] if (pool := choose_free_swarm_pool(facts)) else []
 
     def name_rule(self, network: str) -> str:
@@ -81,12 +88,16 @@ class SwarmBackend(OverlayDriverBackend):
         return "" if is_valid_swarm_name(network) else SWARM_NAME_RULE
 
     def missing_network_hint(self, facts: FleetFacts) -> str:
+        """Return advice for a network that was not found because no manager was asked; "" if a manager
+        answered."""
         return "" if facts.swarm else "name a manager with -H, too: a worker lists only networks that it uses"
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.plan_deployment(facts)
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan:
+        """Plan the rotation of the swarm's root CA. Refuses if there is no overlay on which to test
+        connectivity afterwards."""
         from overweave.overlay.proof.proof_target import refuse_without_network
 
         from .rotate import plan_ca_rotation

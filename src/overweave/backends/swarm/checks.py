@@ -28,6 +28,8 @@ FIRST_VNI = 4096
 
 
 class SwarmChecks(Checks):
+    """The checks and repairs that Swarm mode adds to `fab preflight`, `fab doctor` and `fab repair`."""
+
     same_host_name = (Severity.NOTE, "`docker node` knows them by their ids alone")
     not_joined = "is in no swarm"
 
@@ -105,7 +107,7 @@ class SwarmChecks(Checks):
         )
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return the conditions of advisories that hold for this fleet: swarm, and encrypted if the network
+        """Return the tags that decide which Docker advisories apply: "swarm", plus "encrypted" if the network
         has that option."""
         return frozenset({"swarm", ENCRYPTED} if ENCRYPTED in fleet.network.options else {"swarm"})
 
@@ -115,6 +117,8 @@ class SwarmChecks(Checks):
         return sorted(node.name or node.id for node in facts.nodes.values() if node.id not in fleet_node_ids)
 
     def needs_boot_unit(self, host: HostFacts) -> bool:
+        """Return whether the host should have the unit that restarts containers after a reboot, as every
+        deployed host should."""
         return bool(host.before)
 
     def with_records(self, session: Session, live: Live) -> Live:
@@ -126,14 +130,18 @@ class SwarmChecks(Checks):
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
-        """Plan a stray host's return to its swarm. That comes first, because until then all else on the host
-        looks broken."""
+        """Plan the rejoining of a host that has dropped out of the swarm.
+
+        This precedes other repairs, because until then all else on the host looks broken. ``done`` has the
+        repair steps that have already run.
+        """
         from .doctor.bring_back import plan_stray_rejoin
 
         return plan_stray_rejoin(session, facts, faults, done)
 
 
 def _make_manager_port_need(port: int) -> RequiredPort:
+    """Describe a swarm manager's TCP port as a port that must be open."""
     from overweave.overlay.preflight.needed_ports import ENGINE_PROCESS_NAMES, RequiredPort
 
     return RequiredPort(

@@ -62,7 +62,8 @@ MAX_DIRECT_GOSSIP_HOSTS = 4
 
 @frozen
 class SwarmPlanner(Planner):
-    """The facts of hosts whose engines all run, and what follows from them for the whole deployment."""
+    """Derives what the phases of a swarm deployment need (addresses, joins, role changes) from the facts of
+    running hosts."""
 
     @cached_property
     def control(self) -> dict[str, Advertise]:
@@ -71,7 +72,8 @@ class SwarmPlanner(Planner):
 
     @cached_property
     def ports(self) -> dict[str, int]:
-        """The TCP port at which each host manages the swarm, or would."""
+        """Each host's TCP port for swarm management; for a worker, the port that it would use as a
+        manager."""
         return find_manager_ports(self.facts)
 
     @cached_property
@@ -119,16 +121,20 @@ class SwarmPlanner(Planner):
 
     @cached_property
     def is_fresh_swarm(self) -> bool:
-        """Whether the swarm is new, so that it has nothing but what this plan creates, and its engines are
-        recent enough for the steps around its first containers."""
+        """Whether this plan creates both the swarm and the network, on Docker 18.09 or later.
+
+        Such a swarm has nothing else in it, and supports the extra steps around its first containers.
+        """
         oldest = min(parse_docker_version(engine.version) for engine in self.facts.engines.values())
         return not self.existing_manager and self.creates_network and oldest >= FIRST_WITH_NODE_ADDRESSES
 
     @property
     def reserves_node_addresses(self) -> bool:
-        """Whether the nodes' addresses are reserved before the anchors start, which needs room in the subnet.
+        """Whether the plan reserves each node's load balancer address on the overlay before any container
+        starts.
 
-        For a moment, a host has three addresses: for its node, its reservation and its anchor.
+        This needs room in the subnet: for a moment, a host has addresses for its node, the reservation and
+        its idle anchor container.
         """
         hosts = len(self.fleet.names)
         return self.is_fresh_swarm and hosts > 1 and self.fleet.network.subnet.num_addresses > 4 * hosts
@@ -174,6 +180,7 @@ class SwarmPlanner(Planner):
         )
 
     def _make_role_change(self, name: str) -> ChangeRole:
+        """Build the step that promotes the host to a manager or demotes it to a worker."""
         node = self.members[name].node
         if self._will_be_manager(name):
             return ChangeRole(self.via, "it is one of the wanted managers", node, name, True)
@@ -183,7 +190,7 @@ class SwarmPlanner(Planner):
 
 
 def prepare_hosts(planner: SwarmPlanner) -> Stage:
-    """Record how each host is now, and give it what it needs before it joins."""
+    """Plan to save each host's original state, and to install the images and units that it needs."""
     fleet, facts = planner.fleet, planner.facts
     steps: list[Step] = []
     for name in fleet.names:
@@ -197,8 +204,11 @@ def prepare_hosts(planner: SwarmPlanner) -> Stage:
 
 
 def _plan_uploads_and_boot_unit(planner: SwarmPlanner, name: str) -> list[Step]:
-    """Return the steps that upload images and install the boot unit. Hosts of a new swarm run them while they
-    wait for each other."""
+    """Return the steps that upload images to a host, and install the unit that restarts containers after a
+    reboot.
+
+    Hosts of a new swarm run these steps while they wait for each other.
+    """
     host = planner.facts.hosts[name]
     return [
         *(image for image in provide_images(planner.fleet, host) if not image.pulls),
@@ -207,9 +217,9 @@ def _plan_uploads_and_boot_unit(planner: SwarmPlanner, name: str) -> list[Step]:
 
 
 def remove_local_networks(planner: SwarmPlanner) -> Stage:
-    """Remove each host's own network with the name of the overlay, such as a bridge.
+    """Plan the removal of host-local networks, such as bridges, that have the overlay's name.
 
-    Containers would join it instead.
+    Containers would join them instead of the overlay.
     """
     steps = []
     for name in planner.fleet.names:
@@ -220,7 +230,7 @@ def remove_local_networks(planner: SwarmPlanner) -> Stage:
 
 
 def begin_swarm(planner: SwarmPlanner) -> Stage:
-    """Initialize a swarm on the first of its managers."""
+    """Plan to initialize a swarm on the first manager, unless a swarm exists."""
     if planner.existing_manager:
         return Stage("the swarm", ())
     first_manager = planner.via
@@ -253,16 +263,16 @@ def _resize_ingress(planner: SwarmPlanner, first_manager: str) -> list[Step]:
 
 
 def remove_lost_nodes(planner: SwarmPlanner) -> Stage:
-    """Remove the former nodes of hosts that have left the swarm or were reinstalled."""
+    """Plan the removal of the stale nodes of hosts that have left the swarm or were reinstalled."""
     steps = (step for node in planner.lost_nodes for step in plan_node_removal(node, planner.via))
     return Stage("nodes that are gone", tuple(steps))
 
 
 def join_managers(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Let the other managers join: one by one, unless the swarm is new.
+    """Plan the joining of the other managers: one by one, unless the swarm is new.
 
-    Each one changes what a majority is. The leader admits them in turn anyway (swarmkit, ``raft.Node.Join``),
-    but a swarm in use must not get a second one while the first may still fail.
+    Each one changes the size of the quorum. The leader admits them in turn anyway (swarmkit,
+    ``raft.Node.Join``), but a swarm in use must not get a second one while the first may still fail.
     """
     steps = tuple(step for step in planner.join_steps if step.manager)
     if planner.existing_manager:
@@ -272,20 +282,20 @@ def join_managers(planner: SwarmPlanner) -> Iterator[Stage]:
 
 
 def join_workers(planner: SwarmPlanner) -> Stage:
-    """Let the workers join, many at once."""
+    """Plan the joining of the workers, many at once."""
     workers = tuple(step for step in planner.join_steps if not step.manager)
     return Stage("workers of the swarm", workers, in_turns=True)
 
 
 def promote_managers(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Promote workers to managers, one by one."""
+    """Plan the promotion of workers to managers, one by one."""
     for step in planner.role_changes:
         if step.manager:
             yield Stage("more managers", (step,))
 
 
 def change_autolock(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Switch autolock on or off, as the inventory says. A new swarm does not have it."""
+    """Plan to switch the swarm's autolock on or off as the inventory says; a new swarm has it off."""
     wanted = planner.fleet.swarm.autolock
     swarm = planner.facts.swarm
     if wanted is not None and wanted != (swarm.cluster.autolock if swarm else False):
@@ -294,7 +304,7 @@ def change_autolock(planner: SwarmPlanner) -> Iterator[Stage]:
 
 
 def reserve_addresses(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Give each node of a new swarm its address on the network, before the anchors ask for theirs."""
+    """Plan to allocate each node's overlay address in a new swarm before containers ask for theirs."""
     if planner.reserves_node_addresses:
         fleet, why = planner.fleet, "a container that comes before its node's address hangs for 20 s"
         step = ReserveAddresses(planner.via, why, fleet.network.name, fleet.images.probe, len(fleet.names))
@@ -302,14 +312,14 @@ def reserve_addresses(planner: SwarmPlanner) -> Iterator[Stage]:
 
 
 def await_gossip(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Wait until the engines of a new swarm have heard of each other."""
+    """Plan a wait until the engines of a large new swarm see each other in the network gossip."""
     if planner.may_miss_gossip:
         why = "a container does not start while another engine ignores its own"
         yield Stage("gossip", (AwaitGossip("", why, planner.fleet.names),))
 
 
 def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Make sure that each engine of a new swarm has heard of all anchors."""
+    """Plan to make each engine of a large new swarm learn the names of all idle anchor containers."""
     fleet = planner.fleet
     if planner.may_miss_gossip:
         anchors = {name: anchor.make_anchor_name(fleet, name) for name in fleet.names}
@@ -318,7 +328,7 @@ def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
 
 
 def end_reservation(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Remove the service that has reserved the addresses."""
+    """Plan the removal of the temporary service that reserved the nodes' overlay addresses."""
     if planner.reserves_node_addresses:
         yield Stage(
             "end of the reservation", (EndReservation(planner.via, "the anchors keep the addresses"),)
@@ -326,7 +336,7 @@ def end_reservation(planner: SwarmPlanner) -> Iterator[Stage]:
 
 
 def demote_managers(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Demote managers that are not wanted any more, one by one."""
+    """Plan the demotion of managers that are no longer wanted, one by one."""
     for step in planner.role_changes:
         if not step.manager:
             yield Stage("fewer managers", (step,))

@@ -11,7 +11,8 @@ from overweave.remote.facts.fleet import FleetFacts
 
 
 def find_manager_ports(facts: FleetFacts) -> dict[str, int]:
-    """The TCP port at which each host manages the swarm, or would."""
+    """Return each host's TCP port for swarm management; for a worker, the port that it would use as a
+    manager."""
     members = {name: facts.hosts[name].member for name in facts.fleet.names}
     by_address = {a: port for member in members.values() for a, port in member.managers.items()}
     default_port = min(by_address.values(), default=MANAGER_PORT)
@@ -37,8 +38,10 @@ def choose_control_addresses(facts: FleetFacts) -> dict[str, Advertise]:
 
 
 def find_nat_addresses(facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
-    """Return, by host, the address of each node that is known by a router in front of it, as in clouds.
-    ``control`` selects the control address instead of VXLAN's."""
+    """Return, by host, the external address of each swarm node that is behind NAT, as in clouds.
+
+    ``control`` selects the address for management traffic instead of the one for VXLAN.
+    """
     nodes = {name: host for name, host in facts.hosts.items() if host.member.active}
     known_addresses = {
         n: normalize_ip(host.member.address) if control else host.advertised for n, host in nodes.items()

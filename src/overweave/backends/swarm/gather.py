@@ -41,12 +41,14 @@ def ask_managers(session: Session, names: Iterable[str]) -> SwarmFacts | None:
 
 
 def gather_swarm_facts(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
-    """Ask one of the managers, and repeat that for some seconds while running nodes are not ready yet."""
+    """Return the fleet's facts with the swarm's state from a manager, polling for some seconds until all
+    running nodes are ready."""
     members = {name: host.member for name, host in hosts.items() if host.member.active}
     managers = [name for name, member in members.items() if member.manager]
     running = {member.node for member in members.values()}
 
     def is_complete(answer: SwarmFacts) -> bool:
+        """Return whether the manager reports every running host's node as ready."""
         return all(node.ready for node in answer.nodes.values() if node.id in running)
 
     ask = partial(ask_managers, session, managers)

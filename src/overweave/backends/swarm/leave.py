@@ -118,7 +118,8 @@ class LeavingNode:
 
     @cached_property
     def manager(self) -> str:
-        """Another host that is a manager, or will be one in time; "" for none."""
+        """Another host that can remove this node: a manager, or the worker about to be promoted; "" for
+        none."""
         return self.live.facts.manager(self.live.fleet.names, besides=self.name) or self.succession.host
 
     @cached_property
@@ -139,17 +140,18 @@ class LeavingNode:
 
     @cached_property
     def node(self) -> Node | None:
-        """The node that goes: the host's, or the one that it had before it left."""
+        """The swarm node to remove: the host's current node, or its stale one if it has left. None if there
+        is none to remove."""
         return None if self.stays_in_swarm else _find_host_node(self.live, self.name)
 
     @property
     def tasks(self) -> list[str]:
-        """Running containers of services."""
+        """The names of the swarm service containers that run on the leaving host."""
         return [c.name for c in self.host.containers if SWARM_TASK_LABEL in c.labels and c.running]
 
     @cached_property
     def users(self) -> list[Attachment]:
-        """The users' containers on overlays, without those of services."""
+        """The overlay attachments of the users' standalone containers on the leaving host."""
         service_containers = {c.name for c in self.host.containers if SWARM_TASK_LABEL in c.labels}
         attachments = list_user_attachments(self.live, self.name) if self.host.member.there else ()
         return [a for a in attachments if a.container not in service_containers]
@@ -179,7 +181,7 @@ def _require_node_can_leave(leaving: LeavingNode, *, disconnect: bool) -> None:
 
 
 def disconnect_containers(leaving: LeavingNode) -> Stage:
-    """Disconnect the users' containers from the overlays."""
+    """Plan to disconnect the users' containers on the leaving host from the overlays."""
     steps = (
         LeaveNetwork(leaving.name, LEAVE_REASON, a.container, a.network, a.network_name)
         for a in leaving.users
@@ -188,7 +190,7 @@ def disconnect_containers(leaving: LeavingNode) -> Stage:
 
 
 def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
-    """Remove the units for its boots, the anchor, and probes that a proof has left."""
+    """Plan the removal of Overweave's boot-time units and helper containers from the leaving host."""
     name, host = leaving.name, leaving.host
     units = (
         *boot_unit.plan_boot_unit_removal(name, host.boot),
@@ -198,7 +200,7 @@ def remove_anchor_and_probes(leaving: LeavingNode) -> Stage:
 
 
 def promote_successor(host: LeavingNode | DeadNode) -> Stage:
-    """Make a worker a manager in place of the one that goes."""
+    """Plan the promotion of a worker to replace the manager that is being removed."""
     successor = host.succession
     if not successor.host:
         return Stage("more managers", ())
@@ -209,7 +211,7 @@ def promote_successor(host: LeavingNode | DeadNode) -> Stage:
 
 
 def demote_manager(host: LeavingNode | DeadNode) -> Stage:
-    """Make a manager a worker before it goes: otherwise its vote would still count."""
+    """Plan to demote a manager before its removal, so that it no longer counts for the quorum."""
     node, manager = host.node, host.manager
     if not (node and node.manager and manager):
         return Stage("fewer managers", ())
@@ -218,18 +220,18 @@ def demote_manager(host: LeavingNode | DeadNode) -> Stage:
 
 
 def leave_swarm(leaving: LeavingNode) -> Stage:
-    """Let the host leave the swarm."""
+    """Plan that the host leaves the swarm, unless it was a member before the deployment."""
     return Stage("the swarm", (LeaveSwarm(leaving.name, LEAVE_REASON),) if leaving.must_leave_swarm else ())
 
 
 def remove_node(host: LeavingNode | DeadNode) -> Stage:
-    """Take the host's node off the swarm's list."""
+    """Plan to delete the host's node from the swarm's node list."""
     node, manager = host.node, host.manager
     return Stage("its node", (RemoveNode(manager, host.why, node.id, host.name),) if node and manager else ())
 
 
 def remove_bridge(leaving: LeavingNode) -> Stage:
-    """Remove the bridge that the engine made for containers of the swarm's networks."""
+    """Plan the removal of docker_gwbridge from a host that leaves the swarm."""
     steps = (
         ()
         if leaving.stays_in_swarm
@@ -239,7 +241,7 @@ def remove_bridge(leaving: LeavingNode) -> Stage:
 
 
 def remove_images_and_records(leaving: LeavingNode) -> Stage:
-    """Remove the deployment's images, and the records of proofs and of the host's first state."""
+    """Plan to delete the deployment's images, saved test results and note of the host's first state."""
     fleet = leaving.live.fleet
     anchored = (name for c in leaving.host.containers if ANCHOR_LABEL in c.labels for name in c.networks)
     proofs = (
@@ -259,7 +261,8 @@ def is_node_still_ready(swarm_facts: SwarmFacts | None, name: str, address: str)
 
 
 def _find_host_node(live: Live, name: str) -> Node | None:
-    """The host's node, or the one that it had before it left."""
+    """Return the host's swarm node, or the stale node with its hostname if it has left; None if there is
+    neither."""
     hostname = live.facts.hosts[name].identity.hostname
     former = (
         node for node in list_former_nodes(live.facts) if node.name == hostname and node.state == "down"

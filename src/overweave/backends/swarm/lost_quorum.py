@@ -73,8 +73,11 @@ def forget(session: Session, gone: Sequence[str]) -> None:
 
 
 def proven(session: Session, host: str, *, again: bool) -> Matrix:
-    """Prove the overlay. If the proof fails and ``again`` is set, restart the engine of ``host`` and prove
-    once more: an interrupted run may have left that restart undone."""
+    """Test connectivity between all hosts after a quorum recovery, and return the results.
+
+    If the test fails and ``again`` is set, restart Docker on ``host`` and test once more: an interrupted
+    recovery may have skipped that restart.
+    """
     facts = gather_facts(session)
     matrix = changes.proven(session, facts)
     if not matrix.failed or not again:
@@ -104,7 +107,8 @@ def _find_worker_addresses(facts: FleetFacts) -> set[str]:
 
 
 def find_missing_managers(facts: FleetFacts) -> dict[str, int]:
-    """The ports of the swarm's other managers by address, as the remaining ones know them."""
+    """Return the address and port of each manager that the surviving managers list, but that is not among
+    them."""
     surviving = find_surviving_managers(facts)
     known_ports = {
         address: port for name in surviving for address, port in facts.hosts[name].member.managers.items()
@@ -146,6 +150,7 @@ def check_recovery_preconditions(
 
 
 def _check_autolock_and_engines(facts: FleetFacts, host: str, *, has_autolock: bool) -> Iterator[Finding]:
+    """Yield the errors that block a recovery if the swarm has autolock, or if a host's Docker is down."""
     if has_autolock:
         yield error(
             "recover.autolock",
@@ -165,6 +170,8 @@ def _check_autolock_and_engines(facts: FleetFacts, host: str, *, has_autolock: b
 def _check_missing_managers(
     facts: FleetFacts, surviving: dict[str, str], answering: Collection[str]
 ) -> Iterator[Finding]:
+    """Yield errors if enough managers are alive for a quorum or a missing one still answers, and warn of each
+    that will be treated as lost."""
     missing = find_missing_managers(facts)
     alive, total = len(surviving) + len(answering), len(surviving) + len(missing)
     if alive > total // 2:
@@ -214,7 +221,8 @@ def plan_recovery(facts: FleetFacts, host: str) -> Plan:
 
 
 def plan_engine_restart(facts: FleetFacts, host: str) -> tuple[Stage, ...]:
-    """Restarts an engine so that it announces its containers to the others."""
+    """Plan a restart of Docker on ``host`` and a health check, so that it announces its containers to the
+    other nodes."""
     engine = facts.hosts[host].engine
     step = restarts.make_restart_step(
         host, "it has not announced the containers that already ran", engine, same=True

@@ -33,8 +33,11 @@ def list_locked_managers(facts: FleetFacts) -> list[str]:
 
 
 def plan_unlock(facts: FleetFacts, key: Secret | None = None) -> Plan:
-    """Unlock all locked managers; empty if there are none. Without a ``key``, another manager gives it.
-    Raises `Refused` if none can."""
+    """Plan to unlock all autolocked managers; the plan is empty if there are none.
+
+    Without ``key``, the unlock key is fetched from an unlocked manager. Raises `Refused` if there is no such
+    manager.
+    """
     locked_hosts = list_locked_managers(facts)
     key_source = "" if key else _find_unlocked_manager(facts)
     if locked_hosts and not key_source and not key:
@@ -52,7 +55,8 @@ def plan_unlock(facts: FleetFacts, key: Secret | None = None) -> Plan:
 
 
 def plan_key_renewal(facts: FleetFacts) -> Plan:
-    """Create a new unlock key. Raises `Refused` if managers don't lock themselves, or there is no leader."""
+    """Plan the rotation of the swarm's unlock key. Raises `Refused` if autolock is off, or there is no
+    leader."""
     return make_plan(Stage("key", (RenewUnlockKey(find_unlock_key_holder(facts), REQUESTED_REASON),)))
 
 
@@ -110,8 +114,11 @@ def add_manager_marks(fleet: Fleet, names: Collection[str]) -> Fleet:
 
 
 def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-    """Mark the managers: those of the inventory, else the managers now. Others are added only if the
-    inventory wants more, or if there is no swarm yet."""
+    """Return the fleet with the hosts marked that are to be swarm managers: the inventory's choice, or else
+    the current managers.
+
+    More hosts are marked only if the inventory wants more, or if there is no swarm yet.
+    """
     chosen = [host.name for host in fleet.hosts if host.manager]
     wanted_count = fleet.swarm.managers
     if not chosen:
@@ -129,8 +136,10 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
 
 @frozen
 class ManagerSuccessor:
-    """The ``host`` that becomes a manager, and the id of its ``node``; "" for none. If one is needed and
-    there is none, ``cost`` says what the swarm loses."""
+    """The worker chosen to replace a leaving manager: its ``host`` name and ``node`` id, both "" for none.
+
+    If a replacement is needed and there is none, ``cost`` describes the fault tolerance that the swarm loses.
+    """
 
     host: str = ""
     node: str = ""

@@ -11,7 +11,8 @@ from overweave.remote.facts.swarm.nodes import ACTIVE, Node
 
 
 def map_nodes_to_hosts(facts: FleetFacts) -> dict[str, str]:
-    """The hosts' names by the ids of their nodes. A locked engine does not know its own id."""
+    """Map swarm node ids to host names. A locked engine does not know its id, so it is matched by hostname
+    and address."""
     hosts = {node: name for name in facts.hosts if (node := facts.node_id(name))}
     for name, host in facts.hosts.items():
         if host.member.there and not host.member.node:
@@ -24,13 +25,17 @@ def map_nodes_to_hosts(facts: FleetFacts) -> dict[str, str]:
 
 
 def find_former_nodes(facts: FleetFacts) -> dict[str, list[Node]]:
-    """The nodes that hosts were before they left the swarm or were reinstalled, the latest first. The
-    managers call a node ready for some seconds after it has left, but its address shows which host it was."""
+    """Return, by host, the stale swarm nodes from before the host left the swarm or was reinstalled, the
+    latest first.
+
+    A node stays "ready" for some seconds after it has left, so it is recognized by its address.
+    """
     current_hosts = map_nodes_to_hosts(facts)
     by_hostname = group_by_key((host.identity.hostname, host) for host in facts.hosts.values())
     hosts_with_node = set(current_hosts.values())
 
     def find_former_host(node: Node) -> str:
+        """Return the name of the host to which this stale node belonged; "" if that is unknown."""
         namesakes = by_hostname.get(node.name, [])
         if address_holder := next(
             (host.name for host in namesakes if _has_host_name_and_address(node, host)), ""
@@ -56,6 +61,7 @@ def list_former_nodes(facts: FleetFacts) -> list[Node]:
 
 
 def _has_containers_of(facts: FleetFacts, node: Node, host: HostFacts) -> bool:
+    """Return whether the host has a container that the managers list under ``node``."""
     contents = facts.swarm.contents if facts.swarm else None
     container_ids = {c.id for c in host.containers}
     return contents is not None and any(
@@ -74,8 +80,10 @@ def _has_host_name_and_address(node: Node, host: HostFacts) -> bool:
 
 
 def find_drained_hosts(facts: FleetFacts) -> dict[str, str]:
-    """Return the availability of each drained or paused host that has no part in the overlay. Many swarms
-    keep their managers so. Empty if that would leave no pair of hosts."""
+    """Return "drain" or "pause" for each host with that availability and no container using the overlay.
+
+    Many swarms keep their managers drained. The result is empty if fewer than two other hosts would remain.
+    """
     network = facts.fleet.network.name
     availabilities = {}
     for name in facts.fleet.names:

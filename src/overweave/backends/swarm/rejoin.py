@@ -141,7 +141,8 @@ def _choose_interim_manager(facts: FleetFacts, name: str) -> str:
 
 @frozen
 class RejoiningNode:
-    """A host that leaves its swarm and joins again. ``note`` records what it had in the swarm."""
+    """A host that leaves its swarm and joins again. ``note`` has the role, labels and container attachments
+    to restore."""
 
     facts: FleetFacts
     name: str
@@ -154,6 +155,7 @@ class RejoiningNode:
 
     @property
     def has_left(self) -> bool:
+        """Whether the host has already given up its old swarm node."""
         return not self.note.node or self.facts.node_id(self.name) != self.note.node
 
     @cached_property
@@ -175,7 +177,8 @@ class RejoiningNode:
 
     @cached_property
     def acting_manager(self) -> str:
-        """The host that manages the swarm meanwhile. Raises `Refused` if none was named."""
+        """The manager host that changes the swarm while this host rejoins. Raises `Refused` if the command
+        was given none."""
         stand_in = map_nodes_to_hosts(self.facts).get(self.note.stand_in)
         besides = "" if self.has_rejoined else self.name
         if manager := stand_in or self.facts.manager(self.facts.fleet.names, besides=besides):
@@ -184,6 +187,7 @@ class RejoiningNode:
 
     @property
     def anchor(self) -> str:
+        """The name of the idle anchor container that keeps this host on the overlay."""
         return anchor.make_anchor_name(self.facts.fleet, self.name)
 
     @property
@@ -195,18 +199,21 @@ class RejoiningNode:
 
 
 def pull_images(node: RejoiningNode) -> Stage:
-    """Get the anchor's image while nothing has changed. A host that was never deployed lacks it."""
+    """Plan to fetch the helper containers' image before any change; a host never deployed lacks it."""
     return Stage("images", tuple(provide_images(node.facts.fleet, node.host)))
 
 
 def write_rejoin_record(node: RejoiningNode) -> Stage:
-    """Record on the host what it has in the swarm."""
+    """Plan to save the node's role, labels and attachments on its host, so that a rerun can resume."""
     write = WriteFile(node.name, "an interrupted run resumes from it", REJOIN_FILE, node.note.text())
     return Stage("note", () if node.host.rejoining else (write,))
 
 
 def hand_over_management(node: RejoiningNode) -> Iterator[Stage]:
-    """Let others manage the swarm. A manager that just left would still count for the majority."""
+    """Plan to demote the rejoining manager, after promoting a stand-in if it is the only one.
+
+    A manager that simply left would still count for the quorum.
+    """
     if (stand_in := node.facts.nodes.get(node.note.stand_in)) and not stand_in.manager:
         why = "the swarm needs a manager meanwhile"
         yield Stage("stand-in", (ChangeRole(node.name, why, stand_in.id, node.acting_manager, True),))
@@ -215,17 +222,17 @@ def hand_over_management(node: RejoiningNode) -> Iterator[Stage]:
 
 
 def leave_swarm(node: RejoiningNode) -> Stage:
-    """Leave the swarm. The engine takes its containers off the swarm's networks, and lets them run."""
+    """Plan that the host leaves the swarm; its containers keep running without the swarm's networks."""
     return Stage("leave", () if node.has_left else (LeaveSwarm(node.name, node.why),))
 
 
 def change_tunnel(node: RejoiningNode) -> tuple[Stage, ...]:
-    """Let the new address through the tunnel, if there is one."""
+    """Plan to update the WireGuard tunnel, if there is one, for the host's new address."""
     return plan_tunnel_install(node.facts).stages + plan_tunnel_route_update(node.facts).stages
 
 
 def join_swarm(node: RejoiningNode) -> Stage:
-    """Join with the new address, in the role and with the labels of before."""
+    """Plan that the host joins with its new address, and gets its former role and labels back."""
     name, record, manager = node.name, node.note, node.facts.hosts[node.acting_manager].member
     steps: list[Step] = [
         *boot_unit.plan_boot_unit_install(name, node.host.boot, node.address, {}),
@@ -245,8 +252,11 @@ def join_swarm(node: RejoiningNode) -> Stage:
 
 
 def run_anchor(node: RejoiningNode) -> Stage:
-    """Run a new anchor while the old node still holds the addresses of the host's containers. Otherwise the
-    anchor, or the node's load balancer that comes with it, may get one of them."""
+    """Plan to start the idle anchor container that keeps the rejoined host on the overlay.
+
+    It must start while the old node still holds the addresses of the host's containers. Otherwise it, or the
+    node's load balancer that comes with it, may take one of those addresses.
+    """
     is_active = node.note.availability == ACTIVE
     anchors = (
         anchor.plan_anchors(node.facts, already_removed=False, network_recreated=not node.has_rejoined)
@@ -260,7 +270,7 @@ def run_anchor(node: RejoiningNode) -> Stage:
 
 
 def remove_old_node(node: RejoiningNode) -> Stage:
-    """Remove the node that the host was, which frees the addresses of its containers."""
+    """Plan the removal of the host's stale swarm node, which frees its containers' addresses."""
     old = node.facts.nodes.get(node.note.node)
     return Stage(
         "old node", tuple(plan_node_removal(replace(old, manager=""), node.acting_manager)) if old else ()
@@ -268,7 +278,7 @@ def remove_old_node(node: RejoiningNode) -> Stage:
 
 
 def reconnect_containers(node: RejoiningNode) -> Stage:
-    """Connect the users' containers, with their addresses and aliases."""
+    """Plan to reconnect the users' containers with their former addresses and aliases."""
     steps = (
         ReconnectContainer(node.name, "it was there before", container, network, settings)
         for container, attachments in node.attachments.items()
@@ -282,7 +292,7 @@ def reconnect_containers(node: RejoiningNode) -> Stage:
 
 
 def finish_rejoin(node: RejoiningNode) -> Stage:
-    """Make the stand-in a worker again, and remove the record."""
+    """Plan to demote the temporary manager, and to delete the file that lets a rejoin resume."""
     name, stand_in = node.name, node.note.stand_in
     demote = (
         [ChangeRole(name, "it was a worker before", stand_in, node.acting_manager, False)] if stand_in else []

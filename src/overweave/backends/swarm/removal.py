@@ -32,11 +32,17 @@ NODE_DOWN_SECONDS = 30.0
 
 
 class SwarmRemoval(Removal):
+    """Plans the removal of hosts from a swarm, and the teardown of its overlay."""
+
     readdress_cost = f"It leaves the swarm and joins it again: {replace_address.REJOIN_COST}"
 
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
     ) -> tuple[Plan, str]:
+        """Plan a running host's removal from the swarm, and return the plan with ``address`` unchanged.
+
+        ``disconnect`` allows detaching the users' containers from the overlays.
+        """
         return leave.plan_host_removal(live, name, disconnect=disconnect), address
 
     def plan_forget(
@@ -65,8 +71,11 @@ class SwarmRemoval(Removal):
         return replace(facts, swarm=replace(facts.swarm, nodes=nodes))
 
     def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
-        """Mark the replacement machine as a manager if the old one was, unless the inventory sets their
-        number."""
+        """Return the fleet with the replacement host ``name`` marked as a manager, if ``plan`` demotes the
+        machine that it replaces.
+
+        Nothing is marked if the inventory sets the number of managers.
+        """
         if fleet.swarm.managers or not any(isinstance(step, ChangeRole) for step in plan.steps):
             return fleet
         # The old machine was a manager, and the swarm would have one too few.
@@ -77,12 +86,16 @@ class SwarmRemoval(Removal):
         return start_engines(facts)
 
     def plan_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
+        """Plan the overlay's teardown. ``alone``, for when no manager survives, skips the check that the
+        hosts may leave the swarm."""
         raise_refusals([] if alone else user_contents.check_hosts_can_leave(facts))
         return teardown.plan_teardown(facts)
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        """Return addresses and ports to probe for missing members: foreign nodes that are not ready or,
-        without a leader, all managers."""
+        """Return the addresses and ports at which to test whether missing swarm members are dead.
+
+        These are the unready nodes outside the fleet or, if the swarm has no leader, all managers.
+        """
         if facts.led_swarm:
             return {node.address: GOSSIP_PORT for node in list_foreign_nodes(facts) if not node.ready}
         return {a: port for host in facts.hosts.values() for a, port in host.member.managers.items()}
@@ -113,8 +126,8 @@ class SwarmRemoval(Removal):
         return lost_quorum.make_recovery(session, survivor).plan
 
     def readdress(self, session: Session, name: str, before: Callable[[Plan], None]) -> tuple[Plan, Matrix]:
-        """Let a host rejoin with its new address, and prove the overlay. ``before`` is called with the plan
-        before it is applied."""
+        """Let a host rejoin the swarm with its new address, and return the plan with the results of a
+        connectivity test. ``before`` is called with the plan before it is applied."""
         plan = replace_address.plan_address_change(session, gather_facts(session), name)
         before(plan)
         return plan, replace_address.apply_address_change(session, plan, name)

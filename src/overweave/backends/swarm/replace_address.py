@@ -77,7 +77,8 @@ def plan_address_change(session: Session, facts: FleetFacts, name: str) -> Plan:
 
 
 def apply_address_change(session: Session, plan: Plan, name: str) -> Matrix:
-    """Open the firewalls, apply the plan, and return the proof of the overlay."""
+    """Open the firewalls, apply the plan that changes the address of host ``name``, and return the results of
+    a connectivity test."""
     plan, _ = open_firewalls_first(
         session, plan, lambda: plan_address_change(session, gather_facts(session), name)
     )

@@ -15,6 +15,8 @@ from .nodes import find_drained_hosts, list_foreign_nodes, map_nodes_to_hosts
 
 
 class SwarmStatus(Status):
+    """The parts of `fab status` that are specific to Swarm mode."""
+
     words = Words("swarm", "manager of the swarm", "is a manager")
     data: ClassVar[dict[str, object]] = {"in_swarm": True}
 
@@ -85,8 +87,8 @@ def _describe_swarm(facts: FleetFacts) -> str:
 
 
 def _describe_late_certificate(facts: FleetFacts) -> str:
-    """The node certificate that expires first, of those that an engine should have renewed by now; "" for
-    none."""
+    """Return a clause for the status line about the first node certificate to expire whose renewal is
+    overdue; "" for none."""
     late = {
         n: c
         for n, host_facts in facts.hosts.items()

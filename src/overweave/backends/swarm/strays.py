@@ -18,6 +18,9 @@ INTERRUPTED = "a run that made it leave the swarm and join again was interrupted
 
 
 class StrayKind(Enum):
+    """The ways in which a host's swarm membership can be broken: cloned, half rejoined, left, cut off, or
+    listed twice."""
+
     CLONE = "a copy of another node"
     UNDER_WAY = "on its way out and in again"
     LEFT = "out of the swarm"
@@ -27,8 +30,11 @@ class StrayKind(Enum):
 
 @frozen
 class StrayHost:
-    """A host that is not exactly one node of its swarm. ``seen`` describes the symptom, and ``records`` are
-    the nodes that it was, the latest first."""
+    """A host whose swarm membership is broken, for example because it has left, is a clone or is listed
+    twice.
+
+    ``seen`` describes the symptom, and ``records`` are its stale nodes, the latest first.
+    """
 
     host: str
     kind: StrayKind
@@ -37,7 +43,8 @@ class StrayHost:
 
 
 def find_stray_hosts(facts: FleetFacts) -> list[StrayHost]:
-    """Return the hosts that are not exactly one node of their swarm.
+    """Return the hosts whose swarm membership is broken: cloned, half rejoined, left, cut off, or listed
+    twice.
 
     Empty without a leader. Hosts that were never deployed, or are in another swarm, don't count.
     """
@@ -67,7 +74,8 @@ def find_stray_hosts(facts: FleetFacts) -> list[StrayHost]:
 
 
 def _explain_cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
-    """Return why the managers will never hear this host's node again; "" if they can."""
+    """Return why the host can never reconnect to the swarm's managers, whose addresses are ``managers``; ""
+    if it can."""
     member, node = facts.hosts[name].member, facts.node(name)
     knows_managers = not managers.isdisjoint(member.managers)
     if node is None:
@@ -78,10 +86,14 @@ def _explain_cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
 
 
 def find_clones(facts: FleetFacts) -> dict[str, str]:
-    """Map each host that has another host's node identity to that original. The original is the host that has
-    the node's address, or else the one after which its anchor is named."""
+    """Map each host that shares another host's swarm node id to that original host.
+
+    The original is the host that has the node's address, or else the host whose name is in the name of its
+    idle anchor container.
+    """
 
     def rank_as_original(name: str) -> tuple[bool, bool]:
+        """Return a sort key that is highest for the host most likely to be the original, not a clone."""
         host = facts.hosts[name]
         anchors = (c.name for c in anchor.find_anchors(facts.fleet, host.engine))
         return bool(host.interfaces.find_by_address(host.member.address)), anchor.make_anchor_name(
@@ -102,8 +114,10 @@ def describe_clone(original: str) -> str:
 def recover_attachments(
     facts: FleetFacts, swarm: SwarmFacts, engine: Engine, record: Node
 ) -> EndpointConfigs:
-    """The networks and addresses that running containers lost when their engine left the swarm. The managers
-    keep them with the node's record for a day. Nobody keeps aliases."""
+    """Return, by container, the networks and addresses that it lost when its engine left the swarm.
+
+    The managers keep them for a day with the stale node, ``record``. Aliases can't be recovered.
+    """
     networks = {network.id: network.name for host in facts.hosts.values() for network in host.networks}
     users = {
         c.id: c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()

@@ -33,8 +33,8 @@ ENGINE_MADE_REASON = "the swarm's engine made it"
 
 
 def plan_teardown(facts: FleetFacts) -> Plan:
-    """Plan the removal of the overlay; hosts leave a swarm that they were not in before. Check
-    `find_staying_hosts.refusals` first."""
+    """Plan the removal of the overlay; hosts leave the swarm if a deployment made them join it. Call
+    `check_hosts_can_leave` first."""
     phases = (
         remove_anchors_and_probes,
         remove_lost_nodes,
@@ -65,6 +65,7 @@ class SwarmTeardown:
 
     @cached_property
     def manager_that_stays(self) -> str:
+        """A manager that was in the swarm before the deployment, and so remains; "" for none."""
         return next(iter(list_preexisting_managers(self.facts)), "")
 
     @property
@@ -80,11 +81,12 @@ class SwarmTeardown:
 
     @property
     def has_network(self) -> bool:
+        """Whether a manager answers and still lists the overlay network."""
         return bool(self.manager and self.facts.hosts[self.manager].network(self.fleet.network.name))
 
 
 def remove_anchors_and_probes(teardown: SwarmTeardown) -> Stage:
-    """Remove the boot units, the anchors, and probes that a proof has left."""
+    """Plan to remove Overweave's boot-time units, idle anchor containers and leftover test probes."""
     steps: list[Step] = []
     for name in teardown.fleet.names:
         steps += boot_unit.plan_boot_unit_removal(name, teardown.facts.hosts[name].boot)
@@ -96,20 +98,20 @@ def remove_anchors_and_probes(teardown: SwarmTeardown) -> Stage:
 
 
 def remove_lost_nodes(teardown: SwarmTeardown) -> Iterator[Stage]:
-    """Remove the nodes that are gone, because the swarm would keep the network for them."""
+    """Plan the removal of stale swarm nodes, which would keep the network in use."""
     for node in list_former_nodes(teardown.facts) if teardown.has_network else ():
         for step in plan_node_removal(node, teardown.manager):
             yield Stage("nodes that are gone", (step,))
 
 
 def remove_network(teardown: SwarmTeardown) -> Stage:
-    """Remove the network."""
+    """Plan the removal of the overlay network, if it exists."""
     network = RemoveNetwork(teardown.manager, "it was asked for", teardown.fleet.network.name)
     return Stage("network", (network,) if teardown.has_network else ())
 
 
 def demote_managers(teardown: SwarmTeardown) -> Iterator[Stage]:
-    """Demote the managers that leave, one by one. Those that don't answer the others come first."""
+    """Plan the demotion of the leaving managers one by one, unreachable managers first."""
     nodes, demoted = teardown.facts.nodes, {*teardown.leaving_hosts} - {teardown.last}
     host_nodes = (
         (name, nodes[id_]) for id_, name in map_nodes_to_hosts(teardown.facts).items() if id_ in nodes
@@ -120,14 +122,14 @@ def demote_managers(teardown: SwarmTeardown) -> Iterator[Stage]:
 
 
 def let_workers_leave(teardown: SwarmTeardown) -> Stage:
-    """Let all hosts leave the swarm but the last manager."""
+    """Plan that all departing hosts except the last manager leave the swarm."""
     return Stage(
         "workers", tuple(LeaveSwarm(n, LEAVE_REASON) for n in teardown.leaving_hosts if n != teardown.last)
     )
 
 
 def remove_nodes(teardown: SwarmTeardown) -> Stage:
-    """Remove the nodes of hosts that have left a swarm that stays."""
+    """Plan to delete the departed hosts from the node list, if the swarm outlives the teardown."""
     manager = teardown.manager_that_stays
     # A manager that is locked does not know its own node.
     nodes = {
@@ -138,13 +140,13 @@ def remove_nodes(teardown: SwarmTeardown) -> Stage:
 
 
 def let_last_manager_leave(teardown: SwarmTeardown) -> Stage:
-    """Let the last manager leave: the swarm ends."""
+    """Plan that the last manager leaves, which ends the swarm."""
     leaves = teardown.last in teardown.leaving_hosts
     return Stage("the last manager", (LeaveSwarm(teardown.last, LEAVE_REASON),) if leaves else ())
 
 
 def remove_gateway_bridges(teardown: SwarmTeardown) -> Stage:
-    """Remove the bridges that the engines made for containers of the swarm's networks."""
+    """Plan the removal of docker_gwbridge from the hosts that end up outside the swarm."""
     outside = (
         h for n, h in teardown.facts.hosts.items() if n in teardown.leaving_hosts or not h.member.there
     )

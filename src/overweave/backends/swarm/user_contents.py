@@ -69,7 +69,8 @@ def find_staying_hosts(facts: FleetFacts) -> dict[str, str]:
 
 
 def describe_staying(facts: FleetFacts) -> list[str]:
-    """One sentence for each reason, with the hosts that stay."""
+    """Return sentences that say which hosts stay in the swarm after a teardown and why, one for each
+    reason."""
     hosts_by_reason = group_by_key((why, name) for name, why in find_staying_hosts(facts).items())
     return [
         f"{', '.join(names)} stay{'s' if len(names) == 1 else ''} in the swarm{why}"
@@ -108,14 +109,15 @@ def list_hosts_joined_by_deploy(facts: FleetFacts) -> list[str]:
 
 
 def list_preexisting_managers(facts: FleetFacts) -> list[str]:
-    """Managers of a swarm that is older than the deployment. They stay, and remove the nodes of the
-    others."""
+    """Return the managers that were in the swarm before the deployment. In a teardown they stay, and remove
+    the leaving hosts' nodes."""
     joined = list_hosts_joined_by_deploy(facts)
     return [name for name in list_active_managers(facts) if name not in joined]
 
 
 def _list_user_contents(facts: FleetFacts) -> list[str]:
-    """What users have in the swarm, and would lose with its last manager."""
+    """Describe the users' services, secrets, configs, volumes, networks and nodes that would be lost if the
+    swarm ended."""
     contents = (facts.swarm.contents if facts.swarm else None) or SwarmContents()
     joined = list_hosts_joined_by_deploy(facts)
     nodes = [name for name in swarm_nodes.map_nodes_to_hosts(facts).values() if name not in joined]
@@ -194,6 +196,8 @@ def _check_no_nodes_attached(
 
 
 def make_dead_node_refusal(fleet: Fleet, node: Node) -> Refused:
+    """Build the error that the overlay can't be removed because the swarm keeps it for a node that is
+    down."""
     return Refused(
         f"the swarm keeps the overlay for {node.name} ({node.address}), whose node is {node.state}",
         hint=f"if it is gone for good, run `fab remove-host {node.name} --dead -H {','.join(fleet.names)}`; "

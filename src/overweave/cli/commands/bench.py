@@ -72,6 +72,8 @@ def bench_overlay(
 
 
 def _undo_tuning(run: TaskRun) -> None:
+    """Show the plan that reverts the interface settings kept by --tune, and apply it unless this is a dry
+    run."""
     plan = plan_untuning(run.session, run.session.fleet.names)
     run.show_plan(plan)
     if not run.options.dry_run:
@@ -79,6 +81,8 @@ def _undo_tuning(run: TaskRun) -> None:
 
 
 def _run_tuning_trials(run: TaskRun, bench: Bench) -> None:
+    """Benchmark each candidate interface setting after confirmation, keep the settings that help, and show
+    the results."""
     settings = list_tuning_candidates(bench.gather_links())
     plan = make_plan(*(Stage(f"try {kind}", tuple(steps)) for kind, steps in settings.items()))
     if run.options.dry_run:

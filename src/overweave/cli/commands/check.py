@@ -57,8 +57,8 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS) -> None:
 
 @contextlib.contextmanager
 def _print_log_path_early() -> Iterator[None]:
-    """Print the path of a failed run's log as the block ends. It would otherwise be the last line, which
-    belongs to the verdict."""
+    """If the block exits with a failure, print the log file's path at once, so that the check's verdict can
+    be the last line of output."""
     try:
         yield
     except Exit as e:
@@ -68,6 +68,7 @@ def _print_log_path_early() -> Iterator[None]:
 
 
 def _write_reports(run: TaskRun, verdict: CheckVerdict) -> None:
+    """Write the check's result to the requested JSON, JUnit, Prometheus and HTML files."""
     # Imported late: most runs write no file.
     from overweave.cli.report import data
     from overweave.cli.report.check import check_data, check_junit, check_metrics, check_page

@@ -96,7 +96,8 @@ def _resolve_dead_host(c: FleetContext, options: Options, name: str, progress: P
 
 @contextlib.contextmanager
 def _suggest_dead_option(wanted: Fleet, dead: Sequence[str], inventory: str | None) -> Iterator[None]:
-    """Advise one command for hosts that can't be reached, instead of one for each."""
+    """If the block fails on unreachable hosts, replace the error's per-host hints by one command that names
+    them all in --dead."""
     try:
         yield
     except OverweaveError as e:

@@ -125,6 +125,8 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
 
 
 def _show_repair_plan(run: TaskRun, gone_addresses: frozenset[str]) -> None:
+    """Show the faults and planned repairs for a dry run, and fail if an error has no repair.
+    ``gone_addresses`` are hosts declared lost for good."""
     checkup, facts = examine.examine(run.session)
     plan = plan_next_repair(run.session, facts, checkup, gone_addresses)
     unfixed = list_unfixable_errors(checkup, plan, gone_addresses)
@@ -149,6 +151,7 @@ def describe_interruptions(plan: Plan) -> str:
 
 
 def _parse_gone_addresses(words: Iterable[str]) -> frozenset[str]:
+    """Parse the comma-separated IPv4 addresses of --gone. Raises `UsageError` for an invalid one."""
     addresses = frozenset(split_comma_list(*words))
     for address in sorted(addresses):
         try:
@@ -170,6 +173,8 @@ class GoneHosts:
         self._asked: dict[str, bool] = {}
 
     def __call__(self, checkup: Checkup) -> frozenset[str]:
+        """Return the addresses of the hosts that are lost for good, asking an interactive user about each new
+        candidate."""
         for address, steps in group_lost_host_steps(checkup.faults).items():
             if address in self.named or address in self._asked:
                 continue
@@ -182,6 +187,8 @@ class GoneHosts:
 
 
 def format_gone_host_prompt(address: str, steps: Sequence[DisconnectEndpoint]) -> str:
+    """Format the question whether a missing host is lost for good, so that its endpoints may be
+    disconnected."""
     names = ", ".join(f"{step.name} ({step.network_name})" for step in steps)
     return (
         f"The host at {address} was not asked, and neither the store nor the gossip knows it now. "

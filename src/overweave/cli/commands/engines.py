@@ -29,7 +29,8 @@ from .overlay import end_with
 def restart_engines(
     c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
-    """Restart all engines in turn. Raises `Exit` at the first host after which the proof is red."""
+    """Restart Docker on one host after the other. Raises `Exit` as soon as the connectivity test after a
+    restart fails."""
     with start_run(c, make_runbook_options("rolling-engine-restart", inventory, yes, dry_run)) as run:
         _apply_in_turn(run, rolling_restart.make_rolling_restart(run.session, gather_facts(run.session)))
 
@@ -43,8 +44,10 @@ def upgrade_engines(
     yes: bool = False,
     dry_run: bool = False,
 ) -> None:
-    """Bring all engines to the version ``to`` by a shell command, one after the other. Raises like
-    `restart_engines`, and before the first host if the overlay is already red."""
+    """Upgrade Docker to the version ``to`` on one host after the other, by running the shell command ``by``.
+
+    Raises `Exit` if the connectivity test fails before the first host, or after any host.
+    """
     with start_run(c, make_runbook_options("engine-upgrade", inventory, yes, dry_run)) as run:
         session = run.session
         facts = gather_facts(session)
@@ -67,6 +70,8 @@ def upgrade_engines(
 
 
 def _apply_in_turn(run: TaskRun, plans: Iterable[Plan]) -> None:
+    """Apply the per-host plans one at a time with a connectivity test after each; in a dry run, only print
+    them."""
     if run.options.dry_run:
         show(plans, run.session)
         return
@@ -80,7 +85,7 @@ def _apply_in_turn(run: TaskRun, plans: Iterable[Plan]) -> None:
 
 
 def show(plans: Iterable[Plan], session: Session) -> None:
-    """Print the plans that `one_by_one` would apply."""
+    """Print the plans of a rolling engine restart or upgrade without applying them."""
     for plan in plans:
         text.console().print(text.plan(plan, session.fleet.names))
 
@@ -93,8 +98,11 @@ def one_by_one(
     progress: Progress,
     yes: bool,
 ) -> None:
-    """Apply plans that each begin by stopping a host's engine, and prove the overlay after each. Asks
-    before each, unless ``yes``. Raises `Exit` at the first host after which the proof is red."""
+    """Apply plans that each restart one host's Docker, and test connectivity after each.
+
+    ``act`` applies a plan, and ``proven`` runs the test. Asks before each plan, unless ``yes``. Raises `Exit`
+    at the first failed test.
+    """
     for plan in plans:
         first = plan.steps[0]
         confirm(f"The engine of {first.host} restarts: {first}.", yes=yes)
@@ -110,12 +118,13 @@ def one_by_one(
 
 
 def outcome(matrix: Matrix) -> str:
-    """The result of a proof, as the end of a sentence."""
+    """Summarize a connectivity test's result as a clause for a progress message."""
     return f"the overlay is {matrix.summary}" if matrix.green else matrix.summary
 
 
 def end_recovery(run: TaskRun, subject: str, matrix: Matrix) -> None:
-    """Show the proof after the store or the swarm has a quorum again. Raises `Exit` if it is red."""
+    """Show the connectivity test that follows a quorum recovery; ``subject`` is "store" or "swarm". Raises
+    `Exit` if the test failed."""
     run.print(text.render_proof(matrix))
     if matrix.failed:
         raise Exit(f"overweave: the {subject} is back, and the overlay is not green", code=EXIT_NOT_PROVEN)

@@ -51,6 +51,7 @@ def forward(c: FleetContext, target: str, options: Options = FORWARD_OPTIONS, po
         write = output_files.open_report_stream("json", options.json) if options.json else lambda line: None
 
         def announce_forward(found: PortForward) -> None:
+            """Print which container the local port now leads to, and write that to the JSON stream."""
             run.print(Text.assemble(str(found), ("   Ctrl-C ends it", "dim")))
             write(json.dumps(forward_data.forward_to_json(found)) + "\n")
 

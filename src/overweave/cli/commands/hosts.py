@@ -77,6 +77,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
             return
 
         def confirm_plan(plan: Plan) -> None:
+            """Show the plan, and ask for confirmation if it interrupts containers."""
             if plan:
                 run.ask(run.render_plan(plan), text.describe_interruptions(plan))
 
@@ -138,6 +139,8 @@ def remove_host(
             return
 
         def confirm_and_untune(plan: Plan) -> None:
+            """Ask to confirm the removal, then revert the interface tuning that `fab bench-overlay --tune`
+            left on the host."""
             if plan := Plan(untuning.stages + plan.stages):
                 run.ask(text.plan(plan, among.names), _format_removal_prompt(name, plan, dead=dead))
                 apply_untuning(session, untuning)
@@ -189,6 +192,7 @@ def replace_host(c: FleetContext, host: str, options: Options = NEW_HOST_OPTIONS
             return
 
         def confirm_plan(plan: Plan) -> None:
+            """Show the plan, and ask the user to confirm that the old machine won't return."""
             if plan:
                 run.ask(run.render_plan(plan), _format_removal_prompt(known.name, plan, dead=True))
 
@@ -198,6 +202,7 @@ def replace_host(c: FleetContext, host: str, options: Options = NEW_HOST_OPTIONS
 
 
 def _recommend_rotation(run: TaskRun, machine: str) -> None:
+    """Advise the user to rotate the fleet's secrets, because the dead machine's disk still has them."""
     run.progress(
         "", f"the disk of {machine} has the fleet's secrets: `fab runbook.rotate-secrets` replaces them"
     )
@@ -213,6 +218,7 @@ def _require_other_hosts(wanted: Fleet, host: Host) -> Fleet:
 
 
 def _check_address(address: str, *, dead: bool) -> None:
+    """Raise `UsageError` if --address is not an IP address, or is given for a host that is not dead."""
     if address and not normalize_ip(address):
         raise UsageError(
             f"--address {address}: this is not an IP address",
@@ -251,7 +257,8 @@ def _format_inventory_edit_hint(file: Path | None, removed_host: Host | None) ->
 def _show_host_change(
     run: TaskRun, kind: str, names: tuple[str, ...], result: MembershipChange, summary: str
 ) -> None:
-    """Show the result of a change of hosts. Raises `Exit` if its proof failed."""
+    """Report that hosts were added, removed or replaced; ``kind`` is the JSON report's type. Raises `Exit` if
+    the connectivity test failed."""
     values = data.host_change_to_json(
         kind, names, result.address, result.plan, result.matrix, run.progress.seconds
     )

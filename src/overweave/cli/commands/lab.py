@@ -36,7 +36,8 @@ CHOSEN_NAME_HELP = {
 
 
 def _choose_lab(name: str) -> Lab:
-    """Load the lab with this name; for "", the lab that the other tasks use."""
+    """Load the local test lab with this name. For "", load the lab of $OVERWEAVE_INVENTORY, or else the
+    default lab."""
     file = Path(os.environ.get("OVERWEAVE_INVENTORY", "")).name
     used = (lab.name for lab in Lab.all() if get_lab_inventory_path(lab.name).name == file)
     return Lab.load(name or next(used, "lab"))
@@ -194,8 +195,8 @@ def _parse_protocol_and_port(text: str) -> tuple[str, int]:
 
 
 def _resolve_peer_address(text: str, lab: Lab) -> str:
-    """Return the source address that the others see for the named lab host. An address is returned as it
-    is."""
+    """Return the source IP address that other hosts see for the lab host named ``text``. An IP address is
+    returned unchanged."""
     address_by_name = {
         h.name: h.address if h.behind_nat else str(lab.spec.get_eth0_address(h.number)) for h in lab.hosts
     }
@@ -250,6 +251,7 @@ def fault(
     done = []
 
     def apply_fault_if(wanted: bool, what: str, act: Callable[[LabHost], None]) -> None:
+        """If ``wanted``, run ``act`` on the lab host, and add ``what`` to the printed summary."""
         if wanted:
             act(target)
             done.append(what)

@@ -72,7 +72,8 @@ def migrate(c: FleetContext, to: str = "", finish: bool = False, options: Option
 
 
 def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
-    """Show each host's migration plan, ask, and apply the plans in turn. Raises `Exit` if a proof is red."""
+    """Show each host's migration plan, ask for confirmation, and migrate the hosts one by one. Raises `Exit`
+    if a connectivity test fails."""
     moves = plan_migration(run.session, target_backend)
     shown = migration.render_migration_plan(moves.findings, moves.turns, run.session.fleet.names)
     if run.options.dry_run:
@@ -83,6 +84,7 @@ def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
     hosts = [turn.host for turn in moves.turns if turn.host]
 
     def announce_turn(turn: MigrationTurn) -> None:
+        """Print a progress line when a host's migration begins."""
         if turn.host in hosts:
             run.progress(turn.host, f"moving this host: {hosts.index(turn.host) + 1} of {len(hosts)}")
 
@@ -98,7 +100,8 @@ def _migrate_hosts(run: TaskRun, target_backend: str) -> None:
 
 
 def _remove_store(run: TaskRun) -> None:
-    """Show the plan, ask, and remove the store. Raises `Exit` if the proof is red."""
+    """Finish a migration: show the plan, ask, and remove the cluster store. Raises `Exit` if the connectivity
+    test then fails."""
     plan = plan_finish_migration(run.session)
     question = "This removes the store with all its data. The fleet can't go back to it."
     if run.confirm_plan(
@@ -120,14 +123,16 @@ def move(session: Session, to: str, progress: Progress, json: str | None = None,
 
 
 def take_away(session: Session, progress: Progress, json: str | None = None, **options: Any) -> None:
-    """Remove the store after a migration. Kept for runbooks of 0.1.0."""
+    """Remove the cluster store after a migration to Swarm mode. Kept for compatibility with runbooks written
+    for version 0.1.0."""
     _remove_store(TaskRun(session, progress, Options(json=json, **options)))
 
 
 def leave_store(
     c: FleetContext, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
-    """Move all hosts to a swarm, and then remove the store. Raises `Exit` if a proof is red."""
+    """Migrate all hosts from the cluster store to a swarm, and then remove the store. Raises `Exit` if a
+    connectivity test fails."""
     with start_run(c, make_runbook_options("leave-cluster-store", inventory, yes, dry_run)) as run:
         _migrate_hosts(run, SWARM)
         if dry_run:

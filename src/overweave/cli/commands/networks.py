@@ -53,6 +53,7 @@ def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool =
             return
 
         def confirm_changes(decided: Reconciliation) -> None:
+            """Show the planned changes, and ask before networks are removed or containers disconnected."""
             nothing = Group(*declared_networks.render_missing_containers(decided), NOTHING_TO_DO)
             run.ask(
                 declared_networks.render_reconciliation(decided, names) if decided.plan else nothing,

@@ -112,7 +112,8 @@ def deploy_overlay(
 
 
 def show_deployment(run: TaskRun, batch: Batch, then: Plan | None = None) -> None:
-    """Show what a deployment would do, and ``then`` what follows it."""
+    """Run preflight and show a deployment's plan without applying it. ``then`` is a further plan to show
+    after it."""
     replaces = run.options.replace_network
     checked, facts = deploy.run_preflight(run.session, replace_network=replaces)
     if not checked.passed:
@@ -128,16 +129,20 @@ def show_deployment(run: TaskRun, batch: Batch, then: Plan | None = None) -> Non
 
 
 def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any) -> None:
-    """Show the proof after a plan was applied. Raises `Exit` if it is red."""
+    """Report an applied plan with the connectivity test that followed it. Raises `Exit` if the test
+    failed."""
     conclude(
         matrix, run.files, run.progress, changed=bool(plan), plan=data.plan(plan)["stages"], **extra_json
     )
 
 
 def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
-    """Returns a function that shows a plan, and asks before it stops containers or changes their access."""
+    """Return a callback that shows a plan, and asks for confirmation if it stops or disconnects containers,
+    or changes who may reach them."""
 
     def confirm_plan(plan: Plan) -> None:
+        """Print the plan, and ask before restarts, disconnections, and policy changes that allow more or cut
+        connections."""
         if plan:
             text.console(stderr=stderr).print(text.plan(plan, session.fleet.names))
         if question := restarts.format_restart_prompt(plan):
@@ -168,7 +173,8 @@ def conclude(
     missing: UnreachableHosts | None = None,
     **extra_json: Any,
 ) -> None:
-    """Show a proof, and the hosts that it lacks. Raises `Exit` if it is red."""
+    """Print a connectivity test's results and write its reports, noting the ``missing`` hosts. Raises `Exit`
+    if the test failed."""
     if matrix.alone and not missing and not matrix.failed:
         files.show_no_proof(matrix.summary, data.proof_to_json(matrix) | extra_json)
     else:
@@ -177,7 +183,8 @@ def conclude(
 
 
 def end_with(matrix: Matrix, progress: Progress, left_out: str = "") -> None:
-    """Sum up a proof. ``left_out`` says which hosts had no part in it. Raises `Exit` if it is red."""
+    """Print a connectivity test's one-line summary, and raise `Exit` if it failed. ``left_out`` is a phrase
+    that names the untested hosts."""
     if left_out and matrix.green:
         others = f"{len(matrix.hosts)} other hosts reach each other"
         progress("", ", ".join(filter(None, (f"incomplete: {left_out}; the {others}", matrix.without))))
@@ -239,6 +246,8 @@ def validate_overlay(
     from overweave.overlay.validate import validate
 
     def prove_network(session: Session) -> Matrix:
+        """Run the selected connectivity checks on the network, which may be an overlay or a declared macvlan
+        network."""
         if listed := run.find_declared_non_overlay(session.fleet):
             return run.validate_macvlan_network(session, listed, chosen)
         return validate(session, chosen)
@@ -273,7 +282,8 @@ def change_network(
     mtu: int = 0,
     yes: bool = False,
 ) -> None:
-    """Ask, remove the overlay network, create it with another subnet or MTU, and prove it."""
+    """After confirmation, recreate the overlay network with another subnet or MTU, and test its
+    connectivity."""
     options = replace(
         make_runbook_options("change-network", inventory, yes), network=network, subnet=subnet, mtu=mtu
     )
@@ -281,6 +291,7 @@ def change_network(
         wanted = run.session.fleet.network
 
         def confirm_replacement(plan: Plan) -> None:
+            """Show the plan, and ask before the network is removed and recreated."""
             asking(run.session, yes=yes, stderr=False)(plan)
             if any(isinstance(step, RemoveNetwork) for step in plan.steps):
                 confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)

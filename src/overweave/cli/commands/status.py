@@ -80,6 +80,7 @@ def audit(c: FleetContext, options: Options = READING, last: int = 100, run: str
     """
 
     def read_logs(session: Session) -> dict[str, audit_log.AuditLog]:
+        """Read the audit log of every host, in parallel."""
         return run_parallel(
             session.fleet.names,
             lambda name: audit_log.read_audit_log(session.hosts[name], run or ""),

@@ -166,6 +166,7 @@ def store_restore(c: FleetContext, file: str, options: Options = CHANGING, force
         run.ask(preview, f"This replaces all data of the store by the backup {backup.about.summary}.")
 
         def show_repair(checked: Checkup, repair: Plan) -> None:
+            """Print the faults found after the restore, and the plan that repairs them."""
             run.print(Group(text.render_checkup(checked), run.render_plan(repair)))
 
         result = restore.restore_backup(run.session, plan, write_automatic_backup, show_repair)

@@ -119,8 +119,8 @@ def store_token(c: FleetContext, file: str, options: Options = HOSTS) -> None:
 
 
 def rotate_agent_keys(c: FleetContext, inventory: str | None = None, *, tunnel: bool = False) -> None:
-    """Replace the keys of the monitors and of a routed network's agents, and those of the ``tunnel``, as far
-    as the fleet has them."""
+    """Replace the secret keys of the monitors and routing agents on the hosts, if there are any. With
+    ``tunnel``, also replace the WireGuard keys."""
     with start_run(c, make_runbook_options("rotate-secrets", inventory, yes=True)) as run:
         facts = gather_facts(run.session)
         tunnel_plan = plan_tunnel_key_rotation(facts) if tunnel else Plan()

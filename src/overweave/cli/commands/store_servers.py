@@ -163,8 +163,8 @@ def store_recover_quorum(c: FleetContext, from_: str, options: Options = CHANGIN
 def recover_quorum(
     c: FleetContext, survivor: str, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
-    """Continue with one server, add servers on other hosts until there are enough, and prove the overlay.
-    Raises `Exit` if the proof is red."""
+    """Recover the store's lost quorum from the server on ``survivor``, add servers until there are enough,
+    and test connectivity. Raises `Exit` if the test fails."""
     with start_run(c, make_runbook_options("recover-lost-quorum", inventory, yes, dry_run)) as run:
         session = run.session
         for planned, question in _plan_recovery_changes(session, survivor):
@@ -181,8 +181,11 @@ def recover_quorum(
 
 
 def _plan_recovery_changes(session: Session, survivor: str) -> Iterator[tuple[Planned, str]]:
-    """Yield each change with its confirmation question. The next is planned after the caller has applied the
-    last."""
+    """Yield the plans that recover the store's quorum from ``survivor`` and then add servers, each with its
+    confirmation question.
+
+    Each plan is made after the caller has applied the previous one.
+    """
     wanted = session.wanted
     if not gather_servers(session)[1].leader:
         yield make_recovery(session, wanted, survivor), f"The server of {survivor} continues alone."
@@ -193,8 +196,8 @@ def _plan_recovery_changes(session: Session, survivor: str) -> Iterator[tuple[Pl
 def _change_servers(
     run: TaskRun, planned: Planned, question: str, save_backup: Callable[[Backup], Path] | None = None
 ) -> None:
-    """Show the plan, ask, apply it, and show the store. ``save_backup`` stores a backup before anything
-    changes."""
+    """Show a planned change of the store's servers, ask ``question``, apply it, and show the store's status.
+    ``save_backup`` stores a backup first."""
     plan = run.render_plan(planned.plan, planned.findings)
     inventory_hint = [Text(planned.needs, style="yellow")] if planned.needs else []
     build_report = partial(store_data.server_change_to_json, run.options.task, planned)

@@ -130,7 +130,8 @@ def uses_swarm(c: FleetContext, inventory: str | None = None) -> bool:
 def recover_swarm(
     c: FleetContext, survivor: str, inventory: str | None = None, *, yes: bool = False, dry_run: bool = False
 ) -> None:
-    """Continue with one manager, let the others join it, and prove the overlay. Raises `Exit` if red."""
+    """Recover a swarm's lost quorum from the manager on ``survivor``, redeploy the other hosts, and test
+    connectivity. Raises `Exit` if the test fails."""
     with start_run(c, make_runbook_options("recover-lost-swarm", inventory, yes, dry_run)) as run:
         session = run.session
         planned = lost_quorum.make_recovery(session, survivor)

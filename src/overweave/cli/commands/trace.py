@@ -58,6 +58,7 @@ def trace(
     target_port = parse_port(port) if port else None
 
     def trace_with_cause(session: Session) -> Trace:
+        """Trace the packet's path, and add the root cause if it is broken."""
         found = run.run_trace(session, source, target, network=network, watch=capture, port=target_port)
         return add_root_cause(session, found)
 

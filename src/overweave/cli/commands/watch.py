@@ -109,6 +109,7 @@ def parse_since_option(text: str, now: datetime) -> float:
 
 
 def _await_results(run: TaskRun, watching: FleetWatcher) -> None:
+    """Block until the watcher has a first result for every host."""
     run.progress("", "waiting for a result from each host")
     while watching.view.waiting:
         time.sleep(TICK_SECONDS / 5)
@@ -129,6 +130,8 @@ def _print_events_forever(run: TaskRun, watching: FleetWatcher, write: Callable[
 
 
 def _run_live_screen(watching: FleetWatcher, console: Console, write: Callable[[Event], None]) -> None:
+    """Show the scrollable full-screen view of `fab watch` until q is pressed, passing each new event to
+    ``write``."""
     scroll_offset, drawn = 0, None
     with capture_keys() as read_keys, Live(console=console, screen=True, auto_refresh=False) as live:
         while True:

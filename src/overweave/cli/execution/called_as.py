@@ -25,7 +25,8 @@ _program = "fab"
 
 @contextlib.contextmanager
 def use_program_name(program: str) -> Iterator[None]:
-    """Use this name in all messages of a run, in all its threads."""
+    """Make messages in all threads show ``program`` instead of `fab` as the command's name, until the block
+    ends."""
     global _program
     previous, _program = _program, program
     try:

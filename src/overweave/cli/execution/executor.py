@@ -30,7 +30,7 @@ from .signals import install_interrupt_handlers
 
 
 class FleetContext(Context):
-    """What a cluster task gets instead of a connection.
+    """The Invoke context of a task that runs once for all hosts, in place of Fabric's per-host connection.
 
     ``task_name`` is the task's name on the command line, ``host_names`` the ``-H`` list as it was typed, and
     ``remainder`` everything after ``--``, for a shell. ``own_ssh_config``: ``-S`` gave an ssh configuration.
@@ -43,7 +43,7 @@ class FleetContext(Context):
 
 
 class FleetCall(Call):
-    """A call that is made once, for all hosts."""
+    """An Invoke task call that runs once for all hosts, with a `FleetContext`, instead of once per host."""
 
     def __init__(self, *args: Any, attributes: dict[str, Any], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -117,7 +117,8 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         self.help = {name: words for name, words in HELP.items() if name in named} | own_help
 
     def argspec(self, body: Callable[..., Any]) -> inspect.Signature:
-        """The parameters that become options. The shared ones take the place of ``options``."""
+        """Return the signature from which Invoke builds the task's flags, with the parameter ``options``
+        expanded into the shared options that it names."""
         signature: inspect.Signature = super().argspec(body)
         parameters: list[inspect.Parameter] = []
         for parameter in signature.parameters.values():
@@ -129,6 +130,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         return signature.replace(parameters=parameters)
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
+        """Return the task's command-line arguments, plus common flags such as --quiet and --verbose."""
         # Invoke uses the help up: a second call would find none.
         help_words = dict(self.help)
         own: list[Argument] = super().get_arguments(ignore_unknown_help)
@@ -175,6 +177,8 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         vagrant: bool = False,
         **kwargs: Any,
     ) -> Any:
+        """Apply the common flags, collect the shared options into one `Options` value, and call the task's
+        function."""
         if quiet and verbose:
             raise UsageError("--quiet and --verbose contradict each other", hint="choose one of them")
         # Runbooks call tasks without these options, and tasks then show as much as the runbook does.
@@ -206,6 +210,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
         return "dry_run" in self.argspec(self.body).parameters
 
     def _refuse_without_dry_run(self, c: Context) -> None:
+        """Raise `UsageError` if the task has no --dry-run, and so can't honour Fabric's --dry."""
         if not self.has_dry_run:
             typed = getattr(c, "task_name", "")
             name = typed if typed.rpartition(".")[2] == self.name else self.name

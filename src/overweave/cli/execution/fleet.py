@@ -118,7 +118,11 @@ def load_fleet(
 
 
 def read_inventory(hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = True) -> Inventory:
-    """The inventory that `load_fleet` chooses from. Raises like `load_fleet`."""
+    """Read the command's inventory: ``file``, else $OVERWEAVE_INVENTORY, else a local lab's (if
+    ``may_be_lab``) or the default file.
+
+    ``hosts`` are the words of -H. See `load_fleet` for the exact rules and the errors.
+    """
     source = file or os.environ.get(INVENTORY_ENV_VAR)
     if source:
         return _read_source(source, hosts, from_option=bool(file))
@@ -177,6 +181,8 @@ def _read_source(source: str, hosts: Sequence[str], *, from_option: bool) -> Inv
 
 
 def _load_vagrant_fleet(file: str, names: Sequence[str]) -> Fleet:
+    """Build a fleet of the named Vagrant machines, with further settings from the inventory ``file``, if
+    given."""
     vagrantfile = find_in_cwd_or_parents(VAGRANTFILE)
     if vagrantfile is None:
         raise UsageError(

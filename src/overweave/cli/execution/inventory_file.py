@@ -20,7 +20,11 @@ VAGRANT_PREFIX = "vagrant:"
 def find_inventory_file(
     hosts: Sequence[str], file: str | None = None, *, may_be_lab: bool = True
 ) -> Path | None:
-    """The file that `fleet.load_fleet` reads. None if it needs no inventory, or one that is not a file."""
+    """Return the path of the command's inventory without reading it; None if it needs none, or reads one that
+    is not a file.
+
+    ``hosts`` are the words of -H. ``may_be_lab`` allows falling back to a local lab's inventory.
+    """
     source = file or os.environ.get(INVENTORY_ENV_VAR)
     if source == STDIN:
         return None

@@ -28,6 +28,7 @@ def capture_keys() -> Iterator[Callable[[float], list[str]]]:
     saved_settings = termios.tcgetattr(terminal)
 
     def read_keys(seconds: float) -> list[str]:
+        """Wait up to ``seconds`` for key presses, and return the keys' names."""
         if not select.select([terminal], [], [], seconds)[0]:
             return []
         # A terminal that was closed has no more to say, and the user has left.
@@ -47,5 +48,6 @@ def capture_keys() -> Iterator[Callable[[float], list[str]]]:
 
 
 def _wait_without_keys(seconds: float) -> list[str]:
+    """Sleep and report no key presses; used when standard input is not a terminal."""
     time.sleep(seconds)
     return []

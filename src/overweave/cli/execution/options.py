@@ -129,12 +129,12 @@ class Options:
     svg: str | None = None
 
     def plus(self, *names: str) -> Options:
-        """Return a group with this group's options and these."""
+        """Return a new option group with this group's option names and ``names``."""
         return Options(tuple(dict.fromkeys(self.names + names)))
 
     @property
     def files(self) -> dict[str, str]:
-        """The files for reports, by option."""
+        """The requested report files, by the name of their option, such as json or junit."""
         return {name: file for name in (*PROOF_REPORT_HELP, "svg") if (file := getattr(self, name))}
 
 
@@ -150,11 +150,12 @@ CHECKING_NETWORK, CHANGING_NETWORK = CHECKING.plus("network"), CHANGING.plus("ne
 
 
 def make_runbook_options(task: str, inventory: str | None, yes: bool, dry_run: bool = False) -> Options:
-    """The options of a runbook's step that changes hosts, and is no task."""
+    """Build the `Options` for a runbook step that changes hosts, but has no command-line task of its own to
+    parse them."""
     return replace(CHANGING, task=task, inventory=inventory, yes=yes, dry_run=dry_run)
 
 
 def exit_unless(passed: object) -> None:
-    """Exit with the code `EXIT_NOT_PROVEN` unless ``passed`` is true."""
+    """Exit with code 1 (`EXIT_NOT_PROVEN`) unless ``passed`` is true."""
     if not passed:
         raise Exit(code=EXIT_NOT_PROVEN)

@@ -45,7 +45,7 @@ PENDING_REPORTS: ContextVar[PendingReports | None] = ContextVar("pending", defau
 
 @frozen
 class Reports:
-    """The files for a result, by option."""
+    """The report files that the command line asks for, by option name, such as json or junit."""
 
     files: Mapping[str, str]
 
@@ -56,13 +56,14 @@ class Reports:
 
     @property
     def need_proof(self) -> bool:
-        """Whether one of the reports can show nothing but a proof or a check."""
+        """Whether a JUnit, Prometheus or HTML report was requested; these formats need the results of a
+        network test."""
         return any(option in PROOF_ONLY_OPTIONS for option in self.files)
 
     def show(self, result: Matrix, missing: UnreachableHosts | None = None, **extra_json: Any) -> None:
-        """Print the matrix, and write every report. ``extra_json`` is added to the JSON. If the task
-        continued without ``missing`` hosts, their pairs are in all reports as not measured.
+        """Print a connectivity test's results, and write every requested report.
 
+        ``extra_json`` is added to the JSON. Host pairs with a ``missing`` host are reported as not measured.
         Raises `UsageError` if a file can't be written.
         """
         # Imported late: every other command would wait for these imports at its start.
@@ -91,14 +92,15 @@ class Reports:
         )
 
     def write(self, **formats: Callable[[], str]) -> None:
-        """Write each file in the format of its option. Raises `UsageError` if one can't be written."""
+        """Write each requested report. ``formats`` maps an option's name to the function that renders its
+        content. Raises `UsageError` if a file can't be written."""
         for option, target in self.files.items():
             write_report(option, target, formats[option]())
 
     def show_no_proof(self, note: str, report_data: Mapping[str, Any]) -> None:
-        """Report a run that made no proof.
+        """Report a run that made no connectivity test.
 
-        ``report_data`` goes into the JSON, and the ``note`` into the other files.
+        ``report_data`` goes into the JSON. The ``note`` is printed, and goes into the other report files.
         """
         if not self.on_stdout:
             terminal.console().print(Text(note))
@@ -127,7 +129,8 @@ def wanted(**files: str | None) -> Reports:
 
 
 def refuse_without_proof(reports: Reports, option: str) -> None:
-    """Refuse reports of a proof if an ``option`` skips the proof. Raises `UsageError`."""
+    """Raise `UsageError` if a report other than JSON is requested, because ``option`` (such as dry-run) skips
+    the connectivity test that it needs."""
     for name in reports.files:
         if name != "json":
             raise UsageError(
@@ -191,7 +194,10 @@ def _is_stream(path: Path) -> bool:
 
 @contextmanager
 def _resolve_report_path(option: str, target: str) -> Iterator[Path]:
-    """The file that a link leads to, so that the link stays. Errors in the block name the option."""
+    """Yield the report's path with symlinks resolved, so that writing does not replace a link.
+
+    An `OSError` in the block becomes a `UsageError` that names the option.
+    """
     try:
         yield Path(os.path.realpath(target))
     except OSError as e:

@@ -40,7 +40,8 @@ class Progress:
             self._print_line(host, what)
 
     def sent(self, record: CallRecord) -> None:
-        """Show what was sent to a host, if --verbose is given. The log of the run has all of it."""
+        """Note a command or API call to a host in the timeline, and print it with its outcome if --verbose is
+        given."""
         if self._timeline:
             step = record.what if record.outcome == STEP_DONE else ""
             self._timeline.record_answer(record.host, self.seconds, finished_step=step)
@@ -49,7 +50,11 @@ class Progress:
 
     @contextlib.contextmanager
     def drawn(self, task: str, file: str | None) -> Iterator[None]:
-        """Write the timeline of the block to a file, however it ends; but none if it reached no host."""
+        """Record what each host does during the block, and write that to ``file`` as an SVG timeline, even
+        after an error.
+
+        Nothing is written without a file, or if no host was reached.
+        """
         self._timeline = Timeline() if file else None
         try:
             yield

@@ -27,8 +27,11 @@ METRICS_TAIL_BYTES = 4096
 
 @contextlib.contextmanager
 def ensure_reports_written(task: str, files: Mapping[str, str], options: Mapping[str, Any]) -> Iterator[None]:
-    """Check the ``files`` before the block. Those that the block leaves unwritten get the reason instead of a
-    result. Raises `UsageError` if a file can't be written."""
+    """Make sure that every requested report file is written, however the block ends.
+
+    ``files`` maps options to paths, which are checked first. A report that the block does not write gets the
+    reason instead of a result. Raises `UsageError` if a file can't be written.
+    """
     # A dry run tests nothing, so it must not turn the last proof's files red.
     pending = PendingReports(
         {
@@ -106,8 +109,11 @@ def _get_message_and_exit_code(error: BaseException) -> tuple[str, int]:
 
 
 def _read_last_network_name(files: Mapping[str, str]) -> str:
-    """The network of the last run's metrics. With a broken inventory, the series that an alert watches must
-    become 0, not vanish."""
+    """Return the network's name from the previous run's Prometheus file, or else the default name.
+
+    A run with a broken inventory needs it to set the series that alerts watch to 0, instead of letting it
+    vanish.
+    """
     path = Path(files.get("prometheus", ""))
     with contextlib.suppress(OSError):
         if path.is_file():

@@ -87,6 +87,7 @@ class RunLog:
         self._write(head)
 
     def __call__(self, record: CallRecord) -> None:
+        """Log one command, API call or step on a host, with its outcome and output."""
         seconds = f", {record.seconds:.3f} s" if record.seconds else ""
         output = _truncate_output(record.output.rstrip("\n"))
         self._write_entry(
@@ -96,11 +97,12 @@ class RunLog:
             self._rename_to_kind(LogKind.CHANGED)
 
     def note(self, host: str, text: str) -> None:
-        """Log what the user sees, and whatever else is worth a line."""
+        """Write a comment line, such as a progress message, to the log."""
         self._write_entry(host, f"# {_truncate_output(text)}", "")
 
     def end(self, *, failed: bool) -> None:
-        """Mark the log as failed or routine, unless it already has a kind, and close it."""
+        """Close the log, and name its file as failed or successful, unless it is already named as a run that
+        changed hosts."""
         self._rename_to_kind(LogKind.FAILED if failed else LogKind.ROUTINE)
         self.close()
 
@@ -111,8 +113,11 @@ class RunLog:
                 self._file = None
 
     def _rename_to_kind(self, kind: LogKind) -> None:
-        """Give the log its kind's suffix, unless it already has a kind. If renaming fails, the file keeps its
-        name."""
+        """Rename the log file to the suffix for this outcome, such as .failed.log, and prune old logs with
+        that suffix.
+
+        Only the first call counts. If renaming fails, the file keeps its name.
+        """
         with self._lock, contextlib.suppress(OSError):
             if self.path is None or self._kind is not LogKind.OPEN:
                 return
@@ -140,6 +145,7 @@ class RunLog:
                 self._close_with_warning(e)
 
     def _open(self) -> None:
+        """Create the run's log file, readable only by its owner, and prune old unfinished logs."""
         logs = get_log_folder()
         logs.mkdir(parents=True, exist_ok=True, mode=0o700)
         logs.chmod(0o700)
@@ -184,7 +190,7 @@ def _prune_old_logs(current_log: Path, kind: LogKind) -> None:
 
 
 def _cut_middle(file: int) -> None:
-    """Keep the first and the last quarter: how a run began, and how it ended."""
+    """Shrink an oversized log file to its first and last quarter, which show how the run began and ended."""
     quarter = SIZE_LIMIT // 4
     last = os.pread(file, quarter, os.fstat(file).st_size - quarter).partition(b"\n")[2]
     os.ftruncate(file, os.pread(file, quarter, 0).rfind(b"\n") + 1)

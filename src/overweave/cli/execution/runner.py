@@ -40,7 +40,7 @@ class TaskRun:
 
     @property
     def skipped_data(self) -> dict[str, Any]:
-        """The key that names the skipped hosts in a report."""
+        """The JSON report's entry that lists the skipped hosts; empty without --skip-unreachable."""
         return {} if self.skipped is None else not_asked.not_asked_to_json(self.skipped)
 
     @property
@@ -99,8 +99,11 @@ class TaskRun:
 def start_run(
     c: FleetContext, options: Options, progress: Progress | None = None, **session_options: Any
 ) -> Iterator[TaskRun]:
-    """Connect to the hosts, and lock them if the task has ``--wait-lock``. Only a task that has ``--dry-run``
-    may change them. ``session_options`` is for `open_session`."""
+    """Connect to the hosts, and yield the `TaskRun` through which a task works and reports.
+
+    The hosts are locked if the task offers ``--wait-lock``. The session is read-only in a dry run, and for
+    tasks that offer no ``--dry-run``. ``session_options`` go to `open_session`.
+    """
     progress = progress or Progress()
     session_options.setdefault("read_only", options.dry_run or "dry_run" not in options.names)
     session_options.setdefault("skip_unreachable", options.skip_unreachable)

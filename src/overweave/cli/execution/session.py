@@ -77,6 +77,7 @@ def open_session(
         progress.also = log.note
 
         def record(entry: CallRecord) -> None:
+            """Pass a finished call to a host on to the run's log and the progress display."""
             log(entry)
             progress.sent(entry)
 
@@ -105,6 +106,8 @@ session = open_session
 
 
 def load_task_fleet(c: FleetContext, inventory: str | None, progress: Progress, **changes: Any) -> Fleet:
+    """Load the fleet that the task's -H list and inventory describe. ``changes`` are options that override
+    its settings."""
     if inventory and inventory.startswith(VAGRANT_PREFIX):
         progress("", "asking Vagrant for its machines")
     # If the user gives an ssh configuration, host1 in it must not be taken for host1 of a lab.

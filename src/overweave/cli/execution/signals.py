@@ -25,6 +25,8 @@ def install_interrupt_handlers() -> None:
 
 
 def _handle_signal(signal_number: int, frame: FrameType | None) -> None:
+    """Raise `KeyboardInterrupt` at once if that is safe or this is the second signal; otherwise defer it
+    until no lock is held."""
     # The thread may be stuck, so a second signal does not wait.
     is_second_signal = sys.getprofile() is _interrupt_when_safe
     if is_second_signal or _is_safe_to_interrupt(frame) or (frame and frame.f_code is CONDITION_WAIT_CODE):
@@ -46,6 +48,8 @@ def _interrupt_when_safe(frame: FrameType, event: str, _: object) -> None:
 
 
 def _is_safe_to_interrupt(frame: FrameType | None) -> bool:
+    """Return whether no frame on the stack may hold a library's lock or would swallow a
+    `KeyboardInterrupt`."""
     while frame:
         if _is_swallowing_exceptions(frame) or frame.f_globals.get("__name__", "").startswith(
             LOCKING_MODULES

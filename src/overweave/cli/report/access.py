@@ -18,7 +18,8 @@ def _find_policy_steps(plan: Plan) -> list[SetPolicy]:
 
 
 def list_changes(plan: Plan) -> Iterator[Text]:
-    """Yield the lines for a plan's summary. Hosts that had different policies are listed apart."""
+    """Yield summary lines about the traffic that a plan's access policy newly allows or forbids. Hosts that
+    had different policies are listed separately."""
     steps = [step for step in _find_policy_steps(plan) if step.gained or step.lost]
     for (gained, lost), hosts in group_by_key(
         ((step.gained, step.lost), step.host) for step in steps
@@ -35,6 +36,6 @@ def list_changes(plan: Plan) -> Iterator[Text]:
 
 
 def describe_widening(plan: Plan) -> str:
-    """Return a sentence about the access that a plan adds; "" if it adds none."""
+    """Return a sentence about the traffic that a plan's access policy newly allows; "" if there is none."""
     gained = dict.fromkeys(line for step in _find_policy_steps(plan) for line in step.gained)
     return f"The policy allows more than before: {abbreviate_names(gained)}." if gained else ""

@@ -59,6 +59,7 @@ def _ratios_to_json(ratio_of: Callable[[str], float | None]) -> JsonObject:
 
 @to_json_value.register
 def _trial_to_json(trial: Trial) -> JsonObject:
+    """Convert the benchmark of one candidate tuning setting to JSON."""
     return pick_attributes(
         trial, "setting commands kept error comparisons", setting=trial.kind, error=trial.error or None
     )
@@ -66,6 +67,7 @@ def _trial_to_json(trial: Trial) -> JsonObject:
 
 @to_json_value.register
 def _comparison_to_json(comparison: RateComparison) -> JsonObject:
+    """Convert a host pair's rates with and without a tuning setting to JSON."""
     source, target = comparison.pair
     figures = {"without": [*map(round, comparison.off)], "with": [*map(round, comparison.on)]}
     return {
@@ -79,6 +81,7 @@ def _comparison_to_json(comparison: RateComparison) -> JsonObject:
 
 @to_json_value.register
 def _plane_to_json(plane: PlaneResults) -> JsonObject:
+    """Convert the throughput and latency results of one network layer, overlay or underlay, to JSON."""
     return pick_attributes(plane, **plane.flows, **plane.trips, missing=plane.missing)
 
 

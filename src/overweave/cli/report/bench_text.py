@@ -71,6 +71,7 @@ def render_benchmark(result: Benchmark) -> RenderableType:
 
 def _select_slowest_pairs(result: Benchmark) -> tuple[MeasuredPair, ...]:
     def get_lowest_ratio(pair: MeasuredPair) -> float:
+        """Return the host pair's worst ratio of overlay speed to underlay speed."""
         return min((r for name in RATE_MEASURES if (r := pair.ratio(name)) is not None), default=0.0)
 
     return tuple(sorted(result.pairs, key=get_lowest_ratio)[:WORST_PAIRS_SHOWN])
@@ -96,17 +97,21 @@ def _render_rate_table(result: Benchmark, pairs: tuple[MeasuredPair, ...]) -> Ta
 
 
 def _make_pair_table(*columns: str) -> Table:
+    """Create a table whose first column is the sending and receiving host."""
     table = create_plain_table("from -> to", *columns)
     table.columns[0].style = "bold"
     return table
 
 
 def _format_pair_label(pair: MeasuredPair, plane: str = PLANES[0]) -> str:
-    """Return a pair's label for its first line, and "" for the others."""
+    """Return "source -> target" for the row of a host pair's first network layer (``plane``), and "" for its
+    other rows."""
     return f"{pair.source} -> {pair.target}" if plane == PLANES[0] else ""
 
 
 def _render_ratio_cell(name: str, values: Iterable[float | None], ratio: float | None) -> Text:
+    """Render the overlay's and the underlay's value of one measurement, followed by their colour-coded
+    ratio."""
     style = (
         ""
         if ratio is None
@@ -180,6 +185,7 @@ def _render_missing_figures(result: Benchmark) -> Iterator[Text]:
 
 
 def _render_limit(limit: SpeedLimit, all_hosts: tuple[str, ...]) -> Text:
+    """Render a line about one bottleneck or piece of speed advice, with the hosts that it concerns."""
     host_label = (
         "all hosts" if set(limit.hosts) == set(all_hosts) else join_first_items(limit.hosts, MAX_HOST_NAMES)
     )
@@ -198,6 +204,7 @@ LIMIT_TITLES = {
 
 
 def render_tuning(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> RenderableType:
+    """Render the result of --tune: the benchmark, each setting's effect, and the speed before and after."""
     parts = [render_benchmark(after), Text(), *(part for trial in trials for part in _render_trial(trial))]
     if not any(trial.kept for trial in trials):
         return apply_hanging_indent(
@@ -215,6 +222,7 @@ def render_tuning(before: Benchmark, trials: Sequence[Trial], after: Benchmark) 
 
 
 def _render_trial(trial: Trial) -> Iterator[RenderableType]:
+    """Render whether one tuning setting was kept, and the rates measured with and without it."""
     yield Text.assemble(
         (f"{trial.kind} on {format_host_names(list(trial.commands))}: ", "bold"),
         _describe_trial_outcome(trial),
@@ -248,6 +256,7 @@ def _render_trial(trial: Trial) -> Iterator[RenderableType]:
 
 
 def _describe_trial_outcome(trial: Trial) -> str:
+    """Say whether a tuning setting was kept, or why not."""
     if trial.error:
         return f"not tried, because the command failed on {to_safe_line(trial.error, 300)}"
     if kept := trial.kept:

@@ -19,8 +19,8 @@ def format_rule_numbers(numbers: Sequence[int]) -> str:
 
 
 def _collect_cuts(plan: Plan) -> tuple[list[BlockedConnections], dict[str, list[str]]]:
-    """Return the plan's cuts, open connections first, and the hosts that could not be read, grouped by
-    reason."""
+    """Return the connections that the plan's access policy would block, open ones first, and the hosts whose
+    connections could not be read, by reason."""
     steps = [step for step in plan.steps if isinstance(step, SetPolicy)]
     cuts = sorted((cut for step in steps for cut in step.cuts), key=lambda cut: -cut.open)
     return cuts, group_by_key((step.unread, step.host) for step in steps if step.unread)

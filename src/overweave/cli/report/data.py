@@ -22,7 +22,8 @@ from .serialise import JsonObject, build_json_report, dataclass_to_json, pick_at
 
 @to_json_value.register
 def proof_to_json(result: Matrix) -> JsonObject:
-    """Return the JSON report of a proof. docs/reference/proof.schema.json explains the keys."""
+    """Return the JSON report of a connectivity test between all hosts. docs/reference/proof.schema.json
+    explains the keys."""
     return {
         **build_json_report(
             "proof",
@@ -79,12 +80,14 @@ def _cause_to_json(cause: Cause) -> JsonObject:
 
 
 def _cleartext_counts_to_json(result: Matrix) -> JsonObject:
+    """Convert each host's counts of unencrypted and encrypted packets to JSON."""
     names = "packets encrypted seen wrong"
     hosts = {host: pick_attributes(sent, names, packets=sent.clear) for host, sent in result.traffic.items()}
     return pick_attributes(result, "encryption packets encrypted", packets=result.clear, hosts=hosts)
 
 
 def plan(result: Plan, **extra_keys: object) -> JsonObject:
+    """Return the JSON report of a plan, with ``extra_keys`` added."""
     return build_json_report("plan", empty=not result, stages=result.stages, **extra_keys)
 
 
@@ -117,9 +120,10 @@ def _decode_store_value(value: bytes | None) -> str | None:
 
 
 def applied_plan_to_json(planned: Plan, proof: Matrix | None, seconds: float) -> JsonObject:
-    """Return the keys that end every report of a change.
+    """Return the JSON keys that all reports of an applied plan share.
 
-    ``seconds`` covers the whole run. ``proof`` is null if no proof was run.
+    ``seconds`` is the whole run's duration. ``proof`` is the connectivity test after the change, or None if
+    none ran.
     """
     return {"changed": bool(planned), "seconds": seconds, "stages": planned.stages, "proof": proof}
 
@@ -166,6 +170,7 @@ def _fault_to_json(fault: Fault) -> JsonObject:
 
 
 def checkup_to_json(result: Checkup) -> JsonObject:
+    """Return the JSON report of `fab doctor`."""
     return build_json_report("doctor", result, "healthy seconds hosts", findings=result.faults)
 
 

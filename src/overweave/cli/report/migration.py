@@ -49,14 +49,19 @@ def migration_plan_to_json(
 def migration_to_json(
     to: str, moves: Sequence[MigrationTurn], proof: Matrix | None, seconds: float
 ) -> JsonObject:
-    """Return the JSON report of a migration. ``proof`` is null if there was nothing to do."""
+    """Return the JSON report of a migration to the backend ``to``.
+
+    ``moves`` has each host's part. ``proof`` is the final connectivity test, or None if there was nothing to
+    do.
+    """
     return build_json_report(
         "migration", to=to, changed=bool(moves), seconds=seconds, turns=moves, proof=proof
     )
 
 
 def migration_end_to_json(plan: Plan, proof: Matrix | None, seconds: float) -> JsonObject:
-    """Return the JSON report of ending a migration. ``proof`` is null if nothing was done."""
+    """Return the JSON report of `fab migrate --finish`. ``proof`` is the connectivity test after it, or None
+    if nothing was done."""
     changed = bool(plan) and proof is not None
     return build_json_report(
         "migration-end", **data.applied_plan_to_json(plan, proof, seconds) | {"changed": changed}
@@ -65,5 +70,6 @@ def migration_end_to_json(plan: Plan, proof: Matrix | None, seconds: float) -> J
 
 @to_json_value.register
 def _turn_to_json(turn: MigrationTurn) -> JsonObject:
-    """Convert one turn of a migration to JSON. The key ``host`` is null for a turn that runs on all hosts."""
+    """Convert one host's part of a migration to JSON. The key ``host`` is null for a part that runs on all
+    hosts."""
     return pick_attributes(turn, "host stops proves", host=turn.host or None, stages=turn.plan.stages)

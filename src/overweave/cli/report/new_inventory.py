@@ -1,6 +1,6 @@
 """Writes an inventory that people can build on: what was asked for, with remarks from what the hosts say.
 
-It has the order and the words of inventory/example.yml. Defaults are commented out, with the values that they
+It has the order of inventory/example.yml. Defaults are commented out, with the values that they
 have on these hosts. If they were set, the inventory would keep them even when the hosts change.
 """
 
@@ -102,6 +102,8 @@ def _format_host_section(
     advertise: Advertise | Refused | None,
     resolved: Fleet,
 ) -> Iterator[str]:
+    """Yield the commented YAML lines of one host. ``common_keys`` are ssh settings that are written once for
+    all hosts."""
     yield _append_comment(f"  {format_yaml_value(host.name)}:", _describe_engine(ability, facts))
     yield _append_comment(f"    address: {format_yaml_value(host.access.address)}", "how ssh reaches it")
     for key, value in access_to_inventory_keys(host.access).items():
@@ -142,6 +144,8 @@ def _describe_engine(ability: HostBackendSupport, facts: FleetFacts) -> str:
 
 
 def _format_advertise_line(host: Host, chosen: Advertise | Refused | None) -> Iterator[str]:
+    """Yield the host's `advertise:` line: as configured, or commented out with the address chosen or why none
+    could be."""
     purpose = "what faces the other hosts"
     if host.advertise is not None:
         yield _append_comment(
@@ -157,6 +161,8 @@ def _format_advertise_line(host: Host, chosen: Advertise | Refused | None) -> It
 
 
 def _format_role_line(key: str, is_requested: bool, is_auto_chosen: bool, role: str) -> Iterator[str]:
+    """Yield the YAML line for a host's role, such as manager: active if requested, commented out if chosen
+    automatically."""
     if is_requested:
         yield _append_comment(f"    {key}: true", f"{role}, as it was given")
     elif is_auto_chosen:
@@ -192,8 +198,8 @@ def _format_network_section(network: Network, advertise_by_host: Mapping[str, Ad
 
 
 def _format_tunnel_section(resolved: Fleet) -> Iterator[str]:
-    """Yield the lines of the underlay section. ``resolved`` has the hosts' existing tunnel, even if nobody
-    asked for it."""
+    """Yield the YAML lines of the `underlay:` section, which configures WireGuard. A tunnel that the hosts
+    already have is included, even if not requested."""
     purpose = "a tunnel between the hosts, with the whole overlay inside"
     if resolved.tunnel is None:
         yield _append_comment("# underlay: wireguard", f"not encrypted; this makes {purpose}")

@@ -66,11 +66,12 @@ class NoResult:
 
     @property
     def is_check(self) -> bool:
+        """Whether the task was `fab check`, whose reports have a format of their own."""
         return self.task == "check"
 
     @property
     def proof(self) -> Matrix:
-        """A proof of the run's hosts in which no pair was measured."""
+        """An empty connectivity test result, with the run's hosts and no measured pairs."""
         return Matrix(self.network, self.hosts, (), {}, checks=())
 
 

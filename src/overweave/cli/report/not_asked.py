@@ -27,12 +27,13 @@ def render_unreachable_hosts(missing: UnreachableHosts) -> Iterator[RenderableTy
 
 
 def format_reasons(missing: UnreachableHosts) -> str:
-    """Return one line that says why each host was not asked."""
+    """Return one line that says why each unreachable host was skipped."""
     return "; ".join(f"{host} was not asked: {reason}" for host, reason, _ in missing.list_reasons())
 
 
 def add_hosts_to_proof(result: Matrix, missing: UnreachableHosts) -> Matrix:
-    """Return the proof with all hosts. The pairs of hosts that did not answer appear as not measured."""
+    """Return the connectivity test's result with the unreachable hosts added, so that their pairs appear as
+    not measured."""
     return replace(result, hosts=tuple(h for h in missing.hosts or result.hosts if h not in result.closed))
 
 

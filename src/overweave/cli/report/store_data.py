@@ -48,9 +48,9 @@ def restore_plan_to_json(
 def restore_result_to_json(
     metadata: BackupMetadata, path: str, result: RestoreResult, seconds: float
 ) -> JsonObject:
-    """Return the JSON report of a finished restore.
+    """Return the JSON report of a finished restore of the store.
 
-    ``before`` is the file with the previous store, null if that store did not answer.
+    Its key ``before`` names the backup taken before the restore, or is null if the store did not answer.
     """
     repair = result.repair
     return build_json_report(

@@ -87,6 +87,7 @@ def apply_hanging_indent(parts: Iterable[RenderableType]) -> Group:
 
 
 def _indent_wrapped_part(part: RenderableType) -> RenderableType:
+    """Give a line of text, or each line of a group, a hanging indent; return other renderables unchanged."""
     if isinstance(part, Group):
         return apply_hanging_indent(part.renderables)
     line = Text(part) if isinstance(part, str) else part

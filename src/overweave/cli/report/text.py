@@ -69,7 +69,7 @@ def plan(result: Plan, order: Sequence[str]) -> RenderableType:
 
 
 def render_proof(result: Matrix) -> RenderableType:
-    """Render a proof's matrix, as wide as the terminal."""
+    """Render a connectivity test's host-to-host grid, as wide as the terminal."""
     # Imported late: a run with nothing to do shows no proof.
     from .proof.matrix import matrix
 
@@ -77,7 +77,8 @@ def render_proof(result: Matrix) -> RenderableType:
 
 
 def describe_interruptions(plan: Plan, *also_stopped: str) -> str:
-    """Describe what the plan's engine restarts stop and what its policy cuts, or return "" for nothing.
+    """Describe the engines and containers that a plan stops, and the connections that its access policy
+    blocks; "" for none.
 
     ``also_stopped`` names further things that stop.
     """
@@ -201,6 +202,7 @@ def _render_finding_groups(groups: Iterable[Sequence[Finding]]) -> Iterator[Rend
 
 
 def _render_effects(effects: Sequence[Finding]) -> Iterator[RenderableType]:
+    """Yield indented lines for the findings that are consequences of another finding."""
     groups = group_same_findings(effects)
     lines = [
         f"{format_finding_location(group)}: {elide_middle(group[0].seen)}" for group in groups[:MAX_EFFECTS]
@@ -212,6 +214,7 @@ def _render_effects(effects: Sequence[Finding]) -> Iterator[RenderableType]:
 
 
 def format_finding_location(group: Sequence[Finding]) -> str:
+    """Return the host or hosts that a group of identical findings concerns."""
     return (
         format_host_ranges([finding.host for finding in group])
         if group[1:]
@@ -229,7 +232,7 @@ def group_same_findings(findings: Iterable[Finding]) -> list[list[Finding]]:
 
 
 def render_checkup(result: Checkup) -> RenderableType:
-    """Render the doctor's verdict, and then each finding with its reason and its fix."""
+    """Render the result of `fab doctor`: healthy or not, then each finding with its reason and its fix."""
     found = [fault.finding for fault in result.faults]
     headline = Text.assemble(
         render_health_label(result.healthy),

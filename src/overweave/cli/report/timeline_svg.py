@@ -22,6 +22,7 @@ STYLE = """\
 
 
 def render_timeline_svg(task: str, lanes: Mapping[str, Sequence[Span]]) -> str:
+    """Return an SVG chart of what each host did when during a task. ``lanes`` has the activities by host."""
     seconds = max((span.end for lane in lanes.values() for span in lane), default=0) or 1
     scale = (WIDTH - LEFT_MARGIN - RIGHT_MARGIN) / seconds
     hosts = sorted(filter(None, lanes), key=lambda host: -sum(span.seconds for span in lanes[host]))
@@ -59,6 +60,7 @@ def _draw_time_axis(seconds: float, scale: float, bottom: int) -> Iterator[str]:
 
 
 def _draw_lane(host: str, spans: Sequence[Span], y: int, scale: float) -> Iterator[str]:
+    """Yield the SVG elements of one host's row of activity bars. ``scale`` is in pixels per second."""
     size = f'y="{y}" height="{LANE_HEIGHT - 4}"'
     yield f'<g class="{"one" if host else "all"}">'
     yield f'<text x="16" y="{y + 17}">{escape_svg_text(host or "all hosts", 16)}</text>'

@@ -107,6 +107,8 @@ def _split_at_last_number(name: str) -> tuple[str, str, str]:
 
 
 def _format_name_group(prefix: str, suffix: str, width: int, numbers: list[int]) -> str:
+    """Fold names with one prefix and suffix into a form like ``host[1-3,7]``, padding numbers to ``width``
+    digits."""
     if width == NO_NUMBER:
         return prefix
     ranges = [

@@ -25,7 +25,10 @@ ARGUMENT_FIELDS = ("names", "default", "help", "positional", "optional", "increm
 
 
 class CatalogueEntry(TypedDict):
-    """One task in the catalogue. ``part`` is its module, or its runbook's key from `compute_runbook_key`."""
+    """One task's help and options, as stored in tasks.jsonl so that listing tasks needs no imports.
+
+    ``part`` is its module, or its runbook's key from `compute_runbook_key`.
+    """
 
     name: str
     part: str
@@ -40,6 +43,9 @@ class LazyTask(ClusterTask):
     it, because Invoke copies all options of all tasks several times."""
 
     def __init__(self, entry: CatalogueEntry, load: Callable[[], Collection], *, names: bool) -> None:
+        """Build the placeholder from a stored task description. ``load`` imports the real tasks, and
+        ``names`` says whether the command line names this task."""
+
         def body(c: object) -> None: ...
 
         body.__doc__ = entry["doc"]
@@ -53,17 +59,23 @@ class LazyTask(ClusterTask):
         return [Argument(**fields | {"kind": ARGUMENT_TYPES[fields["kind"]]}) for fields in self._arguments]
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Import the real task and run it."""
         return self._load()[self.name](*args, **kwargs)
 
 
 def compute_runbook_key(runbook: Path) -> str:
-    """Return a runbook's file name and the CRC of its content. People edit the runbooks of a checkout, and
-    must then see their own help instead of the catalogue's."""
+    """Return the key of a runbook script in the pre-generated task list: its file name and the CRC of its
+    content.
+
+    People edit the runbooks of a checkout. The key then no longer matches, so they see their own help instead
+    of the stored help.
+    """
     return f"{runbook.name} {zlib.crc32(read_source(runbook)):08x}"
 
 
 def read_entries() -> dict[str, list[CatalogueEntry]]:
-    """Read the catalogue's tasks, grouped by module or runbook."""
+    """Read the pre-generated task descriptions from tasks.jsonl, grouped by the module or runbook that
+    defines them."""
     return group_by_key(
         (entry["part"], entry) for entry in map(json.loads, CATALOGUE_FILE.read_bytes().splitlines())
     )
@@ -96,6 +108,8 @@ def format_catalogue(parts: Mapping[str, Collection]) -> str:
 
 
 def _serialise_argument(argument: Argument) -> dict[str, Any]:
+    """Return a task option as a dict for JSON: its type, and the fields that differ from Invoke's
+    defaults."""
     default_argument = Argument("usual")
     fields = {name: getattr(argument, name) for name in ARGUMENT_FIELDS}
     non_default = {name: value for name, value in fields.items() if value != getattr(default_argument, name)}

@@ -22,17 +22,20 @@ BUNDLED_RUNBOOKS = Path(__file__).parents[1] / "playbooks"
 
 
 def collect(folder: Path, words: Sequence[str] | None = None) -> Collection:
-    """The tasks for fleets, those of the lab under ``lab.``, and runbooks: our own, and those in
-    ``folder``/playbooks, which replace ours of the same name.
+    """Build the Invoke collection of all tasks: the main tasks, the local test lab's under ``lab.``, and the
+    runbooks.
 
-    With ``words``, a command line, only the modules of the tasks that it runs are imported. The other tasks
-    come from the catalogue.
+    Runbooks in ``folder``/playbooks replace bundled ones of the same name. With ``words``, a command line,
+    only the modules of the tasks that it runs are imported. The other tasks are placeholders from
+    tasks.jsonl.
     """
     entries_by_part = catalogue.read_entries()
     named = set(words or ())
     runnable = _find_candidate_task_names(words or ())
 
     def add_tasks(target: Collection, part: str, load: Callable[[], Collection]) -> None:
+        """Add the tasks of the module or runbook ``part`` to ``target``. If the command line runs none of
+        them, stored placeholders save the call to ``load``."""
         entries = {
             ".".join(filter(None, (target.name, entry["name"]))): entry
             for entry in entries_by_part.get(part, ())
@@ -75,7 +78,7 @@ def merge_tasks(ours: Collection, into: Collection) -> None:
 
 
 def generate_catalogue() -> str:
-    """Return what the catalogue should contain, from the tasks of this package's modules and the bundled
+    """Return the up-to-date content of tasks.jsonl, by importing this package's task modules and the bundled
     runbooks."""
     paths = sorted(Path(__file__).parents[1].glob("commands/*.py"))
     modules = {
@@ -91,7 +94,10 @@ def generate_catalogue() -> str:
 
 
 def _find_candidate_task_names(words: Sequence[str]) -> set[str]:
-    """The words that may be tasks to run. Completion has its line after ``--``."""
+    """Return the words of a command line that may name tasks to run; none if it asks for help.
+
+    Words after ``--`` are skipped, because shell completion passes the typed line there.
+    """
     leading_words = list(takewhile(lambda word: word != "--", words))
     return (
         set()

@@ -32,11 +32,13 @@ OVERWEAVE_IMPORT_PATTERN = re.compile(rb"^[ \t]*(?:from|import)[ \t]+overweave\b
 
 
 def load_runbook_folder(folder: Path) -> Collection:
+    """Import the runbook scripts in a folder, and return their tasks."""
     return load_runbooks(list_candidate_files(folder))
 
 
 def list_candidate_files(folder: Path) -> list[Path]:
-    """The files that may be runbooks."""
+    """Return the folder's Python files that may be runbooks: those whose name begins with a lower-case
+    letter."""
     return sorted(folder.glob("[a-z]*.py"))
 
 
@@ -64,8 +66,11 @@ def load_runbooks(paths: Iterable[Path]) -> Collection:
 
 
 def parse_runbook_names(source: bytes, stem: str) -> list[str]:
-    """The names of the tasks that a module makes with Overweave; none if it is not a runbook. If its source
-    can't be parsed, the task has the name ``stem``, which is that of the file."""
+    """Return the names of the tasks that a module's source defines, without running it; none if it is not an
+    Overweave runbook.
+
+    A runbook that can't be parsed counts as one task, named after the file's ``stem``.
+    """
     if b"overweave" not in source:
         return []
     try:
@@ -95,6 +100,7 @@ class BrokenRunbook(ClusterTask):
 
     def __init__(self, name: str, why: UsageError) -> None:
         def call(c: fabric.Connection) -> None:
+            """Raise the error that kept the runbook from loading."""
             raise why
 
         call.__doc__ = f"CAN'T BE LOADED: {why.message}"
@@ -131,7 +137,7 @@ def _import_runbook_tasks(path: Path) -> list[Task[Any]]:
 
 
 def _find_task_package_imports(tree: ast.Module) -> Iterator[tuple[str, str]]:
-    """The names that a module imports from packages that make tasks, each with its package."""
+    """Yield (name, package) for each name that a module imports from overweave, fabric or invoke."""
     for node in ast.walk(tree):
         if (
             isinstance(node, ast.ImportFrom)
@@ -145,6 +151,8 @@ def _find_task_package_imports(tree: ast.Module) -> Iterator[tuple[str, str]]:
 
 
 def _get_decorator_root_name(decorator: ast.expr) -> str:
+    """Return the leftmost name of a decorator, such as ``fabric`` for ``@fabric.task()``, or "" if it has
+    none."""
     while isinstance(decorator, ast.Call | ast.Attribute):
         decorator = decorator.func if isinstance(decorator, ast.Call) else decorator.value
     return decorator.id if isinstance(decorator, ast.Name) else ""

@@ -12,8 +12,12 @@ SSH_FLAGS = ("-H", "-i", "-S")
 
 
 def find_help_topic(words: Sequence[str], tasks: Collection[str], plain: Collection[str] = ()) -> str | None:
-    """The task in ``help TASK`` or ``TASK --help``: "" for all tasks, None if no help is wanted. A ``plain``
-    task of Fabric may have a ``-h`` of its own."""
+    """Return the task that ``help TASK`` or ``TASK --help`` asks about: "" for all tasks, None if no help is
+    wanted.
+
+    ``plain`` names the user's ordinary Fabric tasks. Their arguments are ignored, since they may have a
+    ``-h`` of their own.
+    """
     if words and words[0] == "help" and "help" not in tasks:
         return words[1] if len(words) > 1 else ""
     if any(word in HELP_FLAGS for word in _mask_plain_task_words(words, tasks, plain)):
@@ -25,7 +29,10 @@ def normalise_arguments(
     words: Sequence[str], tasks: Collection[str], plain: Collection[str] = ()
 ) -> list[str]:
     """Rewrite a command line so that ``--json`` without a file means stdout, ``-q`` may come before the task,
-    and ``-H`` anywhere. The words of ``plain`` tasks stay as they are."""
+    and ``-H`` anywhere.
+
+    ``plain`` names the user's ordinary Fabric tasks, whose arguments stay as they are.
+    """
     task_index = next((index for index, word in enumerate(words) if word in tasks), 0)
     output_flags = [word for word in words[:task_index] if word in OUTPUT_FLAGS]
     global_words = [word for word in words[:task_index] if word not in OUTPUT_FLAGS]
@@ -50,7 +57,8 @@ def normalise_arguments(
 def _mask_plain_task_words(
     words: Sequence[str], tasks: Collection[str], plain: Collection[str]
 ) -> Iterator[str]:
-    """The words, with "" for each that belongs to a ``plain`` task."""
+    """Yield the words of a command line, with "" in place of the user's ordinary Fabric tasks (``plain``) and
+    their arguments."""
     is_plain = False
     for word in words:
         is_plain = word in plain or (is_plain and word not in tasks)

@@ -20,8 +20,10 @@ Rows = list[tuple[str, str]]
 def group_tasks_by_section(
     tasks: Collection, names: Iterable[str], *, list_all: bool = True
 ) -> dict[Section, list[str]]:
-    """The tasks in each section: the featured ones first, then the others by name. Without ``list_all``, the
-    others are only the user's own."""
+    """Group task names under the headings of ``--list``: featured tasks first, then the rest by name.
+
+    Without ``list_all``, only the featured tasks and those that the user defined are included.
+    """
     by_section: dict[Section, list[str]] = {section: [] for section in Section}
     # A user's plain Fabric task has neither attribute, and Invoke lists its aliases after its name.
     listed = {name: tasks[name.split()[0]] for name in names}
@@ -41,10 +43,12 @@ def list_usage_words(task: ParserContext) -> tuple[str, ...]:
 
 
 def list_argument_rows(task: ParserContext) -> Rows:
+    """Return (name, help text) for each positional argument of a task."""
     return [(arg.names[0].upper(), arg.help or "") for arg in task.positional_args]
 
 
 def list_option_rows(task: ParserContext) -> Rows:
+    """Return (usage, help text) for each option of a task, sorted by name."""
     named: list[Argument] = [arg for arg in task.args.values() if not arg.positional]
     return sorted(
         (f"--{arg.names[0]}{VALUE_PLACEHOLDERS.get(arg.kind, '=STRING')}", arg.help or "") for arg in named

@@ -46,6 +46,7 @@ def render_task_reference(tasks: Collection) -> str:
 
 
 def _render_page_lines(tasks: Collection) -> Iterator[str]:
+    """Yield the Markdown of the task reference: the shared options, then a section for each task."""
     options = {
         str(context.name): [
             (_format_argument_usage(arg), arg.help or "")
@@ -71,7 +72,7 @@ def _render_page_lines(tasks: Collection) -> Iterator[str]:
 
 
 def _find_shared_options(options: Iterable[Option]) -> dict[str, str]:
-    """The usual help of each option that several tasks have."""
+    """Map each option that several tasks describe in the same words to its most common help text."""
     shared: dict[str, str] = {}
     for (typed, help_text), count in Counter(options).most_common():
         if count >= MIN_TASKS_FOR_SHARED and typed.startswith("--"):
@@ -80,6 +81,8 @@ def _find_shared_options(options: Iterable[Option]) -> dict[str, str]:
 
 
 def _render_task_section(name: str, doc: str, options: list[Option], shared: dict[str, str]) -> Iterator[str]:
+    """Yield the Markdown for one task. Options in ``shared`` are explained at the top of the page, and not
+    again here."""
     summary, *body_lines = doc.splitlines()
     specific = [(typed, help_text) for typed, help_text in options if shared.get(typed) != help_text]
     listed = [

@@ -81,6 +81,8 @@ def find_nearest_names(word: str, names: Iterable[str]) -> list[str]:
 def _reword_parser_message(
     message: str, context: ParserContext | None, program: str, help_command: str
 ) -> UsageError:
+    """Turn Invoke's message about a missing value or argument into a readable usage error. Other messages
+    only get a hint."""
     name = (context.name if context is not None else None) or program
     if match := MISSING_VALUE_ERROR.fullmatch(message):
         option = match[2] or match[1]

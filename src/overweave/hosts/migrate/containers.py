@@ -25,8 +25,12 @@ SHARED_NETWORK_PREFIX = "container:"
 
 
 def plan_stop(site: MigrationState, name: str, backend: str, extra_steps: Iterable[Step] = ()) -> Stage:
-    """Plan to remove the anchor and stop the users' containers. ``backend`` names the backend that the host
-    leaves."""
+    """Plan stopping the users' containers on host ``name``, after removing the idle anchor containers that
+    keep it on its overlays.
+
+    ``backend`` names what the host leaves, "store" or "swarm", for messages. ``extra_steps`` run before the
+    containers stop.
+    """
     host = site.host(name)
     # The anchor goes before anything stops: a host without one is a host whose turn is not over.
     steps: list[Step] = [*remove_left_over_probes(host)]
@@ -43,7 +47,8 @@ def plan_stop(site: MigrationState, name: str, backend: str, extra_steps: Iterab
 
 
 def plan_reconnections(site: MigrationState, name: str, *, to_store: bool) -> list[RewireContainer]:
-    """Return the steps that move a host's containers to the networks of the store, or of the swarm."""
+    """Return the steps that reconnect a host's containers to the swarm's networks, or with ``to_store`` back
+    to the Consul-backed networks."""
     recorded_containers = site.records[name].containers
     steps = []
     for container, live in sorted(site.state[name].containers.items()):
@@ -64,16 +69,21 @@ def plan_reconnections(site: MigrationState, name: str, *, to_store: bool) -> li
 
 
 def _has_moved(site: MigrationState, network: str, connection: NetworkConnection, *, to_store: bool) -> bool:
-    """Return whether a container is on the target backend's network. A stopped container may know its network
-    by name only."""
+    """Return whether a container's connection is already to the migration's target network: the Consul-backed
+    one if ``to_store``, else the swarm's.
+
+    Only the Consul-backed network's ID is compared, because a stopped container may know its network by name
+    only.
+    """
     store_network_id = site.networks[network].id if network in site.networks else None
     return connection.network == store_network_id if to_store else connection.network != store_network_id
 
 
 def _drop_fixed_address(connection: NetworkConnection) -> dict[str, object]:
-    """Return a connection's settings without its address.
+    """Return a container's network settings without the static IP address.
 
-    An engine in a swarm records every address as if it were fixed (20.10).
+    The address may not be the user's choice: in a swarm, Docker 20.10 records every address as if it were
+    static.
     """
     return {key: value for key, value in connection.settings.items() if key != "IPAMConfig"}
 
@@ -81,9 +91,12 @@ def _drop_fixed_address(connection: NetworkConnection) -> dict[str, object]:
 def plan_reconnect_and_start(
     site: MigrationState, name: str, reconnections: Sequence[RewireContainer], *, stopped: bool
 ) -> Iterator[Stage]:
-    """Connect containers to their networks while they are stopped, and start those that ran before.
+    """Yield the stages that reconnect a host's containers to their networks while they are stopped, and start
+    those that ran before.
+
     Containers with a fixed address start first, while it is still free; those that use another container's
-    network start after it. ``stopped``: earlier steps have stopped them all."""
+    network start after it. ``stopped``: earlier steps have stopped all containers.
+    """
     yield Stage("networks of containers", tuple(reconnections))
     recorded, live = site.records[name].containers, site.state[name].containers
     reconnected = {step.container for step in reconnections}
@@ -105,10 +118,11 @@ def _has_fixed_address(container: ConnectedContainer) -> bool:
 
 
 def plan_anchor(site: MigrationState, name: str, network: str, *, removed: bool) -> Iterator[Step]:
-    """Yield the steps that give a host its anchor on the network with this id.
+    """Yield the steps that run a host's idle anchor container, which keeps the host on the overlay with the
+    ID ``network``.
 
-    The id "" stands for any network but the store's. ``removed`` means that earlier steps have removed the
-    existing anchors.
+    The ID "" stands for any network but the old Consul-backed one. ``removed`` means that earlier steps have
+    removed the existing anchors.
     """
     engine = site.host(name).engine
     anchors = () if removed else anchor.find_anchors(site.fleet, engine)

@@ -30,8 +30,11 @@ from .turn import MigrationState
 
 
 def check_migration_preconditions(site: MigrationState) -> list[Finding]:
-    """Check what can't move to a swarm. Errors prevent the migration; a warning says what a network loses in
-    a swarm."""
+    """Return findings about hosts, networks and containers that can't migrate from a cluster store to Swarm
+    mode.
+
+    Errors prevent the migration; a warning says what a network loses in a swarm.
+    """
     outsiders = [
         *store.check_servers_in_fleet(site.facts),
         *store.check_no_foreign_engines(site.facts, site.nodes),
@@ -54,6 +57,7 @@ def choose_swarm_pool(site: MigrationState) -> str:
 
 
 def _check_hosts(site: MigrationState) -> Iterator[Finding]:
+    """Yield an error for each problem of a host's Docker engine that prevents the migration to a swarm."""
     for name in site.fleet.names:
         host = site.host(name)
         engine, unit = host.engine, host.unit
@@ -72,7 +76,7 @@ def _check_hosts(site: MigrationState) -> Iterator[Finding]:
 
 
 def _list_host_obstacles(host: HostFacts, engine: Engine, unit: DockerUnit) -> Iterator[tuple[str, str, str]]:
-    """Yield the check, the observation and the fix for each obstacle on a host that has not begun to move."""
+    """Yield (check name, problem, fix) for each reason why a host can't begin its migration to a swarm."""
     if not engine.running:
         yield "move.engine", "the engine is down", "start it: `systemctl start docker`"
         return
@@ -93,6 +97,8 @@ def _list_host_obstacles(host: HostFacts, engine: Engine, unit: DockerUnit) -> I
 
 
 def _check_networks(site: MigrationState) -> Iterator[Finding]:
+    """Yield errors for networks that are missing or can't be recreated in a swarm, and warnings for reserved
+    addresses that would be lost."""
     if site.fleet.network.name not in site.networks:
         yield error(
             "move.network",
@@ -143,6 +149,8 @@ def _list_network_obstacles(overlay: StoreOverlay) -> Iterator[tuple[str, str]]:
 
 
 def _check_containers(site: MigrationState) -> Iterator[Finding]:
+    """Yield an error for each container that would not survive the migration: it runs with ``--rm``, or names
+    its network by ID."""
     names_by_id = {overlay.id: name for name, overlay in site.networks.items()}
     for host in site.order:
         if not site.has_store_flags(host):

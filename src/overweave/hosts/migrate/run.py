@@ -37,8 +37,10 @@ MAX_ROUNDS = 3
 
 @frozen
 class Migration:
-    """A planned migration to the backend ``to``, `SWARM` or `CONSUL`. ``turns`` is empty if nothing is left
-    to do."""
+    """A planned migration to the backend ``to``, `SWARM` or `CONSUL`.
+
+    ``turns`` are its remaining parts in order, mostly one per host; none if nothing is left to do.
+    """
 
     to: str
     findings: tuple[Finding, ...]
@@ -46,8 +48,8 @@ class Migration:
 
 
 def gather_migration_state(session: Session) -> MigrationState:
-    """Gather the facts as for a fleet with a store, whichever hosts have moved, and how far each host has
-    got."""
+    """Read each host's state and migration progress. This switches the session to the Consul backend, even if
+    some hosts are in the swarm already."""
     session.continue_with(replace(session.fleet, backend=CONSUL))
     facts = gather_facts(session)
     state = session.each(
@@ -58,9 +60,9 @@ def gather_migration_state(session: Session) -> MigrationState:
 
 
 def plan_migration(session: Session, to: str) -> Migration:
-    """Plan the remaining turns of a migration to the backend ``to``.
+    """Plan what is left of a host-by-host migration to the backend ``to``: a swarm, or back to Consul.
 
-    Raises `Refused`, or `FleetError` with several of them, for everything that can't move.
+    Raises `Refused`, or `FleetError` with several of them, for everything that prevents it.
     """
     site = gather_migration_state(session)
     if to == CONSUL:
@@ -77,17 +79,20 @@ def plan_migration(session: Session, to: str) -> Migration:
 def apply_migration(
     session: Session, migration: Migration, before_turn: Callable[[MigrationTurn], None]
 ) -> Matrix | None:
-    """Apply the turns, and return the last proof, or None if there was nothing to do.
+    """Migrate the hosts one by one, testing connectivity in between. Return the last test's result, or None
+    if no test ran.
 
-    ``before_turn`` is called with each turn. Raises `OverweaveError` if a proof fails: the hosts whose turn
-    had not come are unchanged.
+    ``before_turn`` is called before each part of the migration. Raises `OverweaveError` if a test fails, and
+    then migrates no further host.
     """
     matrix, turns = None, migration.turns
 
     def merge_turn_plans() -> Plan:
+        """Join the plans of the migration's remaining parts into one."""
         return Plan(tuple(stage for turn in turns for stage in turn.plan.stages))
 
     def apply_turns(_: Plan) -> None:
+        """Apply each remaining part of the migration, followed by its connectivity test if it has one."""
         nonlocal matrix
         for turn in turns:
             before_turn(turn)
@@ -96,6 +101,7 @@ def apply_migration(
                 matrix = _require_green_proof(session, migration.to, turn)
 
     def plan_again() -> Plan:
+        """Read the hosts' state again, and return the plan for what is still left to migrate."""
         nonlocal turns
         site = gather_migration_state(session)
         turns = plan_turns_to_store(site) if migration.to == CONSUL else _plan_remaining_turns(site)
@@ -108,10 +114,8 @@ def apply_migration(
 
 
 def plan_finish_migration(session: Session) -> Plan:
-    """Plan the removal of the store, which ends a migration.
-
-    Raises `Refused` unless all hosts have moved.
-    """
+    """Plan the removal of the Consul cluster store, which ends a migration. Raises `Refused` unless all hosts
+    have migrated to the swarm."""
     site = gather_migration_state(session)
     if not site.has_begun:
         return Plan()
@@ -130,6 +134,8 @@ def plan_finish_migration(session: Session) -> Plan:
 
 
 def finish_migration(session: Session, plan: Plan) -> Matrix:
+    """Apply the plan that removes the old cluster store, close firewall ports that are no longer needed, and
+    return the result of a connectivity test."""
     changes.apply_plan(session, plan)
     if session.fleet.open_firewall:
         facts = gather_facts(_narrow_session(session, SWARM, session.fleet.names))
@@ -157,10 +163,13 @@ def _run_preflight(session: Session, site: MigrationState) -> tuple[list[Finding
 
 
 def _plan_remaining_turns(site: MigrationState) -> tuple[MigrationTurn, ...]:
+    """Plan the per-host parts of the migration to a swarm that are not done yet."""
     return plan_turns_to_swarm(site, pool=migration_preflight.choose_swarm_pool(site))
 
 
 def _require_green_proof(session: Session, to: str, turn: MigrationTurn) -> Matrix:
+    """Test connectivity after one host's migration to the backend ``to``, and return the result. Raises
+    `OverweaveError` if the test fails."""
     matrix = _prove_hosts(session, to, turn.proves)
     if not matrix.green:
         causes = "".join(f"\n    {cause.summary}" for cause in matrix.causes[:3])
@@ -173,6 +182,8 @@ def _require_green_proof(session: Session, to: str, turn: MigrationTurn) -> Matr
 
 
 def _prove_hosts(session: Session, backend: str, names: Collection[str]) -> Matrix:
+    """Test container connectivity between the named hosts, which all use ``backend``, and return the result
+    for each pair."""
     narrowed = _narrow_session(session, backend, names)
     return changes.proven(narrowed, gather_facts(narrowed))
 

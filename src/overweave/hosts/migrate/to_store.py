@@ -39,7 +39,8 @@ SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 
 
 def plan_turns_to_store(site: MigrationState) -> tuple[MigrationTurn, ...]:
-    """Plan the remaining turns of a rollback. There are none if no host has begun to migrate."""
+    """Plan the rollback from the swarm to the Consul cluster store, one host at a time. The result is empty
+    if no host has begun to migrate."""
     phases = (
         install_boot_unit,
         stop_containers,
@@ -65,7 +66,10 @@ def plan_turns_to_store(site: MigrationState) -> tuple[MigrationTurn, ...]:
 
 @frozen
 class HostRollback:
-    """One host's rollback to the store. ``back``: the hosts that use the store afterwards, with this one."""
+    """The inputs for planning one host's rollback from the swarm to the Consul cluster store.
+
+    ``back``: the hosts that use the store afterwards, including this host.
+    """
 
     site: MigrationState
     name: str
@@ -73,24 +77,29 @@ class HostRollback:
 
     @cached_property
     def restarts(self) -> bool:
-        """Whether the engine restarts, and all containers of the host stop. An interrupted run may have
-        removed the flags from the unit while the engine still uses them."""
+        """Whether the rollback must restart the host's Docker engine, which stops all its containers.
+
+        It must unless both the engine and its systemd unit have the cluster store flags: an interrupted run
+        may have removed them from the unit only.
+        """
         host = self.site.host(self.name)
         return not (host.uses_store and host.drop_in == self.site.records[self.name].drop_in)
 
     @property
     def manager(self) -> str:
-        """Another manager that is still in the swarm, or "" if there is none."""
+        """The name of another host that is still a swarm manager and can remove this host's node, or "" if
+        there is none."""
         hosts = (n for n in self.site.order if self.site.joined(n) and n not in self.back)
         return next((n for n in hosts if self.site.host(n).member.manager), "")
 
     @cached_property
     def reconnections(self) -> list[RewireContainer]:
+        """The steps that reconnect the host's containers to the Consul-backed networks."""
         return plan_reconnections(self.site, self.name, to_store=True)
 
 
 def install_boot_unit(move: HostRollback) -> Stage:
-    """Change the boot unit to what a host with a store needs."""
+    """Plan setting up the systemd unit that restarts containers after a reboot, for a cluster store."""
     site, name = move.site, move.name
     peers = {n: advertise.address for n, advertise in site.advertise.items()}
     return Stage(
@@ -99,7 +108,7 @@ def install_boot_unit(move: HostRollback) -> Stage:
 
 
 def stop_containers(move: HostRollback) -> Iterator[Stage]:
-    """Remove the anchor, and stop the users' containers."""
+    """Plan removing Overweave's helper containers and stopping the users', if Docker must restart."""
     site, name = move.site, move.name
     if move.restarts:
         holders = list_address_holders(site) if name == site.order[0] else ()
@@ -109,7 +118,7 @@ def stop_containers(move: HostRollback) -> Iterator[Stage]:
 
 
 def leave_swarm(move: HostRollback) -> Iterator[Stage]:
-    """Make a manager a worker, let the host leave the swarm, and take its node off the list."""
+    """Plan demoting the host if it is a manager, leaving the swarm, and removing its node."""
     name, manager, member = move.name, move.manager, move.site.host(move.name).member
     if not member.there:
         return
@@ -121,11 +130,13 @@ def leave_swarm(move: HostRollback) -> Iterator[Stage]:
 
 
 def restart_engine_with_store(move: HostRollback) -> Stage:
-    """Write the cluster flags as they were, and restart the engine."""
+    """Plan restoring dockerd's cluster store flags and restarting it."""
     return Stage("its engine", tuple(_plan_engine_restart(move.site, move.name)) if move.restarts else ())
 
 
 def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
+    """Yield the steps that restore dockerd's cluster store flags, restart it, and wait for a Consul server
+    that restarts with it."""
     host, text = site.host(name), site.records[name].drop_in
     assert isinstance(host.unit, DockerUnit)
     if host.unit.drop_in != text:
@@ -136,7 +147,7 @@ def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
 
 
 def wait_for_engine(move: HostRollback) -> Stage:
-    """Wait until the engine is registered in the store, and knows all engines that are back."""
+    """Plan waiting until the restarted engine is registered in Consul and sees the other engines there."""
     site, name = move.site, move.name
     gossip = {n: site.advertise[n].address for n in site.fleet.names if n in move.back}
     gate = PassGate("", "the engine restarts", (name,), {name: site.advertise[name].node}, gossip, {})
@@ -144,7 +155,7 @@ def wait_for_engine(move: HostRollback) -> Stage:
 
 
 def reconnect_containers(move: HostRollback) -> Iterable[Stage]:
-    """Connect the users' containers to the store's networks, and start those that ran before."""
+    """Plan reconnecting containers to the Consul-backed networks, and starting those that ran before."""
     if not (move.restarts or move.reconnections or run_anchor(move).steps):
         # The host is back. A container that does not run was stopped by somebody else.
         return ()
@@ -152,14 +163,17 @@ def reconnect_containers(move: HostRollback) -> Iterable[Stage]:
 
 
 def run_anchor(move: HostRollback) -> Stage:
-    """Run the anchor on the store's network. With it the host's turn is over."""
+    """Plan the last step of a host's rollback: run the idle container that keeps it on the overlay."""
     network = move.site.networks[move.site.fleet.network.name].id
     return Stage("anchor", tuple(plan_anchor(move.site, move.name, network, removed=move.restarts)))
 
 
 def check_rollback_losses(site: MigrationState, swarm: SwarmFacts | None) -> list[Refused]:
-    """Refuses the rollback while there are services, configs or foreign nodes: a cluster store has none of
-    these. ``swarm`` comes from a manager; without one, services are recognised by their tasks."""
+    """Return a refusal if rolling back to Consul would destroy what only the swarm has, such as services,
+    configs or nodes outside the fleet.
+
+    ``swarm`` comes from a manager; if it is None, services are recognised by their running containers.
+    """
     if not site.has_begun or not any(map(site.joined, site.fleet.names)):
         return []
     hosts = [site.host(name) for name in site.fleet.names]

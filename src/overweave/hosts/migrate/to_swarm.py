@@ -44,7 +44,7 @@ RECORD_REASON = "an engine without its store forgets its networks, and a rollbac
 
 
 def plan_turns_to_swarm(site: MigrationState, *, pool: str = "") -> tuple[MigrationTurn, ...]:
-    """Plan the remaining turns of a migration to a swarm.
+    """Plan what is left of the migration from a cluster store to a swarm, one host at a time.
 
     ``pool`` is the range for the subnet of the swarm's own network, or "" for the engines' default.
     """
@@ -71,7 +71,8 @@ def plan_turns_to_swarm(site: MigrationState, *, pool: str = "") -> tuple[Migrat
 
 @frozen
 class HostMove:
-    """One host's move to the swarm. ``moved``: the hosts that moved before it."""
+    """The inputs for planning one host's migration to the swarm. ``moved``: the hosts that migrate before it.
+    ``pool``: the swarm's default address pool."""
 
     site: MigrationState
     name: str
@@ -80,7 +81,7 @@ class HostMove:
 
     @property
     def first(self) -> str:
-        """The host that creates the swarm, and does what is done once for all hosts."""
+        """The name of the host that migrates first. It creates the swarm and its networks for all hosts."""
         return self.site.order[0]
 
     @property
@@ -95,11 +96,12 @@ class HostMove:
 
     @cached_property
     def reconnections(self) -> list[RewireContainer]:
+        """The steps that reconnect the host's containers to the swarm's networks."""
         return plan_reconnections(self.site, self.name, to_store=False)
 
 
 def write_records(site: MigrationState) -> Stage:
-    """Record on each host how its containers and networks are now."""
+    """Plan saving each host's current containers and networks in a file there, for a rollback."""
     hosts = (name for name in site.fleet.names if site.state[name].note is None)
     return Stage(
         "migration records",
@@ -111,23 +113,25 @@ def write_records(site: MigrationState) -> Stage:
 
 
 def install_boot_unit(move: HostMove) -> Stage:
-    """Change the boot unit to what a host of a swarm needs."""
+    """Plan setting up the systemd unit that restarts containers after a reboot, for Swarm mode."""
     boot = move.site.host(move.name).boot
     return Stage("boot unit", tuple(boot_unit.plan_boot_unit_install(move.name, boot, move.address, {})))
 
 
 def stop_containers(move: HostMove) -> Iterator[Stage]:
-    """Remove the anchor, and stop the users' containers."""
+    """Plan removing Overweave's helper containers and stopping the users', if Docker must restart."""
     if move.restarts:
         yield plan_stop(move.site, move.name, "store")
 
 
 def restart_engine_without_store(move: HostMove) -> Stage:
-    """Remove the cluster flags, and restart the engine."""
+    """Plan removing dockerd's cluster store flags and restarting it."""
     return Stage("its engine", tuple(_plan_engine_restart(move.site, move.name)) if move.restarts else ())
 
 
 def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
+    """Yield the steps that remove dockerd's cluster store flags, restart it, and wait for a Consul server
+    that restarts with it."""
     host = site.host(name)
     if site.has_store_flags(name):
         assert isinstance(host.unit, DockerUnit)
@@ -140,13 +144,13 @@ def _plan_engine_restart(site: MigrationState, name: str) -> Iterator[Step]:
 
 
 def wait_for_engine(move: HostMove) -> Stage:
-    """Wait until the engine runs. If it does not, the migration stops here."""
+    """Plan waiting for the restarted engine, so that the migration stops if it does not come up."""
     gate = PassGate("", "the engine restarts", (move.name,), {}, {}, {})
     return Stage("gate", (gate,) if move.restarts else ())
 
 
 def join_swarm(move: HostMove) -> Stage:
-    """Create the swarm on the first host; let each other one join it."""
+    """Plan creating the swarm if this host migrates first, or else joining it."""
     site, name, first = move.site, move.name, move.first
     if site.joined(name):
         return Stage("the swarm", ())
@@ -161,7 +165,7 @@ def join_swarm(move: HostMove) -> Stage:
 
 
 def create_networks(move: HostMove) -> Stage:
-    """Create all networks of the store in the swarm, on the first host."""
+    """Plan recreating the Consul-backed networks in the swarm, if this host migrates first."""
     existing = {network.name for network in move.site.host(move.first).networks if network.scope == "swarm"}
     missing = {name: o for name, o in sorted(move.site.networks.items()) if name not in existing}
     creations = (
@@ -196,9 +200,9 @@ def build_swarm_network_spec(overlay: StoreOverlay) -> dict[str, object]:
 
 
 def hold_addresses(move: HostMove) -> Stage:
-    """Run a container for each fixed address on the hosts that move later.
+    """Plan placeholder containers that reserve the static IPs of containers that migrate later.
 
-    Otherwise the swarm may give the address to another container.
+    Otherwise the swarm may give such an address to another container.
     """
     site, first = move.site, move.first
     existing = list_address_holders(site)
@@ -222,7 +226,7 @@ def hold_addresses(move: HostMove) -> Stage:
 
 
 def release_addresses(move: HostMove) -> Stage:
-    """Remove the containers that held this host's fixed addresses."""
+    """Plan removing the placeholder containers that reserved the static IPs of this host's containers."""
     site = move.site
     if move.name == move.first:
         needed = {holder for name in site.order[1:] for holder in _collect_fixed_addresses(site, name)}
@@ -236,7 +240,8 @@ def release_addresses(move: HostMove) -> Stage:
 
 
 def list_address_holders(site: MigrationState) -> list[str]:
-    """Return the names of the containers, on all hosts, that only hold an address."""
+    """Return the names of the placeholder containers, on all hosts, that reserve a static IP for a container
+    that migrates later."""
     return [
         container.name
         for host in site.facts.hosts.values()
@@ -266,6 +271,7 @@ def _collect_fixed_addresses(site: MigrationState, name: str) -> dict[str, tuple
 def _build_address_holder_spec(
     site: MigrationState, host: str, network: str, address: str
 ) -> dict[str, object]:
+    """Return the Docker API body for an idle container that reserves ``address`` on ``network``."""
     body = anchor.build_anchor_spec(site.fleet, site.host(host))
     del body["Labels"]
     body["HostConfig"] = body["HostConfig"] | {"NetworkMode": network}
@@ -274,7 +280,7 @@ def _build_address_holder_spec(
 
 
 def reconnect_containers(move: HostMove) -> Iterable[Stage]:
-    """Connect the users' containers to the swarm's networks, and start those that ran before."""
+    """Plan reconnecting containers to the swarm's networks, and starting those that ran before."""
     others = (join_swarm(move), create_networks(move), run_anchor(move))
     if not (move.restarts or move.reconnections or any(stage.steps for stage in others)):
         # The host has moved. A container that does not run was stopped by somebody else.
@@ -283,7 +289,7 @@ def reconnect_containers(move: HostMove) -> Iterable[Stage]:
 
 
 def run_anchor(move: HostMove) -> Stage:
-    """Run the anchor on the swarm's network. With it the host's turn is over."""
+    """Plan the last step of a host's migration: run the idle container that keeps it on the overlay."""
     return Stage("anchor", tuple(plan_anchor(move.site, move.name, "", removed=move.restarts)))
 
 

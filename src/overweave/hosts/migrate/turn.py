@@ -21,10 +21,11 @@ from overweave.remote.steps import Plan, RemoveFile, Stage
 
 @frozen
 class MigrationTurn:
-    """One part of a migration: the plan that moves one host, or a plan for all hosts.
+    """One part of a migration between cluster store and swarm: the plan that migrates one host, or a plan for
+    all hosts.
 
-    ``host`` is "" for a turn of all hosts. ``stops``: the users' containers that stop meanwhile.
-    ``proves``: the hosts whose pairs must be green afterwards, none if there is no pair yet.
+    ``host`` is "" in the latter case. ``stops``: the users' containers that stop meanwhile. ``proves``: the
+    hosts that must pass a connectivity test afterwards; none while only one host is on the target backend.
     """
 
     host: str
@@ -35,8 +36,10 @@ class MigrationTurn:
 
 @frozen
 class MigrationState:
-    """The fleet during a migration. ``facts`` describe it with its store; ``state`` is how far each host has
-    moved."""
+    """The state of all hosts during a migration between a Consul cluster store and a swarm.
+
+    ``facts`` are gathered as if all hosts still used Consul; ``state`` is each host's progress.
+    """
 
     facts: FleetFacts
     state: Mapping[str, MigrationFacts]
@@ -57,11 +60,13 @@ class MigrationState:
 
     @property
     def has_begun(self) -> bool:
+        """Whether the migration has begun: some host has saved its earlier state for a rollback."""
         return any(host.note for host in self.state.values())
 
     @cached_property
     def records(self) -> Mapping[str, MigrationRecord]:
-        """How each host was before the migration, as recorded on it or still to be recorded."""
+        """Each host's containers, networks and dockerd flags from before the migration: as saved on it, or
+        else as they are now."""
         return {name: self._get_or_build_record(name) for name in self.fleet.names}
 
     @property
@@ -94,6 +99,7 @@ class MigrationState:
         return next(iter(self.records.values())).managers
 
     def host(self, name: str) -> HostFacts:
+        """Return the state that was read from the named host."""
         return self.facts.hosts[name]
 
     def joined(self, name: str) -> bool:
@@ -110,11 +116,14 @@ class MigrationState:
         return list_user_containers(self.host(name).engine)
 
     def remove_records(self, why: str) -> Stage:
-        """Return the stage that removes the migration records from the hosts."""
+        """Plan deleting the files in which the hosts saved their state from before the migration. ``why`` is
+        the reason that the plan shows."""
         hosts = (name for name in self.fleet.names if self.state[name].note)
         return Stage("migration records", tuple(RemoveFile(name, why, MIGRATION_FILE) for name in hosts))
 
     def _get_or_build_record(self, name: str) -> MigrationRecord:
+        """Return the pre-migration state that is saved on a host, or build it from the current state if none
+        is saved yet."""
         recorded = self.state[name].note
         if recorded is not None:
             return recorded

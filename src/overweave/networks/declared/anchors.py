@@ -22,7 +22,8 @@ from .network_changes import NetworkChanges
 def select_anchored_networks(
     wanted: Mapping[str, WantedNetwork], networks: NetworkChanges
 ) -> dict[str, WantedNetwork]:
-    """Return the wanted overlays that need anchors. A network that Overweave did not create gets none."""
+    """Return the inventory's overlays that need an idle anchor container on each host, to stay present there.
+    A network that Overweave did not create gets none."""
     if not backend_of(networks.facts.fleet).needs_anchors:
         return {}
     managed_names = {step.name for step in networks.create}
@@ -37,7 +38,8 @@ def select_anchored_networks(
 def plan_anchor_removal(
     wanted: Mapping[str, WantedNetwork], networks: NetworkChanges, why: str
 ) -> Iterator[Step]:
-    """Remove the anchors of networks that are replaced, not wanted, or gone already."""
+    """Yield the steps that remove the idle anchor containers which keep hosts on overlays that are replaced,
+    unwanted or gone. ``why`` is the reason that the plan shows."""
     replaced = {step.name: step.why for step in networks.remove.values()}
     staying = select_anchored_networks(wanted, networks).keys() - replaced.keys()
     for host in networks.facts.fleet.names:
@@ -47,7 +49,8 @@ def plan_anchor_removal(
 
 
 def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChanges) -> Iterator[Step]:
-    """Start the anchors that are missing, stopped or outdated, on the hosts that take part in overlays."""
+    """Yield the steps that run the idle anchor containers which keep each host on the inventory's overlays,
+    where they are missing, stopped or outdated."""
     fleet = networks.facts.fleet
     members = [name for name in fleet.names if backend_of(fleet).is_member(networks.facts.hosts[name])]
     images = {name: provide_images(fleet, networks.facts.hosts[name]) for name in members}
@@ -67,8 +70,8 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
 
 
 def _adapt_to_listed_network(step: RunContainer, network: str, address: str) -> RunContainer:
-    """Return an anchor's step with the label of a listed network, and with a fixed address unless ``address``
-    is empty."""
+    """Return the step that runs an idle anchor container, labelled as belonging to the inventory's
+    ``network``, and with the static IP ``address`` unless that is ""."""
     endpoint = {"IPAMConfig": {"IPv4Address": address}} if address else {}
     labels = {**step.spec["Labels"], DECLARED_NETWORK_LABEL: network}
     spec = {**step.spec, "Labels": labels, "NetworkingConfig": {"EndpointsConfig": {network: endpoint}}}
@@ -102,8 +105,11 @@ def _collect_endpoints(network: str, on_hosts: Mapping[str, HostNetworks]) -> se
 
 
 def list_hosts_needing_restart(networks: NetworkChanges) -> tuple[str, ...]:
-    """Return the hosts that have a container on an overlay that is removed, if the backend needs anchors.
-    Their engines need a restart afterwards."""
+    """Return the hosts whose Docker engine needs a restart after the plan, because they have a container on
+    an overlay that it removes.
+
+    This affects only backends that keep hosts on overlays with idle anchor containers.
+    """
     facts = networks.facts
     overlays = {
         f.name for _, f in networks.iter_existing_networks() if f.id in networks.remove and f.scope != "local"
@@ -117,8 +123,11 @@ def list_hosts_needing_restart(networks: NetworkChanges) -> tuple[str, ...]:
 def refuse_unnamed_hosts(
     plan: Plan, facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]
 ) -> Iterator[Refused]:
-    """Refuse to remove a network that has anchors of hosts outside this run. The plan can't remove those
-    anchors, which would keep running without a network."""
+    """Yield a refusal for each network that the plan removes while hosts outside this command keep an idle
+    anchor container on it.
+
+    The plan can't remove those containers, which would keep running without a network.
+    """
     for step in (step for step in plan.steps if isinstance(step, RemoveNetwork)):
         known_containers = {
             anchor.make_anchor_name(facts.fleet.with_network(step.name), host) for host in facts.fleet.names

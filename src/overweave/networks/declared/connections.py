@@ -44,7 +44,8 @@ def plan_connection_changes(
     leaving: Collection[Connection],
     why: str,
 ) -> ConnectionChanges:
-    """Plan to connect a host's listed containers, and to disconnect those that are no longer listed.
+    """Plan connecting a host's containers to networks as the inventory lists them, and disconnecting those
+    that it no longer lists.
 
     ``why`` is the reason shown for the latter. ``leaving`` are connections that already end because their
     network is removed.
@@ -89,6 +90,8 @@ def _is_managed_connection(host: HostFacts, network: str, container: ContainerFa
 
 
 def _refuse_network_mode(host: str, network: str, container: ContainerFact) -> Refused:
+    """Return the error for a container that can't join a network, because its network mode is host, none or
+    another container's."""
     return Refused(
         f"{container.name} can't join {network}: it was made with --network {container.mode}",
         host=host,
@@ -103,8 +106,11 @@ def _plan_connect(
     container: ContainerFact,
     leaving: Collection[Connection],
 ) -> Iterator[ConnectContainer | LeaveNetwork]:
-    """Yield the steps that connect a container as listed, after a disconnect if its aliases or address
-    differ."""
+    """Yield the steps that connect a container as its inventory entry ``joining`` says, after a disconnect if
+    its aliases or address differ.
+
+    ``leaving`` are connections that the plan already ends.
+    """
     endpoint = _find_endpoint(container, network)
     if endpoint is not None and (host.name, network, container.name) not in leaving:
         differences = _diff_connection(
@@ -121,8 +127,11 @@ def _plan_connect(
 def _diff_connection(
     joining: WantedAttachment, container: ContainerFact, endpoint: ContainerEndpoint, *, is_managed: bool
 ) -> list[str]:
-    """Describe how an endpoint's aliases and address differ from the listed ones. A user's extra aliases may
-    stay unless ``is_managed`` is set."""
+    """Describe how a container's aliases and address on a network differ from its inventory entry
+    ``joining``.
+
+    Extra aliases count only if Overweave made the connection (``is_managed``); a user's own may stay.
+    """
     differences = []
     # Engines add the short id themselves, and newer ones the name.
     aliases = {a for a in endpoint.aliases if not container.id.startswith(a) and a != container.name}
@@ -151,6 +160,8 @@ def _plan_unlisted_disconnects(
     leaving: Collection[Connection],
     why: str,
 ) -> Iterator[LeaveNetwork]:
+    """Yield the steps that disconnect containers which Overweave once connected and the inventory no longer
+    lists. ``leaving`` are connections that the plan already ends."""
     for network, ids in host.notes.connected.items():
         for name, id_ in ids.items():
             container = containers.get(name)

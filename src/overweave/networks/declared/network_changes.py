@@ -29,7 +29,8 @@ from .spec import (
 
 @frozen
 class NetworkDrift:
-    """A network that differs from the listed one. ``ours``: it was made because an inventory lists it."""
+    """An existing Docker network whose settings differ from the inventory's. ``ours``: Overweave created
+    it."""
 
     host: str
     network: str
@@ -56,8 +57,8 @@ class NetworkChanges:
         self.refused: list[Refused] = []
 
     def add_listed(self, network: WantedNetwork, *, replace: bool) -> None:
-        """Plan to create a listed network where it is missing. A network that differs is refused, unless
-        Overweave created it and ``replace`` is set."""
+        """Plan creating a network of the inventory where it is missing. An existing network with other
+        settings is refused, unless Overweave created it and ``replace`` is set."""
         existing = {host: fact for host, fact in self.iter_existing_networks() if fact.name == network.name}
         self.refused += _refuse_duplicate_names(network, self.facts.fleet)
         hosts = _select_hosts_to_change(network, existing, self.facts)
@@ -87,7 +88,8 @@ class NetworkChanges:
                     self.create.append(CreateNetwork(host, why, network.name, spec))
 
     def remove_unlisted(self, wanted: Mapping[str, WantedNetwork], why: str) -> None:
-        """Remove networks that were made for an inventory and are not ``wanted`` on their host any more."""
+        """Plan removing the networks that Overweave created from an inventory and that are no longer
+        ``wanted`` on their host. ``why`` is the reason that the plan shows."""
         creators, decided = _list_overlay_creators(self.facts), set(self.remove)
         for host, fact in self.iter_existing_networks():
             network = wanted.get(fact.name)
@@ -157,6 +159,7 @@ def _list_overlay_creators(facts: FleetFacts) -> list[str]:
 
 
 def _refuse_drift(drift: NetworkDrift) -> Refused:
+    """Return the error for an existing network that differs from the inventory and may not be replaced."""
     if drift.ours:
         return Refused(
             str(drift),
@@ -171,8 +174,8 @@ def _refuse_drift(drift: NetworkDrift) -> Refused:
 
 
 def _refuse_duplicate_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Refused]:
-    """Refuse listed containers that share a name. On an overlay of a cluster store, a container name can
-    exist only once."""
+    """Yield a refusal for each container name that the inventory lists twice on an overlay. With a cluster
+    store, a name can be on an overlay only once."""
     if not network.is_fleet_wide or not backend_of(fleet).unique_names:
         return
     first_host: dict[str, str] = {}
@@ -188,6 +191,8 @@ def _refuse_duplicate_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Re
 
 
 def _refuse_removal(network: str, host: str, unmanaged_containers: list[str]) -> Refused:
+    """Return the error for a network that can't be removed, because it has containers that Overweave did not
+    connect."""
     return Refused(
         f"network {network} can't be removed: on it are {abbreviate_names(unmanaged_containers)}, "
         "which apply-networks did not connect",

@@ -26,10 +26,10 @@ from .subnets import assign_subnets
 
 @frozen
 class Reconciliation:
-    """The plan that gives hosts their listed networks, with the drift found.
+    """The plan that makes the hosts' networks match the inventory, with the differences found (``drift``).
 
-    ``refused`` is what prevents the plan. ``waiting`` are listed containers that don't exist yet.
-    ``harmed`` are the hosts whose engines need a restart afterwards, since they leave an overlay.
+    ``refused`` is what prevents the plan. ``waiting`` are containers that the inventory lists but that don't
+    exist yet. ``harmed`` are the hosts whose engines need a restart afterwards, since they leave an overlay.
     """
 
     plan: Plan
@@ -42,7 +42,10 @@ class Reconciliation:
 def reconcile_networks(
     facts: FleetFacts, on_hosts: Mapping[str, HostNetworks], *, replace_networks: bool = False
 ) -> Reconciliation:
-    """Plan the steps that give hosts the networks of an inventory. Whatever already matches is left alone."""
+    """Plan the steps that give hosts the networks of an inventory. Whatever already matches is left alone.
+
+    ``replace_networks`` allows recreating Overweave's networks whose settings differ.
+    """
     wanted = {network.name: network for network in facts.fleet.networks or ()}
     reconciliation = plan_wanted_networks(
         wanted, facts, on_hosts, why=UNLISTED_REASON, replace_networks=replace_networks
@@ -59,8 +62,12 @@ def plan_wanted_networks(
     why: str,
     replace_networks: bool = False,
 ) -> Reconciliation:
-    """Plan the changes to networks, containers, shims and records. ``why`` is the reason for removing what is
-    not ``wanted``."""
+    """Plan the changes that give the hosts the ``wanted`` networks, with their container connections and
+    host-side macvlan or ipvlan interfaces.
+
+    ``why`` is the reason shown for removing what is not wanted. ``replace_networks`` allows recreating
+    networks whose settings differ.
+    """
     hosts = [facts.hosts[name] for name in facts.fleet.names]
     if unavailable := tuple(
         filter(None, (_refuse_unavailable_engine(host, on_hosts[host.name]) for host in hosts))
@@ -88,6 +95,8 @@ def plan_wanted_networks(
 
 
 def _refuse_unavailable_engine(host: HostFacts, host_networks: HostNetworks) -> Refused | None:
+    """Return an error if the host's Docker is missing, down, or did not list its networks and containers, or
+    else None."""
     engine = host.engine
     if not isinstance(engine, Engine):
         return Refused(engine.why, host=host.name, hint="install Docker there")
@@ -136,12 +145,16 @@ def _assemble_stages(
 
 
 def _needs_shim(host: HostFacts, network: WantedNetwork | None) -> bool:
+    """Return whether the inventory gives this host a shim: its own interface on a macvlan or ipvlan network,
+    to reach its containers."""
     return network is not None and network.shim and host.name in network.hosts
 
 
 def _plan_shim_installs(
     host: HostFacts, wanted: Mapping[str, WantedNetwork], networks: NetworkChanges
 ) -> Iterator[Step]:
+    """Yield the steps that set up the host's own interfaces (shims) on macvlan and ipvlan networks, through
+    which it reaches its containers."""
     created = {step.name for step in networks.create if step.host == host.name}
     for network in wanted.values():
         if _needs_shim(host, network):
@@ -151,8 +164,11 @@ def _plan_shim_installs(
 def _plan_shim_removals(
     host: HostFacts, wanted: Mapping[str, WantedNetwork], networks: NetworkChanges, why: str
 ) -> list[Step]:
-    """Plan the removal of a host's unwanted shims. A shim is also removed with its network, even if both are
-    created again."""
+    """Plan removing the host's own interfaces (shims) on macvlan and ipvlan networks where they are no longer
+    wanted.
+
+    A shim is also removed with its network, even if both are created again.
+    """
     removed = {step.name for step in networks.remove.values() if step.host == host.name}
     return [
         shim.plan_shim_removal(name, host.name, "its network is recreated" if kept else why)
@@ -162,8 +178,11 @@ def _plan_shim_removals(
 
 
 def _plan_connection_record(host: HostFacts, connections: ConnectionChanges) -> tuple[list[Step], list[Step]]:
-    """Return the steps that update a host's record of connections before the changes, and those after them.
-    In between, the file has both the old and the new connections, so that an interrupted run forgets none."""
+    """Plan updating the host's file that lists which containers Overweave connected. Return the steps to run
+    before the changes, and those to run after.
+
+    In between, the file has both the old and the new connections, so that an interrupted run forgets none.
+    """
     old, new = host.notes.connected, connections.ours
     both = {network: {**old.get(network, {}), **new.get(network, {})} for network in {*old, *new}}
     return _plan_record_write(host.name, host.notes.text, render_connected_record(both)), _plan_record_write(
@@ -172,6 +191,8 @@ def _plan_connection_record(host: HostFacts, connections: ConnectionChanges) -> 
 
 
 def _plan_record_write(host: str, previous: str, content: str) -> list[Step]:
+    """Plan writing the host's file of containers that Overweave connected, or deleting it if ``content`` is
+    empty. There is no step if it is unchanged."""
     if content == previous:
         return []
     if not content:
@@ -190,8 +211,8 @@ def plan_declared_removal(
 
 
 def plan_departing_host_cleanup(facts: FleetFacts, host_networks: HostNetworks, why: str) -> Reconciliation:
-    """Plan to remove the listed networks from a host that leaves the fleet. Overlays stay, with their
-    containers on that host."""
+    """Plan removing the inventory's host-local networks from a host that leaves the fleet. Overlays stay,
+    with their containers on that host."""
     name = host_networks.host
     single_host_fleet = replace(facts.fleet, hosts=(facts.fleet.host(name),))
     local = tuple(network for network in host_networks.networks or () if network.fact.scope == "local")
@@ -216,9 +237,12 @@ def has_declared_networks(host: HostFacts) -> bool:
 
 
 def strip_listed_networks(facts: FleetFacts) -> FleetFacts:
-    """Return the facts as they will be once the listed networks and their anchors are removed."""
+    """Return the hosts' state as it will be once the networks from the inventory's list, and Overweave's idle
+    anchor containers on them, are removed."""
 
     def strip_host(host: HostFacts) -> HostFacts:
+        """Return one host's state without the inventory's networks and Overweave's idle containers on
+        them."""
         if not isinstance(host.engine, Engine):
             return host
         unlisted_networks = tuple(n for n in host.engine.networks if DECLARED_NETWORK_LABEL not in n.labels)

@@ -59,6 +59,8 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
 
 
 def _check_parent_interface(network: WantedNetwork, host: str, parents: ParentFacts) -> Iterator[Finding]:
+    """Yield what keeps a macvlan or ipvlan network from working on a host: no kernel support, an unusable
+    parent interface, or a hypervisor that filters MACs."""
     name, driver = network.parents[host], network.driver
     subject = f"network {network.name}"
     base, dot, _ = name.partition(".")
@@ -72,6 +74,7 @@ def _check_parent_interface(network: WantedNetwork, host: str, parents: ParentFa
             )
 
     def make_parent_error(problem: str, fix: str) -> Finding:
+        """Return an error finding about the network's parent interface on this host."""
         return error("networks.parent", f"{subject}: {problem}", fix=fix, host=host)
 
     if (parent := parents.find_parent(name)) is None:
@@ -105,6 +108,7 @@ def _check_parent_interface(network: WantedNetwork, host: str, parents: ParentFa
 
 
 def _check_parent_unused(network: WantedNetwork, host: str, facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error if another Docker network on the host already uses this network's parent interface."""
     for other in facts.hosts[host].networks:
         on_parent = (
             other.driver in PARENT_INTERFACE_DRIVERS and other.options.get("parent") == network.parents[host]
@@ -156,8 +160,8 @@ def _check_host_address_overlap(network: WantedNetwork, facts: FleetFacts) -> It
 def _check_shadowed_peers(
     network: WantedNetwork, host: str, fleet_subnets: Sequence[NeededSubnet], facts: FleetFacts
 ) -> Iterator[Finding]:
-    """Report a new bridge that would capture the packets for routed peers of the host, such as the
-    administrator."""
+    """Yield an error if a new bridge's subnet covers addresses that the host reaches through a router, such
+    as the administrator's. The bridge would capture their packets."""
     host_facts = facts.hosts[host]
     if host_facts.network(network.name):
         return
@@ -177,6 +181,7 @@ def _check_shadowed_peers(
 
 
 def _check_route_overlap(network: WantedNetwork, host: str, facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error for each route of the host that conflicts with a subnet of this bridge network."""
     existing = facts.hosts[host].network(network.name)
     existing_subnets = parse_ipv4_subnets(existing.subnets if existing else ())
     for subnet in network.subnets:

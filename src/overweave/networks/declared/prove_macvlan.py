@@ -27,8 +27,11 @@ FRAMES_DROPPED_RULE = "frames-dropped"
 
 @frozen
 class HostTarget:
-    """A host address that the probes try to reach. ``on_link`` says that it is in the network's subnet, and
-    ``shim`` that it belongs to the host's shim on the network."""
+    """A host address that test containers on a macvlan or ipvlan network try to reach.
+
+    ``on_link`` says that it is in the network's subnet, and ``shim`` that it belongs to the extra interface
+    through which the host reaches its own containers.
+    """
 
     host: str
     address: str
@@ -37,14 +40,18 @@ class HostTarget:
 
     @property
     def label(self) -> str:
+        """The host's name and address, as the test results show them."""
         return f"{self.host} itself ({self.address})" if self.shim else f"{self.host} ({self.address})"
 
 
 def choose_host_targets(
     network: WantedNetwork, addresses_by_host: Mapping[str, Sequence[str]]
 ) -> list[HostTarget]:
-    """Choose one address of each host, preferably in the network's subnet, and add the shims.
-    ``addresses_by_host`` has each host's addresses, the advertised one first."""
+    """Choose the host addresses that test containers try to reach: one per host, preferably in the network's
+    subnet, and those of the hosts' own macvlan or ipvlan interfaces.
+
+    ``addresses_by_host`` has each host's addresses, the advertised one first.
+    """
     chosen = []
     for host, addresses in addresses_by_host.items():
         inside = [a for a in addresses if _is_on_link(network, a)]
@@ -58,13 +65,17 @@ def choose_host_targets(
 
 
 def _is_on_link(network: WantedNetwork, address: str) -> bool:
+    """Return whether the address is in one of the network's subnets."""
     return any(IPv4Address(address) in subnet.subnet for subnet in network.subnets)
 
 
 def evaluate_host_targets(matrix: Matrix, network: WantedNetwork, tried_targets: list[HostTarget]) -> Matrix:
-    """Return the matrix with its isolation results turned into `OutsideReachResult` entries, and with the
-    causes of failures. A container never reaches its own parent interface; outside its subnet, the gateway
-    decides."""
+    """Judge the test containers' attempts to reach host addresses, and return the test results with these
+    verdicts and the causes of failures.
+
+    The attempts arrive as the matrix's isolation results. Not all must succeed: a container never reaches its
+    own parent interface, and outside its subnet the gateway decides.
+    """
     by_name = {target.label: target for target in tried_targets}
     outside = []
     for isolation in matrix.isolation:
@@ -81,8 +92,11 @@ def evaluate_host_targets(matrix: Matrix, network: WantedNetwork, tried_targets:
 
 
 def _diagnose_silent_pairs(matrix: Matrix, network: WantedNetwork) -> tuple[Cause, ...]:
-    """Return a cause for the pairs that got no answer at all. Datagrams don't count: they need only one
-    direction."""
+    """Return the likely cause, filtering by a switch or hypervisor, for host pairs whose containers got no
+    answer at all.
+
+    The UDP check is ignored, because it passes with only one working direction.
+    """
     silent_pairs = tuple(
         (p.source, p.target)
         for p in matrix.red
@@ -106,8 +120,12 @@ def _diagnose_silent_pairs(matrix: Matrix, network: WantedNetwork) -> tuple[Caus
 def prove_macvlan_network(
     session: Session, facts: FleetFacts, network: WantedNetwork, choice: Choice, *, mtu: int
 ) -> Matrix:
-    """Prove a macvlan or ipvlan network between its hosts, with new containers. These also try to reach
-    the other hosts' own addresses and the shim of their own host. ``mtu`` in bytes is the parents'."""
+    """Test connectivity between the hosts of a macvlan or ipvlan network, with temporary containers and the
+    checks in ``choice``.
+
+    The containers also try to reach the other hosts, and their own host's interface on the network. ``mtu``
+    is that of the parent interfaces, in bytes.
+    """
     fleet = session.fleet
     names = [name for name in network.hosts if name in fleet.names]
     require_two_hosts(session, names, f"of network {network.name} ")
@@ -146,6 +164,7 @@ def prove_macvlan_network(
     hosts = {name: session.hosts[name] for name in names}
 
     def prove_once() -> Matrix:
+        """Run the connectivity test once, and return the result for each pair of hosts."""
         proof = pairs.prove(
             hosts, place, chosen, clock=session.clock, cancel=session.cancel, progress=session.progress
         )

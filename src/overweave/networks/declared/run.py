@@ -34,7 +34,8 @@ from .prove_macvlan import prove_macvlan_network
 
 @frozen
 class ObservedNetworks:
-    """Everything that is known of the hosts before a change."""
+    """The hosts' state before networks are changed: general facts, Docker networks and containers
+    (``hosts``), and interfaces for macvlan and ipvlan (``parents``)."""
 
     facts: FleetFacts
     hosts: Mapping[str, HostNetworks]
@@ -43,8 +44,8 @@ class ObservedNetworks:
 
 @frozen
 class ApplyNetworksOutcome:
-    """The result of `fab apply-networks`. ``first`` is the initial plan, and ``proofs`` has the proofs of the
-    changed networks, by name."""
+    """The result of `fab apply-networks`. ``first`` is the initial plan, and ``proofs`` has the connectivity
+    test results of the changed networks, by name."""
 
     first: Reconciliation
     done: Done
@@ -52,7 +53,7 @@ class ApplyNetworksOutcome:
 
     @property
     def green(self) -> bool:
-        """Whether all proofs passed."""
+        """Whether all tested networks passed their connectivity test."""
         return all(matrix.green for matrix in self.proofs.values())
 
 
@@ -74,6 +75,8 @@ def gather_network_state(session: Session) -> ObservedNetworks:
     }
 
     def gather_from_host(name: str) -> tuple[HostNetworks, ParentFacts]:
+        """Read one host's networks and containers, and its interfaces if it is to have a macvlan or ipvlan
+        network."""
         host = session.hosts[name]
         parents = gather_parents(host) if name in hosts_with_parents else ParentFacts()
         return gather_networks(host, devices=False), parents
@@ -86,7 +89,11 @@ def gather_network_state(session: Session) -> ObservedNetworks:
 def plan_and_check_networks(
     session: Session, observed: ObservedNetworks, *, replaces: bool
 ) -> tuple[Reconciliation, list[Finding]]:
-    """Return the plan with all its refusals, and the preflight findings about the hosts."""
+    """Return the plan that gives the hosts the inventory's networks, with all reasons to refuse it, and the
+    preflight findings.
+
+    ``replaces`` allows recreating networks whose settings differ.
+    """
     reconciliation = reconcile_networks(observed.facts, observed.hosts, replace_networks=replaces)
     host_findings = list(check_declared_networks(observed.facts, observed.parents))
     node_refusals = _refuse_unschedulable_nodes(observed.facts, reconciliation.plan)
@@ -97,7 +104,8 @@ def plan_and_check_networks(
 
 
 def _refuse_unschedulable_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
-    """Refuse drained and paused nodes, if no pair of others is left for the proof of a new network."""
+    """Return refusals for drained and paused swarm nodes, if fewer than two other hosts are left to test a
+    new overlay's connectivity."""
     fleet = facts.fleet
     created = {step.name for step in plan.steps if isinstance(step, CreateNetwork)}
     new_overlays = [
@@ -114,10 +122,11 @@ def _refuse_unschedulable_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
 def apply_networks(
     session: Session, *, replaces: bool, before: Callable[[Reconciliation], None]
 ) -> ApplyNetworksOutcome:
-    """Give the hosts the networks of the inventory, and prove new ones that span hosts.
+    """Give the hosts the networks of the inventory, and test the connectivity of new ones that span hosts.
 
-    ``before`` gets the decision. If it raises, nothing changes. Raises `Refused`, or `FleetError` with
-    several of them, for everything that forbids the change.
+    ``replaces`` allows recreating networks whose settings differ. ``before`` is called with the plan; if it
+    raises, nothing changes. Raises `Refused`, or `FleetError` with several of them, for everything that
+    forbids the change.
     """
     reconciliation, host_findings = plan_and_check_networks(
         session, gather_network_state(session), replaces=replaces
@@ -130,6 +139,7 @@ def apply_networks(
     done = Done()
 
     def plan_again() -> Plan:
+        """Read the hosts' networks again, and return the plan for what still differs from the inventory."""
         replanned, _ = plan_and_check_networks(session, gather_network_state(session), replaces=False)
         raise_refusals(replanned.refused)
         return replanned.plan
@@ -145,7 +155,8 @@ def apply_networks(
 
 
 def validate_macvlan_network(session: Session, network: WantedNetwork, choice: Choice) -> Matrix:
-    """Prove a listed macvlan or ipvlan network, and change nothing else. Raises `Refused` for a bridge."""
+    """Test connectivity between the hosts of a macvlan or ipvlan network, with the checks in ``choice``, and
+    change nothing else. Raises `Refused` for a bridge."""
     if not network.connects_hosts:
         raise Refused(
             f"network {network.name} is a separate bridge on each host: nothing connects the hosts",
@@ -163,14 +174,15 @@ def validate_macvlan_network(session: Session, network: WantedNetwork, choice: C
 
 
 def find_declared_non_overlay(fleet: Fleet) -> WantedNetwork | None:
-    """Return the listed network that has the name of the fleet's selected network, unless it is an
-    overlay."""
+    """Return the inventory's entry for the network that the command works on if it is a bridge, macvlan or
+    ipvlan network, or else None."""
     listed = (network for network in fleet.networks or () if network.name == fleet.network.name)
     return next((network for network in listed if not network.is_fleet_wide), None)
 
 
 def _prove_changed_networks(session: Session, plan: Plan) -> dict[str, Matrix]:
-    """Prove the networks that span hosts, if the plan has created them or their shims."""
+    """Test the connectivity of each multi-host network that the plan created or gave a host-side interface,
+    and return the results by network name."""
     changed = {step.name for step in plan.steps if isinstance(step, CreateNetwork)}
     changed |= {parse_shim_network_name(step.unit) for step in plan.steps if isinstance(step, InstallUnit)}
     proofs = {}

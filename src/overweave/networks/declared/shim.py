@@ -34,11 +34,14 @@ WantedBy=multi-user.target
 
 
 def derive_shim_device_name(network: str) -> str:
-    """Return the interface name of a network's shim, within the kernel's length limit."""
+    """Return the name of the host's own interface (shim) on a macvlan or ipvlan network. It is a hash, to fit
+    the kernel's length limit."""
     return f"ow-{hashlib.sha256(network.encode()).hexdigest()[:8]}"
 
 
 def render_shim_unit(network: WantedNetwork, host: str) -> str:
+    """Return the systemd unit that creates the macvlan or ipvlan interface (shim) and routes through which a
+    host reaches its own containers."""
     device, parent = derive_shim_device_name(network.name), network.parents[host]
     mode = network.mode or DEFAULT_MODES[network.driver]
     commands = [f"ip link add {device} link {parent} type {network.driver} mode {mode}"]
@@ -53,12 +56,18 @@ def render_shim_unit(network: WantedNetwork, host: str) -> str:
 
 
 def get_shim_unit_path(network: str) -> str:
+    """Return the path of the systemd unit that creates the host's own interface on a macvlan or ipvlan
+    network."""
     return f"{UNITS_FOLDER}/{make_shim_unit_name(network)}"
 
 
 def plan_shim_install(network: WantedNetwork, host: HostFacts, *, recreated: bool) -> list[InstallUnit]:
-    """Plan to install a shim's unit unless it is current and running. ``recreated`` forces the installation:
-    the same plan creates the network, perhaps with its parent interface."""
+    """Plan installing the systemd unit that creates the host's own interface on a macvlan or ipvlan network,
+    unless it is current and running.
+
+    ``recreated`` forces the installation: the same plan creates the network, perhaps with its parent
+    interface.
+    """
     wanted, existing = render_shim_unit(network, host.name), host.notes.shims.get(network.name, "")
     is_running = network.name in host.notes.run
     if existing == wanted and is_running and not recreated:
@@ -74,4 +83,6 @@ def plan_shim_install(network: WantedNetwork, host: HostFacts, *, recreated: boo
 
 
 def plan_shim_removal(network: str, host: str, why: str) -> RemoveUnit:
+    """Return the step that removes the host's own interface on a macvlan or ipvlan network, with its systemd
+    unit."""
     return RemoveUnit(host, why, make_shim_unit_name(network), (get_shim_unit_path(network),))

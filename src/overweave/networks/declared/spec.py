@@ -101,8 +101,11 @@ def _build_driver_options(network: WantedNetwork, host: str, facts: FleetFacts) 
 def strip_engine_defaults(
     network: NetworkFact, wanted: Mapping[str, Any], defaults: Collection[str]
 ) -> NetworkFact:
-    """Return the network without what its engine has added to `build_create_body`. ``defaults`` are the keys
-    of the engine's `default-network-opts`."""
+    """Return an existing network without the default options, and their IPv6 subnets, that Docker added to
+    the creation request ``wanted``.
+
+    ``defaults`` are the keys of the engine's `default-network-opts`.
+    """
     added = set(defaults) - wanted["Options"].keys()
     options = {key: value for key, value in network.options.items() if key not in added}
     subnets = tuple(subnet for subnet in network.subnets if IPV6_OPTION not in added or ":" not in subnet)
@@ -112,9 +115,11 @@ def strip_engine_defaults(
 def diff_network(
     wanted: Mapping[str, Any], scope: str, network: NetworkFact, *, shim: bool = False
 ) -> tuple[AttributeDifference, ...]:
-    """Return how a network differs from ``wanted``, a result of `build_create_body`. If the driver or the
-    scope differs, nothing else is compared. Unless ``shim`` is set, an address that is reserved for a shim is
-    ignored."""
+    """Return how an existing network differs from ``wanted``, a body of ``POST /networks/create``.
+
+    If the driver or the scope differs, nothing else is compared. The address reserved for the host's own
+    macvlan or ipvlan interface is compared only if ``shim`` is set.
+    """
     if (network.driver, network.scope) != (wanted["Driver"], scope):
         return (
             AttributeDifference(
@@ -129,12 +134,16 @@ def diff_network(
 
 
 def _ignore_yaml_coercion(existing: str | None, wanted: str | None) -> str | None:
-    """Return ``existing`` if it differs from ``wanted`` only by YAML's earlier type coercion, else
-    ``wanted``. Such a difference is no reason to replace a network."""
+    """Return the value to expect for a label or option: ``existing`` if it is just ``wanted`` as YAML
+    converts it (``1.10`` to ``1.1``), else ``wanted``.
+
+    Overweave 0.1.0 created networks with such converted values, which are no reason to replace them.
+    """
     return existing if wanted is not None and existing == apply_yaml_coercion(wanted) else wanted
 
 
 def _format_attribute_value(value: str | None) -> str:
+    """Format a network setting for a message: "unset" for None, and in quotes if it could be misread."""
     if value is None:
         return UNSET
     return repr(value) if value in ("", UNSET) else quote_if_invisible(value)
@@ -143,7 +152,10 @@ def _format_attribute_value(value: str | None) -> str:
 def _iter_compared_attributes(
     wanted: Mapping[str, Any], network: NetworkFact, shim: bool
 ) -> Iterator[tuple[str, str | None, str | None]]:
-    """Yield each attribute's name, actual value and wanted value. An unset value is None."""
+    """Yield (name, actual value, wanted value) for each setting of a network; an unset value is None.
+
+    ``shim`` includes the address reserved for the host's own macvlan or ipvlan interface.
+    """
     configs = wanted["IPAM"]["Config"]
     # Without a listed subnet, the engine has chosen one.
     if configs:

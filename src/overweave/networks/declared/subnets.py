@@ -26,13 +26,15 @@ OVERLAY_PREFIX_LENGTH = 24
 
 
 def assign_subnets(plan: Plan, facts: FleetFacts) -> Plan:
-    """Return the plan with safe subnets for new networks that need one, and with the gateway bridge that an
-    overlay's first container needs."""
+    """Return the plan with explicit subnets for new networks where Docker's own choice could clash with
+    addresses in use, and with the docker_gwbridge that an overlay's first container needs."""
     created = [step for step in plan.steps if isinstance(step, CreateNetwork)]
     without_subnet = [step for step in created if not step.spec["IPAM"]["Config"]]
     chosen = _choose_subnets(without_subnet, facts) if without_subnet else {}
 
     def add_subnet_to_step(step: Step) -> Step:
+        """Return a network's creation step with the subnet that was chosen for it. Other steps stay as they
+        are."""
         subnet = chosen.get((step.host, step.name)) if isinstance(step, CreateNetwork) else None
         if not isinstance(step, CreateNetwork) or subnet is None:
             return step
@@ -46,8 +48,8 @@ def assign_subnets(plan: Plan, facts: FleetFacts) -> Plan:
 
 
 def _choose_subnets(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tuple[str, str], IPv4Network]:
-    """Choose free subnets where the engine's choice is risky, keyed by (host, network name). A bridge gets
-    the same subnet on all such hosts."""
+    """Choose free subnets for new networks where Docker's own choice could clash with addresses in use, keyed
+    by (host, network name). A bridge gets the same subnet on all such hosts."""
     risky_hosts = gateway_bridge.find_subnet_risks(facts)
     is_pool_taken = _is_overlay_pool_taken(facts)
     chosen: dict[str, IPv4Network | None] = {}

@@ -37,8 +37,12 @@ POLL_SECONDS = 5
 
 
 class HostFlowReport(NamedTuple):
-    """One host's address owners and counted flows, as `agent.tools.flows.read_host_flows` returns them.
-    ``left_out`` counts the flows beyond the agent's limit."""
+    """One host's tracked connections, counted by client, server and port, and the containers and services
+    that own the addresses.
+
+    ``dropped`` are those that the network policy blocked. ``left_out`` counts the flows beyond the report's
+    size limit. See `agent.tools.flows.read_host_flows`.
+    """
 
     owners: list[AddressOwner]
     flows: list[FlowCount]
@@ -47,13 +51,15 @@ class HostFlowReport(NamedTuple):
 
 
 def watch_flows(session: Session, seconds: float = 0) -> NetworkFlows:
-    """Collect every flow that the hosts track at any time within ``seconds``. Raises `Refused` if the network
-    does not exist."""
+    """Poll the hosts' connection tracking for ``seconds`` (0: read it once), and return who talked to whom on
+    the network. Raises `Refused` if the network does not exist."""
     facts = session.read_only(partial(gather_facts, session))
     session.progress("", "reading connections" + (f" for {seconds:g} s" if seconds else ""))
     with ExitStack() as stack:
 
         def start_job_watcher(name: str) -> AgentClient:
+            """Start a helper on a host that catches the connections of containers which exit between two
+            readings."""
             agent = AgentClient(
                 session, session.hosts[name], "flow_jobs", seconds=LIFE_SECONDS + int(seconds)
             )
@@ -74,10 +80,15 @@ def watch_flows(session: Session, seconds: float = 0) -> NetworkFlows:
 
 
 def _drop_unnamed_copies(flows: Sequence[Flow]) -> tuple[Flow, ...]:
-    """Drop the flows with an unknown end that duplicate a named flow. A server remembers a job's connection
-    after the job has ended, and then knows only its address."""
+    """Drop each flow with an unidentified client or server if an identified flow has the same addresses and
+    port.
+
+    A server remembers a short-lived container's connection after that container has exited, and then knows
+    only its address.
+    """
 
     def find_ends(flow: Flow) -> tuple[object, ...]:
+        """Return a flow's client address, server address, protocol and port."""
         return flow.client.address, flow.server.address, flow.protocol, flow.port
 
     known = {find_ends(flow) for flow in flows if flow.is_named}
@@ -90,10 +101,11 @@ def gather_flows(
     rules: Sequence[Rule] = (),
     jobs: Mapping[str, AgentClient] | None = None,
 ) -> NetworkFlows:
-    """Read the current flows from the hosts, and name their ends.
+    """Read the network's tracked connections from the hosts once, and resolve client and server addresses to
+    names.
 
-    Many outside addresses become one flow only if the hosts' policy and ``rules`` treat them alike. ``jobs``
-    are the hosts' agents that catch containers which end between two readings.
+    Many outside addresses are merged into one flow only if the hosts' network policy and ``rules`` treat them
+    alike. ``jobs`` are running helpers, by host, that catch containers which exit between two readings.
     """
     network, hosts = facts.fleet.network.name, {name: facts.hosts[name] for name in session.fleet.names}
     networks_by_host = {
@@ -121,6 +133,8 @@ def gather_flows(
     unread = {name: "its engine does not run" for name, host in hosts.items() if not host.running}
 
     def read_host_flows(name: str) -> None:
+        """Read one host's tracked connections and keep its report, or the reason why the report is missing or
+        incomplete."""
         arguments = (
             network,
             ranges,
@@ -168,10 +182,13 @@ def decode_flow_report(value: Any) -> HostFlowReport:
 
 
 def _is_valid_owner(owner: AddressOwner) -> bool:
+    """Return whether a container or service that a host reported has text as its name and labels, and valid
+    IP addresses."""
     return all(type(text) is str for text in (owner.name, *owner.terms)) and all(map(is_ip, owner.addresses))
 
 
 def _is_valid_flow(flow: FlowCount) -> bool:
+    """Return whether a flow that a host reported has well-formed addresses, protocol, port and counts."""
     return (
         [type(value) for value in flow] == [str, str, str, int, int, int, int, str]
         and (flow.client in (PROXY, MESH) or is_ip(flow.client))
@@ -199,14 +216,21 @@ def name_flow_ends(
     ranges: Sequence[str],
     policy: Policy | None,
 ) -> tuple[tuple[Flow, ...], tuple[Flow, ...]]:
-    """Name the ends of the reported flows, and return the flows that pass and those that the policy dropped.
-    Pure."""
+    """Resolve the client and server addresses in the hosts' reports to names. Return the flows that pass, and
+    those that the network policy dropped.
+
+    ``ranges`` are the network's subnets. No host is contacted.
+    """
     names = _PartyResolver(answers, hosts, ranges)
     reporters = {
         flow[:4]: host for host, report in answers.items() for flow in (*report.flows, *report.dropped)
     }
 
     def resolve_flows(counted: Iterable[FlowCount], *, witnessed: bool) -> Iterator[Flow]:
+        """Yield the flows without duplicates, with client and server names and the policy's verdict.
+
+        With ``witnessed``, a flow is not attributed to a container whose own connection tracking lacks it.
+        """
         for counted_flow in merge_duplicate_flows(counted):
             if flow := names.resolve_flow(counted_flow, reporters[counted_flow[:4]], witnessed=witnessed):
                 yield flow.with_policy_verdict(policy) if policy else flow
@@ -233,6 +257,8 @@ class _PartyResolver:
     def __init__(
         self, answers: Mapping[str, HostFlowReport], hosts: Mapping[str, HostFacts], ranges: Sequence[str]
     ):
+        """Index the addresses of containers, services and hosts. ``ranges`` are the container network's
+        subnets."""
         self._ranges = [ip_network(one) for one in ranges]
         self._owners = {
             address: (host, owner)
@@ -256,8 +282,12 @@ class _PartyResolver:
         return any(parsed in subnet for subnet in self._ranges)
 
     def resolve_flow(self, counted: FlowCount, reporter: str, *, witnessed: bool) -> Flow | None:
-        """Return a counted flow with named ends. Return None for a proof's traffic, and for a task's view of
-        what a client sent to its service."""
+        """Return a flow from the host ``reporter`` with its client and server resolved to names.
+
+        Return None for Overweave's own test traffic, and for a swarm task's view of what a client sent to its
+        service. With ``witnessed``, a flow is not attributed to a container whose own connection tracking
+        lacks it.
+        """
         if any(end in self._owners and not self._owners[end][1].terms for end in counted[:2]):
             return None
         witnesses = counted.witnesses if witnessed else SEEN_BY_CLIENT | SEEN_BY_SERVER
@@ -279,6 +309,12 @@ class _PartyResolver:
     def _resolve_party(
         self, address: str, last_address: str, reporter: str, *, is_witness: bool
     ) -> FlowParty:
+        """Identify the container, service, host or outside range behind an address that the host ``reporter``
+        saw.
+
+        ``last_address`` ends a range of outside addresses, or is "". ``is_witness`` says that the address's
+        current owner knows the connection, so that it is not an earlier owner's.
+        """
         if address in (PROXY, MESH):
             return FlowParty(HIDDEN, address, "")
         if address in self._owners:

@@ -23,12 +23,12 @@ An `UNKNOWN` address is of the network: its container has gone, or its host was 
 
 @frozen
 class FlowParty:
-    """One end of a flow.
+    """The client or the server of observed connections: a container, a service, a host or an outside address.
 
-    - ``name`` is the address if nothing else is known, or a range that has many outside addresses. Then
-      ``address`` is one of them.
-    - ``host`` is that of a container.
-    - ``by_name`` has the directions of the rules in which ``host:`` matches this address of a host.
+    ``name`` is the address if nothing else is known, or a range of many outside addresses, of which
+    ``address`` is one. ``host`` is where a container runs, and ``terms`` are its name and labels for policy
+    selectors. ``by_name`` has the rule directions (ingress, egress) in which a policy's ``host:`` matches
+    this address of a host.
     """
 
     kind: str
@@ -72,7 +72,7 @@ class Flow:
 
     @property
     def is_named(self) -> bool:
-        """Whether a rule could name both ends."""
+        """Whether both client and server are identified, so that a network policy rule could select them."""
         return UNKNOWN not in (self.client.kind, self.server.kind)
 
     def with_policy_verdict(self, policy: Policy) -> Flow:
@@ -88,8 +88,11 @@ class Flow:
 
 @frozen
 class NetworkFlows:
-    """The passing and the dropped flows of a network. ``seconds`` is how long they were watched. ``unread``
-    says, by host, why its list is missing or incomplete."""
+    """The connections observed on a network: those that pass, and those that the policy dropped.
+
+    ``seconds`` is how long they were watched. ``unread`` says, by host, why its report is missing or
+    incomplete.
+    """
 
     network: str
     flows: tuple[Flow, ...]

@@ -38,6 +38,9 @@ class AllowEntry:
 
 @frozen
 class SuggestedRule:
+    """An ingress or egress policy rule that is proposed from observed traffic, for the containers that
+    ``selector`` matches. ``remark`` is a comment for the reader."""
+
     direction: str
     selector: SelectorKeys
     allow: tuple[AllowEntry, ...] = ()
@@ -55,6 +58,8 @@ def suggest_policy(flows: Iterable[Flow]) -> list[SuggestedRule]:
     What the current policy forbids stays forbidden."""
 
     def make_rule_key(flow: Flow) -> tuple[str, SelectorKeys]:
+        """Return the direction and selector of the rule that allows a flow: ingress to its server if that is
+        a container or service, else egress from its client."""
         is_server_on_network = flow.server.kind in (CONTAINER, SERVICE)
         return (
             (INGRESS, _choose_selector(flow.server))
@@ -71,8 +76,8 @@ def suggest_policy(flows: Iterable[Flow]) -> list[SuggestedRule]:
 
 
 def _choose_selector(party: FlowParty) -> SelectorKeys:
-    """Select a party by its Compose service, else by its swarm service, else by name. A label value that the
-    inventory would reject as a name is skipped."""
+    """Return the policy selector for a flow's container: its Compose service, else its swarm service, else
+    its name. A label value that the inventory would reject as a name is skipped."""
 
     def get_label_value(label: str) -> str:
         prefix = make_label_term(f"{label}=")
@@ -102,6 +107,8 @@ def _choose_peer_selector(direction: str, party: FlowParty) -> tuple[SelectorKey
 
 
 def _build_allow_entries(direction: str, flows: list[Flow]) -> Iterator[AllowEntry]:
+    """Yield the ``allow`` entries of an ingress or egress rule: each peer in these flows, with the ports that
+    were used."""
     public_ports = {flow.ports for flow in flows if flow.client.kind == HIDDEN}
     peers = group_by_key(
         (_choose_peer_selector(direction, flow.client if direction == INGRESS else flow.server), flow)
@@ -120,6 +127,7 @@ def _build_allow_entries(direction: str, flows: list[Flow]) -> Iterator[AllowEnt
 
 
 def _format_port_ranges(flows: Iterable[Flow]) -> Iterator[str]:
+    """Yield the flows' ports as text, with consecutive ports merged, as in tcp/8000-8002."""
     # Consecutive ports are equally far from their places in the list.
     ports = enumerate(sorted({(flow.protocol, flow.port) for flow in flows}))
     for (protocol, _), run in groupby(

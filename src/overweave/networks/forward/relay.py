@@ -25,7 +25,11 @@ class Relay:
     """
 
     def __init__(self, reader: Reader, container: ContainerFact, address: str, port: int) -> None:
-        """Raises `Refused` if the agent does not start, and `ConnectionProblem`."""
+        """Start the relay helper in the container's network namespace. It connects to ``port``, trying
+        ``address`` first.
+
+        Raises `Refused` if the helper does not start, and `ConnectionProblem` if it does not answer.
+        """
         self.container, self.gone = container, False
         # Loopback comes last, because servers often trust their clients there.
         own = dict.fromkeys(filter(None, (address, *(e.address for e in container.endpoints), *LOOPBACK)))
@@ -53,11 +57,13 @@ class Relay:
             self._stream.close()
 
     def _read_frames(self) -> None:
+        """Dispatch the remote helper's messages until its stream ends, then close the relay."""
         self.link.run(self._on_frame)
         self._ended.set()
         self.close()
 
     def _on_frame(self, kind: int, _: int) -> None:
+        """Mark the container as gone if the remote helper's message says so."""
         self.gone = self.gone or kind == GONE
 
     def _send_keepalives(self) -> None:
@@ -66,6 +72,8 @@ class Relay:
 
 
 def _await_ready(stream: Stream, container: ContainerFact) -> None:
+    """Wait until the relay helper on the host reports that it is ready. Raises `Refused` if it can't start,
+    and `ConnectionProblem` if it does not answer."""
     line = b""
     stream.settimeout(START_SECONDS)
     try:

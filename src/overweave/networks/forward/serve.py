@@ -100,6 +100,7 @@ class Forwarder:
             self._dispatch_waiting(relay, target)
 
     def _accept_connection(self) -> None:
+        """Wait briefly for a local client, and queue its connection for forwarding."""
         try:
             sock, _ = self._listener.accept()
         except (TimeoutError, ConnectionError):
@@ -111,7 +112,8 @@ class Forwarder:
         self._waiting.put((sock, self._session.clock.monotonic() + RESTART_WAIT_SECONDS))
 
     def _dispatch_waiting(self, relay: Relay, target: ForwardTarget) -> None:
-        """Hand the waiting connections to the relay. While it is unusable, keep each until its deadline."""
+        """Start forwarding the queued local connections. While the container is away, keep each until its
+        deadline, and then reset it."""
         for _ in range(self._waiting.qsize()):
             sock, deadline = self._waiting.get()
             if relay.is_usable:
@@ -135,6 +137,8 @@ class Forwarder:
     def _relay_connection(
         self, relay: Relay, target: ForwardTarget, sock: socket.socket, deadline: float
     ) -> None:
+        """Forward one local connection to the container. Reset it if the port refuses, or queue it again,
+        until ``deadline``, if the container has gone."""
         channel = relay.link.open()
         refusal = channel.wait_for_open_error()
         if refusal is None:
@@ -157,6 +161,8 @@ class Forwarder:
         return previous
 
     def _start_relay(self, backends: Sequence[Replica], port: int, *, must_listen: bool = False) -> Relay:
+        """Start forwarding to the first of the replicas ``backends``, and tell the user. With
+        ``must_listen``, raise `Refused` if nothing listens at its ``port``."""
         backend, host = backends[0], self._session.hosts[backends[0].host]
         container = inspect_container(host.engine, backend.host, backend.container)
         if must_listen:
@@ -187,6 +193,7 @@ class Forwarder:
 
 
 def _is_connected(host: SshHost) -> bool:
+    """Return whether the ssh connection to the host is still alive."""
     try:
         host.check()
     except ConnectionProblem:

@@ -61,6 +61,7 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
     network, name = session.fleet.network.name, target.name.lower()
 
     def list_host_attachments(host: str) -> list[Attachment]:
+        """Return a host's running containers on the network, without starting a stopped engine."""
         listed = list_attachments(session.hosts[host].engine) if _can_query_engine(session, host) else ()
         return [
             attachment for attachment in listed if attachment.running and attachment.network_name == network
@@ -71,6 +72,8 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
     ).values
 
     def select_matching(predicate: Callable[[str, Attachment], bool]) -> list[tuple[str, Attachment]]:
+        """Return (host, container) for the containers that satisfy ``predicate``, within the target's Compose
+        project or swarm service if it has one."""
         candidates = (
             (host, attachment) for host in attachments_by_host for attachment in attachments_by_host[host]
         )
@@ -81,6 +84,8 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
         ]
 
     def select_by_alias() -> list[tuple[str, Attachment]]:
+        """Return (host, container) for the containers that have the wanted name as a network alias, or else
+        whose swarm service has."""
         aliases_by_host = session.each(
             attachments_by_host,
             lambda host: inspect_aliases(session.hosts[host].engine, attachments_by_host[host]),
@@ -120,16 +125,19 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
 
 
 def _are_on_separate_networks(session: Session, found: Sequence[tuple[str, Attachment]]) -> bool:
-    """Return whether the containers are on different networks with the same name. The slices of a routed
-    network count as one, although each has its own id."""
+    """Return whether the containers are on different networks with the same name. The per-host bridges of a
+    routed network count as one network, although each has its own ID."""
     hosts = {attachment.network: host for host, attachment in found}
     identifiers = (identify_host_network(session, host, id_) for id_, host in hosts.items())
     return len(hosts) > 1 and len(set(identifiers)) > 1
 
 
 def resolve_initial_target(session: Session, target: ForwardTarget) -> tuple[ForwardTarget, list[Replica]]:
-    """Find the target's replicas like `find_replicas`, and return them with a target that is pinned to their
-    project. If there is none, raise an error that says why."""
+    """Find the running containers to forward to, or raise an error that says why there is none.
+
+    Return them with a copy of the target that limits later searches to their Compose project or swarm
+    service.
+    """
     if backends := find_replicas(session, target):
         return replace(target, project=backends[0].project), backends
     may_ask = session.each(session.hosts, lambda host: _can_query_engine(session, host)).all()

@@ -38,8 +38,11 @@ ROUTE_KIND_BY_ERROR = {
 
 
 def build_vxlan_hop(near: HostBridge, far: HostBridge, network: TracedNetwork, *, is_sender: bool) -> Hop:
-    """Return the hop for the vxlan device, which encapsulates frames if ``is_sender`` is set, and else
-    decapsulates them."""
+    """Return the trace's hop for the vxlan device at ``near``, which encapsulates frames if ``is_sender`` is
+    set, and else decapsulates them.
+
+    A receiving device must have the same VNI and port as the other host's, at ``far``.
+    """
     description = (
         "packs the frame into UDP, marked with the network's VNI"
         if is_sender
@@ -68,7 +71,8 @@ def build_vxlan_hop(near: HostBridge, far: HostBridge, network: TracedNetwork, *
 
 
 def build_neighbour_hop(bridge: HostBridge, target: PathEnd) -> Hop:
-    """Return the hop for the neighbour entry that answers ARP in place of the remote container."""
+    """Return the trace's hop for the neighbour entry from which the vxlan device answers ARP for the remote
+    container, with a problem if it is missing or wrong."""
     address, mac = target.endpoint.address, target.endpoint.mac
     description = f"who has {address}? The vxlan device answers from this entry, no broadcast goes out"
     entries = (
@@ -89,7 +93,8 @@ def build_neighbour_hop(bridge: HostBridge, target: PathEnd) -> Hop:
 
 
 def build_fdb_hop(bridge: HostBridge, target: PathEnd, vtep: str, hosts_by_address: Mapping[str, str]) -> Hop:
-    """Return the hop for the FDB entry that names the remote host."""
+    """Return the trace's hop for the FDB entry that should map the target container's MAC to its host's
+    address, ``vtep``."""
     mac = target.endpoint.mac
     description = "which host has that MAC? This entry names its VTEP, the other end of the tunnel"
     entries = bridge.namespace.forwarding if bridge.namespace else ()
@@ -123,7 +128,8 @@ def build_fdb_hop(bridge: HostBridge, target: PathEnd, vtep: str, hosts_by_addre
 
 
 def build_egress_hop(side: PathHost, far: PathHost, vtep: str) -> Hop:
-    """Return the hop for the host interface through which the UDP packet leaves."""
+    """Return the trace's hop for the interface through which the VXLAN packet leaves the host ``side`` for
+    the host ``far``, whose address is ``vtep``."""
     space = get_host_namespace(side)
     description = f"the interface of {side.host}: the UDP packet leaves by the route to {vtep}"
     route = side.routes.get(vtep) or RouteTo("", "", "", problem="the host was not asked")
@@ -184,6 +190,7 @@ def build_ingress_hop(bridge: HostBridge, sender: str, vtep: str) -> Hop:
 
 
 def check_vxlan_socket(bridge: HostBridge) -> Iterator[HopProblem]:
+    """Yield a problem if the vxlan device is up, but its UDP port is not open on the host."""
     # A vxlan device that is down has no socket; its own hop reports that.
     if bridge.side.port not in bridge.side.listens and bridge.vxlan and bridge.vxlan.up:
         fix = f"restart the engine of {bridge.side.host}, or recreate the network"
@@ -235,7 +242,8 @@ TUNNEL_REPAIR_HINT = "`fab repair` starts the tunnel again"
 
 
 def build_tunnel_hops(near: HostBridge, far: HostBridge) -> list[Hop]:
-    """Return the hops for the WireGuard interface and the underlay interface at both ends."""
+    """Return the trace's hops through WireGuard: the tunnel interface and the interface below it, on the
+    sending host (``near``) and the receiving host (``far``)."""
     return [
         _build_wireguard_hop(near, far.side, outgoing=True),
         *_build_tunnel_underlay_hop(near.side, far.side, outgoing=True),
@@ -245,6 +253,8 @@ def build_tunnel_hops(near: HostBridge, far: HostBridge) -> list[Hop]:
 
 
 def _build_wireguard_hop(bridge: HostBridge, remote: PathHost, *, outgoing: bool) -> Hop:
+    """Return the trace's hop for a host's WireGuard interface, with any problems of its route, peer,
+    handshake or firewall towards ``remote``."""
     side, space, tunnel = bridge.side, get_host_namespace(bridge.side), bridge.side.tunnel
     description = (
         f"WireGuard encrypts the UDP packet for the peer that has {remote.vtep}"

@@ -37,7 +37,8 @@ HOST_FIREWALL_HINT = (
 
 
 def identify_shared_network(source: PathEnd, target: PathEnd) -> TracedNetwork:
-    """Return the network that two containers share, with the driver that the kernels show."""
+    """Return the name, ID and driver of the network that two containers share. The driver is inferred from
+    the hosts' devices and settings, without asking Docker."""
     endpoint = source.endpoint
     if source.side.carrier and source.side.host != target.side.host:
         return TracedNetwork(endpoint.network, endpoint.network_id, source.side.carrier.driver)
@@ -51,7 +52,8 @@ def identify_shared_network(source: PathEnd, target: PathEnd) -> TracedNetwork:
 def trace_path(
     source: PathEnd, target: PathEnd, network: TracedNetwork, *, known: Mapping[str, str]
 ) -> TracedPath:
-    """Build the path with all hops from one container to the other."""
+    """Build the path with all hops from one container to the other. ``known`` maps addresses to host names,
+    for messages."""
     near = find_bridge(source.side, network, source.endpoint)
     far = find_bridge(target.side, network, target.endpoint)
     hops = [
@@ -81,6 +83,8 @@ def trace_path(
 
 
 def _build_underlay_hops(near: HostBridge, far: HostBridge) -> list[Hop]:
+    """Return the hops between two hosts' vxlan devices: their network interfaces, and WireGuard if it is
+    used."""
     if near.side.tunnel.settings or far.side.tunnel.settings:
         return between_hosts.build_tunnel_hops(near, far)
     vtep = far.side.vtep
@@ -134,6 +138,8 @@ def list_capture_namespaces(trace: Trace) -> tuple[NamespaceRef, ...]:
 
 
 def add_echo_results(trace: Trace, echo: EchoResult, back: EchoResult) -> Trace:
+    """Return the trace with the ping results of its forward path (``echo``) and its return path
+    (``back``)."""
     return replace(
         trace,
         there=replace(trace.there, echo=echo) if trace.there else None,
@@ -142,8 +148,11 @@ def add_echo_results(trace: Trace, echo: EchoResult, back: EchoResult) -> Trace:
 
 
 def note_late_entries(before: Trace, after: Trace) -> Trace:
-    """Return ``after``, the trace taken once packets have arrived, with a note for each entry that only the
-    first packet caused. Such an entry is not a fault."""
+    """Compare the traces from ``before`` and ``after`` the pings, and return the latter with a note for each
+    neighbour or FDB entry that appeared in between.
+
+    Docker may create such an entry only when a packet needs it, so it is not a fault.
+    """
     late_entries = dict.fromkeys(
         f"{hop.space.host} had no {hop.kind.label} {hop.name} until a packet asked for it: its "
         "engine looked it up"
@@ -155,10 +164,10 @@ def note_late_entries(before: Trace, after: Trace) -> Trace:
 
 
 def add_capture_results(trace: Trace, capture: Capture, port: int) -> Trace:
-    """Return the trace with the packets that each hop saw.
+    """Return the trace with the captured pings that each hop saw.
 
     If packets were lost and nothing else is wrong, the first hop that did not see them gets a problem.
-    ``capture`` has the requests on the forward path, and their replies.
+    ``capture`` has the requests on the forward path, and their replies. ``port`` is VXLAN's, for hints.
     """
     forward, back = trace.there, trace.back
     if forward is None or back is None or (echo := forward.echo) is None:
@@ -178,6 +187,8 @@ def add_capture_results(trace: Trace, capture: Capture, port: int) -> Trace:
 
 
 def _add_hop_sighting(hop: Hop, capture: Capture) -> Hop:
+    """Return the hop with the number and timing of the ping requests and replies that were captured on its
+    interface."""
     if not hop.wire or hop.space in capture.failed:
         return hop
     requests, replies = (capture.seen(hop.space, hop.index, reply=reply) for reply in (False, True))
@@ -186,6 +197,8 @@ def _add_hop_sighting(hop: Hop, capture: Capture) -> Hop:
     )
 
     def compute_delay_ms(sights: tuple[CapturedPacket, ...]) -> float | None:
+        """Return the milliseconds from the first request captured on this host to the first of these packets,
+        or None if there is none."""
         return min(s.seconds - start for s in sights) * 1000 if sights else None
 
     first = next(((s.length, s.ttl, s.outer) for s in (*requests, *replies)), (0, 0, ""))
@@ -200,8 +213,11 @@ def _add_hop_sighting(hop: Hop, capture: Capture) -> Hop:
 def _mark_first_loss(
     path: TracedPath, capture: Capture, port: int, *, reply: bool, size: int
 ) -> TracedPath | None:
-    """Return the path with a problem at the first hop that did not see the packet, or None if all saw it.
-    Unless ``size`` is 0, only packets of that length count."""
+    """Return the path with a problem at the first hop that did not capture the ping's request (with
+    ``reply``, its reply), or None if all did.
+
+    Unless ``size`` is 0, only packets of that length count. ``port`` is VXLAN's, for hints.
+    """
     previous_hop = None
     for index, hop in enumerate(path.hops):
         if not hop.wire or hop.space in capture.failed:
@@ -219,6 +235,11 @@ def _mark_first_loss(
 def _describe_loss(
     hop: Hop, previous_hop: Hop | None, port: int, packet_kind: str, *, is_direct: bool
 ) -> HopProblem:
+    """Return the symptom and the fix for a ping request or reply that was lost between ``previous_hop`` and
+    ``hop``.
+
+    ``port`` is VXLAN's, and ``is_direct`` says that the path uses no VXLAN.
+    """
     if previous_hop is None:
         if packet_kind == "request":
             return HopProblem(

@@ -29,9 +29,11 @@ _PACKET_LINE_PATTERN = re.compile(
 
 @frozen
 class CapturedPacket:
-    """The packet on an interface, whose ``index`` is that of the link in its namespace. ``seconds`` come from
-    the host's clock. ``length`` is that of the inner packet in bytes. ``outer`` describes the VXLAN packet
-    around it, "" for none."""
+    """A ping request or reply that was captured on the interface ``index`` of a network namespace.
+
+    ``seconds`` is the time by the host's clock. ``length`` is that of the inner packet in bytes. ``outer``
+    describes the VXLAN packet around it, "" for none.
+    """
 
     space: NamespaceRef
     index: int
@@ -62,6 +64,7 @@ class CaptureReport(StagedReport):
     sights: list[CapturedPacket] = field(default_factory=list)
 
     def read_result(self, words: list[str]) -> None:
+        """Store the packet that one output line of the capture helper describes. Other lines are ignored."""
         if _PACKET_LINE_PATTERN.fullmatch(" ".join(words)):
             _, index, seconds, kind, length, ttl, *vxlan = words
             outer = "{} -> {}, VNI {}".format(*vxlan) if vxlan else ""
@@ -82,7 +85,8 @@ def capture_packets(
     clock: Clock,
     cancel: CancelFlag,
 ) -> Capture:
-    """Watch all ``spaces`` while ``during`` runs. ``port`` is VXLAN's (UDP).
+    """Capture the pings that carry ``token`` in the network namespaces ``spaces``, while the function
+    ``during`` runs. ``port`` is VXLAN's UDP port.
 
     Raises `Refused` if a host has no Python, and `ConnectionProblem`.
     """

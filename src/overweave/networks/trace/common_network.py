@@ -77,8 +77,11 @@ def explain_untraceable_driver(
 def explain_missing_network(
     end: ContainerFact, other: ContainerFact, network_lists: tuple[tuple[str, str], ...]
 ) -> NoPathReason | None:
-    """Return why ``end`` has no network of its own (it is stopped, or its mode is host or none), or None if
-    it has one."""
+    """Return why the container ``end`` has no network of its own (it is stopped, or its mode is host or
+    none), or None if it has one.
+
+    The ``other`` container and both containers' ``network_lists`` are only for the message.
+    """
     if not end.running:
         return NoPathReason(
             f"{end.name} on {end.host} does not run: without a process there is no sandbox and no address",

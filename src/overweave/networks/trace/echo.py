@@ -71,12 +71,15 @@ class EchoResult:
 
 @dataclass
 class EchoReport(StagedReport):
-    """What `agent.probe.trace_echo` reports."""
+    """The ping counts and ICMP errors that the helper on the host (`agent.probe.trace_echo`) has reported so
+    far."""
 
     counts: dict[str, EchoCount] = field(default_factory=dict)
     refusals: list[str] = field(default_factory=list)
 
     def read_result(self, words: list[str]) -> None:
+        """Store the ping counts or the ICMP error in one output line of the helper. Other lines are
+        ignored."""
         line = " ".join(words)
         if re.fullmatch(f"echo (small|full) {PING_SERIES_PATTERN}", line):
             _, kind, sent, answered, trip, errno = words
@@ -90,7 +93,8 @@ class EchoReport(StagedReport):
             self.refusals.append(f"{sender} says: {why}{limit}")
 
     def to_result(self, size: int) -> EchoResult:
-        """Return the reported counts and refusals as an `EchoResult`."""
+        """Return the reported ping counts and ICMP errors as an `EchoResult`. ``size`` is that of the large
+        pings, in bytes."""
         small, full = (self.counts.get(kind, EchoCount(0, 0)) for kind in ("small", "full"))
         return EchoResult(
             small,

@@ -20,7 +20,8 @@ TUNNEL_LINK_KINDS = frozenset(
 
 @frozen
 class PathEnd:
-    """A container on the common network, and its host."""
+    """The source or the target of a traced path: a container, its endpoint on the traced network, and its
+    host's state (``side``)."""
 
     container: ContainerFact
     endpoint: ContainerEndpoint
@@ -28,15 +29,18 @@ class PathEnd:
 
     @property
     def label(self) -> str:
+        """The container as reports name it: ``NAME on HOST``."""
         return f"{self.container.name} on {self.container.host}"
 
     @property
     def sandbox(self) -> Namespace | None:
+        """The container's network namespace, or None if it was not found."""
         return self.side.sandboxes.get(self.container.id)
 
     @property
     def link(self) -> Link | None:
-        """The interface on the common network: by its MAC, else by its address."""
+        """The container's interface on the traced network, found by its MAC or else by its address. None if
+        it is missing."""
         endpoint = self.endpoint
         return self.sandbox.interface(endpoint.mac, endpoint.address) if self.sandbox else None
 
@@ -52,6 +56,7 @@ class HostBridge:
 
     @property
     def link(self) -> Link | None:
+        """The bridge's device, or None if it does not exist."""
         return self.namespace.link(self.name) if self.namespace else None
 
     def find_veth_peer(self, end: PathEnd) -> Link | None:
@@ -71,6 +76,7 @@ def get_host_namespace(side: PathHost) -> NamespaceRef:
 
 
 def get_sandbox_namespace(end: PathEnd) -> NamespaceRef:
+    """Return a reference to the container's network namespace."""
     inode = end.sandbox.inode if end.sandbox else 0
     return NamespaceRef(end.side.host, f"sandbox of {end.container.name}", end.container.sandbox, inode)
 
@@ -112,6 +118,8 @@ def build_link_hop(
     problems: list[HopProblem],
     overhead: int = 0,
 ) -> Hop:
+    """Return the trace's hop for a network device. ``overhead`` is the bytes of encapsulation around a
+    container's packet there."""
     state = [] if link.up else ["DOWN"]
     hop = Hop(
         kind,
@@ -128,6 +136,7 @@ def build_link_hop(
 
 
 def check_link_up(link: Link, space: NamespaceRef, *, carrier: bool = True) -> Iterator[HopProblem]:
+    """Yield a problem if the device is down, or if it has no carrier and ``carrier`` requires one."""
     if not link.up:
         yield HopProblem(
             f"{link.name} is down", format_namespace_command(space, f"ip link set {link.name} up")

@@ -41,11 +41,12 @@ class RouteTo:
 
 @frozen
 class PathHost:
-    """One of the hosts on the path.
+    """The network state of a host on a traced packet's path.
 
-    ``own`` is the host's own namespace, and ``overlay`` the network's, None if it has none. ``vtep`` is the
-    address that the engine advertises, else the one that ssh uses. ``routes`` are by address; ``listens`` are
-    UDP ports with an open socket. ``below`` are the routes of the tunnel's own packets.
+    ``own`` is the host's own namespace, and ``overlay`` the traced network's, None if it has none. ``vtep``
+    is the address that the engine advertises, else the one that ssh uses. ``routes`` are by destination
+    address; ``listens`` are UDP ports with an open socket. ``below`` are the routes of WireGuard's encrypted
+    packets.
     """
 
     host: str
@@ -64,10 +65,12 @@ class PathHost:
 
     @property
     def links(self) -> Sequence[Link]:
+        """The network devices in the host's own namespace."""
         return self.own.links if self.own else ()
 
     @property
     def addresses(self) -> frozenset[str]:
+        """All IPv4 and IPv6 addresses of the host, without prefix lengths."""
         return frozenset(
             a.partition("/")[0] for link in self.links for a in (*link.addresses, *link.addresses6)
         )
@@ -133,7 +136,11 @@ def gather_path_host(reader: Reader, ends: Sequence[ContainerFact], network_id: 
 
 
 def _parse_carrier(results: Sequence[CommandResult], network: str) -> Carrier | None:
-    """Return the carrier that a tracer finds. ``results`` start with the answers to all tracers, in order."""
+    """Return how the host transports ``network`` to other hosts, as for a routed network, or None if one of
+    Docker's own drivers does that.
+
+    ``results`` start with the answers to the queries of each `Tracer`, in order.
+    """
     for tracer in load_tracers():
         count = len(tracer.queries)
         if carrier := tracer.parse_carrier(results[:count], network):
@@ -178,6 +185,8 @@ def gather_underlay(reader: Reader, side: PathHost, peer_addresses: Sequence[str
 
 
 def _build_routes_query(addresses: Sequence[str], *packet_selectors: str) -> Question[dict[str, RouteTo]]:
+    """Build the query that runs `ip route get` for each address. ``packet_selectors`` are further arguments,
+    such as ``dport 4789``."""
     return Question(
         tuple(query("ip", "-json", "route", "get", address, *packet_selectors) for address in addresses),
         lambda results: {

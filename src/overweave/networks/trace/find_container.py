@@ -83,6 +83,7 @@ def _suggest_similar_names(name: str, listed: Sequence[ListedContainer]) -> str:
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:
+    """Join the first few names and count the rest, as in ``a, b and 3 more``."""
     more = f" and {len(names) - MAX_NAMES_SHOWN} more" if len(names) > MAX_NAMES_SHOWN else ""
     return ", ".join(names[:MAX_NAMES_SHOWN]) + more
 
@@ -121,7 +122,8 @@ class ResolvedAlias:
 
     @property
     def ok(self) -> bool:
-        """Whether the client would find the container that the trace follows."""
+        """Whether the client's DNS resolves the alias to the traced container. Also true if the DNS could not
+        be asked."""
         return self.resolved is None or self.backends[0].address in self.resolved
 
     @property
@@ -155,8 +157,11 @@ def resolve_compose_service(session: Session, reference: str) -> str:
 def find_alias(
     session: Session, client: ContainerFact, reference: str, network: str = ""
 ) -> ResolvedAlias | None:
-    """Find the containers that have a name on the networks of ``client``, or only on ``network``. Return None
-    if there is none. ``HOST:NAME`` leaves out the containers of other hosts."""
+    """Find the containers that have the DNS name ``reference`` on the networks of ``client``, or only on
+    ``network``, and resolve that name from the client.
+
+    Return None if no container has it. ``HOST:NAME`` leaves out the containers of other hosts.
+    """
     name = reference.rpartition(":")[2]
     backends = list_alias_replicas(session, client, reference, network)
     if not backends:
@@ -169,7 +174,8 @@ def find_alias(
 def list_alias_replicas(
     session: Session, client: ContainerFact, reference: str, network: str = ""
 ) -> list[Replica]:
-    """Ask the engines for the running containers that have a name. The arguments are as in `find_alias`."""
+    """Return the running containers that have the DNS name ``reference`` on the networks of ``client``, or
+    only on ``network``. ``HOST:NAME`` searches only that host."""
     host, _, name = reference.rpartition(":")
     network_ids = {e.network: e.network_id for e in client.endpoints if network in ("", e.network)}
     running = _list_running_attachments(session, [host] if host else session.fleet.names)
@@ -184,6 +190,7 @@ def list_alias_replicas(
         )
 
     def find_replicas_on_host(host_name: str) -> list[Replica]:
+        """Return one host's containers that have the wanted DNS name on a network of the client."""
         reachable = [
             attachment
             for attachment in running[host_name]
@@ -207,8 +214,11 @@ def list_alias_replicas(
 
 
 def identify_host_network(session: Session, host: str, network_id: str) -> str:
-    """Return the identifier that a host's network has on all hosts, or its id if it is gone. Ids can't be
-    compared between hosts, because each slice of a routed network has its own."""
+    """Return an identifier for a host's network that is the same on all hosts, or its Docker ID if the
+    network is gone.
+
+    Docker's IDs can't be compared, because a routed network is a separate bridge network on each host.
+    """
     raw = call_ignoring_404(session.hosts[host].engine.network, network_id) if network_id else None
     if not raw:
         return network_id
@@ -217,10 +227,12 @@ def identify_host_network(session: Session, host: str, network_id: str) -> str:
 
 
 def rank_replicas(alias: ResolvedAlias, client: ContainerFact) -> ResolvedAlias:
-    """Return the alias with its most informative container first: one that the client's DNS returns, on
-    another host."""
+    """Return the alias with its containers sorted so that the best one to trace is first: preferably one that
+    the client's DNS returns, on another host."""
 
     def make_sort_key(backend: Replica) -> tuple[bool, bool, bool, str]:
+        """Sort the client itself last. Otherwise prefer containers that its DNS returns, then those on other
+        hosts."""
         is_local = backend.host == client.host
         is_client = is_local and backend.container == client.name
         return is_client, backend.address not in (alias.resolved or ()), is_local, backend.word
@@ -233,8 +245,8 @@ def rank_replicas(alias: ResolvedAlias, client: ContainerFact) -> ResolvedAlias:
 
 
 def _list_running_attachments(session: Session, hosts: Collection[str]) -> dict[str, Sequence[Attachment]]:
-    """Return the attachments of running containers by host. Hosts that don't answer are left out: the
-    container listing has already reported them."""
+    """Return each host's running containers, with one entry per network. Hosts that don't answer are left
+    out, because the earlier search for containers has reported them."""
     listed = session.each(
         [host for host in hosts if host in session.fleet.names],
         lambda host: list_attachments(session.hosts[host].engine),

@@ -38,8 +38,11 @@ def follow_path(
     watch: bool,
     port: Port | None = None,
 ) -> Trace:
-    """Trace both directions on the first of the ``shared`` networks, and return ``result`` with the paths.
-    Also probe ``port`` if it is given."""
+    """Trace and ping both directions between the two containers ``ends``, on the first of their ``shared``
+    networks, and return ``result`` with the paths.
+
+    ``watch`` also captures the pings on each interface. ``port`` is probed if it is given.
+    """
     endpoint, *others = shared
     session.progress("", f"reading the path on network {endpoint.network}")
     pair = gather_ends(session, ends, endpoint.network_id)
@@ -78,6 +81,7 @@ def follow_path(
 def _add_both_paths(
     session: Session, result: Trace, pair: tuple[PathEnd, PathEnd], network: TracedNetwork
 ) -> Trace:
+    """Return the trace with the hops of the forward path and of the return path between two containers."""
     hosts_by_address = {h.reached_at: name for name, h in session.hosts.items()}
     hosts_by_address |= {end.side.vtep: end.side.host for end in pair if end.side.vtep}
     first, second = pair
@@ -89,15 +93,20 @@ def _add_both_paths(
 
 
 def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str) -> tuple[PathEnd, PathEnd]:
-    """Gather the facts about both ends of a path. Each host is asked twice, because the route query needs the
-    VTEPs from the first answers."""
+    """Read the network state of the hosts of the two containers ``ends``, and return each container with its
+    host's state.
+
+    Each host is asked twice, because the route query needs the VTEP addresses from the first answers.
+    """
     hosts = list(dict.fromkeys(end.host for end in ends))
 
     def gather_side(name: str) -> PathHost:
+        """Read the network namespaces and the VTEP address of the named host."""
         local_ends = [end for end in ends if end.host == name]
         return sides_of.gather_path_host(session.hosts[name], local_ends, network_id)
 
     def gather_underlay(name: str) -> PathHost:
+        """Read the named host's routes to the other host, and its UDP ports, firewall and WireGuard state."""
         peers = [sides[other].vtep for other in hosts if other != name]
         if carrier := sides[name].carrier:
             peers += carrier.list_route_targets([end for end in ends if end.host != name], network_id)
@@ -116,7 +125,10 @@ def gather_ends(session: Session, ends: Sequence[ContainerFact], network_id: str
 def _ping_both_directions(
     session: Session, pair: tuple[PathEnd, PathEnd], watched: tuple[NamespaceRef, ...]
 ) -> tuple[Capture | None, EchoResult, EchoResult]:
-    """Send echo requests in both directions. Those on the forward path are captured in ``watched``."""
+    """Ping between two containers in both directions, and return (capture, forward result, return result).
+
+    The forward pings are captured in the namespaces ``watched``; without any, the capture is None.
+    """
     first, second = pair
     token = secrets.token_hex(8)
     if not watched:
@@ -139,6 +151,8 @@ def _ping_both_directions(
 
 
 def _ping_one_direction(session: Session, source: PathEnd, target: PathEnd, token: str) -> EchoResult:
+    """Send small and full-size pings from one container to the other. ``token`` marks the packets for a
+    capture."""
     return echo.send_echoes(
         session.hosts[source.side.host],
         source.container.sandbox,

@@ -28,7 +28,8 @@ help."""
 
 
 def add_root_cause(session: Session, trace: Trace) -> Trace:
-    """Return the trace with the fault that doctor and the proof name for its two hosts, if there is one."""
+    """If a trace between two hosts failed, look for a fault in the connection between the hosts themselves,
+    as `fab doctor` does, and return the trace with that cause."""
     hosts = tuple(dict.fromkeys(hop.space.host for path in trace.ways for hop in path.hops))
     tried = [path for path in trace.ways if not path.is_blocked_by_policy]
     # If the policy drops the pings, only a port that it allows can show a dead path.
@@ -74,8 +75,8 @@ def add_root_cause(session: Session, trace: Trace) -> Trace:
 
 
 def _gather_without_engines(session: Session) -> FleetFacts:
-    """Gather the fleet's facts without querying the engines. An engine that is cut off from its store hangs,
-    and its unit has all that the checks need."""
+    """Read the hosts' state without calling Docker's API. An engine that is cut off from its cluster store
+    hangs, and its systemd unit has all that the checks need."""
     names = session.fleet.names
     hosts = session.each(names, lambda name: gather_host(session.hosts[name], HANGING_ENGINE)).all()
     return session.remember(FleetFacts(resolve_tunnel(with_backend(session.fleet, hosts), hosts), hosts))

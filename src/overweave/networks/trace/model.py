@@ -16,6 +16,9 @@ from .port import PortCheck
 
 
 class HopKind(StrEnum):
+    """What a step on a traced packet's path is: a container, a device, a table entry, a DNS lookup or a
+    service's virtual address."""
+
     CONTAINER = "container"
     INTERFACE = "interface"
     VETH = "veth"
@@ -105,7 +108,8 @@ class Hop:
 
     @property
     def wire(self) -> bool:
-        """Whether a capture can see packets here: a bridge forwards past its own device."""
+        """Whether packets can be captured at this hop. Table entries have no interface, and a bridge's own
+        device does not see the frames that it forwards."""
         return self.index > 0 and self.kind not in (HopKind.BRIDGE, HopKind.NEIGHBOUR, HopKind.FORWARDING)
 
     @property
@@ -119,7 +123,8 @@ class Hop:
 
 @frozen
 class SelectingRule:
-    """A rule of a policy: its number from 1, and its selector in words."""
+    """A network policy rule that applies to a traced container: its number from 1, and its selector in
+    words."""
 
     number: int
     selector: str
@@ -127,9 +132,11 @@ class SelectingRule:
 
 @frozen
 class ForbiddenPacket:
-    """A ``packet`` that was sent although the policy forbids it, as in icmp or tcp/5432. It was ``dropped``,
-    or else it arrived. The ``rules`` limit the target's ingress or the source's egress, as ``direction``
-    says. ``allowed`` are the ports that the source may call."""
+    """A test ``packet``, such as icmp or tcp/5432, that a trace sent and the network policy forbids.
+
+    ``dropped`` says whether it was really blocked. The ``rules`` limit the target's ingress or the source's
+    egress, as ``direction`` says. ``allowed`` are the ports that the source may connect to.
+    """
 
     source: str
     target: str
@@ -179,7 +186,8 @@ class NoPathReason:
 
 @frozen
 class ServiceCalls:
-    """TCP calls from the client to a service. Its tasks saw them come from the addresses ``seen_as``."""
+    """The result of TCP connection attempts from the client container to a swarm service. ``seen_as`` are the
+    source addresses that its tasks saw."""
 
     address: str
     port: int
@@ -189,12 +197,13 @@ class ServiceCalls:
 
 @frozen
 class Trace:
-    """The result of `fab trace`.
+    """The result of `fab trace`: the paths ``there`` and ``back`` between two containers.
 
-    The paths ``there`` and ``back``. If there is none, they are None, and ``stopped`` says why. ``notes``
-    are no faults. ``captured``: the packets on the forward path were watched. ``calls``: only to a service.
-    ``alias``: if the target was named by one. ``port``: if one was given. ``cause``: the fault of a lower
-    layer that cuts the two hosts apart. ``uses_store``: one of their engines has a cluster store.
+    If there is no path, both are None, and ``stopped`` says why. ``notes`` are remarks, not faults.
+    ``captured``: packets were captured on the forward path. ``calls`` is set if the target is a swarm
+    service, ``alias`` if it was named by a network alias, and ``port`` if a port was probed. ``cause``: the
+    fault of a lower layer that cuts the two hosts apart. ``uses_store``: one of their engines has a cluster
+    store.
     """
 
     source: str
@@ -237,8 +246,11 @@ class Trace:
 
     @property
     def passes(self) -> bool:
-        """Whether packets arrive as for `arrives`, ignoring the pings that the policy drops. The source's
-        pings must still arrive, or a port must have been probed."""
+        """Whether pings were answered in each direction that the network policy does not block.
+
+        If the policy blocks the source's pings, a port must have been probed instead. If it blocks none, this
+        equals `arrives`.
+        """
         if not any(path.is_blocked_by_policy for path in self.ways):
             return self.arrives
         is_tried = self.port is not None or (self.there is not None and self.there.arrives)

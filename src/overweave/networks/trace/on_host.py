@@ -20,6 +20,8 @@ from .model import Hop, HopKind, HopProblem, TracedNetwork
 
 
 def build_container_hop(end: PathEnd, *, is_sender: bool) -> Hop:
+    """Return the trace's hop for the sending or receiving container, with a problem if its network namespace
+    is gone."""
     fact = end.container
     shares = f", in the sandbox of {fact.shares}" if fact.shares else ""
     description = (
@@ -92,6 +94,8 @@ def build_veth_hop(host_bridge: HostBridge, end: PathEnd) -> Hop:
 
 
 def build_bridge_hop(host_bridge: HostBridge, network: TracedNetwork) -> Hop:
+    """Return the trace's hop for the network's bridge, with a problem if it is missing, down, or isolates its
+    containers (icc=false)."""
     description = "a switch in software: what comes in at one port leaves at another"
     link = host_bridge.link
     if link is None:

@@ -21,6 +21,8 @@ def add_ping_verdicts(trace: Trace, source: PathEnd, target: PathEnd) -> Trace:
 
 
 def _mark_forbidden_pings(path: TracedPath | None, client: PathEnd, server: PathEnd) -> TracedPath | None:
+    """Return the path marked as forbidden if the network policy denies its pings, unless they visibly failed
+    for another reason."""
     if not (path and (echo := path.echo)):
         return path
     # The policy drops in silence, and only what has come as far as the bridge.
@@ -46,8 +48,8 @@ def add_port_verdict(trace: Trace, check: PortCheck, source: PathEnd, target: Pa
 def _find_policy_denial(
     client: PathEnd, server: PathEnd, packet: Ports, *, dropped: bool
 ) -> ForbiddenPacket | None:
-    """Return why the policy forbids a packet, or None if it is allowed. Each of the two hosts judges both
-    ends by its own copy of the policy."""
+    """Return why the network policy forbids a packet, or None if both hosts' copies of the policy allow it.
+    ``dropped`` says whether the packet was in fact lost."""
     for side in (client.side, server.side):
         if side.carrier and (denial := side.carrier.find_denial(client, server, packet, dropped=dropped)):
             return denial

@@ -55,11 +55,14 @@ class PortCheck:
 
     @property
     def listens(self) -> bool:
-        """Whether a socket takes packets for ``address``. `ss` shows one for IPv6 alone as [::]."""
+        """Whether the container listens on the port at the probed address, or at a wildcard. IPv6-only
+        sockets, which `ss` shows as [::], don't count."""
         return self.answer == OPEN or not {self.address, *WILDCARD_ADDRESSES}.isdisjoint(self.bound)
 
     @property
     def ok(self) -> bool:
+        """Whether the port is reachable: a TCP port answered as open, or a UDP datagram arrived at a
+        listening socket."""
         if self.port.protocol == TCP:
             return self.answer == OPEN
         return self.listens and bool(self.arrives) and self.answer != CLOSED
@@ -124,7 +127,12 @@ def parse_listening_sockets(check: PortCheck, table: str) -> PortCheck:
 def probe_udp_port(
     session: Session, check: PortCheck, source_netns: Netns, target_netns: Netns, source_address: str
 ) -> PortCheck:
+    """Send datagrams from one container's namespace while watching in the other's, and return ``check`` with
+    whether they arrived or were refused."""
+
     def start_agent(netns: Netns, role: str, peer: str) -> closing[AgentProgram[StagedReport]]:
+        """Start the UDP probe helper in a namespace, to "send" to the address ``peer`` or to "watch" for its
+        datagrams."""
         host, arguments = session.hosts[netns.host], (role, peer, check.port.number)
         return closing(
             AgentProgram(

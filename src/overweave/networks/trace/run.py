@@ -83,6 +83,8 @@ def _find_target(
     ids for the networks that they share."""
 
     def inspect_target(name: str) -> ContainerFact:
+        """Find and inspect the named container, using the client's IDs for the networks that the two
+        share."""
         target = _inspect_container(session, choose_container(name, listed, unavailable))
         for tracer in load_tracers():
             target = tracer.align_network_ids(session, client, target)

@@ -25,14 +25,18 @@ class BalancerSandbox(ContainerFact):
 
     @property
     def sandbox(self) -> str:
+        """The path of the load balancer's network namespace."""
         return get_balancer_netns_path(self.endpoints[0].network_id)
 
 
 def format_restart_hint(host: str) -> str:
+    """Return the advice to restart Docker on a host, which recreates the swarm's load balancer there."""
     return f"`systemctl restart docker` on {host} recreates it, and stops the containers there"
 
 
 def build_dns_hop(client: PathEnd, service: SwarmService, resolved: Collection[str]) -> Hop:
+    """Return the trace's hop for the DNS lookup of a swarm service, with a problem if the ``resolved``
+    addresses are wrong."""
     network = client.endpoint.network_id
     virtual = service.virtual.get(network)
     verdict = judge_name(resolved, [virtual] if virtual else service.map_tasks_by_address(network))
@@ -63,6 +67,11 @@ def build_virtual_address_hop(balancer_end: PathEnd, service: SwarmService, tabl
 def _check_balancer(
     balancer_end: PathEnd, service: SwarmService, table: Balancer | None
 ) -> Iterator[HopProblem]:
+    """Yield the problems of a host's IPVS load balancer for a service: a missing virtual address or mark,
+    forwarding turned off, and stale or missing tasks.
+
+    ``table`` is None if the kernel has no IPVS.
+    """
     host, network, space = (
         balancer_end.side.host,
         balancer_end.endpoint.network_id,
@@ -107,8 +116,11 @@ def extend_paths_to_client(
     forward: TracedPath,
     back: TracedPath,
 ) -> tuple[TracedPath, TracedPath]:
-    """Extend the paths between the balancer and a task to the client. The balancer is on the client's
-    host."""
+    """Take the paths between a swarm's load balancer and a task, and return both with the hops between the
+    client and the balancer added.
+
+    The balancer is on the client's host. ``virtual`` is the hop for the service's virtual address.
+    """
     bridge = find_bridge(client.side, network, client.endpoint)
     between = (
         on_host.build_veth_hop(bridge, client),

@@ -50,9 +50,10 @@ def trace_to_service(
     watch: bool,
     port: Port | None = None,
 ) -> Trace:
-    """Call a swarm service from a container, and trace the path to one of its tasks.
+    """Probe a swarm service by TCP from a container, and trace the path to one of its tasks. ``watch`` also
+    captures packets on that path.
 
-    Raises `UsageError` if they don't share ``network``, and `Refused` if no call can be made.
+    Raises `UsageError` if they don't share ``network``, and `Refused` if no probe can be sent.
     """
     service = services.inspect_service(session.hosts[manager].engine, service_id)
     if port and port.protocol != TCP:
@@ -138,6 +139,8 @@ def _find_endpoints_to_service(
 def _find_balancer_sandbox(
     session: Session, host: str, client_endpoint: ContainerEndpoint
 ) -> ContainerFact | None:
+    """Return the swarm's load balancer namespace for the client's network on a host, described like a
+    container, or None if there is none."""
     network = session.hosts[host].engine.network(client_endpoint.network_id)
     with translate_parse_errors(
         "the network's endpoints make no sense", f"`docker network inspect {client_endpoint.network}`"
@@ -167,6 +170,7 @@ def _find_balancer_sandbox(
 def _read_ipvs_table(
     session: Session, host: str, service: SwarmService, network: str
 ) -> balancer.Balancer | None:
+    """Read a host's IPVS state for a service's virtual address. Return None if its kernel has no IPVS."""
     question = balancer.question(network, service.virtual[network])
     answers = ask_all(session.hosts[host], balancer.HAS_IPVS, question)
     return answers[question] if answers[balancer.HAS_IPVS] else None
@@ -175,8 +179,8 @@ def _read_ipvs_table(
 def _call_service(
     session: Session, client: ContainerFact, placed: PlacedService, network: str, port: Port | None
 ) -> tuple[frozenset[str], list[SynProbe], ServiceCalls]:
-    """Resolve and call a service from the client. Return the resolved addresses, the probes and their
-    summary."""
+    """Resolve a swarm service's name from the client container, and send it TCP SYN probes. Return the
+    resolved addresses, the probes and their summary."""
     service, client_netns = placed.service, Netns(client.host, client.sandbox)
     name, tasks, virtual = (
         service.format_dns_name(network),

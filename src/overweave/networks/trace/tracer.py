@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
 
 class Carrier(ABC):
-    """Describes how one host carries the packets of the traced network."""
+    """How one host transports a traced network's packets to other hosts when Docker's overlay driver does
+    not, as on a routed network."""
 
     driver: str
     """What reports show as the network's driver."""
@@ -38,7 +39,8 @@ class Carrier(ABC):
 
     @abstractmethod
     def list_route_targets(self, peers: Sequence[ContainerFact], network_id: str) -> list[str]:
-        """Return the addresses, besides VTEPs, whose routes `list_hops` needs for these remote containers."""
+        """Return the addresses, besides the other hosts' own, for which a trace to the remote containers
+        ``peers`` must look up this host's routes."""
 
     @abstractmethod
     def list_hops(
@@ -50,27 +52,34 @@ class Carrier(ABC):
     def find_denial(
         self, client: PathEnd, server: PathEnd, packet: Ports, *, dropped: bool
     ) -> ForbiddenPacket | None:
-        """Return why this host's policy forbids a packet, or None if it allows the packet."""
+        """Return why this host's network policy forbids a packet, or None if it allows the packet.
+        ``dropped`` says whether the packet was in fact lost."""
 
 
 class Tracer(ABC):
-    """Recognizes the networks of one data path. A trace gathers no facts of the fleet that could tell."""
+    """A plug-in with which `fab trace` recognises one kind of network that Docker's own drivers don't carry,
+    such as a routed network.
+
+    It brings its own queries, because a trace does not gather the hosts' general facts.
+    """
 
     queries: tuple[Query, ...]
     """What to ask each of the two hosts."""
 
     @abstractmethod
     def parse_carrier(self, results: Sequence[CommandResult], network: str) -> Carrier | None:
-        """Read a host's answers to the `queries`. Return None if the network has another data path."""
+        """Parse a host's answers to the `queries` into how it transports ``network`` to other hosts. Return
+        None if the network is of another kind."""
 
     @abstractmethod
     def align_network_ids(
         self, session: Session, first: ContainerFact, second: ContainerFact
     ) -> ContainerFact:
-        """Return ``second`` with the ids that the host of ``first`` has for the networks that they share."""
+        """Return the container ``second`` with the network IDs of ``first`` for the networks that they share,
+        since such a network may have another ID on each host."""
 
 
 @cache
 def load_tracers() -> tuple[Tracer, ...]:
-    """Import the tracer of each data path that has one."""
+    """Import the plug-ins that let `fab trace` follow further kinds of networks, such as routed ones."""
     return tuple(resolve_name(path.tracer) for path in load_data_paths() if path.tracer)

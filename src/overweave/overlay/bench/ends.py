@@ -28,10 +28,10 @@ ETHTOOL_FEATURES_SCRIPT = 'command -v ethtool >/dev/null && ethtool -k "$1"'
 
 @frozen
 class BenchEnd:
-    """One host's end of a benchmark.
+    """The addresses and the interface with which one host takes part in a benchmark.
 
-    ``outer`` is the host's address on the underlay, ``inner`` the container's on the overlay. ``pid`` is a
-    process in the container's network.
+    ``outer`` is the host's own address, and ``inner`` that of its container on the overlay. ``pid`` is a
+    process in that container's network namespace.
     """
 
     outer: str
@@ -41,6 +41,8 @@ class BenchEnd:
 
 
 def _make_no_anchor_error(fleet: Fleet, host: str) -> Refused:
+    """Return the error for a host that lacks Overweave's idle anchor container, in whose network namespace
+    the benchmark runs."""
     return Refused(
         f"no container of Overweave runs on network {fleet.network.name} here",
         host=host,
@@ -49,8 +51,11 @@ def _make_no_anchor_error(fleet: Fleet, host: str) -> Refused:
 
 
 def find_bench_end(reader: Reader, fleet: Fleet, facts: HostFacts, advertise: Advertise) -> BenchEnd:
-    """Gather the addresses, anchor process and interface that a host's benchmark uses. Raises `Refused` if
-    the host has no running anchor."""
+    """Gather what a benchmark needs on one host: its address and interface, and the address and PID of the
+    idle anchor container that keeps it on the overlay.
+
+    Raises `Refused` if that container does not run.
+    """
     name, network = reader.host.name, fleet.network.name
     container = next((c for c in anchor.find_anchors(fleet, facts.engine) if c.running), None)
     if container is None:

@@ -43,8 +43,8 @@ class Throughput:
 
 @frozen
 class RoundTripStats:
-    """Round trips, one after the other, for ``seconds``. ``p50``, ``p90``, ``p99`` and ``longest`` are in
-    milliseconds. ``lost`` counts requests without an answer."""
+    """Latency statistics of sequential requests and replies over ``seconds``. ``p50``, ``p90``, ``p99`` and
+    ``longest`` are in milliseconds. ``lost`` counts requests without an answer."""
 
     count: int
     lost: int
@@ -61,16 +61,19 @@ class RoundTripStats:
 
 @frozen
 class PlaneResults:
-    """A host pair's results on the underlay or on the overlay, by measure. ``missing`` says why a measure has
-    no result."""
+    """A host pair's throughput (``flows``) and latency (``trips``), by kind of measurement, on either the
+    hosts' own network or the overlay. ``missing`` says why a measurement has no result."""
 
     flows: Mapping[str, Throughput] = field(default_factory=dict)
     trips: Mapping[str, RoundTripStats] = field(default_factory=dict)
     missing: Mapping[str, str] = field(default_factory=dict)
 
     def get_figure(self, name: str) -> float | None:
-        """Return a result by name: a stream's bits per second, round trips per second as for ``requests``, or
-        milliseconds as for ``requests p99``."""
+        """Return one benchmark result, or None if it was not measured.
+
+        "one" and "many" give the bits per second of TCP streams, "requests" and "datagrams" round trips per
+        second, and a name such as "requests p99" a latency in milliseconds.
+        """
         measure, _, part = name.partition(" ")
         if measure in self.flows:
             return self.flows[measure].bits_per_second
@@ -143,7 +146,8 @@ class Benchmark:
         return tuple(pair for pair in self.pairs if pair.planes[OVERLAY].missing)
 
     def median(self, plane: str, name: str) -> float | None:
-        """Return the median of a named result over all pairs, on one plane."""
+        """Return the median over all host pairs of the result ``name``, such as "requests p99", or None if no
+        pair has it. ``plane`` is "underlay" or "overlay"."""
         return compute_low_median(pair.planes[plane].get_figure(name) for pair in self.pairs)
 
     def median_ratio(self, name: str) -> float | None:

@@ -37,7 +37,8 @@ OFFLOAD_EFFECTS = {
 
 
 def parse_ethtool_features(text: str) -> dict[str, bool]:
-    """Parse ``ethtool -k``. Distributions don't have the versions yet that print JSON."""
+    """Parse the text output of ``ethtool -k`` into whether each relevant offload is on. Its JSON output is
+    too new for the distributions' versions."""
     enabled = {}
     for line in text.splitlines()[:500]:
         name, _, rest = line.strip().partition(":")
@@ -70,7 +71,8 @@ def find_speed_limits(
 
 
 def compute_best_share(device: EgressDevice) -> float:
-    """Return the share of the underlay's rate that the overlay could reach if only the wire limited it."""
+    """Return the highest possible ratio of overlay to underlay throughput, given only the MTUs and the header
+    overhead."""
     overlay_share = (device.inner_mtu - TCP_IP_HEADER_BYTES) / (
         device.inner_mtu + device.overhead + ETHERNET_FRAMING_BYTES
     )
@@ -78,6 +80,8 @@ def compute_best_share(device: EgressDevice) -> float:
 
 
 def _find_tunnel_limits(devices: Mapping[str, EgressDevice], *, slow: bool) -> Iterator[SpeedLimit]:
+    """Yield WireGuard as a bottleneck: always if it runs in user space, and otherwise only if the overlay was
+    measured as ``slow``."""
     if hosts := tuple(host for host, device in devices.items() if device.tunnel == USER_SPACE):
         text = "WireGuard runs in user space (wireguard-go), which is many times slower than in a kernel"
         yield SpeedLimit("tunnel", text, hosts)
@@ -86,6 +90,8 @@ def _find_tunnel_limits(devices: Mapping[str, EgressDevice], *, slow: bool) -> I
 
 
 def _find_mtu_limits(devices: Mapping[str, EgressDevice]) -> Iterator[SpeedLimit]:
+    """Yield how much throughput the overlay's smaller packets cost, for each group of hosts with the same
+    MTUs."""
     hosts_by_mtus = group_by_key(((d.mtu, d.inner_mtu, d.overhead), host) for host, d in devices.items())
     for (mtu, inner, overhead), hosts in hosts_by_mtus.items():
         share = compute_best_share(devices[hosts[0]])
@@ -104,6 +110,8 @@ def _find_mtu_limits(devices: Mapping[str, EgressDevice]) -> Iterator[SpeedLimit
 
 
 def _find_processor_limits(pairs: Sequence[MeasuredPair], host_order: Iterable[str]) -> Iterator[SpeedLimit]:
+    """Yield a bottleneck for the hosts on which all processors, or a single one, were saturated during the
+    overlay's measurements."""
     flows = (flow for pair in pairs for flow in pair.planes[OVERLAY].flows.values())
     loads = group_by_key(load for flow in flows for load in flow.busy.items())
     total_load = {host: max(busy.all for busy in loads[host]) for host in host_order if host in loads}
@@ -119,6 +127,7 @@ def _find_processor_limits(pairs: Sequence[MeasuredPair], host_order: Iterable[s
 
 
 def _find_offload_limits(devices: Mapping[str, EgressDevice]) -> Iterator[SpeedLimit]:
+    """Yield a bottleneck for each NIC offload that is turned off, and a note for hosts without ethtool."""
     for feature, effect in OFFLOAD_EFFECTS.items():
         hosts_by_interface = group_by_key(
             (d.interface, h) for h, d in devices.items() if (d.features or {}).get(feature) is False

@@ -74,16 +74,18 @@ def run_benchmark(
     cancel: CancelFlag,
     progress: Progress,
 ) -> Benchmark:
-    """Measure pairs of ``ends``, in the order of `schedule.schedule_rounds`. A pair that can't be measured
-    raises nothing: its results say why.
+    """Measure throughput and latency between pairs of the hosts in ``ends``, on their own network and on the
+    overlay.
 
-    Raises `Refused` if ``wanted.port`` is taken.
+    The pairs come in the order of `schedule.schedule_rounds`. A pair that can't be measured raises nothing:
+    its results say why. Raises `Refused` if ``wanted.port`` is taken.
     """
     started = clock.monotonic()
     all_rounds = schedule_rounds(tuple(ends))
     kept, left_out = limit_rounds(all_rounds, len(all_rounds) if wanted.all_pairs else MAX_ROUNDS)
 
     def announce_round(number: int, pairs: Sequence[Pair]) -> None:
+        """Tell the user which host pairs are measured next, and about how long that takes."""
         shown = ", ".join(" -> ".join(pair) for pair in pairs[:3]) + (", …" if len(pairs) > 3 else "")
         seconds = len(MEASURES) * len(PLANES) * wanted.seconds
         progress("", f"round {number} of {len(kept)}, about {seconds:.0f} s: {shown}")
@@ -112,14 +114,16 @@ def measure_overlay_rates(
     clock: Clock,
     cancel: CancelFlag,
 ) -> list[MeasuredPair]:
-    """Measure only the `RATE_MEASURES` of the overlay, in the given rounds."""
+    """Measure only the overlay's TCP throughput and request rate. Each of the ``chosen_rounds`` lists host
+    pairs that are measured at the same time."""
     used = {name: ends[name] for pairs in chosen_rounds for pair in pairs for name in pair}
     return _BenchRunner(readers, used, options, clock, cancel, (OVERLAY,), RATE_MEASURES).run(chosen_rounds)
 
 
 @dataclass
 class _BenchRunner:
-    """Starts the benchmark agents on the hosts, and has them measure rounds of pairs."""
+    """Starts the benchmark programs on the hosts, and has them measure throughput and latency between pairs
+    of hosts."""
 
     readers: Mapping[str, Reader]
     ends: Mapping[str, BenchEnd]
@@ -137,6 +141,8 @@ class _BenchRunner:
     def run(
         self, chosen: Sequence[Sequence[Pair]], announce: Callable[[int, Sequence[Pair]], None] | None = None
     ) -> list[MeasuredPair]:
+        """Measure the ``chosen`` rounds in order, with each round's host pairs at the same time. ``announce``
+        is called before each round."""
         # Seconds after which a program ends by itself, should the connection be lost.
         lifetime_seconds = int(
             len(chosen) * len(MEASURES) * len(PLANES) * (self.wanted.seconds + OVERDUE_SECONDS) + 60
@@ -156,6 +162,8 @@ class _BenchRunner:
         return measured
 
     def _start_agents(self, name: str, lifetime_seconds: int) -> None:
+        """Start a benchmark program on host ``name`` for each measured network (underlay, overlay). They end
+        by themselves after ``lifetime_seconds``."""
         end = self.ends[name]
         for plane in self.planes:
             address, port = (end.outer, self.wanted.port) if plane == UNDERLAY else (end.inner, 0)
@@ -178,6 +186,8 @@ class _BenchRunner:
                 )
 
     def _measure_pair(self, pair: Pair) -> MeasuredPair:
+        """Run all throughput and latency measurements from one host to another, noting the reason for each
+        that fails."""
         flows: dict[str, dict[str, Throughput]] = {plane: {} for plane in PLANES}
         round_trips: dict[str, dict[str, RoundTripStats]] = {plane: {} for plane in PLANES}
         missing: dict[str, dict[str, str]] = {plane: {} for plane in PLANES}
@@ -201,9 +211,13 @@ class _BenchRunner:
     def _wait_for_agent(
         self, agent: AgentProgram[BenchAgentReport], until: Callable[[BenchAgentReport], bool], seconds: float
     ) -> bool:
+        """Read a benchmark program's output until its report satisfies ``until``, and return whether it did
+        within ``seconds``."""
         return agent.listen(until, seconds, self.clock, self.cancel)
 
     def _measure_throughput(self, plane: str, source: str, target: str, streams: int) -> Throughput:
+        """Measure the total rate of parallel TCP ``streams``, and both hosts' CPU load. ``plane`` is
+        "underlay" or "overlay"."""
         before = {name: self._read_cpu_ticks(plane, name) for name in (source, target)}
         number = self._run_measurement(plane, STREAM, source, target, streams)
         receiver = self._agents[plane, target]
@@ -219,6 +233,8 @@ class _BenchRunner:
         return Throughput(bits, busy)
 
     def _measure_round_trips(self, plane: str, kind: str, source: str, target: str) -> RoundTripStats:
+        """Measure latency with TCP requests or UDP datagrams, as ``kind`` says. ``plane`` is "underlay" or
+        "overlay"."""
         number = self._run_measurement(plane, kind, source, target)
         answers = self._agents[plane, source].report
         lost, micros = answers.rates.get(number, (0, 0))
@@ -228,7 +244,8 @@ class _BenchRunner:
             raise _NoResult(f"{source} reports {e}") from e
 
     def _run_measurement(self, plane: str, kind: str, source: str, target: str, streams: int = 1) -> int:
-        """Have the source's agent run one measurement, wait for its end, and return its number."""
+        """Have the source host run one measurement on the underlay or overlay (``plane``), wait for it, and
+        return the number under which its results are reported."""
         number, sender = next(self._numbers), self._agents[plane, source]
         end, port = self.ends[target], self._agents[plane, target].report.port
         address = end.inner if plane == OVERLAY else end.outer
@@ -245,6 +262,8 @@ class _BenchRunner:
         return number
 
     def _check_agent_alive(self, plane: str, name: str) -> None:
+        """Raise `_NoResult` unless the host's benchmark program for the underlay or overlay (``plane``) is
+        running."""
         agent = self._agents[plane, name]
         if agent.no_python:
             raise _NoResult(f"{name}: {NO_PYTHON}")
@@ -252,6 +271,8 @@ class _BenchRunner:
             raise _NoResult(f"the program on {name} ended early")
 
     def _read_cpu_ticks(self, plane: str, name: str) -> CpuTicks:
+        """Ask a host's benchmark program for the busy and total CPU time so far. The result is empty if it
+        does not answer."""
         number, agent = next(self._numbers), self._agents[plane, name]
         agent.send_lines([f"cpu {number}"])
         self._wait_for_agent(agent, lambda answers: number in answers.cpu, ANSWER_SECONDS)

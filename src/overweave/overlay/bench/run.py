@@ -25,7 +25,10 @@ class Bench:
     """Benchmarks the overlay of a session's hosts, and tries interface settings on them."""
 
     def __init__(self, session: Session, wanted: BenchOptions) -> None:
-        """Raises `UsageError` for a single host, and `Refused` if a host is not on the overlay."""
+        """Gather the hosts' facts, and find the benchmark's endpoint on each host.
+
+        Raises `UsageError` for a single host, and `Refused` if a host is not on the overlay.
+        """
         if len(session.fleet.hosts) < 2:
             raise UsageError("a benchmark needs two hosts", hint="as in fab bench-overlay -H host1,host2")
         self._session, self._wanted, self._facts = session, wanted, gather_facts(session)
@@ -55,8 +58,8 @@ class Bench:
         return replace(result, advice=suggest_speedups(result, self.gather_links(), tried))
 
     def tune(self, kind: str, steps: Sequence[TuneLink]) -> Trial:
-        """Try a kind of settings, and keep it where it helps. Raises if the proof is red with it; it is then
-        rolled back."""
+        """Benchmark one kind of interface setting, and keep it on the hosts that it makes faster. ``steps``
+        turn it on. If the connectivity test then fails, roll the setting back and raise."""
         trial = Trial(kind, {step.host: step.command for step in steps})
         try:
             trial = replace(trial, comparisons=compare_turns(self._measure_on_and_off(kind, steps)))
@@ -79,13 +82,13 @@ class Bench:
         return trial
 
     def _is_still_applied(self, trial: Trial) -> bool:
-        """Return whether any host still has the setting of a trial."""
+        """Return whether any host still has the interface setting that was benchmarked in ``trial``."""
         links = self.gather_links()
         return any(trial.kind in links[host].tuned for host in trial.commands)
 
     def _measure_on_and_off(self, kind: str, steps: Sequence[TuneLink]) -> list[list[MeasuredPair]]:
-        """Measure alternately with and without a setting. All turns are one guarded plan, so the hosts roll
-        back by themselves however this run ends."""
+        """Benchmark alternately with and without an interface setting, and return the rates of each pass. All
+        passes are one plan with automatic rollback, so the hosts restore themselves however this run ends."""
         session = self._session
         rounds = schedule_trial_rounds(session.fleet.names, {step.host for step in steps})
         seconds = len(TURNS) * len(rounds) * len(RATE_MEASURES) * self._wanted.seconds
@@ -93,6 +96,8 @@ class Bench:
         turns: list[list[MeasuredPair]] = []
 
         def take_turn(hosts: Sequence[str]) -> None:
+            """Run the next benchmark pass, with or without the setting, and store its rates. ``hosts`` is
+            unused."""
             side = "with" if TURNS[len(turns)] else "without"
             session.progress("", f"turn {len(turns) + 1} of {len(TURNS)}, {side} {kind}")
             turns.append(
@@ -106,6 +111,7 @@ class Bench:
         return turns
 
     def _find_ends(self) -> Mapping[str, BenchEnd]:
+        """Look up the benchmark's endpoint on each host, keyed by host name."""
         session, hosts = self._session, self._facts.hosts
         return session.each(
             session.fleet.names,
@@ -116,6 +122,7 @@ class Bench:
 
 
 def _plan_trial_stages(kind: str, steps: Sequence[TuneLink]) -> Iterator[Stage]:
+    """Yield plan stages that switch an interface setting on and off, and benchmark each state."""
     hosts = tuple(step.host for step in steps)
     undo_steps = tuple(make_untune_step(host, kind, "the next turn is without it") for host in hosts)
     for was_on, is_on in zip((False, *TURNS), TURNS, strict=False):

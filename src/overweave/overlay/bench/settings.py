@@ -48,7 +48,8 @@ TUNING_REASONS = {
 
 
 def list_tuning_candidates(links: Mapping[str, LinkSettings]) -> dict[str, list[TuneLink]]:
-    """Return the tuning steps that are worth a trial, by kind, in the order of the trials."""
+    """Return the interface changes that are worth benchmarking, by kind of setting, in the order to try
+    them."""
     steps: dict[str, list[TuneLink]] = {kind: [] for kind in UNITS}
     for host, link in links.items():
         for kind, command, undo_command in (
@@ -82,6 +83,7 @@ def explain_skipped_settings(link: LinkSettings) -> Iterator[str]:
 
 
 def make_untune_step(host: str, kind: str, why: str) -> RemoveUnit:
+    """Return the step that undoes one kind of interface tuning by removing its systemd unit."""
     return RemoveUnit(host, why, UNITS[kind], (FILES[kind],))
 
 
@@ -115,8 +117,8 @@ KERNEL_MODULE_ADVICE = (
 def suggest_speedups(
     result: Benchmark, links: Mapping[str, LinkSettings], tried: Collection[str] = ()
 ) -> tuple[SpeedLimit, ...]:
-    """Return advice on making the overlay faster. ``tried`` are the kinds of settings that have just had
-    their trial."""
+    """Return advice on making the overlay faster. ``tried`` are the kinds of interface settings that were
+    just benchmarked, and need no advice."""
     if slow := tuple(host for host, device in result.devices.items() if device.tunnel == USER_SPACE):
         # No setting of an interface makes up for that.
         return (SpeedLimit("advice", KERNEL_MODULE_ADVICE, slow),)

@@ -18,8 +18,8 @@ GAIN_RATIO, LOSS_RATIO = 1.1, 0.95
 
 @frozen
 class RateComparison:
-    """The values of one of `RATE_MEASURES` in one direction, for each turn with the setting ``off`` and
-    ``on``. A failed measurement counts as 0."""
+    """One benchmark rate between two hosts, measured repeatedly with an interface setting ``off`` and ``on``.
+    ``figure`` is one of `RATE_MEASURES`. A failed measurement counts as 0."""
 
     pair: Pair
     figure: str
@@ -34,8 +34,8 @@ class RateComparison:
 
     @property
     def helps(self) -> bool:
-        """Whether the gain is large enough, and every turn with the setting beats every turn without it.
-        Independent noise puts six turns above six others once in 924 times."""
+        """Whether the setting raises the rate enough, and every measurement with it beats every one without
+        it. Independent noise puts six values above six others once in 924 times."""
         return self.ratio >= GAIN_RATIO and min(self.on) > max(self.off)
 
     @property
@@ -60,14 +60,15 @@ class Trial:
 
     @property
     def kept(self) -> tuple[str, ...]:
-        """The hosts for which something got better, and nothing worse."""
+        """The hosts that should keep the setting: it improved one of their rates, and worsened none."""
         helped = {host for comparison in self.comparisons if comparison.helps for host in comparison.pair}
         harmed = {host for comparison in self.comparisons if comparison.harms for host in comparison.pair}
         return tuple(host for host in self.commands if host in helped and host not in harmed)
 
 
 def schedule_trial_rounds(hosts: Sequence[str], changed: Collection[str]) -> list[tuple[Pair, ...]]:
-    """Return rounds in which each changed host sends to a partner, and receives from it."""
+    """Return rounds of (sender, receiver) pairs that benchmark each host with a ``changed`` setting in both
+    directions."""
     couples = list(zip(hosts[::2], hosts[1::2], strict=False))
     odd = [(hosts[-1], hosts[0])] if len(hosts) % 2 and hosts[-1] in changed else []
     forward_rounds = [[(a, b) for a, b in couples if a in changed or b in changed], odd]
@@ -80,7 +81,8 @@ def schedule_trial_rounds(hosts: Sequence[str], changed: Collection[str]) -> lis
 
 
 def compare_turns(turns: Sequence[Sequence[MeasuredPair]]) -> tuple[RateComparison, ...]:
-    """Sort the turns' rates into those without and with the setting, for each pair and measure."""
+    """Split the rates of the benchmark passes (``turns``) into those without and with the tried setting, for
+    each host pair and metric."""
     values: dict[tuple[Pair, str], tuple[list[float], list[float]]] = {}
     for is_on, pairs in zip(TURNS, turns, strict=True):
         for pair in pairs:

@@ -15,11 +15,13 @@ UNTUNE_REASON = "that restores the settings which the interface had before --tun
 
 
 def plan_untuning(session: Session, hosts: Sequence[str]) -> Plan:
+    """Plan the removal of the interface settings that `fab bench-overlay --tune` left on the hosts."""
     kinds = session.each(hosts, lambda host: list_installed_tunings(session.hosts[host])).all()
     steps = (make_untune_step(host, kind, UNTUNE_REASON) for host in hosts for kind in reversed(kinds[host]))
     return make_plan(Stage("tuning", tuple(steps)))
 
 
 def apply_untuning(session: Session, plan: Plan) -> None:
+    """Apply a plan that removes interface tuning, unless it is empty."""
     if plan:
         apply_plan(session, plan)

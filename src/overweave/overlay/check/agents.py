@@ -27,10 +27,13 @@ def generate_sequence_base() -> int:
 
 @dataclass
 class _AgentReply:
+    """A remote agent's reply to one request: the encoded answer, or why the request failed."""
+
     answer: str = ""
     failed: str = ""
 
     def read(self, words: list[str], /) -> None:
+        """Store the answer or the failure reason from one line of the agent's output."""
         if words[0] == "answer":
             self.answer = "".join(words[1:])
         elif words[0] == "failed":
@@ -38,12 +41,13 @@ class _AgentReply:
 
 
 class AgentClient:
-    """A client for a program of `overweave.agent` that answers requests as `agent.check` does. Raises
-    `ConnectionProblem`."""
+    """A request-and-reply client for a helper program of `overweave.agent`, which it starts on one host.
+    Raises `ConnectionProblem`."""
 
     def __init__(
         self, session: Session, host: Reader, program: str, *arguments: str, seconds: int = LIFE_SECONDS
     ) -> None:
+        """Start the helper ``program`` on the host, with a lifetime of at most ``seconds``."""
         self._session, token = session, secrets.token_hex(8)
         self._program = AgentProgram(
             host, program, token, arguments, _AgentReply(), seconds=seconds, limit=MAX_OUTPUT_BYTES
@@ -81,12 +85,14 @@ class CheckAgents:
     def ask(
         self, name: str, arguments: Mapping[str, Sequence[object]], read: Callable[[Any], T]
     ) -> dict[str, T]:
-        """Call a method of `agent.check.main.CheckRequestHandler` with each host's arguments. ``read``
-        decodes an answer, and raises `ValueError` or `TypeError` for a wrong one. Raises
-        `ConnectionProblem`."""
+        """Call the method ``name`` of each host's probe agent (`agent.check.main.CheckRequestHandler`) with
+        that host's arguments, and return the answers by host. ``read`` decodes an answer, and raises
+        `ValueError` or `TypeError` for a wrong one. Raises `ConnectionProblem`."""
         answers: dict[str, T] = {}
 
         def ask_host(host: str) -> None:
+            """Send the request to one host's agent, starting it if needed, and store the answer or why there
+            is none."""
             if host not in self._agents:
                 self._agents[host] = AgentClient(self._session, self._hosts[host], "check")
             try:

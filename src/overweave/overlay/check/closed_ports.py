@@ -44,6 +44,7 @@ class ClosedPorts:
         return not (first.certain and is_docker_rule_missing(first))
 
     def _find_dropping_rules(self, result: Result, port: Published) -> list[PacketDrop]:
+        """Return the target host's firewall rules that may drop a probe of this published port."""
         host = result.target_host
         source, target = self._own.get(result.source_host), self._own.get(host)
         if not source or not target or not port.inner_address or is_ipv6(source.address + port.inner_address):

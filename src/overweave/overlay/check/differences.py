@@ -23,7 +23,8 @@ MAX_REFERENCES, MAX_DIFFERENCES = 2, 8
 
 @frozen
 class ComparedNamespace:
-    """A network namespace. ``pattern`` matches its path; "" is the host's own."""
+    """A network namespace whose state is compared with others to explain a failure. ``pattern`` is a glob for
+    its path, empty for the host's own namespace; ``title`` names it in reports."""
 
     host: str
     pattern: str
@@ -46,8 +47,8 @@ class NamespaceComparison:
 def find_state_differences(
     session: Session, failures: Sequence[Failure], endpoints: Mapping[str, Endpoint]
 ) -> list[tuple[str, ...]]:
-    """Return, for each failure, how the network state of its suspects differs from working ones, the
-    likeliest causes first."""
+    """Return, for each failure, how the network state of the suspected containers and hosts differs from that
+    of working ones, the likeliest causes first."""
     suspects = [_select_suspect_endpoints(failure, endpoints) for failure in failures]
     blamed = {(end.host, end.container) for ends in suspects for end in ends}
     working = [end for end in endpoints.values() if (end.host, end.container) not in blamed]
@@ -67,6 +68,7 @@ def find_state_differences(
     by_host = group_by_key((space.host, space) for space in spaces)
 
     def read_host_states(host: str) -> dict[ComparedNamespace, list[str]]:
+        """Read the network state of each compared namespace on one host, as lines of text."""
         questions = {space: network_state.question(space.pattern) for space in by_host[host]}
         answers = ask_all(session.hosts[host], *questions.values())
         return {space: answers[question] for space, question in questions.items()}
@@ -87,6 +89,7 @@ def find_state_differences(
 
 
 def _select_suspect_endpoints(failure: Failure, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
+    """Return the container endpoints of a failure's first probe that may be at fault."""
     first, subject = failure.results[0], failure.subject
     ends = [endpoints[id_] for id_ in (first.source_id, first.target_id) if id_ in endpoints]
     if subject is None:
@@ -100,7 +103,8 @@ def _plan_comparisons(
     working: Sequence[Endpoint],
     networks_by_container: Mapping[ComparedNamespace, Sequence[str]],
 ) -> Iterator[NamespaceComparison]:
-    """Yield the container, overlay and host namespaces to compare for each suspect of a failure."""
+    """Yield comparisons of each suspected container's own, overlay and host network namespaces with working
+    ones."""
     kind, subject = failure.results[0].kind, failure.subject
     for end in suspects:
         closest_first = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
@@ -152,13 +156,15 @@ def _get_host_namespace(end: Endpoint) -> ComparedNamespace:
 
 
 def _pick_references(spaces: Iterable[ComparedNamespace]) -> tuple[ComparedNamespace, ...]:
+    """Return the first few distinct namespaces, as working examples to compare a failing namespace with."""
     return tuple(dict.fromkeys(spaces))[:MAX_REFERENCES]
 
 
 def _diff_namespace_states(
     compared: NamespaceComparison, states: Mapping[ComparedNamespace, Sequence[str]]
 ) -> Iterator[tuple[str, str]]:
-    """Yield each line in which a suspect's state differs from its references, with a sentence about it."""
+    """Yield each line in which a failing namespace's network state differs from that of the working
+    namespaces, with a sentence for the report."""
     references = [states[space] for space in compared.others if states.get(space)]
     if states.get(compared.own) and references:
         for word, line in network_state.diff_network_state(
@@ -169,4 +175,5 @@ def _diff_namespace_states(
 
 
 def _rank_suspicious_first(difference: tuple[str, str]) -> bool:
+    """Return a sort key that puts first the state differences that look like causes of a failure."""
     return not network_state.SUSPICIOUS.search(difference[0])

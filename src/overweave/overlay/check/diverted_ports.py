@@ -40,6 +40,8 @@ def mark_diverted_ports(
         diverted = {result for result in diverted if result.target_id in running}
 
     def mark_diverted(result: Result) -> Result:
+        """Return the probe result marked as answered by something other than the container: failed, unless
+        the inventory accepts it."""
         problem = f"{result.address}:{result.port} is answered by something other than the container"
         result = result._replace(problem=problem)
         accepted = any(rule.covers_result(result) for rule in facts.fleet.check.accept)

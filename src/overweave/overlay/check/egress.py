@@ -26,8 +26,8 @@ EGRESS_FIX_HINT = (
 
 
 def measure_egress(session: Session, facts: FleetFacts) -> tuple[EgressResult, ...]:
-    """Probe egress from each host's anchor. Return nothing for an internal network, or for a single host
-    without targets."""
+    """Test outbound connections from the idle anchor container on each host. Return nothing for an internal
+    network, or for a single host without egress targets in the inventory."""
     fleet = facts.fleet
     network = find_existing_overlay(facts)
     if (network and network.internal) or not (fleet.names[1:] or fleet.check.egress):
@@ -41,8 +41,8 @@ def measure_egress(session: Session, facts: FleetFacts) -> tuple[EgressResult, .
 
 
 def extract_anchor_egress(probed: ProbeOutcome, anchors: Mapping[str, str]) -> Iterator[EgressResult]:
-    """Yield the egress results of the anchors. ``anchors`` are the containers' names by host; anchors of
-    other networks are ignored."""
+    """Yield the results of the outbound probes from each host's idle anchor container. ``anchors`` are these
+    containers' names by host; anchors of other networks are ignored."""
     skip_reasons = {
         skip.host: skip.why for skip in probed.skipped if skip.container == anchors.get(skip.host)
     }
@@ -58,6 +58,8 @@ def extract_anchor_egress(probed: ProbeOutcome, anchors: Mapping[str, str]) -> I
 
 
 def add_egress_results(matrix: Matrix, egress: tuple[EgressResult, ...]) -> Matrix:
+    """Return the connectivity test's results with the egress results added, and a cause for each egress
+    failure."""
     causes = (
         Cause(
             EGRESS,

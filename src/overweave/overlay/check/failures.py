@@ -42,10 +42,10 @@ POLICY_HOLE_CHECKS = "routed.path", "routed.agent", "policy.differs"
 
 @frozen
 class FailureSubject:
-    """What a group of failed probes is blamed on.
+    """The container or host that a group of failed probes is blamed on.
 
-    The probes in a ``direction`` of a container on a network, or of all containers of a host, on one
-    network or on all.
+    ``direction`` says whether the probes go from it, to it, or both. An empty ``container`` means all
+    containers of the host, and an empty ``network`` all networks.
     """
 
     direction: str
@@ -89,9 +89,10 @@ class Failure:
 
 
 def iter_blame_subjects(result: Result) -> Iterator[FailureSubject]:
-    """Yield what a failed probe may be blamed on.
+    """Yield the containers and hosts that may be to blame if this probe fails.
 
-    A hole or a service yields nothing: these are in the tables of a host, where most probes may still pass.
+    Probes of forbidden traffic and of Swarm services yield nothing: their faults are in the tables of a host,
+    where most probes may still pass.
     """
     if result.check in (FORBIDDEN, *SERVICE_CHECKS):
         return
@@ -144,8 +145,8 @@ def group_failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[F
 
 
 def _rank_holes_first(result: Result) -> tuple[bool, ...]:
-    """Return a sort key that puts policy holes first, led by those that a report should name: between
-    containers, at a port that is in use."""
+    """Return a sort key that puts first the probes that got through although the policy forbids them. The
+    best examples for a report lead: between containers, at a port that is in use."""
     if result.check != FORBIDDEN:
         return (True,)
     return (
@@ -157,8 +158,8 @@ def _rank_holes_first(result: Result) -> tuple[bool, ...]:
 
 
 def _classify_probe(result: Result) -> tuple[str, str]:
-    """Return the key under which probes with the same purpose are compared. A probe of peers passes as one
-    check, and fails as two."""
+    """Return a key that groups probes with the same purpose, so that failed and passed ones can be compared.
+    The check's name won't do: container-to-container probes pass under one name, and fail under two."""
     if result.kind == EGRESS:
         return result.kind, result.target
     is_apart = result.kind in (PORTS, POLICY) or result.check in SERVICE_CHECKS
@@ -166,6 +167,7 @@ def _classify_probe(result: Result) -> tuple[str, str]:
 
 
 def _list_suspect_hosts(result: Result) -> tuple[str, ...]:
+    """Return the hosts on which the cause of a failed probe may lie."""
     if result.check == FORBIDDEN:
         # Only a container's host enforces the policy.
         ends = (result.source, result.source_host), (result.target, result.target_host)
@@ -180,6 +182,8 @@ def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failur
     kind = failure.results[0].kind
 
     def can_explain_failure(finding: Finding) -> bool:
+        """Return whether a finding concerns the failure's hosts, and a network layer that could cause the
+        failure."""
         concerns_hosts = not finding.host or not set(list_finding_hosts(finding)).isdisjoint(failure.hosts)
         layer, breaks_overlay = (
             get_check_layer(finding.check),

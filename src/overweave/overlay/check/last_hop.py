@@ -54,6 +54,8 @@ def _get_probe_endpoints(result: Result, endpoints: Mapping[str, Endpoint]) -> l
 
 
 def _rebuild_probe(result: Result, endpoints: Mapping[str, Endpoint], sequence_number: int) -> Probe:
+    """Reconstruct the TCP probe behind a result, with a sequence number that packet captures can
+    recognize."""
     source = endpoints.get(result.source_id)
     namespace = source.namespace if source else HOST_NAMESPACE
     full = result.check in (SIZE, EGRESS_SIZE)
@@ -78,6 +80,8 @@ def describe_last_hop(
 
 
 def _describe_namespace(path: str, host: str, ends: Sequence[Endpoint]) -> str:
+    """Return a phrase that locates a network namespace, such as "in web (host1)", using the probe's
+    endpoints."""
     name = PurePosixPath(path).name
     for end in ends:
         if (end.host, end.namespace) == (host, path):

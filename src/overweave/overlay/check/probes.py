@@ -34,6 +34,8 @@ PAUSE_SECONDS, MAX_RETRY_SECONDS = 0.5, 2 * YOUNG_SECONDS
 
 @frozen
 class SkippedContainer:
+    """A container that was not probed, with the reason."""
+
     host: str
     container: str
     why: str
@@ -41,8 +43,8 @@ class SkippedContainer:
 
 @frozen
 class ProbeOutcome:
-    """The ``results`` of the last round, and the containers that it had. ``lost`` says for each host why
-    nothing was measured there."""
+    """The results of the final round of container probes, with the probed endpoints and the skipped
+    containers. ``lost`` says for each unmeasured host why nothing was measured there."""
 
     results: tuple[Result, ...] = ()
     endpoints: tuple[Endpoint, ...] = ()
@@ -64,8 +66,12 @@ def run_probes(
     label: str = "",
     intended: Callable[[Result, Published], bool] = lambda result, port: False,
 ) -> ProbeOutcome:
-    """Probe these ``kinds`` from all containers, or from those with a ``label``, and repeat while a failure
-    may be transient. A closed port that is ``intended`` is not waited for: it stays a suspect."""
+    """Send these ``kinds`` of network probes from all containers, or from those with a ``label``, and repeat
+    while a failure may be transient.
+
+    ``intended`` says whether a published port is closed on purpose. Such a port causes no repeat, and keeps
+    the state `SUSPECT`.
+    """
     settings, names = build_agent_settings(facts), facts.fleet.names
     lost = {name: "it has no address to advertise" for name in names if name not in settings}
     lost |= {name: "its engine is down" for name in names if not facts.hosts[name].running}
@@ -133,8 +139,9 @@ def sample_uncovered_groups(
     neighbour_hosts: Collection[str],
     groups: Mapping[str, Mapping[tuple[str, ...], Endpoint]],
 ) -> dict[str, Listing]:
-    """Pick a container from each policy group that the ``neighbour_hosts`` lack, such as the fleet's only
-    database. ``groups`` has one container of each group on each host."""
+    """Pick extra containers to probe: one from each group that the policy treats alike and that the already
+    probed ``neighbour_hosts`` lack, such as the fleet's only database. ``groups`` has one container of each
+    group on each host."""
     covered = {terms for name in neighbour_hosts for terms in groups[name]}
     found: dict[str, Listing] = {}
     for host in settings.other_hosts:
@@ -149,5 +156,7 @@ def sample_uncovered_groups(
 
 
 def _decode_start_reply(answer: Any) -> tuple[Listing, list[tuple[str, str]]]:
+    """Decode a probe agent's first reply into its host's endpoints and ports, and (name, reason) for each
+    skipped container."""
     listing, skipped = answer
     return Listing.decode(listing), [(to_safe_line(name), to_safe_line(why)) for name, why in skipped]

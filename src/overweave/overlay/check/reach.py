@@ -13,7 +13,8 @@ from overweave.core.grouping import group_by_key
 
 @frozen
 class ReachGroup:
-    """Containers that match the same selector terms of the policy, or hosts if ``containers`` is empty."""
+    """A row or column of the reachability table: containers that the network policy treats alike, or hosts if
+    ``containers`` is empty."""
 
     name: str
     containers: tuple[str, ...] = ()
@@ -49,8 +50,8 @@ class ReachMatrix:
 def build_reach_matrix(
     results: Iterable[Result], endpoints: Sequence[Endpoint], named: Collection[str]
 ) -> ReachMatrix | None:
-    """Sum up the probes by policy group, or return None without a policy. Each of the ``named`` hosts is a
-    group of its own."""
+    """Build the table of which container groups reach each other, or return None without a network policy.
+    ``named`` are the hosts that the policy names; each is a group of its own."""
     ends = {endpoint.id: endpoint for endpoint in endpoints if endpoint.policy}
     if not ends:
         return None
@@ -67,6 +68,8 @@ def build_reach_matrix(
     hosts = {host: f"host {host}" for host in sorted(named)} | {"": "other hosts" if named else "hosts"}
 
     def get_group_name(id_: str, host: str) -> str:
+        """Return the table's group for an endpoint ID, or the host's group if that is no container under the
+        policy."""
         return names[ends[id_].terms] if id_ in ends else hosts.get(host, hosts[""])
 
     on_network = {(end.host, end.container): end.id for end in ends.values()}
@@ -91,8 +94,8 @@ def build_reach_matrix(
 
 
 def _format_group_name(terms: tuple[str, ...]) -> str:
-    """Return the display name of the group with these terms. A label's key is left out if a term has its
-    value, which implies it."""
+    """Return a display name for the containers that match these policy selectors (``terms``). A bare label
+    key is left out if a key=value selector implies it."""
     needed = [term for term in terms if not any(other.startswith(f"{term}=") for other in terms)]
     return "other containers" if needed == [EVERY_CONTAINER] else describe_selector(needed) if needed else ""
 
@@ -100,8 +103,9 @@ def _format_group_name(terms: tuple[str, ...]) -> str:
 def _select_direct_probes(
     results: Iterable[Result], ends: dict[str, Endpoint], on_network: Collection[tuple[str, str]]
 ) -> Iterator[Result]:
-    """Yield the TCP probes that test the policy, except those for published ports and for the inventory's
-    targets."""
+    """Yield the TCP probes that test the network policy, except those of published ports and of the
+    inventory's egress targets. ``ends`` are the policy's endpoints by ID, and ``on_network`` their (host,
+    container) pairs."""
     for result in results:
         if result.check in (ALLOWED, FORBIDDEN, TO_FLEET) and result.port and not result.protocol:
             if target := ends.get(result.target_id):
@@ -112,7 +116,11 @@ def _select_direct_probes(
 
 
 def _build_cell(source: str, target: str, results: Sequence[Result]) -> ReachCell:
+    """Summarize the probes from one group to another as an entry of the reachability table."""
+
     def select_ports(*, forbidden: bool, failed: bool) -> tuple[int, ...]:
+        """Return the sorted ports that the policy forbids (or allows), and whose probes failed (or
+        passed)."""
         matching = (r for r in results if (r.check == FORBIDDEN, bool(r.problem)) == (forbidden, failed))
         return tuple(sorted({result.port for result in matching}))
 

@@ -57,7 +57,8 @@ MAX_EXPLAINED_FAILURES = 6
 
 
 def run_check(session: Session) -> CheckVerdict:
-    """Run the container probes, doctor and the proof, and combine them into one verdict."""
+    """Run `fab check`: combine the container probes, doctor's diagnosis and the host-to-host connectivity
+    test into one verdict."""
     started = session.clock.monotonic()
     facts = gather_facts(session)
     # The proof comes last: it opens ports in the anchors, and may start containers.
@@ -137,6 +138,8 @@ def _check_balancers(session: Session, failure_groups: Sequence[Failure]) -> lis
 
 
 def _append_dropping_rule(result: Result, rules: Mapping[tuple[str, int], str]) -> Result:
+    """Return a failed probe of a published port with the firewall rule that drops it, if known, added to its
+    message."""
     rule = rules.get((result.target_id, result.port)) if result.check == REMOTE_PORT else None
     return result._replace(problem=f"{result.problem}: {rule}") if rule else result
 
@@ -157,7 +160,7 @@ def _explain_failures(
 
 
 def _try_proof(session: Session, facts: FleetFacts) -> Matrix | Finding:
-    """Run the proof, or return a finding that says why it can't run."""
+    """Run the host-to-host connectivity test, or return a finding that says why it can't run."""
     try:
         return validate(session, PROOF_CHOICE, facts)
     except OverweaveError as e:

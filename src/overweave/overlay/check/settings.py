@@ -22,6 +22,8 @@ def build_agent_settings(facts: FleetFacts, *, leaves_tunnel: bool = False) -> d
     port = DISCARD_PORT if in_tunnel else backend_of(fleet).data_path.probe_port
 
     def make_host_record(name: str, address: str) -> Host:
+        """Describe a host as a probe target: its IPv4 address, the port to probe, and its address inside any
+        tunnel."""
         inner = str(tunnel_addresses[name].ip) if name in tunnel_addresses else address
         return Host(name, "" if is_ipv6(address) else address, port, inner)
 

@@ -45,7 +45,7 @@ FIXES = {
 
 @frozen
 class AcceptedProblems:
-    """What a rule of the inventory has accepted: ``findings``, and probes that failed."""
+    """The findings and failed probes that one `check.accept` rule of the inventory tolerates."""
 
     rule: Accept
     findings: tuple[Finding, ...]
@@ -146,8 +146,9 @@ def downgrade_drained_findings(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def list_proof_findings(proof: Matrix, known: Sequence[Finding]) -> list[Finding]:
-    """Return the causes of failed pairs that doctor has not found. The proof sees only symptoms, so it would
-    merely guess about pairs whose path doctor knows to be cut."""
+    """Turn the causes of the connectivity test's failures into findings, except those already ``known`` from
+    doctor. The test sees only symptoms, so it would merely guess about host pairs whose path doctor knows to
+    be cut."""
     reported = {
         (finding.check, finding.host)
         for known_finding in known
@@ -173,6 +174,8 @@ def apply_accept_rules(
     """Return the findings that no rule accepts, and what each rule has accepted."""
 
     def find_rule_for_finding(finding: Finding) -> Accept | None:
+        """Return the first `check.accept` rule that tolerates a finding, or None. Silent hosts and
+        connectivity test failures are never tolerated."""
         covering = (rule for rule in rules if rule.covers(finding.check, (finding.host, finding.peer)))
         # The exit code is not 0 for these, whatever is accepted.
         return (
@@ -182,6 +185,7 @@ def apply_accept_rules(
         )
 
     def find_rule_for_result(result: Result) -> Accept | None:
+        """Return the first `check.accept` rule that tolerates a failed probe, or None."""
         return next((rule for rule in rules if rule.covers_result(result)), None)
 
     by_rule = group_by_key((find_rule_for_finding(finding), finding) for finding in findings)

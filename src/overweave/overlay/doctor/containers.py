@@ -91,8 +91,8 @@ def check_detached_containers(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_network_modes(live: Live, places: Places) -> Iterator[Fault]:
-    """Find containers that have moved to our network from one that is gone. At each start, the engine looks
-    for the network with which a container was created."""
+    """Report containers on the fleet's network that can't restart, because the network they were created with
+    (their NetworkMode) is gone. The engine looks for that network at each start."""
     fleet_network = live.fleet.network.name
     known = [network for host in live.facts.hosts.values() for network in host.networks]
     if backend_of(live.fleet).hides_networks(live.facts):

@@ -117,6 +117,8 @@ def plan_address_reservation(
 def make_rejoin_step(
     place: ContainerPlace, why: str, reservation: HoldAddresses | None = None
 ) -> RejoinNetwork:
+    """Return the step that reconnects a container to its network, so that it gets a new address.
+    ``reservation`` keeps the old address from being handed out again."""
     attachment = place.attachment
     return RejoinNetwork(
         place.host,
@@ -158,6 +160,8 @@ def check_alias_collisions(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def _make_alias_fault(name: str, network: str, holders: list[tuple[str, Attachment]]) -> Fault:
+    """Build the warning that containers of several Compose projects (``holders``) share a DNS name on a
+    network."""
     by_project = group_by_key(
         (attachment.project, f"{attachment.container} on {host}") for host, attachment in holders
     )
@@ -177,8 +181,9 @@ def _make_alias_fault(name: str, network: str, holders: list[tuple[str, Attachme
 
 
 def _iter_dns_scopes(live: Live) -> Iterator[tuple[str, list[tuple[str, Attachment]]]]:
-    """Yield each overlay with the endpoints whose names its containers resolve, and their hosts. Endpoints on
-    the containers' other networks count: a name on the overlay can hide a project's private name."""
+    """Yield each overlay's ID with the (host, endpoint) pairs that its containers can resolve by DNS.
+    Endpoints on the containers' other networks count: a name on the overlay can hide a Compose project's
+    private name."""
     running = [
         (host, attachment)
         for host, live_host in live.hosts.items()

@@ -63,8 +63,8 @@ def plan_engine_restart(live: Live, host: str, why: str, engine: Engine) -> tupl
 
 
 def check_stuck_threads(live: Live, places: Places) -> Iterator[Fault]:
-    """Report engines with threads that are stuck in a deleted network namespace. Every connection from such a
-    thread fails; see `anchor`."""
+    """Report Docker daemons with threads that are stuck in a deleted network namespace. Every connection from
+    such a thread fails; the module `anchor` has the background."""
     for host, engine in live.facts.engines.items():
         unit = live.facts.hosts[host].unit
         if isinstance(unit, DockerUnit) and unit.stray_threads:
@@ -77,8 +77,8 @@ def check_stuck_threads(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_boot_units(live: Live, places: Places) -> Iterator[Fault]:
-    """Report hosts whose unit that finishes a boot has failed or is disabled. Without it, an engine may come
-    back isolated, or without its containers."""
+    """Report hosts on which overweave-boot.service, which restarts containers after a reboot, has failed or
+    is disabled. Without it, an engine may come back isolated, or without its containers."""
     for host, host_facts in live.facts.hosts.items():
         if host not in live.participating or not backend_of(live.fleet).checks.needs_boot_unit(host_facts):
             continue

@@ -38,6 +38,8 @@ def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup,
     machines, aliases = gather_machines(session, live.facts), gather_aliases(session, live)
 
     def run_pass(gathered: Live) -> list[Fault]:
+        """Run all of doctor's checks on freshly gathered state, reusing the facts that don't change between
+        passes."""
         nonlocal live
         live = replace(gathered, facts=replace(gathered.facts, machines=machines), aliases=aliases)
         return run_doctor_checks(live)
@@ -60,17 +62,20 @@ def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup,
 def keep_persistent_faults(
     latest: Sequence[Fault], recheck: Callable[[], Sequence[Fault]], clock: Clock, relays: Relays = NO_RELAYS
 ) -> tuple[Fault, ...]:
-    """Return the faults that every pass finds for as long as their `Fault.moment`. An effect is not waited
-    for while its cause lasts."""
+    """Drop transient faults: call ``recheck`` repeatedly, and keep the faults that last for their whole grace
+    period (`Fault.moment`). A fault that follows from another is not waited for while its cause lasts."""
     suspects = {fault.key for fault in latest if _needs_recheck(fault)}
     started, longest = clock.monotonic(), max((fault.moment for fault in latest), default=0)
 
     def compute_grace_seconds() -> float:
+        """Return how long the remaining root-cause faults must last before all of them count as
+        persistent."""
         causes = fold_fault_effects((fault for fault in latest if fault.key in suspects), relays)
         return max((fault.moment for fault in causes), default=0)
 
     def recheck_suspects() -> bool:
-        """Run another pass, and return whether all remaining suspects have lasted long enough."""
+        """Run the checks again, forget the faults that are gone, and return whether the rest have outlasted
+        their grace period."""
         nonlocal latest
         latest = recheck()
         suspects.intersection_update(fault.key for fault in latest)
@@ -99,6 +104,6 @@ def gather_live_state(session: Session, facts: FleetFacts | None = None, *, quie
 
 
 def _needs_recheck(fault: Fault) -> bool:
-    """Return whether a second pass must confirm a fault. One that breaks nothing and has no remedy is not
-    transient."""
+    """Return whether a fault must be seen again before it is reported: true for errors and for faults with
+    repair steps. Other faults are not transient."""
     return bool(fault.remedies) or fault.finding.severity is Severity.ERROR

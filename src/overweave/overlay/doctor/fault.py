@@ -40,8 +40,8 @@ class Fault:
 def fold_fault_effects(
     faults: Iterable[Fault], relays: layers.Relays = layers.NO_RELAYS
 ) -> tuple[Fault, ...]:
-    """Return the faults that follow from no other fault, with their effects attached. Effects lose their
-    remedies."""
+    """Return only the root-cause faults, each with the faults that it causes attached, without their repair
+    steps."""
     faults = tuple(faults)
     by_finding = group_by_key((fault.finding, fault) for fault in reversed(faults))
     return tuple(
@@ -52,7 +52,8 @@ def fold_fault_effects(
 
 @frozen
 class Checkup:
-    """What was found on ``hosts``, the most severe first, and how many ``seconds`` it took."""
+    """The result of `fab doctor`: the faults on ``hosts``, the most severe first, and how many ``seconds`` it
+    took."""
 
     hosts: tuple[str, ...]
     faults: tuple[Fault, ...]

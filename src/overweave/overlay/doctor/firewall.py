@@ -16,8 +16,8 @@ REPAIR_RULES_HINT = "`fab repair` writes Overweave's rules there"
 
 
 def add_firewall_repairs(faults: Sequence[Fault], live: Live) -> Iterator[Fault]:
-    """Yield the faults, with Overweave's rules as the remedy for a rule that drops needed packets. Rules that
-    are missing on any other host are one more fault."""
+    """Yield the faults, adding a step that opens the firewall to each fault about a rule that drops needed
+    packets. Also yield a new fault for each other host that lacks Overweave's firewall rules."""
     missing = find_firewall_gaps(live.facts)
     explained = set()
     for fault in faults:

@@ -88,8 +88,9 @@ def check_vxlan_devices_up(live: Live, places: Places) -> Iterator[Fault]:
 def plan_missing_entries(
     live: Live, places: Places, unseen_peers: Mapping[str, Iterable[str]]
 ) -> list[RepairFdb]:
-    """Plan the entries that hosts lack because their engine did not see the other host while its containers
-    joined. ``unseen_peers`` has these other hosts for each host."""
+    """Plan to write the FDB and neighbour entries for remote containers that joined while their host was
+    missing from the local engine's gossip. ``unseen_peers`` maps each host to the hosts that it did not
+    see."""
     steps = []
     networks = [(n, _group_by_subnet(n, places)) for n in live.networks.values()]
     for host, peers in unseen_peers.items():
@@ -121,6 +122,7 @@ def _iter_vxlan_devices(
 
 
 def _group_by_subnet(network: NetworkRecord, places: Places) -> dict[IPv4Network, tuple[ContainerPlace, ...]]:
+    """Group a network's running containers by subnet, leaving out any that share an address or a MAC."""
     unambiguous = _select_unambiguous(places.list_on_network(network.id))
     return {
         subnet_record.subnet: tuple(p for p in unambiguous if _is_in_subnet(p, subnet_record.subnet))
@@ -136,8 +138,8 @@ def _is_in_subnet(place: ContainerPlace, subnet: IPv4Network) -> bool:
 
 
 def _select_unambiguous(places: Sequence[ContainerPlace]) -> tuple[ContainerPlace, ...]:
-    """Return the containers whose entries can be judged. If containers share an address or a MAC, no entry is
-    right, and that is reported as a separate fault."""
+    """Return the containers with a unique address, a unique MAC and a known VTEP. If containers share an
+    address or a MAC, no FDB entry is right, and that is reported as a separate fault."""
     addresses = Counter(place.attachment.address for place in places)
     macs = Counter(place.attachment.mac for place in places)
     unique = (p for p in places if addresses[p.attachment.address] == macs[p.attachment.mac] == 1)
@@ -166,6 +168,8 @@ class _EntryChecker:
     def __init__(
         self, host: str, network: str, space: Namespace, device: Link, places: tuple[ContainerPlace, ...]
     ) -> None:
+        """Index the vxlan device's neighbour and FDB entries, and keep the containers whose entries don't
+        match."""
         self._host, self._network, self._space, self._device = host, network, space.name, device.name
         self._neighbours = {n.address: n for n in space.neighbours if n.device == device.name and n.mac}
         self._forwarding: dict[str, dict[str, bool]] = {}
@@ -214,6 +218,7 @@ class _EntryChecker:
             )
 
     def _check_remote_container(self, place: ContainerPlace) -> Iterable[Fault]:
+        """Report wrong or incomplete FDB and neighbour entries for a container on another host."""
         attachment = place.attachment
         subject = f"{attachment.container} on {place.host} ({attachment.address} on {self._network})"
         write = (FdbRepair(attachment.address, attachment.mac, place.vtep),)
@@ -257,7 +262,8 @@ class _EntryChecker:
             )
 
     def _find_stale_entries(self, in_use: frozenset[str], unasked_vteps: frozenset[str]) -> Iterable[Fault]:
-        """Report entries that belong to no container. They are only notes: nothing is broken until another
+        """Report FDB and neighbour entries that belong to no container, except those that lead to engines
+        which were not queried (``unasked_vteps``). They are only notes: nothing is broken until another
         container gets the address, and only then can they be fixed."""
         unverifiable_macs = {
             mac
@@ -271,6 +277,8 @@ class _EntryChecker:
         }
 
         def make_stale_fault(subject: str, destinations: tuple[str, ...]) -> Fault:
+            """Build the note about a leftover FDB or neighbour entry, which leads to the VTEPs in
+            ``destinations``."""
             suffix = f" to {', '.join(destinations)}" if destinations else ""
             message = f"{subject}{suffix} on {self._network}, which no container has"
             return Fault(
@@ -296,6 +304,8 @@ class _EntryChecker:
         drop_neighbours: tuple[str, ...] = (),
         drop_forwarding: tuple[tuple[str, str], ...] = (),
     ) -> Fault:
+        """Build a fault with the step that writes or deletes the given FDB and neighbour entries. ``matters``
+        describes the fault's impact."""
         location = self._network, self._space, self._device
         step = RepairFdb(self._host, message, *location, write, drop_neighbours, drop_forwarding)
         make_finding = note if check == "rows.neighbour" else error

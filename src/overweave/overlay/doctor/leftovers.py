@@ -104,4 +104,5 @@ def check_leftover_namespaces(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def _is_used(link: Link) -> bool:
+    """Return whether a network device has an address, or a master such as a bridge."""
     return bool(link.master or link.addresses)

@@ -68,15 +68,16 @@ def probe_for_dead_paths(session: Session, facts: FleetFacts) -> list[Finding]:
 def find_hanging_host_outages(
     session: Session, facts: FleetFacts, *, already_found: Iterable[Finding]
 ) -> list[Finding]:
-    """Return the outages that show only when the hosts with a hanging engine are included."""
+    """Return the route, firewall and tunnel errors that show only when the hosts whose Docker daemon hangs
+    are inspected too."""
     known = {(finding.check, finding.host) for finding in already_found}
     found = find_lower_layer_outages(session, facts) if session.hanging else ()
     return [finding for finding in found if (finding.check, finding.host) not in known]
 
 
 def explain_hanging_engines(session: Session) -> None:
-    """Give each engine that was left out because it hangs the cause and the remedy of a lower layer, if one
-    explains it."""
+    """For each host that was skipped because its Docker daemon hangs, look for a route, firewall or tunnel
+    fault that explains it, and put that cause and its fix into the session's error for the host."""
     if not session.hanging or session.not_asked is None:
         return
     facts = gather_facts(session)
@@ -90,7 +91,8 @@ def explain_hanging_engines(session: Session) -> None:
 
 @contextlib.contextmanager
 def refuse_with_root_cause(session: Session, facts: FleetFacts) -> Iterator[None]:
-    """If the block refuses while hosts are cut off from their control plane, refuse with that cause."""
+    """Replace a `Refused` error from the block with its root cause, if a route, firewall or tunnel fault cuts
+    hosts off from their control plane."""
     try:
         yield
     except Refused:

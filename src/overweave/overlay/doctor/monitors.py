@@ -24,7 +24,8 @@ UNWATCHED_IMPACT = "nobody watches its containers, and the other monitors are no
 
 
 def check_monitors_running(live: Live, places: Places) -> Iterator[Fault]:
-    """Report monitors that are missing, incomplete, stopped or disabled, or that have the wrong key."""
+    """Report hosts whose monitoring service is missing, incomplete, stopped or disabled, or lacks the fleet's
+    shared authentication key."""
     if not (monitor := get_wanted_monitor(live.facts)):
         return
     for name in live.fleet.names:

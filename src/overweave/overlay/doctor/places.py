@@ -51,8 +51,9 @@ class Places:
 
 
 def locate_containers(live: Live) -> Places:
-    """Locate the running containers, and classify the store's remaining endpoints. Only a container's own
-    engine is trusted for its location. Without the store's records the result is empty."""
+    """Find the host of each running overlay container, and classify the cluster store's other endpoints as
+    stale, starting or unverifiable. Only a container's own engine is trusted for its location. Without the
+    store's records the result is empty."""
     records = live.records
     if records is None:
         return Places({}, (), {})

@@ -42,7 +42,8 @@ S = TypeVar("S")
 
 
 def group_lost_host_steps(faults: Sequence[Fault]) -> dict[str, list[DisconnectEndpoint]]:
-    """Return the steps that are right only if a host never comes back, by that host's address."""
+    """Return the steps that remove the endpoints of vanished hosts, by host address. They are safe only if
+    that host never comes back."""
     steps = (step for fault in faults for step in fault.remedies)
     return group_by_key(
         (step.gone, step) for step in steps if isinstance(step, DisconnectEndpoint) and step.asks
@@ -111,6 +112,8 @@ def split_by_interruption(plan: Plan) -> tuple[Plan, Plan]:
         return Plan(), plan
 
     def is_interrupting(stage: Stage) -> bool:
+        """Return whether a plan stage reconnects a container, restarts an engine, or is the health check
+        after a restart."""
         return any(isinstance(step, RejoinNetwork | RestartEngine | PassGate) for step in stage.steps)
 
     return (
@@ -160,8 +163,8 @@ def _plan_renewed_reservations(
 
 
 def _plan_rolling_restarts(live: Live, steps: Sequence[RestartEngine]) -> list[Stage]:
-    """Return stages that restart the engines one at a time, each followed by a health gate. The store's hosts
-    come last, because Consul restarts with its engine."""
+    """Return plan stages that restart the Docker engines one at a time, each followed by a health check. The
+    cluster store's hosts come last, because Consul restarts with its engine."""
     # Engines that have not restarted yet may be missing from the gossip.
     fleet = live.fleet
     gossiping = [name for name in live.participating if name in live.vteps and name in live.facts.views]

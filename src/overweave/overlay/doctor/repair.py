@@ -72,13 +72,16 @@ def repair_entries(session: Session, context: StepContext) -> Plan:
 
 
 def _is_entry_repair_stage(stage: Stage) -> bool:
+    """Return whether a plan stage only repairs the gossip, or FDB and neighbour entries."""
     return all(isinstance(step, JoinGossip | RepairFdb | AnnounceLeft) for step in stage.steps)
 
 
 def plan_next_repair(
     session: Session, live: Live, checkup: Checkup, gone: Collection[str], done: Iterable[Step] = ()
 ) -> Plan:
-    """Return the backend's repair that must come first, if there is one, else the plan for all faults."""
+    """Return the next repair plan: the backend's own repair if one must come first, else the plan for all
+    faults. ``gone`` has the addresses of hosts that won't come back, and ``done`` the steps already
+    applied."""
     done = tuple(done)
     first = backend_of(live.fleet).checks.first_repair(session, live.facts, checkup.faults, done)
     return first or plan_repair(live, checkup.faults, gone, done)
@@ -91,12 +94,16 @@ def repair(
     ask: ConfirmPlan,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),
 ) -> RepairOutcome:
-    """Fix what is wrong and can be explained, and check again; see `repair_in_rounds`.
+    """Run `fab repair`: fix the network faults that have a known remedy, and check again; see
+    `repair_in_rounds`.
 
-    ``gone`` returns the addresses of hosts that won't come back. Only their endpoints are disconnected.
+    ``show`` displays each plan, and ``ask`` confirms disruptive ones. ``gone`` returns the addresses of hosts
+    that won't come back. Only their endpoints are disconnected.
     """
 
     def examine_and_plan(done: Iterable[Step]) -> tuple[Checkup, Plan]:
+        """Diagnose the network, and return its faults with the next repair plan. ``done`` are the steps
+        already applied."""
         checkup, live = examine(session)
         asked_at = session.clock.monotonic()
         lost = gone(checkup)
@@ -105,6 +112,7 @@ def repair(
         return checkup, plan_next_repair(session, live, checkup, lost, done)
 
     def apply_repair_plan(plan: Plan, done: Done) -> None:
+        """Apply a repair plan, and wait for the engines to reconnect if it changed a tunnel or a firewall."""
         _, interrupting = split_by_interruption(plan)
         apply(plan, context, done, go_on=not interrupting)
         if any(isinstance(step, InstallTunnel | ChangeFirewall) for step in plan.steps):
@@ -144,11 +152,11 @@ def _to_overweave_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveE
 
 @dataclass
 class _RepairState:
-    """A repair under way: what is wrong ``now``, and the plan that is ``left``.
+    """The state of a running `fab repair`: the current faults (``now``) and the remaining plan (``left``).
 
-    ``failed`` is the first error of a harmless plan: what comes later may fix its cause, too.
-    ``tried`` are steps of such plans that were done since the last interruption: they would not help now.
-    ``shown`` and ``agreed`` are the interrupting plan that somebody has seen, and said yes to.
+    ``failed`` is the first error of a harmless plan; later steps may still fix its cause. ``tried`` are the
+    harmless steps applied since the last disruptive plan: repeating them would not help. ``shown`` and
+    ``agreed`` are the disruptive plan that the user has seen, and confirmed.
     """
 
     examine: Examine
@@ -172,6 +180,7 @@ class _RepairState:
         return harmless if any(step not in self.tried for step in harmless.steps) else interrupting
 
     def plan_again(self) -> Plan:
+        """Diagnose the network again, and return the part of the new repair plan to apply next."""
         self.now, self.left = self.examine(self.done.steps)
         return self.choose_next_part()
 

@@ -41,10 +41,10 @@ def mark_as_control_effect(finding: Finding, control_plane: Sequence[str]) -> Fi
 def add_silent_host_faults(
     faults: Iterable[Fault], missing: UnreachableHosts, control_plane: Sequence[str] = ()
 ) -> tuple[Fault, ...]:
-    """Return a fault for each silent host, followed by the faults of the other hosts.
+    """Return the faults with one added for each host that did not answer.
 
-    An endpoint that seems left over from a lost host most likely belongs to a host that is silent now. Such
-    faults count only when all hosts answer.
+    An endpoint that seems left over from a lost host most likely belongs to such a host, so faults of that
+    kind are dropped unless all hosts answer.
     """
     if not missing:
         return tuple(faults)
@@ -74,6 +74,8 @@ def _advise_restoring_servers(fault: Fault, missing: UnreachableHosts) -> Fault:
 
 
 def _add_remove_host_hint(finding: Finding) -> Fault:
+    """Turn the finding about an unreachable host into a fault whose fix also suggests `fab remove-host
+    --dead`."""
     separator = "" if finding.fix.endswith("?") else ";"
     fix = f"{finding.fix}{separator} if it won't come back: `fab remove-host {finding.host} --dead`"
     return Fault(replace(finding, fix=fix))

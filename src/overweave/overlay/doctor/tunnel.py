@@ -49,7 +49,8 @@ def check_tunnel_interfaces(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def _has_version_1_guard(tunnel: TunnelFacts) -> bool:
-    """Return whether the tunnel's guard lacks the chain for outgoing packets."""
+    """Return whether the firewall rules that keep traffic inside the tunnel are of the old version, which
+    lacks the chain for outgoing packets."""
     return "no_leak" not in tunnel.files.get(GUARD, "")
 
 
@@ -94,6 +95,8 @@ def _make_detour_finding(host: HostFacts, detour: TunnelBypass) -> Finding:
 
 
 def _check_tunnel_matches_config(host: HostFacts) -> Iterator[Finding]:
+    """Report how a host's WireGuard tunnel differs from its configuration: state, peers, MTU, routes and
+    relaying."""
     tunnel, name = host.tunnel, host.name
     if not is_tunnel_up(host):
         fix = f"{REPAIR_HINT}; `journalctl -u {UNIT}` says why it stopped"
@@ -136,7 +139,7 @@ def _check_tunnel_matches_config(host: HostFacts) -> Iterator[Finding]:
 
 
 def check_tunnel_routes(live: Live, places: Places) -> list[Fault]:
-    """Report hosts that have a tunnel, but whose overlay has not moved into it."""
+    """Report hosts that have a WireGuard tunnel, but still route overlay traffic outside it, unencrypted."""
     message, matters = "its overlay bypasses the tunnel", "its packets leave in clear"
     return [
         Fault(
@@ -161,6 +164,8 @@ def check_tunnel_peers(live: Live, places: Places) -> list[Fault]:
 
 
 def _check_host_peers(host: HostFacts, up_hosts: list[HostFacts]) -> Iterator[Finding]:
+    """Report unknown keys, missing handshakes and changed endpoints among one host's WireGuard peers.
+    ``up_hosts`` are the hosts whose tunnels are up."""
     tunnel = host.tunnel
     assert tunnel.running
     by_address = {address: entry for entry in tunnel.entries for address in entry.allowed}

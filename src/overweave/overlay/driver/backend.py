@@ -14,15 +14,18 @@ from .data_path import OVERLAY_DRIVER
 
 
 class OverlayDriverBackend(BaseBackend):
-    """Leaves the packets to Docker's overlay driver. A subclass adds the control plane."""
+    """The base class of backends whose traffic Docker's overlay driver carries. A subclass adds the control
+    plane."""
 
     convergence_seconds = SETTLE_SECONDS
 
     @property
     def data_path(self) -> DataPath:
+        """The description of how packets travel between hosts: through Docker's overlay driver."""
         return OVERLAY_DRIVER
 
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
+        """Describe how the existing overlay network differs from the wanted one."""
         return list_overlay_differences(facts, existing)
 
     def vxlan_port(self, facts: FleetFacts) -> int:

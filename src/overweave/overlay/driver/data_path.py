@@ -27,7 +27,8 @@ GOSSIP = tuple(
 
 
 class OverlayDriverDataPath(DataPath):
-    """Sends VXLAN from a namespace for each network. The engines learn of containers by gossip."""
+    """Describes how Docker's overlay driver carries packets: as VXLAN, from one namespace per network. The
+    engines learn of containers by gossip."""
 
     kind = "an overlay"
     ports = GOSSIP
@@ -36,6 +37,8 @@ class OverlayDriverDataPath(DataPath):
     no_overlay_hint = "`fab deploy-overlay` gives them a cluster store or a swarm first"
 
     def check_wanted_features(self, fleet: Fleet) -> Iterator[Finding]:
+        """Report requested features that the overlay driver lacks: IPv6, direct routes, flannel, BGP and
+        policies."""
         fix = "deploy a network with `--backend routed`, which has that"
         if fleet.network.ipv6:
             yield error("network.ipv6", "Docker's overlay driver carries no IPv6 (moby#24379)", fix=fix)
@@ -52,14 +55,18 @@ class OverlayDriverDataPath(DataPath):
             )
 
     def explain_blocked_ports(self, blocked: Collection[Port], needs: Sequence[RequiredPort]) -> str:
+        """Say what would break if these ports stay blocked: the gossip, or registration in the cluster
+        store."""
         if any(need.port in blocked for need in GOSSIP):
             return "engines would not know of each other's containers (moby/swarmkit#1434)"
         return "engines would not register in the store (moby/swarmkit#1434)"
 
     def owns_network(self, network: NetworkFact) -> bool:
+        """Return whether a Docker network uses the overlay driver."""
         return network.driver == "overlay"
 
     def identify_network(self, network: NetworkFact) -> str:
+        """Return the overlay's Docker network ID, which is the same on all hosts."""
         return network.id
 
     def describe_network(self, network: NetworkFact) -> str:
@@ -75,9 +82,12 @@ class OverlayDriverDataPath(DataPath):
         return int(network.options.get(MTU_OPTION, 1500))
 
     def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+        """Return the default description of the transport between hosts; for this driver it does not depend
+        on ``hosts``."""
         return Transport()
 
     def carries_network(self, host: HostFacts, network: str) -> bool:
+        """Return whether a host has an overlay network of this name."""
         return (found := host.network(network)) is not None and self.owns_network(found)
 
 

@@ -71,6 +71,8 @@ def suggest_upgrade_remedy(facts: FleetFacts, host: HostFacts) -> str:
 
 
 def _suggest_raft_log_remedy(facts: FleetFacts, host: HostFacts, next_step: str) -> str:
+    """Return advice for a Swarm manager whose engine died of a damaged Raft log. ``next_step`` is what to do
+    once it runs."""
     if facts.led_swarm is None:
         return (
             "keep its raft log, because no other manager of this run has a leader. Name or "

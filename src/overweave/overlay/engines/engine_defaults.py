@@ -13,6 +13,7 @@ FIRST_WITH_DEFAULT_OPTIONS = (24,)
 
 
 def supports_default_options(engine: Engine) -> bool:
+    """Return whether this Docker version has the daemon setting `default-network-opts`."""
     return parse_docker_version(engine.version) >= FIRST_WITH_DEFAULT_OPTIONS
 
 

@@ -63,6 +63,7 @@ def _find_hosts_without_python(session: Session, facts: FleetFacts) -> list[str]
         return []
 
     def is_python_uninstallable(name: str) -> bool:
+        """Return whether a deployment can't install Python on this host."""
         host = facts.hosts[name]
         packages = PackageManager(host.package_manager, session.clock, session.progress)
         return not python.will_install_python(host) or bool(
@@ -73,9 +74,9 @@ def _find_hosts_without_python(session: Session, facts: FleetFacts) -> list[str]
 
 
 def check_image_steps(session: Session, facts: FleetFacts, steps: Iterable[Step]) -> list[Finding]:
-    """Return why the ``steps`` that provide images would fail, host by host. A missing archive is left to
-    `refuse_missing_archivesrefuse_missing_archives`. Raises `UsageError` if an archive can't be read, or
-    contains another image."""
+    """Return why the ``steps`` that provide Docker images would fail, host by host. A missing archive is left
+    to `refuse_missing_archives`. Raises `UsageError` if an archive can't be read, or contains another
+    image."""
     wanted = [
         step
         for step in steps
@@ -86,6 +87,7 @@ def check_image_steps(session: Session, facts: FleetFacts, steps: Iterable[Step]
     by_host = group_by_key((step.host, step) for step in wanted)
 
     def check_step(step: ProvideImage) -> Finding | None:
+        """Return a finding if the host may be unable to build, pull or run the step's image, else None."""
         reader, is_running = session.hosts[step.host], facts.hosts[step.host].running
         if step.archive:
             offered = in_archive[step]
@@ -136,6 +138,7 @@ def _find_missing_architecture(reader: Reader, offered: frozenset[str], *, engin
 
 
 def _make_architecture_finding(step: ProvideImage, offered: frozenset[str], needed: str) -> Finding:
+    """Build the error for an image that is not available for the host's CPU architecture."""
     source, fix = "its registry", step.otherwise or "name another image in the inventory"
     if step.archive:
         pull = shlex.join(("docker", "pull", "--platform", f"linux/{needed}", step.image))
@@ -169,6 +172,7 @@ def provide_images_temporarily(
         return [step for step in by_host[host] if normalise_image_name(step.image) not in images]
 
     def remove_lent_images(host: str) -> None:
+        """Remove the images that were put on a host only for the duration of the block."""
         for step in missing_by_host[host]:
             call_ignoring_404(session.hosts[host].engine.remove_image, step.image)
 

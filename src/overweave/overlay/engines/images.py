@@ -19,8 +19,9 @@ from overweave.remote.steps import ProvideImage, RemoveFile, RemoveImage, Step
 
 
 def choose_probe_image(fleet: Fleet, host: HostFacts) -> str:
-    """Return the image for a host's anchor and probes. Unless the user names one, a host keeps the busybox
-    that an earlier version has brought: replacing an anchor harms engines up to 20.10."""
+    """Return the image for a host's test containers and its idle anchor container. Unless the user names an
+    image, a host keeps the busybox that an earlier version installed: replacing an anchor harms engines up to
+    20.10."""
     if fleet.images.probe != OWN_IMAGE or not isinstance(host.engine, Engine):
         return fleet.images.probe
     images = host.engine.images
@@ -32,6 +33,7 @@ def choose_probe_image(fleet: Fleet, host: HostFacts) -> str:
 def make_image_step(
     fleet: Fleet, host: str, image: str, why: str = "the host does not have it"
 ) -> ProvideImage:
+    """Return the step that puts a Docker image on a host, from the inventory's archive if there is one."""
     unset_probe_hint = (
         "remove `images: probe:` from the inventory, so that each host makes an image of its own"
     )
@@ -59,8 +61,8 @@ def _lacks_image(host: HostFacts, image: str) -> bool:
 
 
 def make_busybox_step(fleet: Fleet, host: str, without_python: Sequence[str]) -> ProvideImage:
-    """Return the step that brings busybox to a host. If any host has no Python, both ends of its pairs are
-    checked with busybox, so all hosts need it."""
+    """Return the step that puts the busybox image on a host. Connectivity to a host without Python is tested
+    with busybox on both sides, so all hosts then need it."""
     image, hosts = fleet.images.busybox, ", ".join(without_python)
     why = f"the proof needs it without Python on {hosts}"
     otherwise = f"install Python 3.8 or later on {hosts}, so that the proof needs no busybox"
@@ -120,7 +122,8 @@ def forget_deployment(fleet: Fleet, host: HostFacts) -> list[Step]:
 
 
 def plan_image_removal(host: HostFacts, images: Iterable[str]) -> list[Step]:
-    """Remove those images that a host did not have before, and that no container of a user needs."""
+    """Plan to remove those ``images`` that the host did not have before the deployment, and that no user's
+    container uses."""
     if host.before is None or not isinstance(host.engine, Engine):
         return []
     used = {normalise_image_name(c.image) for c in host.containers if OWN_LABELS.isdisjoint(c.labels)}

@@ -44,8 +44,8 @@ def _list_hosts_unable_to_install(facts: FleetFacts) -> list[str]:
 
 
 def list_vacated_hosts(facts: FleetFacts, names: Collection[str], removal: Plan) -> list[str]:
-    """List the hosts that have no boot unit and no routed slice after ``removal``, so that nothing of
-    Overweave stays there."""
+    """List the named hosts on which no Overweave service remains after the ``removal`` plan: neither
+    overweave-boot.service nor a routed network's."""
     leaving = {s.host for s in removal.steps if isinstance(s, RemoveUnit) and s.unit == boot_unit.UNIT}
     without_boot_unit = [name for name in names if name in leaving or not facts.hosts[name].boot.files]
     for path in load_data_paths():
@@ -72,8 +72,8 @@ def plan_python_install(facts: FleetFacts, names: Collection[str]) -> Plan:
 
 
 def plan_python_removal(facts: FleetFacts, names: Collection[str], removal: Plan) -> Plan:
-    """Plan to remove the Python, or its busybox fallback, that a deployment brought to the hosts that
-    ``removal`` vacates."""
+    """Plan to uninstall the Python, or the fallback busybox image, that a deployment added, from the hosts on
+    which the ``removal`` plan leaves no Overweave service."""
     steps: list[Step] = []
     for name in list_vacated_hosts(facts, names, removal):
         host, why = facts.hosts[name], "the deployment created it"

@@ -9,8 +9,9 @@ from overweave.remote.steps import Plan, RestartEngine, UpgradeEngine
 
 
 def make_restart_step(host: str, why: str, engine: Engine | Absent, *, same: bool = False) -> RestartEngine:
-    """Build the step that restarts an engine, with the users' containers that stop and start again, and those
-    that it deletes."""
+    """Return the step that restarts a Docker engine. It lists the users' containers that restart with the
+    engine, and those that are lost because they run with --rm. ``same`` says that the engine's configuration
+    is unchanged."""
     return RestartEngine(
         host, why, list_user_containers(engine), same, deletes=list_auto_remove_containers(engine)
     )

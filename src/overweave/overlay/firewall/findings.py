@@ -16,8 +16,8 @@ from .plans import find_firewall_gaps
 
 
 def discard_closed_paths(facts: FleetFacts) -> FleetFacts:
-    """Return the facts without what was measured against a firewall that is yet to be opened. Until the next
-    measurement, the tunnel is assumed to pass there."""
+    """Return the facts without the path measurements of hosts whose firewall the deployment has yet to open.
+    Until the next measurement, the tunnel is assumed to work on those paths."""
     closed = find_firewall_gaps(facts).keys()
     if not closed or not facts.pairs:
         return facts
@@ -32,8 +32,7 @@ def discard_closed_paths(facts: FleetFacts) -> FleetFacts:
 
 
 def replace_fixable_findings(problems: Iterable[Finding], facts: FleetFacts) -> list[Finding]:
-    """Return the findings with one note for each host in place of those that Overweave's firewall rules will
-    resolve."""
+    """Replace the findings about dropped packets that `--open-firewall` will fix with one note per host."""
     fixing_steps = {name: gap.step for name, gap in find_firewall_gaps(facts).items() if not gap.beyond}
     remaining = [
         finding

@@ -39,7 +39,8 @@ class FirewallNeeds:
     facts: FleetFacts
 
     def compute_openings(self, name: str) -> Openings:
-        """Return the peer addresses and ports that a host must allow, without the places for the rules."""
+        """Return the peer addresses and ports that a host's firewall must allow. Which chains get the rules
+        is decided later."""
         others = [other for other in self._source_addresses if other != name]
         peers = {address for other in others for address in self._source_addresses[other]}
         if self.has_unnamed_hosts and not self.facts.hosts[name].openings:
@@ -73,7 +74,7 @@ class FirewallNeeds:
 
     @cached_property
     def has_unnamed_hosts(self) -> bool:
-        """Whether the overlay has more hosts than this run knows, or may have."""
+        """Whether the network has, or may have, member hosts that are not in this run's host list."""
         facts, backend = self.facts, backend_of(self.facts.fleet)
         if not backend.checks.knows_all_members(facts):
             return any(backend.is_member(facts.hosts[name]) for name in facts.fleet.names)
@@ -83,11 +84,13 @@ class FirewallNeeds:
 
     @cached_property
     def _relays(self) -> frozenset[str]:
+        """The hosts that will forward tunnel traffic between hosts that can't reach each other directly."""
         return predict_tunnel_connections(self.facts).relays
 
     @cached_property
     def _addresses_by_plane(self) -> tuple[Mapping[str, Advertise], ...]:
-        """The hosts' own addresses outside of any tunnel. A swarm may have others for its control plane."""
+        """The hosts' addresses outside any tunnel: one mapping for data traffic, and a second if Swarm's
+        control traffic uses other addresses."""
         underlay = choose_underlay_addresses(self.facts)[0]
         control = (
             underlay
@@ -98,6 +101,7 @@ class FirewallNeeds:
 
     @cached_property
     def _advertised(self) -> Mapping[str, Advertise]:
+        """The address that each host advertises to the others, by host name."""
         return choose_advertise_addresses(self.facts)[0]
 
     @cached_property
@@ -139,6 +143,7 @@ class FirewallNeeds:
 
     @cached_property
     def _overlay_ports(self) -> dict[str, frozenset[Port]]:
+        """The ports that the network needs on each host: for VXLAN, the control plane and any monitor."""
         monitors = get_monitor_peer_port(self.facts)
         common_ports = {*list_vxlan_udp_ports(self.facts), *([monitors.port] if monitors else [])}
         return {
@@ -147,6 +152,8 @@ class FirewallNeeds:
         }
 
     def _iter_sample_packets(self, name: str, traffic: str, needed: Openings) -> Iterator[Packet]:
+        """Yield representative packets of one kind of traffic, to evaluate a host's firewall rules
+        against."""
         tables, outgoing = self.facts.machines[name].firewall.tables, traffic in (OUT, TUNNEL_OUT)
         if traffic in (IN, OUT):
             local_ends = [
@@ -175,8 +182,9 @@ class FirewallNeeds:
 
     @cached_property
     def _tunnel_addresses(self) -> list[tuple[str, Address]]:
-        """The (host, address) pairs inside the tunnel. A host that keeps its own address has two; Overweave's
-        rules for the kept address are removed once the host has moved in."""
+        """The (host, address) pairs used inside the WireGuard tunnel. A host that keeps advertising its
+        underlay address has two; Overweave's rules for that address are removed once the host's traffic uses
+        the tunnel."""
         advertised = ((name, advertise.address) for name, advertise in self._advertised.items())
         return [
             (name, ip_address(address))

@@ -82,16 +82,16 @@ def _find_host_gap(needs: FirewallNeeds, name: str) -> FirewallGap | None:
 
 
 def _assign_rule_places(needed: Openings, places: frozenset[tuple[RuleLocation, str]]) -> Openings:
-    """Return the openings for these places, without what none of the places uses. A change of that would be a
-    step that changes no rule."""
+    """Return the needed firewall openings with ``places`` as the (rule location, traffic kind) pairs to write
+    them to. What no location uses is dropped, since a change to it would plan a step that changes no rule."""
     sends = any(traffic == OUT for _, traffic in places)
     used = replace(needed, places=places, peer_ports=needed.peer_ports if sends else frozenset())
     return used if places else Openings()
 
 
 def _update_rules_file(place: RuleLocation, saved: Mapping[tuple[Tool, str, str, str], str]) -> RuleLocation:
-    """Return the place with the file from which its chain is restored now. The user may have enabled a
-    service that restores the chain."""
+    """Return a firewall rule's location, updated with the saved-rules file from which its chain is now
+    restored. The user may have enabled a service that restores the chain."""
     if not place.chain:
         return place
     return replace(
@@ -100,8 +100,8 @@ def _update_rules_file(place: RuleLocation, saved: Mapping[tuple[Tool, str, str,
 
 
 def plan_firewall_opening(facts: FleetFacts) -> Plan:
-    """Plan to add the rules that the fleet needs, without removing any. The plan is not guarded: later steps
-    that can't be rolled back may need the rules."""
+    """Plan to add the firewall rules that the fleet needs, without removing any. The plan has no automatic
+    rollback: later steps that can't be rolled back may need the rules."""
     return make_plan(Stage(OPEN_STAGE, tuple(gap.step for gap in find_firewall_gaps(facts).values())))
 
 
@@ -117,6 +117,8 @@ def plan_firewall_closing(facts: FleetFacts, opened: Plan, *, gone: Collection[s
 def _iter_closing_steps(
     facts: FleetFacts, opened: Plan, gone: Collection[str] | None
 ) -> Iterator[ChangeFirewall]:
+    """Yield a step for each host that has Overweave firewall rules to remove once ``opened`` is applied.
+    ``gone`` has the addresses of a host that leaves, if one does."""
     needs, steps = FirewallNeeds(facts), group_by_key((step.host, step) for step in opened.steps)
     leaving = {ip_address(address) for address in gone or () if normalize_ip(address)}
     fleet_addresses = {

@@ -27,16 +27,17 @@ def open_firewalls_first(
     *,
     later: Container[str] = (),
 ) -> tuple[Plan, Done]:
-    """Apply the stage of a plan that opens firewalls. Returns the plan that is left, and what was done.
+    """Apply only the firewall-opening stage of a plan, and return the remaining plan and the completed steps.
 
     ``plan_again`` measures the paths that were closed. If it raises, the rules are rolled back. ``before`` is
-    called with a plan that differs from the rest of the first one. The hosts of ``later`` stay uncommitted.
+    called with the new plan if that differs from the rest of the first. On the hosts in ``later``, the rules
+    stay uncommitted, so that a later failure still rolls them back.
     """
     done, applied = Done(), list[Stage]()
 
     def apply_opening_stage() -> None:
-        """Apply the plan's firewall stage, if it has one. A second stage follows if only the survey shows
-        which host relays, or if one rule hid another."""
+        """Apply the plan's firewall-opening stage, if any, and plan again. More rules may then be needed: if
+        only the new measurements show which host relays, or if one dropping rule hid another."""
         stage = next((stage for stage in plan.stages if stage.title == OPEN_STAGE), None)
         if stage and applied and _fingerprint_stage(stage) == _fingerprint_stage(applied[-1]):
             step = stage.steps[0]
@@ -48,6 +49,8 @@ def open_firewalls_first(
             apply(guarded, step_context(session), done, then=partial(measure_and_replan, stage), later=later)
 
     def measure_and_replan(stage: Stage) -> None:
+        """Plan again with the firewalls open, pass a changed plan to ``before``, and add any further rules
+        that it needs."""
         nonlocal plan
         shown, plan = Plan(tuple(other for other in plan.stages if other is not stage)), plan_again()
         if _describe_plan_steps(plan) != _describe_plan_steps(shown):
@@ -59,8 +62,8 @@ def open_firewalls_first(
 
 
 def select_provisional_hosts(facts: FleetFacts) -> set[str]:
-    """Return the hosts whose rules are to stay only if their deployment succeeds. On other hosts, steps that
-    are never rolled back may need the rules, as when a manager has joined."""
+    """Return the new hosts whose firewall rules are rolled back if the deployment fails. On other hosts,
+    steps that are never rolled back may need the rules, as when a manager has joined."""
     fleet = facts.fleet
     new = {name for name in fleet.names if not is_in_overlay(facts.hosts[name])}
     return new if len(new) == len(fleet.names) else new - {*fleet.control_plane}
@@ -71,6 +74,7 @@ def _describe_plan_steps(plan: Plan) -> list[tuple[str, str]]:
 
 
 def _fingerprint_stage(stage: Stage) -> set[tuple[str, str, str]]:
+    """Return the (host, description, reason) of each step, to recognize a plan stage that repeats."""
     return {(step.host, str(step), step.why) for step in stage.steps}
 
 

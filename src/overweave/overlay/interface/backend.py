@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 
 class Backend(ABC):
+    """The interface for one way to build the container network: with Swarm mode, with a cluster store, or
+    routed."""
+
     noun = "cluster"
     """What messages call its control plane."""
     scope: str
@@ -58,7 +61,7 @@ class Backend(ABC):
     @property
     @abstractmethod
     def data_path(self) -> DataPath:
-        """Return the data path of the networks that it deploys."""
+        """The object that describes how this backend's networks carry packets between hosts."""
 
     # The parts that most runs don't need, and so don't import.
 
@@ -74,16 +77,19 @@ class Backend(ABC):
 
     @property
     @abstractmethod
-    def removal(self) -> RemovalInterface: ...
+    def removal(self) -> RemovalInterface:
+        """The backend's planner for removing single hosts and for tearing down the network."""
 
     # Facts
 
     def assign_roles(self, fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-        """Return the fleet with its control plane hosts marked, and with the settings that they keep."""
+        """Return the fleet with its managers or store servers marked, and with the settings that carry over
+        from the hosts' current state."""
         return fleet
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
-        """Return the fleet with the roles that a deployment's plan has assigned."""
+        """Return the fleet with the control plane roles, such as manager, that its hosts have once ``plan``
+        is applied."""
         return fleet
 
     def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
@@ -121,8 +127,8 @@ class Backend(ABC):
         """Return each host's address for the control plane."""
 
     def routers(self, facts: FleetFacts, *, control: bool = False) -> dict[str, str]:
-        """Return the router's address for each host that is known by the address of a router in front of
-        it."""
+        """Return the NAT router's address for each host that its peers reach through one. With ``control``,
+        do so for control plane traffic instead of data traffic."""
         return {}
 
     def drained(self, facts: FleetFacts) -> dict[str, str]:
@@ -168,7 +174,8 @@ class Backend(ABC):
         """Plan the steps that are missing for a complete deployment; the plan is empty if none is. Pure."""
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-        """Add to a deployment's plan what needs further questions, such as the connections that it cuts."""
+        """Return a deployment's plan with the details that need further queries to the hosts, such as which
+        connections it would cut."""
         return plan
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
@@ -177,7 +184,8 @@ class Backend(ABC):
         raise Refused(f"this {self.noun} has no certificates to replace", hint="there is nothing to do")
 
     def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
-        """Return the keys that its agents share, by their file. Raises `Refused` if they can't change now."""
+        """Return the secret keys that the backend's services on all hosts share, by file path, for key
+        rotation. Raises `Refused` if they can't change now."""
         return {}
 
     def store(self, session: Session, at: str = "") -> KeyValue | None:
@@ -191,8 +199,10 @@ class Backend(ABC):
 
     @abstractmethod
     def write_proof(self, session: Session, value: bytes) -> None:
-        """Store the fingerprint of a passed proof. An empty value removes it."""
+        """Store the fingerprint of the fleet state that passed the connectivity test. An empty value removes
+        it."""
 
     @abstractmethod
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
-        """Return whether the stored fingerprint of a passed proof equals ``value``."""
+        """Return whether ``value`` equals the fingerprint that was stored after the last connectivity
+        test."""

@@ -24,7 +24,8 @@ from .ports import RequiredPort
 
 @frozen
 class Transport:
-    """Tells the proof how the packets of one network travel."""
+    """How one network's packets travel between hosts (VXLAN or not, IPv6 or not), for the connectivity
+    test."""
 
     has_vxlan: bool = True
     host_device: str = ""
@@ -37,7 +38,8 @@ class Transport:
 
 
 class DataPath(ABC):
-    """Answers the questions of shared code whose answers depend on how packets travel."""
+    """The interface for one way to carry packets between hosts' containers, such as Docker's overlay driver
+    or routed bridges. Shared code asks it about ports, MTUs and policies."""
 
     kind: str
     """Tells data paths apart, and continues "the network is …" in messages."""
@@ -95,22 +97,24 @@ class DataPath(ABC):
 
     @abstractmethod
     def carries_network(self, host: HostFacts, network: str) -> bool:
-        """Tell whether it carries the network of this name on a host."""
+        """Return whether a host has a network of this name that uses this data path."""
 
     def is_installed(self, host: HostFacts) -> bool:
-        """Tell whether it has programs of its own on a host, which need Python, the images and the tunnel."""
+        """Return whether this data path has its own services on a host. They need Python, the images and the
+        tunnel."""
         return False
 
     def list_uninstalled_hosts(self, removal: Plan) -> set[str]:
-        """Return the hosts from which a plan removes those programs."""
+        """Return the hosts from which the ``removal`` plan uninstalls this data path's services."""
         return set()
 
     def keeps_address_in_tunnel(self, host: HostFacts) -> bool:
-        """Tell whether those programs go on using the host's own address when it has a tunnel."""
+        """Return whether this data path's services keep using the host's underlay address when it has a
+        WireGuard tunnel."""
         return False
 
     def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
-        """Return a host's routes without those that it has added for this network."""
+        """Return a host's routes, without the routes that this data path added for the network."""
         return routes
 
     def find_subnet_manager(self, fleet: Fleet) -> str:
@@ -118,13 +122,14 @@ class DataPath(ABC):
         return ""
 
     def enforces_policy(self, host: HostFacts) -> bool:
-        """Tell whether it filters the packets of containers on a host."""
+        """Return whether this data path filters container traffic on a host by a network policy."""
         return False
 
     def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
-        """Return the policy, perhaps without rules, that these hosts have for a network that it carries."""
+        """Return the access policy, perhaps without rules, that these hosts have for a network, or None if
+        this data path has none for it."""
         return None
 
     def list_hosts_in_policy(self, facts: FleetFacts) -> set[str]:
-        """Return the hosts that a rule of its policy names."""
+        """Return the hosts that the rules of the network's access policy mention by name."""
         return set()

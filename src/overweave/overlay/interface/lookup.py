@@ -58,6 +58,7 @@ def _refuse_backend_mismatch(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> No
 
 
 def no_store(fleet: Fleet) -> Refused:
+    """Return the error for a task that needs a key-value store when the fleet's backend has none."""
     backend = backend_of(fleet)
     return Refused(f"these hosts are in a {backend.noun}, which has no store", hint=backend.instead_of_store)
 
@@ -69,7 +70,8 @@ def load_data_paths() -> tuple[DataPath, ...]:
 
 
 def find_data_path(network: NetworkFact) -> DataPath:
-    """Return the data path of an existing network, or that of the overlay driver if none owns it."""
+    """Return the `DataPath` that carries an existing network's packets; Docker's overlay driver by
+    default."""
     return next((path for path in load_data_paths() if path.owns_network(network)), OVERLAY_DRIVER)
 
 
@@ -79,7 +81,8 @@ def find_subnet_manager(fleet: Fleet) -> str:
 
 
 def serves_other_network(host: HostFacts, network: str) -> bool:
-    """Tell whether a data path is installed on a host for another network than this one."""
+    """Return whether a host runs Overweave's network services, such as the routed agent, for a network other
+    than ``network``."""
     return any(
         path.is_installed(host) and not path.carries_network(host, network) for path in load_data_paths()
     )

@@ -31,7 +31,8 @@ class Dead(Protocol):
 
 
 class RemovalInterface(ABC):
-    """Plans removals. Backends subclass `backend_removal.Removal`, which needs only the three plans."""
+    """The interface for planning the removal of a live host, of a dead host, or of the whole network.
+    Backends subclass `backend_removal.Removal`, which needs only those three plans."""
 
     readdress_cost = "Its engine restarts for that"
     """What it costs a host to get another address."""
@@ -55,8 +56,8 @@ class RemovalInterface(ABC):
         return fleet
 
     def facts_after(self, facts: FleetFacts, plan: Plan) -> FleetFacts:
-        """Return the facts without what a plan of `plan_forget` removes, as far as a deployment would
-        notice."""
+        """Predict the fleet's facts after ``plan`` has removed a dead host, as far as they matter to a
+        deployment."""
         return facts
 
     def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
@@ -65,7 +66,8 @@ class RemovalInterface(ABC):
         return fleet
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:
-        """Plan what has to happen before a teardown can be planned."""
+        """Plan the steps that must run before the network's teardown can be planned. ``alone`` says that all
+        absent machines are known to be dead."""
         return Plan()
 
     @abstractmethod
@@ -91,10 +93,11 @@ class RemovalInterface(ABC):
         """Plan the teardown of the hosts that are not ``dead``."""
 
     def plan_readdress_all(self, facts: FleetFacts) -> Plan:
-        """Plan that all hosts change at once from their addresses in the tunnel to their own. If this is
-        empty, each host has its turn with `readdress`."""
+        """Plan to switch all hosts at once from their tunnel addresses to their underlay addresses. If the
+        plan is empty, `readdress` switches them one by one."""
         return Plan()
 
     @abstractmethod
     def readdress(self, session: Session, name: str, before: Callable[[Plan], None]) -> tuple[Plan, Matrix]:
-        """Give a host the address that it would get now, and prove. ``before`` is called with the plan."""
+        """Switch a host to the advertise address that a deployment would choose now, and test connectivity.
+        Return the plan and the test results. ``before`` is called with the plan before it is applied."""

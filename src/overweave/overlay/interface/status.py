@@ -40,7 +40,8 @@ class Words:
 
 
 class Status:
-    """What a backend says of itself in `fab status`. The defaults know only which engines take part."""
+    """A backend's part of the `fab status` report. The default methods report only which engines are
+    members."""
 
     words = Words()
     data: ClassVar[dict[str, object]] = {"in_swarm": False}
@@ -70,5 +71,5 @@ class Status:
         return []
 
     def listing(self, facts: FleetFacts, network: str) -> set[str]:
-        """Return the hosts whose engines should list a network."""
+        """Return the hosts on which `docker network ls` is expected to show this network."""
         return set(facts.fleet.names)

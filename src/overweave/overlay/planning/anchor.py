@@ -39,12 +39,14 @@ SLEEP_FOREVER_SECONDS = 2**31 - 1
 
 
 def make_anchor_name(fleet: Fleet, host: str) -> str:
+    """Return the name of the idle anchor container that keeps this host on the overlay."""
     return make_container_name(f"{ANCHOR_PREFIX}{fleet.network.name}", host)
 
 
 def build_anchor_spec(fleet: Fleet, host: HostFacts) -> dict[str, Any]:
-    """Return the body of ``POST /containers/create`` for an anchor. It is stopped by SIGKILL, because process
-    1 ignores SIGTERM and would delay the engine's own stop by 10 s."""
+    """Return the body of ``POST /containers/create`` for the idle anchor container that keeps a host on the
+    overlay. It is stopped by SIGKILL, because process 1 ignores SIGTERM and would delay the engine's own stop
+    by 10 s."""
     network, image = fleet.network.name, choose_probe_image(fleet, host)
     body: dict[str, Any] = {
         "Image": image,
@@ -60,13 +62,15 @@ def build_anchor_spec(fleet: Fleet, host: HostFacts) -> dict[str, Any]:
 
 
 def find_anchors(fleet: Fleet, engine: Engine | Absent) -> tuple[Container, ...]:
-    """Return the network's anchors on a host, whatever their names are."""
+    """Return an engine's idle anchor containers, which keep it on the fleet's network. They are found by
+    label, not by name."""
     containers = engine.containers if isinstance(engine, Engine) else ()
     return tuple(c for c in containers if c.labels.get(ANCHOR_LABEL) == fleet.network.name)
 
 
 def find_listed_network_anchors(host: HostFacts) -> tuple[Container, ...]:
-    """Return the anchors that `apply-networks` has started on a host."""
+    """Return the idle anchor containers that `apply-networks` started to keep a host on the inventory's
+    additional networks."""
     return tuple(
         c for c in host.containers if ANCHOR_LABEL in c.labels and DECLARED_NETWORK_LABEL in c.labels
     )
@@ -78,7 +82,8 @@ def has_container_on(host: HostFacts, network: str) -> bool:
 
 
 def format_restart_warning(hosts: Iterable[str]) -> str:
-    """Return the warning about hosts whose last container leaves an overlay."""
+    """Return the warning that these hosts' engines will need a restart, because their last container leaves
+    an overlay (moby#39036)."""
     return (
         f"the engines of {abbreviate_names(hosts)} leave an overlay, and then reach their store only now and "
         "then (moby#39036): afterwards, `fab repair` restarts them"
@@ -88,11 +93,12 @@ def format_restart_warning(hosts: Iterable[str]) -> str:
 def plan_anchors(
     facts: FleetFacts, *, already_removed: bool, network_recreated: bool
 ) -> list[RemoveContainer | RunContainer]:
-    """Plan the steps that leave exactly one anchor on each host that is not drained.
+    """Plan the steps that leave each undrained host with exactly one anchor: the idle container that keeps it
+    on the overlay.
 
-    A stopped anchor is replaced, because its network may have been recreated. So is an anchor that runs
-    without the network, whose host has left the swarm and come back. So is an anchor whose name is too long
-    for DNS, as earlier versions made them: other hosts don't find it.
+    A stopped anchor is replaced, because its network may have been recreated. An anchor is also replaced if
+    it lost the network when its host left the swarm, or if an earlier version gave it a name too long for
+    DNS, so that other hosts don't find it.
 
     ``already_removed`` says that earlier steps remove the existing anchors, and ``network_recreated`` that
     they create the network.

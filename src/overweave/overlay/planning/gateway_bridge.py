@@ -57,7 +57,7 @@ BRIDGE_OPTIONS = {
 
 
 def format_create_command(subnet: IPv4Network) -> str:
-    """Return the command that creates the bridge by hand."""
+    """Return the `docker network create` command that creates docker_gwbridge by hand."""
     options = " ".join(f"-o {key}={value}" for key, value in BRIDGE_OPTIONS.items())
     return f"docker network create --subnet {subnet} {options} {GATEWAY_BRIDGE}"
 
@@ -75,7 +75,8 @@ def build_gwbridge_spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
 
 
 def find_hosts_needing_bridge(facts: FleetFacts) -> dict[str, str]:
-    """Return the hosts whose engines must not create the bridge themselves, each with the reason."""
+    """Return the hosts on which docker_gwbridge must be created in advance, because Docker's own subnet or
+    MTU might not fit, each with the reason."""
     if not backend_of(facts.fleet).data_path.needs_gateway_bridge:
         return {}
     small_mtu_hosts = (
@@ -126,9 +127,9 @@ def find_subnet_risks(facts: FleetFacts) -> dict[str, str]:
 
 
 def prepend_bridge_creation(plan: Plan, facts: FleetFacts, joining: Collection[str] = ()) -> Plan:
-    """Return the plan with the bridge created first on hosts whose engines must not choose its subnet. Only
-    the record of the host's original state precedes it. ``joining`` are hosts where containers join an
-    overlay after the plan."""
+    """Return the plan with docker_gwbridge created first on the hosts where Docker must not choose its
+    subnet. Only the step that saves the host's original state comes earlier. ``joining`` are hosts where
+    containers join an overlay after the plan."""
     hosts = {*joining, *(step.host for step in plan.steps if _creates_bridge(step, facts.fleet))}
     needing = find_hosts_needing_bridge(facts) if hosts else {}
     wanted = {host: why for host, why in needing.items() if host in hosts}
@@ -148,8 +149,8 @@ def prepend_bridge_creation(plan: Plan, facts: FleetFacts, joining: Collection[s
 def _insert_after_record_step(
     steps: Iterable[Step], pending_by_host: dict[str, CreateNetwork]
 ) -> Iterator[Step]:
-    """Yield the steps with each host's bridge creation after its `RecordBefore`, and remove the inserted
-    steps from ``pending_by_host``."""
+    """Yield the steps, inserting each host's docker_gwbridge creation after the step that saves the host's
+    original state. Inserted steps are removed from ``pending_by_host``."""
     for step in steps:
         yield step
         if isinstance(step, RecordBefore) and step.host in pending_by_host:
@@ -157,7 +158,7 @@ def _insert_after_record_step(
 
 
 def _creates_bridge(step: Step, fleet: Fleet) -> bool:
-    """Whether the engine creates a missing bridge in this step."""
+    """Return whether this step makes Docker create docker_gwbridge if it is missing."""
     match step:
         case InitSwarm() | JoinSwarm():
             return True
@@ -205,8 +206,12 @@ def find_overlapping_candidate(host: HostFacts, wanted: IPv4Network) -> IPv4Netw
 
 
 def _iter_candidate_subnets(host: HostFacts, ignores_routers: bool) -> Iterator[IPv4Network]:
-    """Yield the subnets that an engine may give the bridge. Before Docker 27, the next subnet depends on
-    those that the engine has assigned since its start, so it may be any of them."""
+    """Yield the subnets that an engine may give docker_gwbridge. ``ignores_routers`` says that the engine
+    does not avoid routes through a gateway.
+
+    Before Docker 27, the next subnet depends on what the engine has assigned since its start, so it may be
+    any of them.
+    """
     routes = (r for r in host.interfaces.routes if not (ignores_routers and r.gateway))
     routed = (route.destination for route in routes if route.destination.prefixlen)
     avoided = AddressSpans(

@@ -22,7 +22,8 @@ LEAVE_REASON = "the host leaves"
 
 
 def gather_live(session: Session) -> Live:
-    """Gather the live state of all hosts. Raises `Refused` while a migration is under way."""
+    """Gather the current containers, endpoints and kernel network state of all hosts. Raises `Refused` while
+    a migration is under way."""
     live = examine.gather_live_state(session)
     raise_refusals(findings_to_refusals(check_no_migration_running(live.facts)))
     return live
@@ -59,7 +60,8 @@ def check_no_attached_containers(users: Iterable[Attachment], name: str) -> list
 
 
 def remove_own_containers(host: HostFacts) -> list[RemoveContainer]:
-    """Return the steps that remove a host's anchors, and the probe containers that a proof has left."""
+    """Return the steps that remove Overweave's own containers from a host: its idle anchors, and leftovers of
+    connectivity tests."""
     overweave_containers = (c for c in host.containers if {ANCHOR_LABEL, PROBE_LABEL} & c.labels.keys())
     return [RemoveContainer(host.name, LEAVE_REASON, c.name) for c in overweave_containers]
 

@@ -197,7 +197,7 @@ def list_user_containers(engine: Engine | Absent) -> tuple[str, ...]:
 
 
 def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:
-    """Return the steps that remove the anchor containers from all hosts."""
+    """Return the steps that remove the idle anchor containers, which keep the hosts on the overlay."""
     return [
         RemoveContainer(host.name, why, c.name)
         for host in facts.hosts.values()
@@ -216,11 +216,12 @@ def remove_gateway_bridge(host: HostFacts, why: str) -> list[RemoveNetwork]:
 
 
 def has_leftover_probes(hosts: Iterable[HostFacts]) -> bool:
+    """Return whether any host still has probe containers from a connectivity test."""
     return any(map(remove_left_over_probes, hosts))
 
 
 def remove_left_over_probes(host: HostFacts) -> list[RemoveContainer]:
-    """Return the steps that remove the probe containers left by an interrupted proof."""
+    """Return the steps that remove the probe containers left by an interrupted connectivity test."""
     return [
         RemoveContainer(host.name, LEFTOVER_PROBE_REASON, c.name)
         for c in host.containers

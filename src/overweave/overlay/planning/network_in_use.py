@@ -57,7 +57,8 @@ def check_network_unused(facts: FleetFacts) -> list[Refused]:
 
 
 def describe_stranded(facts: FleetFacts) -> list[str]:
-    """Return a sentence about the containers that have left the network, and still need it to start."""
+    """Return a warning, if needed, about containers that were created with the fleet's network as
+    `--network`: even when disconnected, they can't start without it."""
     network = facts.fleet.network.name
     stranded = [
         f"{container.name} on {host}"

@@ -20,7 +20,8 @@ Phase = Callable[[T], Stage | Iterable[Stage]]
 
 
 def make_plan_of(phases: Sequence[Phase[T]], known: T) -> Plan:
-    """Call each phase with ``known``, and return a plan of their stages in order, without the empty ones."""
+    """Build a plan by calling each planning function in ``phases`` with the input ``known``, and joining the
+    non-empty stages in order."""
 
     planned = (phase(known) for phase in phases)
     return make_plan(

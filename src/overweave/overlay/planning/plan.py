@@ -127,6 +127,7 @@ def check_other_hosts_unchanged(plan: Plan, target_hosts: Collection[str]) -> li
 
 
 def _is_allowed_on_other_host(step: Step) -> bool:
+    """Return whether a step may run on a host outside the set that the deployment is limited to."""
     match step:
         case InstallUnit():
             return step.unit in (boot_unit.UNIT, address_unit.UNIT)
@@ -145,11 +146,11 @@ def _is_allowed_on_other_host(step: Step) -> bool:
 
 
 def _enable_rollback(plan: Plan, facts: FleetFacts) -> Plan:
-    """Mark the plan's stages as guarded, so that a failed step rolls back all changes except the start of an
-    engine that was down.
+    """Return the plan with automatic rollback turned on, so that a failed step undoes all changes except the
+    start of an engine that was down.
 
-    If there are several gates, each one confirms the changes of its batch. A single gate does not confirm the
-    changes to new hosts: they stay only if the whole plan succeeds.
+    If the plan has several health checks (`PassGate`), each commits the changes of its batch. A single one
+    does not commit the changes to new hosts: they stay only if the whole plan succeeds.
     """
     fleet = facts.fleet
     has_one_gate = sum(isinstance(step, PassGate) for step in plan.steps) == 1

@@ -47,7 +47,7 @@ class Planner:
 
     @property
     def via(self) -> str:
-        """The host that makes the changes which concern all hosts."""
+        """The name of the host through which fleet-wide changes, such as creating the network, are made."""
         return self.fleet.names[0]
 
     @cached_property
@@ -81,7 +81,8 @@ class Planner:
 
     @property
     def anchors_are_gone(self) -> bool:
-        """Whether the phases before `run_anchors` remove the existing anchors."""
+        """Whether earlier stages of the plan remove the existing idle anchor containers, so that new ones are
+        needed."""
         return bool(self.removals)
 
 
@@ -98,27 +99,27 @@ def record_first_state(host: HostFacts) -> list[Step]:
 
 
 def start_engines(facts: FleetFacts) -> Plan:
-    """Start the engines that are down. The other phases are planned when all run."""
+    """Plan to start the Docker engines that are down. The rest of a deployment is planned once all run."""
     down = [name for name, engine in facts.engines.items() if not engine.running]
     return make_plan(Stage("engines", tuple(RestartEngine(name, "the engine is down", ()) for name in down)))
 
 
 def remove_old_network(planner: Planner) -> Iterator[Stage]:
-    """Remove the network, with its anchors, if it differs from the wanted one."""
+    """Plan to remove the network and its idle anchor containers, if it differs from the wanted one."""
     if planner.removals:
         yield Stage("old anchors", tuple(remove_anchors(planner.facts, "its network is replaced")))
         yield Stage("old network", tuple(planner.removals))
 
 
 def create_network(planner: Planner) -> Iterator[Stage]:
-    """Create the network that containers of all hosts share."""
+    """Plan to create the network that containers of all hosts share."""
     if planner.creates_network:
         name, spec = planner.fleet.network.name, build_network_spec(planner.facts)
         yield Stage("network", (CreateNetwork(planner.via, "containers of all hosts share it", name, spec),))
 
 
 def run_anchors(planner: Planner) -> Iterator[Stage]:
-    """Run a small container on each host, which keeps the host in the overlay."""
+    """Plan to run a small idle container on each host, which keeps the host in the overlay."""
     if planner.engines_run:
         steps = anchor.plan_anchors(
             planner.facts, already_removed=planner.anchors_are_gone, network_recreated=planner.creates_network
@@ -127,6 +128,6 @@ def run_anchors(planner: Planner) -> Iterator[Stage]:
 
 
 def remove_images_and_records(facts: FleetFacts) -> Stage:
-    """Remove the images that the deployment brought, and the records of the hosts' first state."""
+    """Plan to remove the images that the deployment added, and each host's saved original state."""
     steps = (step for name in facts.fleet.names for step in forget_deployment(facts.fleet, facts.hosts[name]))
     return Stage("what was brought along", tuple(steps))

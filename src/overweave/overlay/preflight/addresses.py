@@ -73,6 +73,7 @@ def check_virtualbox_nat(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_resolvers_outside_subnet(facts: FleetFacts) -> Iterator[Finding]:
+    """Report hosts whose DNS server has an address inside the overlay's subnet."""
     for name, machine in facts.machines.items():
         for resolver in machine.names.resolvers:
             if resolver in facts.fleet.network.subnet and not _is_flannel_mode(facts):

@@ -61,6 +61,7 @@ class Advisory:
 
 
 def _has_unaffected_engine(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    """Return whether any host in the fleet runs a Docker version that the advisory does not affect."""
     return any(
         not advisory.affects_version(parse_docker_version(engine.version))
         for _, engine in _iter_engines(facts)
@@ -78,11 +79,13 @@ def _does_firewalld_flush_rules(facts: FleetFacts, host: str, advisory: Advisory
 
 
 def _is_autolock_enabled(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    """Return whether Swarm autolock is requested or, if the inventory does not say, already on."""
     wanted = facts.fleet.swarm.autolock
     return bool(facts.swarm and facts.swarm.cluster.autolock) if wanted is None else wanted
 
 
 def _has_service_aliases(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    """Return whether any Swarm service has network aliases."""
     contents = facts.swarm.contents if facts.swarm else None
     return contents is not None and any(service.aliases for service in contents.services)
 
@@ -100,6 +103,7 @@ CONDITIONS: Mapping[str, Callable[[FleetFacts, str, Advisory], bool]] = {
 
 @cache
 def load_advisories() -> tuple[Advisory, ...]:
+    """Load the known faults of Docker versions from the bundled advisories.txt."""
     lines = read_bundled_script("overlay/preflight/advisories.txt").splitlines()
     return tuple(_parse_advisory(line) for line in lines if line.strip() and not line.startswith("#"))
 
@@ -152,4 +156,5 @@ def check_upgrade_advisories(facts: FleetFacts, target_version: str) -> list[Fin
 
 
 def _iter_engines(facts: FleetFacts) -> Iterator[tuple[str, Engine]]:
+    """Yield (host name, engine facts) for each host that has Docker, in the fleet's order."""
     return ((name, facts.engines[name]) for name in facts.fleet.names if name in facts.engines)

@@ -39,14 +39,16 @@ class DirectionGroup:
 
     @property
     def peers(self) -> tuple[str, ...]:
-        """The other hosts, in order."""
+        """The hosts at either end of the failing directions, except the common ``host``, in order of
+        appearance."""
         return tuple(dict.fromkeys(n for d in self.directions for n in d if n != self.host))
 
 
 def group_failing_directions(
     failing: Collection[Direction], measured: Collection[Direction]
 ) -> Iterator[DirectionGroup]:
-    """Yield the fewest groups that hold all ``failing`` directions, which are among those ``measured``.
+    """Group the ``failing`` (source, target) host pairs by a common host, so that one cause is reported once.
+    ``measured`` are all tested pairs.
 
     One group of all directions is tried first; then hosts whose directions all fail, both ways, inwards or
     outwards; then single directions.

@@ -44,6 +44,7 @@ class SwarmBlockingSetting:
         return isinstance(host.engine, Engine) and (self.runs(host.engine) or self._is_on_at_next_start(host))
 
     def _is_on_at_next_start(self, host: HostFacts) -> bool:
+        """Return whether daemon.json or the systemd unit turns the setting on at Docker's next start."""
         unit = host.unit
         is_flag = isinstance(unit, DockerUnit) and self.flag.search(f"{unit.exec_start}\n{unit.environment}")
         return bool(is_flag) or host.daemon_json.settings.get(self.key) == self.on

@@ -118,10 +118,10 @@ class _TrafficPlane:
 
 
 def _list_traffic_planes(facts: FleetFacts) -> list[_TrafficPlane]:
-    """List the overlay's traffic planes, with the monitors' port added.
+    """List the hosts' addresses and required ports for each kind of traffic: data, control and monitoring.
 
-    If the monitors use the same addresses, their port joins the first plane, so that one rule gets one
-    finding.
+    If the monitors use the data addresses, their port joins the first entry, so that one firewall rule gets
+    one finding.
     """
     first, *others = _list_overlay_planes(facts)
     if not (need := get_monitor_peer_port(facts)):
@@ -156,6 +156,7 @@ def _list_overlay_planes(facts: FleetFacts) -> list[_TrafficPlane]:
 
 
 def _find_dropping_rules(facts: FleetFacts) -> Iterator[_RuleDrops]:
+    """Yield each firewall rule on any host that drops, or may drop, packets that the network needs."""
     return (
         verdict
         for plane in _list_traffic_planes(facts)
@@ -164,6 +165,8 @@ def _find_dropping_rules(facts: FleetFacts) -> Iterator[_RuleDrops]:
 
 
 def _find_dropping_rules_in_plane(facts: FleetFacts, plane: _TrafficPlane) -> Iterator[_RuleDrops]:
+    """Yield the firewall rules that drop, or may drop, needed packets of one kind of traffic: data, control
+    or monitoring."""
     fleet, vxlan_port, sampler = facts.fleet, get_vxlan_udp_port(facts), PeerSampler(plane.advertise)
     for name, machine in facts.machines.items():
         if name not in plane.advertise:
@@ -204,6 +207,7 @@ def _find_dropping_rules_in_plane(facts: FleetFacts, plane: _TrafficPlane) -> It
 
 
 def _make_rule_finding(facts: FleetFacts, verdict: _RuleDrops) -> Finding:
+    """Build the finding for a firewall rule that drops needed packets, with a command that allows them."""
     vxlan_port, peers = get_vxlan_udp_port(facts), tuple(dict.fromkeys(verdict.packets.values()))
     firewall = facts.machines[verdict.host].firewall
     need = get_monitor_peer_port(facts)
@@ -266,6 +270,7 @@ def _build_needed_packets(
 
 
 def _describe_drop_impact(facts: FleetFacts, packets: Iterable[Packet], vxlan_port: Port) -> str:
+    """Say what breaks if a firewall drops these packets."""
     ports = {_get_packet_port(p) for p in packets}
     if vxlan_port in ports:
         return "names would resolve and nothing would answer (moby/moby#29979, moby/moby#33416)"

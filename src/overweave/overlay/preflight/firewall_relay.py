@@ -34,7 +34,8 @@ class PeerSampler:
         )
 
     def pick_peers(self, host: str, ranges: Iterable[tuple[int, int]]) -> set[str]:
-        """Return at least one other host from each interval into which ``ranges`` cut the address space."""
+        """Return sample peers for ``host``: at least one from each address interval that its firewall rules
+        can tell apart. ``ranges`` are the rules' (first, last) addresses as integers."""
         edges = {0, *(edge for first, last in ranges for edge in (first, last + 1))}
         starts = {bisect_left(self._hosts, (edge, "")) for edge in edges}
         # Two, because one may be the host itself.

@@ -83,6 +83,8 @@ def find_pairs_cut_by_firewall(facts: FleetFacts) -> frozenset[Pair]:
 def _make_tunnel_firewall_finding(
     facts: FleetFacts, name: str, losses: list[_DroppedPacket], *, is_cut_off: bool
 ) -> Finding:
+    """Build the finding for a host whose firewall drops WireGuard packets: an error if that cuts it off from
+    a peer, else a warning."""
     seen, fixes = [], []
     for rule, lost in group_by_key((describe_rule(loss.dropped), loss) for loss in losses).items():
         packets = [loss.packet for loss in lost]
@@ -161,10 +163,8 @@ def _evaluate_pair_firewalls(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Dr
 
 
 def predict_tunnel_connections(facts: FleetFacts) -> TunnelTopology:
-    """Return the connections that the tunnel will have: from the survey, or else from the hosts' files.
-
-    Nothing is assumed about other hosts.
-    """
+    """Return which hosts will be WireGuard peers: planned from preflight's reachability measurements if there
+    are any, else read from the hosts' tunnel configuration. Nothing is assumed about other hosts."""
     if facts.survey:
         return plan_tunnel_topology(facts)
     names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
@@ -177,8 +177,9 @@ def predict_tunnel_connections(facts: FleetFacts) -> TunnelTopology:
 
 
 def _list_connection_attempts(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:
-    """Return the port to which each host connects at each peer, the directions that keep a connection open,
-    and the pairs for which the survey found no connection."""
+    """Return three facts about the WireGuard connections: the destination port for each (initiator,
+    responder) pair, the pairs whose initiator keeps the connection open, and the pairs that preflight found
+    no path for."""
     planned = predict_tunnel_connections(facts)
     calls = {(a, e.host): e for a, entries in planned.entries.items() for e in entries if e.endpoint}
     return (
@@ -233,6 +234,8 @@ class _HostFirewall:
     def _find_certain_drops(
         self, peer: IPv4Address, port: int, outgoing: bool, established: bool
     ) -> list[tuple[PacketDrop, Packet]]:
+        """Return the rules that certainly drop a WireGuard packet to or from ``peer``, each with that packet.
+        The result is cached."""
         key = (bisect_right(self._edges, int(peer)), port, outgoing, established)
         if key not in self._known:
             local = self._own[self._name]
@@ -255,13 +258,14 @@ class _HostFirewall:
         return IPv4Address(router or self._own[peer].address)
 
     def _shares_network(self, peer: str) -> bool:
+        """Return whether the peer's address is in a subnet that is directly attached to this host."""
         address = self._own[peer].address
         return address != self._own[self._name].address and any(
             IPv4Address(address) in network for network in self._networks
         )
 
     def _get_nat_address(self, name: str) -> str:
-        """Return the address at which ssh reaches a host; empty if that is the host's own."""
+        """Return the address of the NAT router through which ssh reaches a host, or "" if there is none."""
         host = self._facts.hosts[name]
         address = normalize_ipv4(host.reached_at)
         foreign = (

@@ -102,6 +102,8 @@ def _find_devices_on_vxlan_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanD
 
 
 def _get_vni_allocation(facts: FleetFacts) -> Vnis:
+    """Return how the backend assigns VXLAN IDs: where it starts, and which IDs the planned networks will
+    get."""
     return backend_of(facts.fleet).checks.vnis(facts)
 
 

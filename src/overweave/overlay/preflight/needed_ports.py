@@ -79,10 +79,10 @@ def plan_port_listeners(facts: FleetFacts) -> dict[str, tuple[PortListener, ...]
 
 
 def _plan_monitor_listeners(facts: FleetFacts) -> dict[str, tuple[PortListener, ...]]:
-    """Return the monitors' ports to test on each host.
+    """Return the test listeners with which preflight checks the monitoring service's ports on each host.
 
-    Packets are sent only to the addresses of the control plane. At others, such as those inside a tunnel
-    that came later, it is only seen whether the port is free, and what the hosts' firewall rules do.
+    Packets are sent only to the control plane's addresses. At other addresses, such as those in a tunnel that
+    was added later, preflight checks only that the port is free and what the firewall rules do.
     """
     monitor, need = get_wanted_monitor(facts), get_monitor_peer_port(facts)
     if not monitor or not need:

@@ -97,6 +97,8 @@ def _make_install_finding(host: HostFacts, offer: DockerOffer) -> Finding:
 
 
 def _format_repository_fix(manager: str, offer: DockerOffer) -> str:
+    """Return advice for a host whose package repositories can't supply Docker. ``manager`` is its package
+    manager."""
     if {"rhel", "ol"} & {*offer.system} and "amzn" not in offer.system:
         # Whether a host trusts another vendor's packages is for its owner to decide.
         folder = "rhel" if offer.system[0] == "rhel" else "centos"

@@ -162,10 +162,14 @@ def _select_reliable_pings(pairs: PairFacts | None) -> dict[Direction, Pings]:
 
 
 def _list_arrived_pings(path: MeasuredPath) -> list[Pings]:
+    """Return a path's ping results, plain first and then inside VXLAN, leaving out a series in which nothing
+    arrived."""
     return [pings for pings in (path.underlay, path.vxlan) if pings and pings.arrived and pings.sent]
 
 
 def _is_rate_limited(path: MeasuredPath) -> bool:
+    """Return whether a firewall seems to rate-limit ICMP on a path: plain pings are lost far more often than
+    pings inside VXLAN."""
     arrived = _list_arrived_pings(path)
     return len(arrived) == 2 and arrived[0].loss - arrived[1].loss > RATE_LIMIT_LOSS_GAP
 

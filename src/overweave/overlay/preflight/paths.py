@@ -104,6 +104,8 @@ def check_path_reachability(facts: FleetFacts) -> Iterator[Finding]:
     two_way = {d: path for d, path in live_paths.items() if d[::-1] not in dead_directions}
 
     def check_port(port: Port, matters: str) -> Iterator[Finding]:
+        """Report the host pairs between which a port is blocked, unless a known firewall rule explains it.
+        ``matters`` describes the impact."""
         relevant = live_paths if port == vxlan_port else two_way
         open_by_direction = {
             d: open_ for d, path in relevant.items() if (open_ := path.passes(port, vxlan_port)) is not None
@@ -145,6 +147,7 @@ def check_path_reachability(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _format_port_check_name(port: Port) -> str:
+    """Return the ID of the finding for a blocked port, such as "pairs.tcp-7946"."""
     return f"pairs.{port.protocol}-{port.number}"
 
 
@@ -176,14 +179,16 @@ def is_path_dead(path: MeasuredPath) -> bool:
 
 
 def _pings_bypass_tunnel(fleet: Fleet, direction: Direction) -> bool:
-    """Return whether pings in this direction travel outside the tunnel.
+    """Return whether pings from one host to another travel outside the WireGuard tunnel.
 
-    To a host that keeps its own address, only the overlay's ports are routed through the tunnel.
+    If the target still advertises its underlay address, only the overlay's ports are routed through the
+    tunnel.
     """
     return bool(fleet.tunnel and direction[1] in fleet.tunnel.keeping)
 
 
 def _make_dead_path_error(facts: FleetFacts, pairs: PairFacts, group: DirectionGroup) -> Finding:
+    """Build the error for a group of host pairs between which no packet arrives at all."""
     targets = format_name_list(
         [pairs.ends[to].address for to in dict.fromkeys(to for _, to in group.directions)]
     )
@@ -239,6 +244,8 @@ def _append_directions(group: DirectionGroup, problem: str) -> str:
 def _make_blocked_port_error(
     pairs: PairFacts, group: DirectionGroup, port: Port, matters: str, vxlan_port: Port
 ) -> Finding:
+    """Build the error for a port that is blocked between a group of host pairs. ``matters`` describes the
+    impact."""
     results = {pairs.paths[d].ports.get(port, "") for d in group.directions}
     symptom = (
         "VXLAN frames do not arrive"
@@ -285,7 +292,8 @@ def _format_open_port_fix(
 
 
 def _make_optional_ports_note(fleet: Fleet, closed_by_direction: Mapping[Direction, list[Port]]) -> Finding:
-    """Build the note about closed ports of the store that nothing needs yet."""
+    """Build the note about cluster store ports that are blocked between hosts, but that the current set of
+    servers does not need."""
     closed = sorted({port for ports in closed_by_direction.values() for port in ports})
     return note(
         "pairs.store-peers",

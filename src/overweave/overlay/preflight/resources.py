@@ -101,6 +101,7 @@ def check_clock_skew(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_own_name_resolves(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn of hosts that can't resolve their own host name."""
     for name, machine in facts.machines.items():
         if machine.names.knows_itself is False:
             hostname = to_safe_line(facts.hosts[name].identity.hostname, 64)

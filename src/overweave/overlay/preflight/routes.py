@@ -131,7 +131,8 @@ def _judge_peer_detour(
 def _does_tunnel_detour_work(
     facts: FleetFacts, host: str, detour: UnexpectedRoute, peers: Sequence[str]
 ) -> bool:
-    """Whether the tunnel's packets were seen to arrive in spite of their detour."""
+    """Return whether WireGuard packets were measured to reach all ``peers``, although they take an unexpected
+    route."""
     reached: Mapping[tuple[str, str], object] = {}
     if facts.survey:
         reached = facts.survey.reached
@@ -166,10 +167,12 @@ def _make_bridge_route_finding(host: str, routing: Routing, detour: UnexpectedRo
 
 
 def _format_table_suffix(detour: UnexpectedRoute) -> str:
+    """Return " (table NAME)" for a route that is not in the main routing table, else an empty string."""
     return "" if detour.taken.table == MAIN_TABLE else f" (table {detour.taken.table})"
 
 
 def _format_lookup_failure(detour: UnexpectedRoute) -> str:
+    """Return a message suffix that says how a route lookup failed; empty if there simply was no route."""
     return "" if detour.taken.failure == NO_ROUTE else f": the lookup ends in `{detour.taken.failure}`"
 
 
@@ -229,8 +232,8 @@ def _format_shell_loop(addresses: Sequence[str], command: str) -> str:
 
 
 def _suggest_advertise_interface(facts: FleetFacts, host: str, detour: UnexpectedRoute) -> str:
-    """Suggest advertising the interface on which the peers are neighbours; empty if a VPN or a swarm decides
-    the address."""
+    """Return a hint to set `advertise:` to the interface that reaches the peers directly; empty if a VPN or a
+    swarm decides the host's address."""
     flow, taken = detour.flow, detour.taken
     is_fixed = facts.fleet.tunnel or facts.hosts[host].member.active
     in_vpn = {flow.interface, taken.interface} & facts.machines[host].routing.tunnels

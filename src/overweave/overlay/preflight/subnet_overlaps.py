@@ -51,7 +51,8 @@ def find_swarm_pool_overlaps(facts: FleetFacts) -> list[tuple[IPv4Network, Neede
 def find_needed_subnet_overlaps(
     facts: FleetFacts, subnets: Iterable[IPv4Network]
 ) -> list[tuple[IPv4Network, NeededSubnet]]:
-    """Return each of ``subnets`` that overlaps a subnet that a host needs, with that subnet."""
+    """Return each of ``subnets`` that overlaps an address range which the hosts must still reach, paired with
+    that range."""
     return list(_find_overlaps(subnets, _list_needed_widest_first(facts)))
 
 
@@ -75,6 +76,7 @@ def check_bridge_overlaps(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _format_gateway_bridge_fix(facts: FleetFacts) -> str:
+    """Return instructions for recreating docker_gwbridge with a free subnet."""
     return (
         "stop the containers there that are on overlays, then `docker network disconnect -f "
         f"{GATEWAY_BRIDGE} gateway_ingress-sbox; docker network rm {GATEWAY_BRIDGE} && "

@@ -64,6 +64,8 @@ def check_engine_units(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _check_unit_state(name: str, service: EngineUnitState) -> Iterator[Finding]:
+    """Report a systemd unit of Docker on host ``name`` that has failed, has changed on disk, or keeps
+    restarting."""
     if service.state == "failed":
         hit_start_limit = service.result == "start-limit-hit"
         yield warning(

@@ -67,6 +67,8 @@ def check_wireguard_available(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _format_install_hint(packages: Sequence[str], manager: str, kernel: str) -> str:
+    """Return advice for installing WireGuard's packages by hand, given the package manager and the kernel
+    release."""
     if ".el8" in kernel and "wireguard-go" in packages:
         return (
             "RHEL 8 and its relatives have no WireGuard. EPEL has the tools, and ELRepo the kernel module: "
@@ -164,8 +166,8 @@ def check_tunnel_reachability(facts: FleetFacts) -> Iterator[Finding]:
 def _check_avoidable_relays(
     survey: TunnelSurvey, relayed: Mapping[Pair, str], port: int
 ) -> Iterator[Finding]:
-    """Warn of pairs that use a relay although other hosts reach both, so that no NAT router can be the
-    reason."""
+    """Warn of host pairs whose tunnel traffic goes through a third host although both accept connections from
+    others, so that NAT can't be the reason."""
     reached = {to for _, to in survey.reached}
     for (a, b), relay in relayed.items():
         if {a, b} <= reached:

@@ -19,8 +19,8 @@ REDEPLOY_HINT = "run `fab destroy-overlay`, then `fab deploy-overlay --encrypt`"
 
 
 def check_whole_fleet_moves(facts: FleetFacts) -> Iterator[Finding]:
-    """Report a move into the tunnel that leaves out hosts of the overlay, or adds a new host, which needs the
-    tunnel from its start."""
+    """Report an error if a run that encrypts an existing overlay omits some of its hosts, or also adds a new
+    host. A new host needs the WireGuard tunnel from its start."""
     if not facts.fleet.tunnel or not is_overlay_outside_tunnel(facts):
         return
     for name in facts.fleet.names:

@@ -15,8 +15,8 @@ READY, BYE = "ready", "bye"
 
 @dataclass(kw_only=True)
 class StagedReport:
-    """The stages that an agent program has reached, and why it failed. An output line of a single word is a
-    stage."""
+    """The parsed output of a remote helper program: the progress markers (``stages``) that it has printed,
+    such as "ready", and any failure reason. Each line of a single word is a marker."""
 
     stages: set[str] = field(default_factory=set)
     failed: str = ""
@@ -31,7 +31,8 @@ class StagedReport:
             self.read_result(words)
 
     def read_result(self, words: list[str]) -> None:
-        """Handle a line that is neither a stage nor a failure. Lines are untrusted: ignore malformed ones."""
+        """Parse a line of results from the remote program; subclasses override this. Lines are untrusted:
+        ignore malformed ones."""
 
 
 R = TypeVar("R", bound=StagedReport)
@@ -40,7 +41,7 @@ R = TypeVar("R", bound=StagedReport)
 def wait_for_stage(
     program: AgentProgram[R], stage: str, seconds: float, clock: Clock, cancel: CancelFlag
 ) -> bool:
-    """Wait for a stage, unless the program fails or ends, and return whether it was reached. Raises as
-    `AgentProgram.listen` does."""
+    """Wait up to ``seconds`` for a remote program to print the progress marker ``stage``, and return whether
+    it did. Stop early if the program fails or ends. Raises as `AgentProgram.listen` does."""
     program.listen(lambda report: stage in report.stages or bool(report.failed), seconds, clock, cancel)
     return stage in program.report.stages

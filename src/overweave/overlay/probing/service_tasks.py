@@ -62,6 +62,8 @@ def find_tasks(session: Session, service: SwarmService, hosts: Mapping[str, str]
         )
 
     def inspect_node_tasks(node: str) -> list[tuple[str, ContainerFact, frozenset[int]]]:
+        """Return the name, container and listening TCP ports of each of the service's running tasks on one
+        Swarm node."""
         host = hosts[node]
         local_tasks = [
             (t, c)

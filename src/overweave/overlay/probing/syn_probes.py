@@ -87,6 +87,8 @@ class _SynAgentReport(StagedReport):
     arrivals: dict[int | None, tuple[str, str]] = field(default_factory=dict)
 
     def read_result(self, words: list[str]) -> None:
+        """Record one output line: a watched namespace, a resolved name, an answer to a SYN, or a SYN's
+        arrival."""
         match words:
             case ["watching", path]:
                 self.watched.add(path)
@@ -115,6 +117,8 @@ def send_probes(
     watchers: dict[str, AgentProgram[_SynAgentReport]] = {}
 
     def start_watcher(host: str) -> None:
+        """Start the program that watches for arriving SYNs in a host's Swarm task containers, and wait until
+        it is ready."""
         arguments = (first_id, *(netns.path for netns in tasks if netns.host == host))
         watchers[host] = AgentProgram(
             session.hosts[host],
@@ -128,6 +132,8 @@ def send_probes(
         wait_for_stage(watchers[host], READY, AGENT_TIMEOUT_SECONDS, session.clock, session.cancel)
 
     def send_from_netns(netns: Netns) -> _SynAgentReport:
+        """Resolve the requested names and send the SYN probes from one network namespace, and return the
+        sender's report."""
         lines = [f"name {name}" for name in requests[netns].names]
         lines += [
             f"probe {n} {target} {port}" for (target, port), batch in probe_ids[netns].items() for n in batch
@@ -161,6 +167,7 @@ def send_probes(
     }
 
     def build_response(netns: Netns, report: _SynAgentReport) -> SynResponse:
+        """Combine one namespace's DNS results and SYN answers with where each SYN was seen to arrive."""
         probes = {
             target: [SynProbe(*report.answers.get(n, ("", "")), *arrivals.get(n, ("", ""))) for n in batch]
             for target, batch in probe_ids[netns].items()

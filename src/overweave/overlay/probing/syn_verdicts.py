@@ -42,8 +42,8 @@ def format_sorted_names(names: Iterable[str]) -> str:
 
 
 def combine_verdicts(verdicts: Mapping[str, Verdict]) -> Verdict:
-    """Combine the verdicts of several locations into the worst one: failed, then inconclusive, then
-    passed."""
+    """Merge the verdicts of one check from several places, keyed by place name, into the worst: failed before
+    inconclusive before passed."""
     failures = {location: verdict for location, verdict in verdicts.items() if is_failed_verdict(verdict)}
     not_passed = failures or {location: verdict for location, verdict in verdicts.items() if not verdict.ok}
     if not not_passed:

@@ -54,7 +54,7 @@ _RESULT_PATTERNS = {
 
 @dataclass
 class AgentReport(StagedReport):
-    """The parsed output of the proof agent on one host.
+    """The parsed output of the program that runs the connectivity checks on one host.
 
     ``ports`` are the TCP and the UDP port on which it listens. ``results`` are keyed by the first word of
     their line and the peer's number.
@@ -64,6 +64,8 @@ class AgentReport(StagedReport):
     results: dict[tuple[str, int], str] = field(default_factory=dict)
 
     def read_result(self, words: list[str]) -> None:
+        """Record one output line: the program's listening ports, or one check's result against a peer.
+        Malformed lines are ignored."""
         kind, peer, result = words[0], words[1], " ".join(words[2:])
         if not re.fullmatch(_PEER, peer):
             return
@@ -95,6 +97,7 @@ class AgentReport(StagedReport):
 
 
 def _judge_pings(sent: str, answered: str, round_trip: str, error: str) -> Verdict:
+    """Turn the text fields of a ping series into a verdict, which passes if any ping was answered."""
     if round_trip == "-" or not int(answered) or not int(sent):
         why = f"no reply to {int(sent)} pings" if error == "-" else EXPLANATIONS.get(error, error)
         return Verdict(False, why, None, 1.0)
@@ -128,7 +131,7 @@ class ProbeEndpoint:
 
 @frozen
 class AgentResults:
-    """The results of the proof agents on all hosts.
+    """The results of the connectivity checks from all hosts.
 
     ``lost`` says why hosts with Python could not take part. ``reached`` names, for each host, the targets
     that answered although they must be unreachable.
@@ -164,6 +167,7 @@ def run_checks(
     lost: dict[str, str] = {}
 
     def start_agent(name: str) -> None:
+        """Start the checking program on one host, inside its test container's network namespace."""
         programs[name] = AgentProgram(
             readers[name],
             "proof",
@@ -176,6 +180,8 @@ def run_checks(
         )
 
     def start_light_checks(name: str) -> None:
+        """Send one host's agent its peers and the addresses that must be unreachable, and start all checks
+        except the bulk TCP transfer."""
         peers = [
             (numbers[other], endpoint.address, endpoint.name, *reports[other].ports, *checks)
             for other, endpoint in endpoints.items()
@@ -186,7 +192,12 @@ def run_checks(
         programs[name].send_lines([*lines, "light"])
 
     def run_stage(begin: Callable[[str], None], stage: str, seconds: float) -> None:
+        """Call ``begin`` for each remaining host in parallel, and wait up to ``seconds`` for its agent to
+        report the progress marker ``stage``. Hosts that fail drop out of the test."""
+
         def run_stage_on_host(name: str) -> None:
+            """Start the next part of the checks on one host, and raise if its agent does not finish it in
+            time."""
             begin(name)
             if not wait_for_stage(programs[name], stage, seconds, clock, cancel):
                 raise OverweaveError(_describe_agent_failure(programs[name]))
@@ -198,6 +209,7 @@ def run_checks(
         lost.update({name: error.message for name, error in outcome.errors.items()})
 
     def get_pair_verdict(source: str, target: str, check: str) -> Verdict | None:
+        """Return one check's verdict from ``source`` to ``target``, or None if it was not measured."""
         if check == "udp":
             return _judge_udp_delivery(reports[source], reports[target], numbers[source])
         return reports[source].get_verdict(check, numbers[target], address=endpoints[target].address, mtu=mtu)
@@ -234,6 +246,8 @@ def compute_agent_lifetime(timeout: float, host_count: int) -> int:
 
 
 def _judge_udp_delivery(sender: AgentReport, receiver: AgentReport, sender_number: int) -> Verdict | None:
+    """Judge whether the receiver saw any of the sender's UDP datagrams. Return None if either agent stopped
+    too early."""
     if LIGHT_STAGE not in sender.stages or BYE not in receiver.stages:
         return None
     count = int(receiver.results.get(("came", sender_number), 0))

@@ -12,13 +12,16 @@ BOOT_WAIT_SECONDS = 60
 
 
 def wait_for_boot_anchors(session: Session, facts: FleetFacts) -> FleetFacts:
-    """Wait until no boot unit has an anchor left to start, and return the facts of that moment.
+    """Wait until hosts that have just booted have restarted their idle anchor containers, and return current
+    facts.
 
-    The proof would otherwise start a container in the anchor's place, and the last container that leaves an
+    The connectivity test would otherwise start a temporary container, and the last container that leaves an
     overlay harms engines up to 20.10: see `anchor`.
     """
 
     def have_all_booted() -> bool:
+        """Gather facts again, and return whether no booting host still has to start its idle anchor
+        container."""
         nonlocal facts
         facts = gather_facts(session)
         return not _list_booting_hosts(facts)
@@ -30,7 +33,8 @@ def wait_for_boot_anchors(session: Session, facts: FleetFacts) -> FleetFacts:
 
 
 def _list_booting_hosts(facts: FleetFacts) -> list[str]:
-    """List the hosts whose boot unit is running and has not started the anchor yet."""
+    """List the hosts on which overweave-boot.service is running and has yet to start the idle anchor
+    container."""
     return [
         name
         for name, host in facts.hosts.items()

@@ -36,10 +36,15 @@ def run_checks(
     mtu: int,
     cancel: CancelFlag,
 ) -> dict[tuple[str, str], dict[str, Verdict]]:
-    """Make those ``wanted`` checks of each pair that busybox can make. ``containers`` are busyboxes in the
-    network namespaces of the ``endpoints``, by host, and run `build_echo_server_command`."""
+    """Run the ``wanted`` connectivity checks of each host pair with busybox's tools, as far as it has them,
+    and return the verdicts.
+
+    ``containers`` names each host's busybox container, which shares the endpoint's network namespace and runs
+    an echo server on ``port``.
+    """
 
     def run_checks_on_host(host: str) -> dict[str, dict[str, Verdict]]:
+        """Run the check script in one host's busybox container, and return the verdicts by peer and check."""
         names = list(endpoints)
         # Each host begins with the next one, so that they don't all load the first host at once.
         index = names.index(host)

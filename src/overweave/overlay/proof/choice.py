@@ -18,10 +18,10 @@ DEFAULT_CHECK_TIMEOUT = 3.0
 
 @frozen
 class Choice:
-    """The checks that a proof runs, and how it runs them.
+    """The options of a connectivity test: which checks run, and how.
 
     ``names`` are the checks, out of `ALL_CHECK_NAMES`. ``timeout`` is how many seconds one check waits for an
-    answer. ``repeat`` is the number of proofs, which must all pass. ``fresh`` runs them between new
+    answer. ``repeat`` is the number of runs, which must all pass. ``fresh`` tests between newly created
     containers.
     """
 
@@ -52,7 +52,8 @@ class Choice:
 
     @property
     def whole(self) -> bool:
-        """Whether a green proof covers the network: no check of the overlay was left out."""
+        """Whether all overlay checks and the cleartext check are selected, so that a pass validates the whole
+        network."""
         return self.overlay == OVERLAY_CHECKS and self.clear
 
 
@@ -68,11 +69,11 @@ def select_checks(
     repeat: int = 1,
     fresh: bool = False,
 ) -> Choice:
-    """Select a proof's checks from the options of the command line.
+    """Build the connectivity test's options from the command line.
 
-    ``check`` and ``exclude`` are regular expressions that match anywhere in a name.
-
-    Raises `UsageError` for an invalid expression or number, and if no check of the overlay is left.
+    ``check`` and ``exclude`` are regular expressions that match anywhere in a check's name. ``fresh`` tests
+    between new containers. Raises `UsageError` for an invalid expression or number, and if no check of the
+    overlay is left.
     """
     wanted = _compile_option_regex("--check", check)
     unwanted = _compile_option_regex("--exclude", exclude or r"(?!)")

@@ -80,6 +80,8 @@ class CaptureReport(StagedReport):
         return EncryptionTraffic(*self.counts, tuple(self.seen), shown)
 
     def read_result(self, words: list[str]) -> None:
+        """Record one line of the capture's output: the packet totals, or a description of an unencrypted
+        packet."""
         if not all(re.fullmatch("[0-9a-z.:]{1,45}", word) for word in words):
             return
         destination = self.hosts.get(words[1], words[1])
@@ -143,10 +145,13 @@ def capture_cleartext(
         wait_for_stage(programs[name], BYE, BYE_SECONDS, clock, cancel)
 
     def run_and_record_errors(hosts: Iterable[str], work: Callable[[str], None]) -> None:
+        """Run ``work`` for the hosts in parallel, and store any error in that host's capture report."""
         for name, error in run_parallel(hosts, work, cancel=cancel).errors.items():
             reports[name].failed = error.message
 
     def stop_and_collect() -> dict[str, EncryptionTraffic]:
+        """Stop all captures, and return the encrypted and unencrypted packet counts of each host that has
+        Python."""
         run_and_record_errors(programs, end_capture)
         no_python = {name for name, program in programs.items() if program.no_python}
         return {name: report.traffic for name, report in reports.items() if name not in no_python}

@@ -17,7 +17,8 @@ from .signs import IN_TUNNEL, DiagnosisContext, collect_pair_signs
 
 
 def diagnose_causes(matrix: Matrix, context: DiagnosisContext) -> tuple[Cause, ...]:
-    """Return the causes of a proof's failures.
+    """Return the likely causes of a connectivity test's failures, by matching its symptoms against diagnosis
+    rules.
 
     There is one cause for all pairs that a rule explains at the same place: all hosts, one host, or two
     hosts. Unencrypted traffic comes first, because hosts that encrypt drop it.
@@ -28,6 +29,8 @@ def diagnose_causes(matrix: Matrix, context: DiagnosisContext) -> tuple[Cause, .
     distinct: dict[tuple[str, str], Cause] = {}
 
     def add_causes(rule: Rule, matching: list[DirectedPair]) -> None:
+        """Group the host pairs that match a diagnosis rule by location, and record one cause for each
+        group."""
         for where, pairs in _group_pairs_by_location(matching, matrix.hosts):
             cause = _build_cause(rule, where, pairs, context)
             distinct.setdefault((cause.where, cause.seen), cause)
@@ -50,8 +53,8 @@ def diagnose_causes(matrix: Matrix, context: DiagnosisContext) -> tuple[Cause, .
 def attribute_to_lower_layers(
     diagnosed: Sequence[Cause], outages: Sequence[Finding], relays: Relays
 ) -> tuple[Cause, ...]:
-    """Return the ``outages`` of lower layers that explain failed pairs as causes, followed by the causes of
-    the remaining pairs."""
+    """Replace the ``diagnosed`` causes of failed host pairs with the route, firewall or tunnel errors
+    (``outages``) that explain them. The causes of the remaining pairs follow."""
     explained: dict[Finding, Cause] = {}
     remaining = []
     for cause in diagnosed:
@@ -80,6 +83,7 @@ def attribute_to_lower_layers(
 
 
 def _diagnose_cleartext_traffic(matrix: Matrix) -> list[Cause]:
+    """Return one cause that names the hosts which sent unencrypted packets, or nothing if none did."""
     leaking = [host for host, sent in matrix.traffic.items() if sent.clear]
     where = "all hosts" if len(leaking) == len(matrix.hosts) > 2 else ", ".join(leaking)
     if not leaking:
@@ -150,6 +154,8 @@ def _build_cause(rule: Rule, location: str, pairs: list[DirectedPair], context: 
 
 
 def _describe_source_and_target(location: str, pairs: list[DirectedPair]) -> tuple[str, str]:
+    """Return the words for the sending and the receiving side of failed host pairs, such as ("host1", "the
+    others")."""
     if location == "all hosts":
         return "any host", "any other"
     if location.startswith("to "):
@@ -160,6 +166,8 @@ def _describe_source_and_target(location: str, pairs: list[DirectedPair]) -> tup
 
 
 def _format_mtu_fix_hint(largest: int, context: DiagnosisContext) -> str:
+    """Return advice for an MTU failure. ``largest`` is the largest packet that the underlay carried, or 0 if
+    unknown."""
     if not largest:
         # To replace a network is too costly for a guess.
         return "`fab preflight` measures the hosts' MTU; if that fits, look for a filter or a shaper"

@@ -36,7 +36,7 @@ EGRESS_STATES = FAILED, PASSED, ACCEPTED, UNMEASURED
 
 
 class PairState(StrEnum):
-    """The state of a directed pair."""
+    """The overall result of the connectivity test from one host to another, such as ok, slow or one way."""
 
     OK = "ok"
     SLOW = "slow"
@@ -141,6 +141,7 @@ class Cause:
 
     @property
     def summary(self) -> str:
+        """One line with the fault's location, its symptom, any upstream issues, and the fix."""
         issue_list = f" ({', '.join(self.issues)})" if self.issues else ""
         return f"{self.place}: {self.seen}{issue_list}: {self.fix}"
 
@@ -168,8 +169,8 @@ class OutsideReachResult:
 
 @frozen
 class EgressResult:
-    """Whether the anchor on the host ``source`` reaches a ``target`` outside the overlay. ``state`` is one of
-    `EGRESS_STATES`, and ``detail`` says why it has not passed."""
+    """The result of an outbound probe from a container on the host ``source`` to a ``target`` outside the
+    overlay. ``state`` is one of `EGRESS_STATES`, and ``detail`` says why it has not passed."""
 
     source: str
     target: str
@@ -240,7 +241,8 @@ class Matrix:
     vxlan_port: int | None = None
 
     def check_title(self, check: str) -> str:
-        """Return a check's name for people. Options and reports call VXLAN's ``udp-4789`` at any port."""
+        """Return a check's display name. The VXLAN check is always called ``udp-4789`` in options and
+        reports, but is displayed with the port in use."""
         return f"udp-{self.vxlan_port}" if check == "udp-4789" and self.vxlan_port else check
 
     @property
@@ -265,7 +267,7 @@ class Matrix:
 
     @property
     def summary(self) -> str:
-        """A short phrase that says whether the network is proven."""
+        """A short phrase that says whether the network passed the connectivity test, such as "NOT proven"."""
         if self.green:
             return f"proven, {self.without}" if self.closed else "proven"
         return "NOT proven" if self.failed else f"nothing was proven between hosts: {self.alone}"
@@ -277,14 +279,15 @@ class Matrix:
 
     @property
     def without(self) -> str:
-        """A phrase that names the drained and paused hosts that had no part in the proof; empty if there are
-        none."""
+        """A phrase that names the drained and paused Swarm nodes left out of the connectivity test; empty if
+        there are none."""
         nodes = ", ".join(f"{host} ({availability})" for host, availability in self.closed.items())
         return f"without {to_safe_line(nodes, 200)}, where no container can start" if nodes else ""
 
     @property
     def alone(self) -> str:
-        """The reason why there is no pair of hosts to prove; empty if there is a pair."""
+        """A phrase that explains that there are too few hosts for a connectivity test; empty with two or
+        more."""
         if len(self.hosts) > 1:
             return ""
         return f"{to_safe_line(self.hosts[0], 100)} is the only one here" if self.hosts else "there is none"
@@ -344,6 +347,8 @@ class Matrix:
         return PairState.UNDERLAY if underlay_failures else PairState.OVERLAY
 
     def _is_slow_or_lossy(self, pair: PairResult) -> bool:
+        """Return whether a host pair loses too many pings, or has a round-trip time far above the fleet's
+        median."""
         icmp, median = pair.checks.get("icmp"), self.median
         if icmp is None:
             return False
@@ -354,8 +359,8 @@ class Matrix:
 
 
 def list_heavy_check_peers(hosts: tuple[str, ...], source: str) -> tuple[str, ...]:
-    """List the hosts against which a host runs the `HEAVY_CHECKS` checks: all others, or the next
-    `RING_PEER_COUNT` hosts in a large fleet."""
+    """List the hosts against which ``source`` runs the costly bulk TCP and MTU checks: all others, or only
+    the next `RING_PEER_COUNT` hosts in a large fleet."""
     index = hosts.index(source)
     others = hosts[index + 1 :] + hosts[:index]
     return others if len(hosts) <= MAX_FULL_MESH_HOSTS else others[:RING_PEER_COUNT]

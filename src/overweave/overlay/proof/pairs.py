@@ -33,7 +33,8 @@ from .vxlan_state import VxlanSnapshots, gather_namespaces
 
 @frozen
 class ProofObservations:
-    """A proof's verdicts, and what else it saw that a diagnosis needs."""
+    """A connectivity test's results, with the observations needed to diagnose failures, such as FDB
+    entries."""
 
     matrix: Matrix
     context: DiagnosisContext
@@ -48,10 +49,11 @@ def prove(
     cancel: CancelFlag,
     progress: Progress,
 ) -> ProofObservations:
-    """Make the chosen checks of the overlay. A red pair raises nothing: it is in the matrix.
+    """Test connectivity between containers on every pair of hosts, on the network ``place``. Failed checks
+    are returned, not raised.
 
-    The checks are made between the containers that Overweave keeps on the network. If a host has none, or the
-    choice is ``fresh``, each host gets a probe container, which is always removed. Raises if one can't
+    The checks run between the idle anchor containers that Overweave keeps on the network. If a host has none,
+    or the choice is ``fresh``, each host gets a probe container, which is always removed. Raises if one can't
     start.
     """
     started = clock.monotonic()
@@ -66,11 +68,14 @@ def prove(
         def start_probes(
             modes: Mapping[str, str], images: Mapping[str, str], port: int = 0
         ) -> Mapping[str, str]:
+            """Start a temporary test container on each host, and return their names. ``modes`` are Docker
+            network modes by host; with a ``port``, the containers run an echo server."""
             return stack.enter_context(
                 probes.run_probe_containers(writers, modes, images=images, port=port, cancel=cancel)
             )
 
         def find_endpoint(host: str) -> ProbeEndpoint:
+            """Look up the address and the process ID of a host's test container."""
             return probes.find_endpoint(writers[host].engine, host, container_names[host], place.network)
 
         if not on_anchors:
@@ -156,6 +161,8 @@ def _merge_ip_family_verdicts(
     """Merge the IPv4 and IPv6 verdicts: a check passes only if it passes in both."""
 
     def merge_verdicts(ipv4_verdict: Verdict, ipv6_verdict: Verdict | None) -> Verdict:
+        """Return the IPv4 verdict, unless it passed and the IPv6 check failed or is missing: then return a
+        failure."""
         if not ipv4_verdict.ok or (ipv6_verdict and ipv6_verdict.ok):
             return ipv4_verdict
         return Verdict(False, f"IPv6: {ipv6_verdict.detail if ipv6_verdict else 'not measured'}")
@@ -186,6 +193,8 @@ def _select_busybox_checks(
 def _build_pair_result(
     ends: DirectedPair, checks: tuple[str, ...], verdicts: Mapping[str, Verdict], tunnels: VxlanSnapshots
 ) -> PairResult:
+    """Build the result for one (source, target) pair from its verdicts, adding the VXLAN check's if that was
+    chosen."""
     vxlan = tunnels.judge_vxlan_check(ends) if "vxlan" in checks else None
     return PairResult(*ends, {**verdicts, **({"vxlan": vxlan} if vxlan else {})}, wanted=checks)
 
@@ -193,6 +202,8 @@ def _build_pair_result(
 def _collect_isolation_results(
     hosts: Iterable[str], avoid: Iterable[str], answers: AgentResults
 ) -> Iterator[IsolationResult]:
+    """Yield, for each host and each target that must be unreachable (``avoid``), whether the host's container
+    reached it."""
     for host in hosts:
         reached = answers.reached.get(host, ())
         for target in avoid:

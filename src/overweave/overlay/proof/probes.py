@@ -73,6 +73,7 @@ def run_probe_containers(
     names = {host: make_container_name(f"overweave-probe-{run_id}", host) for host in writers}
 
     def start_probe(host: str) -> None:
+        """Create and start the temporary test container on one host."""
         engine = writers[host].engine
         try:
             engine.create_container(

@@ -31,8 +31,8 @@ and end green without a second test of egress.
 
 
 def compute_proof_fingerprint(session: Session, facts: FleetFacts) -> str:
-    """Hash the state for which a proof is valid: this network, these hosts, and their engines until they
-    restart."""
+    """Hash the machine IDs, Docker start times and network IDs. A passed connectivity test stays valid until
+    this hash changes."""
     states = []
     for host in (facts.hosts[name] for name in session.fleet.names):
         network = host.network(session.fleet.network.name)
@@ -44,8 +44,11 @@ def compute_proof_fingerprint(session: Session, facts: FleetFacts) -> str:
 def record_proof_result(
     session: Session, facts: FleetFacts, matrix: Matrix, *, is_complete: bool, deployment: bool = False
 ) -> None:
-    """Record a proof that passed with all checks (``is_complete``), or forget the last record after a failed
-    proof."""
+    """Save that the connectivity test passed with all checks (``is_complete``), or clear the saved pass after
+    a failure.
+
+    An egress failure is saved as a marker, which only the test of a ``deployment`` replaces.
+    """
     backend = backend_of(session.fleet)
     with contextlib.suppress(StoreError):
         if not deployment and backend.has_proof(session, facts, EGRESS_FAILED_MARKER):
@@ -59,12 +62,12 @@ def record_proof_result(
 
 
 def forget_proof(session: Session) -> None:
-    """Remove the record, since the network changes."""
+    """Delete the saved record that the network passed its connectivity test, since it no longer holds."""
     backend_of(session.fleet).write_proof(session, b"")
 
 
 def is_proven(session: Session, facts: FleetFacts) -> bool:
-    """Whether a green proof of exactly this state is recorded."""
+    """Return whether a passed connectivity test is on record for the current hosts, engines and network."""
     if len(session.fleet.names) < 2:
         return False
     return backend_of(session.fleet).has_proof(
@@ -73,7 +76,8 @@ def is_proven(session: Session, facts: FleetFacts) -> bool:
 
 
 def write_proof_on_hosts(session: Session, value: bytes) -> None:
-    """Write the network's proof record on every host. An empty ``value`` removes it."""
+    """Save the fingerprint of a passed connectivity test in a file on every host. An empty ``value`` removes
+    the file."""
     change = change_script(WRITE_RECORD_SCRIPT, PROOF_RECORDS, session.fleet.network.name, value.decode())
     run_parallel(
         session.fleet.names, lambda name: session.hosts[name].do(change), cancel=session.cancel
@@ -81,7 +85,8 @@ def write_proof_on_hosts(session: Session, value: bytes) -> None:
 
 
 def is_proof_on_hosts(session: Session, value: bytes) -> bool:
-    """Return whether every host has exactly this proof record for the network."""
+    """Return whether every host has saved ``value`` as the fingerprint of the network's last connectivity
+    test."""
     read_record = query_script('head -c 100 "$1/$2" 2> /dev/null', PROOF_RECORDS, session.fleet.network.name)
     outcome = run_parallel(
         session.fleet.names, lambda name: session.hosts[name].ask(read_record), cancel=session.cancel

@@ -40,15 +40,17 @@ MAX_ISOLATION_TARGETS = 5
 
 @frozen
 class ProofTarget:
-    """A network, and what is needed to prove it.
+    """The network under a connectivity test, and what the test needs to know about it.
 
-    ``mtu`` in bytes is the containers', ``underlay_mtu`` what the underlay needs for it, 0 where that is not
-    measured. ``vteps`` are the hosts' advertised addresses. ``anchors`` are the names of the anchor
-    containers, by host; ``images`` are for probes where there are none, and ``busybox`` is for pairs without
-    Python. ``avoid`` are addresses that must not answer from the network, by name. ``encryption``: None if
-    the network is not said to be encrypted, or if nobody wants to know. ``closed``: see
-    `Backend.drained`. ``transport`` says how its packets travel. ``listed``: `apply-networks` has
-    created it."""
+    ``mtu`` is the containers' MTU, and ``underlay_mtu`` what the underlay needs for it, 0 where that is not
+    measured. ``vteps`` are the hosts' advertised addresses. ``anchors`` names each host's idle container on
+    the network; ``images`` are for probe containers where there is none, and ``busybox`` is for pairs without
+    Python. ``avoid`` has the addresses that must not answer from the network, by name.
+
+    ``encryption`` is None if the network is not meant to be encrypted, or if that is not to be checked.
+    ``closed`` are the hosts of `Backend.drained`. ``transport`` says how packets travel, and ``listed`` that
+    `apply-networks` created the network.
+    """
 
     network: str
     network_id: str
@@ -97,14 +99,16 @@ def require_two_hosts(session: Session, names: Sequence[str] | None = None, host
 
 
 def refuse_without_network(session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY) -> None:
-    """Raise `Refused` if there is no network to prove, or if a container for the proof can't start."""
+    """Raise `Refused` if the connectivity test can't run: the network is missing, or a test container can't
+    start."""
     find_proof_target(session, facts, choice)
 
 
 def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> ProofTarget:
-    """Collect what is needed to prove the fleet's overlay in its current state.
+    """Collect what the connectivity test needs to know about the fleet's network: its MTU, addresses and
+    containers.
 
-    Raises `Refused` if there is no overlay, or if a container that the proof needs can't start.
+    Raises `Refused` if there is no such network, or if a container that the test needs can't start.
     """
     fleet, backend = session.fleet, backend_of(facts.fleet)
     advertise = require_advertise_addresses(facts)
@@ -159,6 +163,8 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
 def _get_expected_encryption(
     facts: FleetFacts, network: NetworkFact, transport: Transport
 ) -> ExpectedEncryption | None:
+    """Return how the network's traffic should be encrypted, by WireGuard or ESP, or None if it is not meant
+    to be."""
     if tunnel := facts.fleet.tunnel:
         outside = {name: _list_addresses_outside_tunnel(facts.hosts[name]) for name in facts.fleet.names}
         return ExpectedEncryption(outside, get_vxlan_port(facts), tunnel.port, INTERFACE, transport.ranges)
@@ -174,7 +180,8 @@ def _list_addresses_outside_tunnel(host: HostFacts) -> tuple[str, ...]:
 
 
 def find_running_anchors(facts: FleetFacts) -> dict[str, str]:
-    """Return the name of a running anchor container for each host that has one."""
+    """Return, by host, the name of the running anchor: the idle container that keeps the host on the
+    network."""
     existing = {
         name: anchor.find_anchors(facts.fleet, facts.hosts[name].engine) for name in facts.fleet.names
     }
@@ -190,6 +197,8 @@ def _gather_isolation_targets(session: Session, facts: FleetFacts, network: Netw
     """
 
     def list_targets_on_host(host: str) -> dict[str, str]:
+        """Return the addresses of a few containers on a host's other overlays, which the tested network must
+        not reach."""
         networks = facts.hosts[host].networks
         other_networks = [n.name for n in networks if n.driver == "overlay" and n.id != network.id][
             :MAX_ISOLATION_TARGETS

@@ -12,7 +12,8 @@ T = TypeVar("T", IsolationResult, OutsideReachResult)
 
 
 def merge_matrices(matrices: Sequence[Matrix]) -> Matrix:
-    """Merge the results of runs with the same hosts and checks into one matrix, which has no causes yet."""
+    """Merge the results of repeated connectivity tests with the same hosts and checks: what failed once has
+    failed. The causes are left to be diagnosed afterwards."""
     first, *others = matrices
     if not others:
         return first
@@ -69,7 +70,8 @@ def _merge_traffic(runs: Sequence[EncryptionTraffic]) -> EncryptionTraffic:
 
 
 def _keep_worst_attempts(attempts: Sequence[T], is_worse: Callable[[T], bool]) -> tuple[T, ...]:
-    """Keep the worst attempt for each source and target. A host may have missed a run."""
+    """Keep the worst reachability result for each (source, target) across repeated test runs. They are
+    matched by name, since a host may have missed a run."""
     by_ends: dict[tuple[str, str], T] = {}
     for attempt in attempts:
         if is_worse(attempt) or (attempt.source, attempt.target) not in by_ends:
@@ -78,6 +80,7 @@ def _keep_worst_attempts(attempts: Sequence[T], is_worse: Callable[[T], bool]) -
 
 
 def _merge_verdicts(runs: Sequence[Mapping[str, Verdict]], checks: Sequence[str]) -> dict[str, Verdict]:
+    """Merge a host pair's verdicts from repeated test runs into one verdict per check."""
     return {
         check: _merge_check_runs([run.get(check) for run in runs])
         for check in checks

@@ -30,17 +30,19 @@ def prove_until_settled(
     progress: Progress,
     seconds: float = SETTLE_SECONDS,
 ) -> Matrix:
-    """Repeat a proof until it passes, and return the last result.
+    """Repeat the connectivity test ``prove`` until it passes, and return the last result.
 
-    A failed proof is always repeated once, and then for up to ``seconds`` while all its causes may be
-    transient. ``repair`` is called before a repeat if all causes are wrong entries.
+    A failed test is always repeated once, and then for up to ``seconds`` while all its causes may be
+    transient. ``repair`` is called before a repeat if all causes can be fixed harmlessly, such as wrong FDB
+    entries.
     """
     last = prove()
     if not last.failed:
         return last
 
     def retry_proof() -> bool:
-        """Run the proof again, and return whether to stop retrying."""
+        """Run the connectivity test again, after a repair if one applies, and return whether to stop
+        retrying."""
         nonlocal last
         progress("", f"{_describe_retry_reason(last)}; proving again")
         if _are_all_causes_in(last, REPAIRABLE_RULES):
@@ -53,6 +55,7 @@ def prove_until_settled(
 
 
 def _describe_retry_reason(matrix: Matrix) -> str:
+    """Return a progress message that says why a failed connectivity test is repeated."""
     if _are_all_causes_in(matrix, {"names"}):
         return "some hosts don't know all names yet"
     if _are_all_causes_in(matrix, TRANSIENT_RULES):
@@ -63,6 +66,7 @@ def _describe_retry_reason(matrix: Matrix) -> str:
 
 
 def _are_all_causes_in(matrix: Matrix, rules: set[str]) -> bool:
-    """Return whether the proof has diagnosed causes, and all of them belong to ``rules``."""
+    """Return whether a connectivity test has diagnosed causes, and all come from the named diagnosis
+    ``rules``."""
     broken_rules = {cause.check or cause.rule for cause in matrix.causes}
     return bool(broken_rules) and broken_rules <= rules

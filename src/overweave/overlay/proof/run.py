@@ -28,10 +28,11 @@ from .repeated import merge_matrices
 def prove(
     session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
 ) -> Matrix:
-    """Prove the network between all hosts, and record a green proof, unless ``recording`` is false.
+    """Test connectivity between containers on all hosts, and diagnose any failures. Save the outcome for
+    later runs, unless ``recording`` is false.
 
-    The underlay is measured, too, if the ``choice`` asks for it, or if something is red. Raises `Refused` if
-    there is no network.
+    The underlay is measured too, if ``choice`` asks for it or if a check fails. Raises `Refused` if there is
+    no network.
     """
     place = find_proof_target(session, facts, choice)
     observed = _prove_overlay(session, place, choice)

@@ -103,13 +103,14 @@ def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisConte
 
 
 def _classify_fdb_entry(pair: tuple[str, str], context: DiagnosisContext) -> str:
+    """Say whether the source host's FDB entry for the target's container is missing, right or wrong."""
     entry = context.fdb[pair]
     return FDB_MISSING if not entry else FDB_RIGHT if entry == context.vteps.get(pair[1]) else FDB_WRONG
 
 
 def _collect_check_signs(pair: PairResult) -> set[str]:
-    """Return ``+check`` or ``-check`` for each chosen overlay check. The sign for UDP is inferred if that
-    check was not chosen."""
+    """Return a host pair's symptoms for diagnosis: ``+check`` for each passed overlay check, and ``-check``
+    for each failed one. The UDP result is inferred if that check was not chosen."""
     signs = {f"-{c}" if c in pair.failed else f"+{c}" for c in OVERLAY_CHECKS if c in pair.wanted}
     if not signs & {"+udp", "-udp"}:
         if signs & {"+icmp", "+connect", "+tcp", "+mtu"}:

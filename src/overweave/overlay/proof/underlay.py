@@ -74,6 +74,7 @@ def _judge_mtu(largest_size: int, mtu: int) -> Verdict:
 
 
 def _judge_vxlan_frames(path: MeasuredPath, measured: PairFacts) -> Verdict | None:
+    """Judge whether VXLAN test frames arrived on a path between two hosts. Return None if none were sent."""
     pings = path.vxlan
     if pings is None or not pings.sent:
         return None

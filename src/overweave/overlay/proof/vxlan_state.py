@@ -31,6 +31,7 @@ def gather_namespaces(
     )
 
     def read_host_namespace(name: str) -> Namespace:
+        """Read the tested network's links, FDB and neighbour entries on one host."""
         (result,) = readers[name].ask(request.query)
         found = namespaces.parse_namespaces(result, request.mark)
         if device:

@@ -50,10 +50,11 @@ class TunnelTopology:
 
 
 def plan_tunnel_topology(facts: FleetFacts) -> TunnelTopology:
-    """Decide the peers and relays of each host in the tunnel.
+    """Decide each host's WireGuard peers, and which hosts relay for pairs without a direct path.
 
-    They stay as they are if every host reaches every other one, and otherwise follow the survey. Without a
-    survey, hosts keep the endpoints that they have, and reach new hosts at their own addresses.
+    They follow preflight's reachability measurements (``facts.survey``), if there are any. Otherwise they
+    stay as they are if every host reaches every other; failing that, hosts keep the endpoints that they have,
+    and reach new hosts at their underlay addresses.
     """
     if not facts.survey and (entries := find_valid_peer_entries(facts)):
         return TunnelTopology(entries)
@@ -75,6 +76,8 @@ def plan_tunnel_topology(facts: FleetFacts) -> TunnelTopology:
     position = {name: index for index, name in enumerate(names)}
 
     def build_peer_entry(a: str, b: str) -> PeerEntry:
+        """Build host ``a``'s WireGuard peer entry for host ``b``, including the addresses that ``b`` relays
+        to."""
         served = (b, *relayed_peers.get((a, b), ()))
         allowed, kept = (
             tuple(address_by_host[name] for name in served) for address_by_host in (addresses, advertised)
@@ -103,7 +106,8 @@ def _get_advertised_addresses(facts: FleetFacts) -> dict[str, str]:
 
 
 def add_recorded_survey(facts: FleetFacts) -> FleetFacts:
-    """Return the facts with a survey made of the endpoints that the hosts have recorded for each other."""
+    """Return the facts with the hosts' configured WireGuard endpoints in place of a reachability measurement
+    (``survey``)."""
     return replace(facts, survey=TunnelSurvey(get_recorded_endpoints(facts)))
 
 
@@ -148,8 +152,8 @@ def find_valid_peer_entries(facts: FleetFacts) -> dict[str, tuple[PeerEntry, ...
 
 
 def _is_peer_entry_valid(facts: FleetFacts, name: str, entry: PeerEntry, peer: str) -> bool:
-    """Return whether a host's entry can still reach ``peer``. ``peer`` is empty for a host outside the
-    fleet."""
+    """Return whether a WireGuard peer entry on host ``name`` still leads to ``peer``. ``peer`` is empty for a
+    host outside the fleet."""
     if not peer:
         # Only a relay has more than its own address. What had this address before has another key.
         return len(entry.allowed) > 1
@@ -196,8 +200,8 @@ def _is_endpoint_outdated(facts: FleetFacts, entry: PeerEntry, peer: str) -> boo
 def prefer_recorded_endpoints(
     facts: FleetFacts, reached: Mapping[Pair, str], guessed_hosts: Collection[str]
 ) -> dict[Pair, str]:
-    """Return ``reached`` with guessed endpoints replaced by those that the tunnels have recorded, unless
-    these are outdated.
+    """Return the WireGuard endpoints by host pair (``reached``), with guesses replaced by the endpoints
+    already configured on the hosts, unless those are outdated.
 
     ``guessed_hosts`` names the hosts to and from which the endpoints are only guesses.
     """
@@ -266,7 +270,8 @@ def _choose_relays(names: tuple[str, ...], unreachable_pairs: list[Pair]) -> dic
 def _find_unnamed_peer_entries(
     facts: FleetFacts, name: str, addresses: Mapping[str, str]
 ) -> Iterator[PeerEntry]:
-    """Yield a host's peer entries for hosts that were not named in this run."""
+    """Yield a host's WireGuard peer entries for machines that are not in this run's host list. ``addresses``
+    are the listed hosts' tunnel addresses."""
     keys = {host.tunnel.key for host in facts.hosts.values()}
     named = set(addresses.values())
     for entry in facts.hosts[name].tunnel.entries:
@@ -275,7 +280,7 @@ def _find_unnamed_peer_entries(
 
 
 def list_unnamed_peers(facts: FleetFacts) -> set[str]:
-    """Return the tunnel's hosts that were not named in this run."""
+    """Return the names of the WireGuard peers that are not in this run's host list."""
     addresses = get_tunnel_ips(facts)
     return {
         to_safe_line(e.host, 60)

@@ -31,7 +31,8 @@ def list_unrouted_hosts(facts: FleetFacts) -> list[str]:
 
 
 def is_overlay_outside_tunnel(facts: FleetFacts) -> bool:
-    """Whether an overlay runs that is still to move into the tunnel."""
+    """Return whether an existing overlay is to be encrypted, but its traffic has not been switched to the
+    WireGuard tunnel yet."""
     tunnels = get_tunnels_by_host(facts).values()
     return bool(list_unrouted_hosts(facts)) and not any(
         tunnel.closed or tunnel.routes.covers_all_hosts for tunnel in tunnels
@@ -39,8 +40,8 @@ def is_overlay_outside_tunnel(facts: FleetFacts) -> bool:
 
 
 def plan_tunnel_route_update(facts: FleetFacts) -> Plan:
-    """Plan routes into the tunnel for hosts that are new or have lost theirs, once the overlay has moved into
-    it."""
+    """Plan the routes that send overlay traffic through WireGuard, for hosts that are new or have lost them
+    after the fleet switched to the tunnel."""
     if not facts.fleet.tunnel or not facts.fleet.tunnel.keeping:
         return Plan()
     ports, lacking, advertise = (
@@ -86,7 +87,8 @@ def plan_move_out_of_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
 def _plan_move_batches(
     facts: FleetFacts, order: Sequence[str], batch: Batch, *, into: bool
 ) -> Iterator[Stage]:
-    """Yield two stages for each batch of hosts: change their routes, then prove their pairs."""
+    """Yield two plan stages for each batch of hosts: route their overlay traffic ``into`` the WireGuard
+    tunnel or out of it, then test their connectivity."""
     ports, advertise = list_overlay_ports(facts), choose_advertise_addresses(facts)[0]
     previous = {name: facts.hosts[name].tunnel.routes for name in order}
     size = 1 if batch == ALL_AT_ONCE else batch.size(len(facts.fleet.hosts))

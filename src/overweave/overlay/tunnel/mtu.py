@@ -28,8 +28,8 @@ def compute_max_inner_packet(facts: FleetFacts) -> int:
 
 
 def measure_tunnel_bottleneck(session: Session, facts: FleetFacts) -> FleetFacts:
-    """Measure the smallest path MTU between the survey's endpoints, or else the tunnel's, and return the
-    facts with it."""
+    """Measure the smallest path MTU between the hosts' WireGuard endpoints, and return the facts with it.
+    Endpoints that preflight has just found take precedence over the configured ones."""
     tunnel, underlay = facts.fleet.tunnel, choose_underlay_addresses(facts)[0]
     if tunnel is None or not underlay:
         return facts

@@ -65,7 +65,8 @@ def plan_tunnel_install(facts: FleetFacts) -> Plan:
 
 @frozen
 class TunnelDeployment:
-    """The facts of all hosts, and what follows from them for the whole tunnel."""
+    """The input for planning the WireGuard tunnel: the hosts' facts, and the peers, addresses and files
+    derived from them."""
 
     facts: FleetFacts
 
@@ -119,7 +120,7 @@ def list_missing_tunnel_packages(tools: WireGuardSupport) -> tuple[str, ...]:
 
 
 def install_packages(deployment: TunnelDeployment) -> Stage:
-    """Install WireGuard where it is missing."""
+    """Plan to install the WireGuard and nftables packages where they are missing."""
     steps = []
     for name, tunnel in get_tunnels_by_host(deployment.facts).items():
         if packages := list_missing_tunnel_packages(tools := tunnel.tools):
@@ -129,7 +130,7 @@ def install_packages(deployment: TunnelDeployment) -> Stage:
 
 
 def install_tunnels(deployment: TunnelDeployment) -> Stage:
-    """Install the unit that starts the tunnel before the engine, and let each host make its key."""
+    """Plan to install or repair each host's WireGuard key and unit, which starts before Docker."""
     steps = []
     for name in deployment.facts.fleet.names:
         host = deployment.facts.hosts[name]
@@ -157,7 +158,7 @@ def install_tunnels(deployment: TunnelDeployment) -> Stage:
 
 
 def connect_tunnels(deployment: TunnelDeployment) -> Stage:
-    """Let the hosts exchange their public keys, and make their first handshakes."""
+    """Plan to exchange the hosts' WireGuard public keys, and to make their first handshakes."""
     facts, wanted = deployment.facts, deployment.connections
     hosts = get_tunnels_by_host(facts)
     if all(

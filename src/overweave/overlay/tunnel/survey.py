@@ -73,8 +73,8 @@ def survey_tunnel_paths(session: Session, facts: FleetFacts) -> FleetFacts:
 def guess_unmeasured_endpoints(
     facts: FleetFacts, reached: Mapping[Pair, str], unmeasured: Collection[str]
 ) -> dict[Pair, str]:
-    """Guess endpoints for the pairs with a host that was not measured. An empty one means that the other host
-    has to initiate."""
+    """Guess the WireGuard endpoint (HOST:PORT) for each pair that includes an unmeasured host. An empty
+    endpoint means that the target has to open the connection instead."""
     underlay = {name: advertise.address for name, advertise in choose_underlay_addresses(facts)[0].items()}
     measured = {
         b: address for (a, b), address in reached.items() if a not in unmeasured and b not in unmeasured
@@ -85,6 +85,8 @@ def guess_unmeasured_endpoints(
         return facts.hosts[name].is_behind(address) and not facts.fleet.host(name).endpoint
 
     def guess_endpoint(a: str, b: str) -> str:
+        """Guess the HOST:PORT at which ``a`` reaches WireGuard on ``b``; empty if ``b`` is behind NAT and has
+        to connect first."""
         interfaces = facts.hosts[a].interfaces
         if not is_behind_nat(b) or (
             interfaces.is_on_link(underlay[b]) and not interfaces.find_by_address(underlay[b])
@@ -191,6 +193,7 @@ def _find_package_problems(session: Session, facts: FleetFacts) -> dict[str, str
     }
 
     def check_host_packages(name: str) -> str:
+        """Return why a host can't install the tunnel's missing packages, or "" if no problem is found."""
         packages = PackageManager(facts.hosts[name].package_manager, session.clock, session.progress)
         return packages.find_install_problem(session.hosts[name], wanted[name])
 
@@ -207,6 +210,8 @@ def _look_up_endpoints(session: Session, endpoints: Mapping[str, str]) -> dict[s
         return {}
 
     def resolve_on_host(host: str) -> dict[str, str]:
+        """Resolve the DNS names of the other hosts' endpoints on this host, and return the IPv4 addresses by
+        name."""
         wanted = dict.fromkeys(name for peer, name in names.items() if peer != host)
         (result,) = session.hosts[host].ask(query_script(RESOLVE_NAMES_SCRIPT, *wanted))
         answers = dict(line.partition(" ")[::2] for line in result.stdout.splitlines())

@@ -39,6 +39,8 @@ INFERRED_REASONS = (REASON_SHARED_SUBNET, REASON_DEFAULT_ROUTE)
 
 
 def _make_advertise(interface: Interface, address: str, why: str) -> Advertise:
+    """Describe an interface's address as the one that the host advertises, with ``why`` as the reason for the
+    choice."""
     return Advertise(interface.name, address, interface.mtu, address, why)
 
 
@@ -144,6 +146,8 @@ def _list_usable_addresses(
 def _resolve_advertise_setting(
     name: str, advertise: str, interfaces: Interfaces, family: str, nodes: list[str]
 ) -> Advertise | Refused:
+    """Turn a host's `advertise:` setting, an address or an interface name, into its address, or return a
+    refusal if the host lacks it. For IPv6, a subnet shared with the Swarm ``nodes`` is preferred."""
     if is_ipv6(advertise) or (advertise[0].isdigit() and advertise.count(".") == 3):
         advertise = normalize_ip(advertise) or advertise
         if interface := interfaces.find_by_address(advertise):
@@ -246,6 +250,8 @@ def require_advertise_addresses(facts: FleetFacts) -> dict[str, Advertise]:
 
 
 def _refuse_no_tunnel_address(tunnel: Tunnel, name: str) -> Refused:
+    """Return the refusal for a host that gets no WireGuard address, because the tunnel's subnet is full or no
+    subnet is free."""
     if tunnel.subnet is None:
         message = "no private range is free on all hosts for their addresses in the tunnel"
     else:

@@ -18,8 +18,8 @@ GOSSIP_PORT_SPEC = "tcp/7946"
 
 
 def list_expected_flows(facts: FleetFacts) -> dict[str, list[ExpectedRoute]]:
-    """Return, by host, the traffic whose routes are to be looked up: to bridges, and of VXLAN, the control
-    plane and WireGuard."""
+    """Return, by host, the interface and source address that each kind of traffic should use, for comparison
+    with the actual routes: VXLAN, control plane, WireGuard, and traffic to Docker's bridges."""
     by_host = {name: list(_iter_bridge_flows(facts.hosts[name])) for name in facts.fleet.names}
     data, control = choose_advertise_addresses(facts)[0], backend_of(facts.fleet).control_addresses(facts)
     for traffic, plane_addresses, port in (
@@ -41,7 +41,7 @@ def list_expected_flows(facts: FleetFacts) -> dict[str, list[ExpectedRoute]]:
 
 
 def map_address_owners(facts: FleetFacts) -> dict[str, str]:
-    """Return the host that each address of a flow belongs to."""
+    """Map each underlay, advertised or NAT address in the fleet to its host's name."""
     known = (
         {name: advertise.address for name, advertise in choose_underlay_addresses(facts)[0].items()},
         _get_visible_addresses(facts, backend_of(facts.fleet).control_addresses(facts), control=True),
@@ -70,8 +70,11 @@ def _get_visible_addresses(
 
 
 def _has_plain_routes(facts: FleetFacts, name: str) -> bool:
-    """Whether the overlay's packets should follow the route of the advertised interface. Not while a tunnel
-    is still to come up, and not if rules lead them into it: the tunnel's own script looks those up."""
+    """Return whether a host's overlay packets should simply leave by its advertised interface.
+
+    This is false while a WireGuard tunnel has yet to come up, and if policy routing sends them into it: the
+    tunnel's own script checks those routes.
+    """
     host, tunnel = facts.hosts[name], facts.fleet.tunnel
     if host.tunnel.routes.ports:
         return False
@@ -79,14 +82,16 @@ def _has_plain_routes(facts: FleetFacts, name: str) -> bool:
 
 
 def _build_flow(traffic: Traffic, source: Advertise, peers: Iterable[str], port: str) -> ExpectedRoute:
+    """Build the expected route for one kind of traffic, from a host's address to its peers of the same IP
+    family."""
     is_ipv6 = ":" in source.address
     destinations = (peer for peer in peers if peer and peer != source.address and (":" in peer) == is_ipv6)
     return ExpectedRoute(traffic, tuple(destinations), source.interface, source.address, port)
 
 
 def _iter_bridge_flows(host: HostFacts) -> Iterator[ExpectedRoute]:
-    """Yield a flow from the host to the containers of each Docker bridge. A bridge that is down has no route
-    and no container."""
+    """Yield the expected route from the host to the containers on each Docker bridge. A bridge that is down
+    has no route and no container."""
     subnets = set(list_docker_subnets(host, "bridge"))
     routed = {(route.interface, route.destination) for route in host.interfaces.routes if not route.gateway}
     for interface in host.interfaces.all:
@@ -101,7 +106,8 @@ def _iter_bridge_flows(host: HostFacts) -> Iterator[ExpectedRoute]:
 
 
 def _sample_container_addresses(host: HostFacts, bridge: IPv4Interface) -> tuple[str, ...]:
-    """Return the address of a bridge's first container, and one address in each narrower route."""
+    """Return addresses for testing the routes to a Docker bridge: its subnet's first container address, and
+    one inside each more specific route that could divert traffic."""
     subnet = bridge.network
     routes = (*host.interfaces.routes, *host.policy_routes)
     parts = (r.destination for r in routes if r.destination.subnet_of(subnet))

@@ -36,7 +36,8 @@ class AddressSpans:
     """Networks, merged into ranges of addresses that are fast to search."""
 
     def __init__(self, networks: Iterable[IPv4Network], widened: Iterable[IPv4Network] = (), width: int = 32):
-        """``widened``: networks that count with all of the prefix of length ``width`` around them."""
+        """Merge the networks into sorted address ranges. Each network in ``widened`` is first enlarged to the
+        prefix length ``width``."""
         self._first: list[int] = []
         self._last: list[int] = []
         ranges = {_compute_address_bounds(network) for network in networks} | {
@@ -80,13 +81,14 @@ def _compute_address_bounds(subnet: IPv4Network, width: int = 32) -> tuple[int, 
 
 
 def list_needed_subnets(facts: FleetFacts) -> tuple[NeededSubnet, ...]:
-    """Return the subnets outside their containers that hosts need, each once. Those that all hosts need come
-    first."""
+    """Return the subnets that any host must be able to reach, and that Docker's networks must therefore
+    avoid. Those that all hosts need come first."""
     return deduplicate_subnets(needed for host in facts.hosts.values() for needed in host.known)
 
 
 def list_common_subnets(facts: FleetFacts) -> tuple[NeededSubnet, ...]:
-    """Return the subnets that every host needs."""
+    """Return the subnets that every host must be able to reach, such as the other hosts' and the
+    administrator's."""
     return deduplicate_subnets(
         needed for host in facts.hosts.values() for needed in host.known if needed.common
     )
@@ -105,7 +107,8 @@ def choose_free_swarm_pool(facts: FleetFacts, overlays: Sequence[IPv4Network] = 
 
 
 def is_default_pool_taken(facts: FleetFacts, overlays: Sequence[IPv4Network] = ()) -> bool:
-    """Whether a swarm with the engines' own pool might cover what a host knows."""
+    """Return whether Swarm's default address pool, 10.0.0.0/8, might collide with subnets that the hosts use
+    or reach, or with the planned ``overlays``."""
     bridges = (subnet for host in facts.hosts.values() for subnet in list_docker_subnets(host, "bridge"))
     spans = AddressSpans(
         [
@@ -155,8 +158,11 @@ def _find_free_subnet(
     distances: Sequence[int] = CLEARANCE_PREFIXES,
     avoid: Iterable[IPv4Network] = (),
 ) -> IPv4Network | None:
-    """Return the highest free subnet of these blocks, else of `SHARED_BLOCKS`. Routes to whole private ranges
-    are avoided if that leaves any subnet."""
+    """Return the highest free subnet in ``blocks``, else in `SHARED_BLOCKS`, or None if there is none.
+
+    ``lengths`` are the acceptable prefix lengths, and ``distances`` the prefix lengths to keep clear around
+    known subnets, both best first. Routes to whole private ranges are avoided if that leaves any subnet.
+    """
     needed = list_needed_subnets(facts)
     widened = [entry.subnet for entry in needed if not entry.wide]
     used = [*avoid, *_list_network_subnets(facts)]

@@ -78,7 +78,8 @@ def _determine_mtu(facts: FleetFacts) -> tuple[int | None, str]:
 
 
 def explain_underlay_choices(facts: FleetFacts) -> Iterator[str]:
-    """Yield a line for each choice that the user can't foresee, as long as it is still to be applied."""
+    """Yield messages that explain the automatically chosen addresses, tunnel endpoints and MTU, if these are
+    not obvious and not deployed yet."""
     result = collect_underlay_choices(facts)
     new = [
         choice

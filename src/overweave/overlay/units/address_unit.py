@@ -25,7 +25,8 @@ IPV6_REPLACEMENTS = {
 
 
 def render_unit_files(advertise: str, *, ipv6: bool = False) -> dict[str, str]:
-    """Return the text of the unit and its script, by path. ``advertise`` is an interface or an address."""
+    """Return the files, by path, of the systemd unit that makes Docker wait at boot for ``advertise``, an
+    interface or an address."""
     text = read_bundled_script("overlay/units/wait-for-address.sh")
     for old, new in IPV6_REPLACEMENTS.items() if ipv6 else ():
         text = text.replace(old, new)
@@ -36,7 +37,8 @@ def render_unit_files(advertise: str, *, ipv6: bool = False) -> dict[str, str]:
 
 
 def plan_unit_update(host: Host, unit: AddressUnit, address: str = "") -> list[Step]:
-    """Plan the step that installs, updates or removes the unit; none if nothing differs.
+    """Plan to install, update or remove the systemd unit that makes Docker wait for its advertised address at
+    boot.
 
     Only hosts with ``advertise`` in the inventory have the unit. It waits for the interface or address that
     the inventory names, so it stays the same when a host moves to a swarm. ``address`` is the advertised
@@ -51,8 +53,12 @@ def plan_unit_update(host: Host, unit: AddressUnit, address: str = "") -> list[S
 
 
 def plan_unit_removal(host: str, unit: AddressUnit, why: str = "the deployment created it") -> list[Step]:
+    """Plan to remove the systemd unit that makes Docker wait for its advertised address, if it is
+    installed."""
     return systemd_unit.plan_unit_removal(host, _to_installed_unit(unit), why)
 
 
 def _to_installed_unit(unit: AddressUnit) -> systemd_unit.InstalledUnit:
+    """Convert the facts of the wait-for-address unit to the generic form that the systemd unit planner
+    takes."""
     return systemd_unit.InstalledUnit(UNIT, FOLDER, unit.files, unit.enabled)

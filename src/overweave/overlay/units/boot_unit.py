@@ -40,6 +40,8 @@ def render_boot_unit_files(own_address: str, peers: Mapping[str, str]) -> dict[s
 def plan_boot_unit_install(
     host: str, unit: BootUnit, own_address: str, peers: Mapping[str, str]
 ) -> list[Step]:
+    """Plan to install or update overweave-boot.service, which rejoins the gossip and starts containers after
+    a reboot."""
     return systemd_unit.plan_unit_install(
         host, _to_installed_unit(unit), render_boot_unit_files(own_address, peers), INSTALL_REASON
     )
@@ -50,4 +52,5 @@ def plan_boot_unit_removal(host: str, unit: BootUnit) -> list[Step]:
 
 
 def _to_installed_unit(unit: BootUnit) -> systemd_unit.InstalledUnit:
+    """Convert the facts of overweave-boot.service to the generic form that the systemd unit planner takes."""
     return systemd_unit.InstalledUnit(UNIT, FOLDER, unit.files, unit.enabled)

@@ -54,8 +54,8 @@ T = TypeVar("T")
 
 
 def resolve_monitor(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
-    """Return the fleet with its monitors' options and key filled in. A new key is generated only if no host
-    has one.
+    """Return the fleet with the monitoring service's options and shared authentication key filled in. A new
+    key is generated only if no host has one.
 
     Hosts that have a monitor keep it, with its options, unless the inventory or an option says otherwise.
     """
@@ -164,7 +164,8 @@ def plan_monitor_update(facts: FleetFacts) -> Plan:
 
 
 def plan_monitor_readdress(facts: FleetFacts, *, leaves_tunnel: bool = False) -> Plan:
-    """Plan to update the hosts' addresses in the monitors' settings, and to change nothing else."""
+    """Plan to update only the hosts' addresses in the monitors' settings. With ``leaves_tunnel``, use the
+    addresses that apply once the WireGuard tunnel is removed."""
     installed = _get_installed_settings(facts)
     current = _build_wanted_settings(facts, leaves_tunnel=leaves_tunnel) if installed else {}
     wanted = {
@@ -181,6 +182,7 @@ def plan_monitor_host_removal(facts: FleetFacts, name: str, address: str) -> Pla
     staying = {*facts.fleet.names} - {name}
 
     def is_gone(host: Host) -> bool:
+        """Return whether an entry of a monitor's host list is the removed host, by name or by address."""
         has_address = bool(address) and address in (host.address, host.inner_address)
         return host.name not in staying and (host.name == name or has_address)
 
@@ -215,6 +217,7 @@ def list_unnamed_monitors(facts: FleetFacts) -> list[str]:
 
 
 def _get_installed_settings(facts: FleetFacts) -> dict[str, ProbeSettings]:
+    """Return the probe settings that each host's monitor has now, for the hosts that have any."""
     return {name: settings for name in facts.fleet.names if (settings := facts.hosts[name].monitor.settings)}
 
 

@@ -59,6 +59,8 @@ def parse_round_sample(host: str, host_time: Any, value: Any, now: float) -> Sam
 
 
 def parse_journal_events(host: str, answer: Any, now: float, skew: float) -> tuple[Event, ...]:
+    """Turn the journal lines of a host's monitor into events, oldest first. ``skew`` is how many seconds the
+    host's clock is ahead of ours."""
     lines, gap_notice = answer
     skew = skew if abs(skew) > IGNORED_SKEW_SECONDS else 0
     events = [
@@ -79,5 +81,6 @@ def parse_journal_events(host: str, answer: Any, now: float, skew: float) -> tup
 
 
 def _shift_to_local_clock(state: MonitorState, skew: float) -> MonitorState:
+    """Return a monitor's state with its timestamps converted from the host's clock to ours."""
     peers = tuple((peer, when - skew, ok) for peer, when, ok in state.peers)
     return state._replace(time=state.time - skew, peers=peers)

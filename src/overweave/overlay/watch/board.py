@@ -41,7 +41,8 @@ class SampleSource(StrEnum):
 
 @frozen
 class Event:
-    """A change at a host, or of the fleet's verdict if ``host`` is ""."""
+    """An entry in the event log of `fab watch`: a change on one host, or in the fleet's overall health if
+    ``host`` is empty."""
 
     time: float
     host: str
@@ -67,8 +68,8 @@ class Sample:
 
 @frozen
 class WatchedHost:
-    """One host on the board. It has a current ``state``, or a ``problem``, or neither before its first
-    result."""
+    """One host's row in the `fab watch` display: its latest probe results (``state``), or the ``problem``
+    that prevents them, or neither before its first result."""
 
     name: str
     source: SampleSource | None = None
@@ -171,6 +172,7 @@ class Board:
         return new_events
 
     def _apply_sample(self, sample: Sample) -> Iterator[Event]:
+        """Update a host's row from a new sample, and yield an event for each change."""
         host, state = sample.host, sample.state
         self._rows[host] = row = replace(self._rows[host], source=sample.source or self._rows[host].source)
         yield from sample.history

@@ -32,7 +32,8 @@ class ProbeSettingsRegistry:
         self._settings: dict[str, ProbeSettings] | None = None
 
     def request_facts(self) -> None:
-        """Mark the facts of all hosts as needed, and start the time limit for them."""
+        """Signal that every host's facts should now be gathered, and start the deadline for waiting for
+        them."""
         if not self.needed:
             self._deadline, self.needed = time.monotonic() + FACTS_WAIT_SECONDS, True
 

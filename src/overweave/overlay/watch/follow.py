@@ -54,6 +54,7 @@ class FleetWatcher:
 
     @property
     def view(self) -> FleetView:
+        """The latest snapshot of all hosts' states and events, as of the last `advance`."""
         return self._board.view
 
     @contextlib.contextmanager
@@ -88,6 +89,7 @@ class HostFollower:
     """Keeps a connection to one host, reconnects when it is lost, and reports the host's state."""
 
     def __init__(self, watch: FleetWatcher, name: str, since: float) -> None:
+        """Prepare to follow the host ``name``. Its monitor's journal is read from the Unix time ``since``."""
         self._watch, self._name, self._session = watch, name, watch.session
         self._agent: AgentClient | None = None
         self._lock = threading.RLock()
@@ -103,9 +105,10 @@ class HostFollower:
             self._watch.report(e)
 
     def fetch_listing(self, seconds: float) -> Listing | None:
-        """Fetch this host's list of containers for another host's round of probes; None if it is unavailable.
+        """Fetch this host's containers and published ports, as probe targets for another host. ``seconds`` is
+        the maximum age of a cached list.
 
-        This host's own thread reports why.
+        Return None if the list is unavailable; this host's own thread reports why.
         """
         if not self._lock.acquire(timeout=BUSY_SECONDS):
             return None
@@ -174,6 +177,8 @@ class HostFollower:
                 self._agent = None
 
     def _call_agent(self, method: str, *arguments: object) -> Any:
+        """Call a method of the watch program on the host, one request at a time, and return its answer.
+        Raises `ValueError` if there is none."""
         with self._lock:
             if (agent := self._agent) is None:
                 raise ValueError("the agent has ended")
@@ -237,12 +242,16 @@ class _ProbeRounds:
     through ssh."""
 
     def __init__(self, watch: FleetWatcher, name: str, ask: Callable[..., Any]) -> None:
+        """Prepare to probe from the host ``name``, and request all hosts' facts. ``ask`` calls a method of
+        the host's agent."""
         self._watch, self._name, self._ask = watch, name, ask
         self._settings: ProbeSettings | None = None
         self._due = self._began = 0.0
         watch.directory.request_facts()
 
     def run_if_due(self) -> None:
+        """Run one round of container probes on the host, if it is time and the settings are known, and report
+        the result to the watcher."""
         watch, name = self._watch, self._name
         if time.monotonic() < self._due or (settings := watch.directory.get_settings(name)) is None:
             return

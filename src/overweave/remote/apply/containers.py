@@ -60,9 +60,11 @@ def start_stopped_containers(
     pending = dict.fromkeys(previously_running, "")
 
     def has_stale_endpoints() -> bool:
+        """Return whether any container failed to start because of a leftover network endpoint."""
         return any(error in why for why in pending.values() for error in STALE_ENDPOINT_ERRORS)
 
     def try_starting_all() -> bool:
+        """Try once to start each pending container, keep the errors, and return whether none is left."""
         for container, why in tuple(pending.items()):
             try:
                 _restore_container_state(container, host, context, is_retry=bool(why))
@@ -80,11 +82,13 @@ def start_stopped_containers(
 
 
 def _wait_for_boot_unit(host: str, context: StepContext) -> None:
-    """Wait until a host's boot unit has ended, and the engine is not in one of the unit's restarts."""
+    """Wait until overweave-boot.service has finished removing stale endpoints on a host, including the Docker
+    restarts that it makes for that."""
     writer = context.writers[host]
     state_query = query("systemctl", "show", "-p", "ActiveState,Job", boot_unit.UNIT)
 
     def has_ended() -> bool:
+        """Return whether overweave-boot.service has stopped, with no further start queued."""
         state = parse_properties(writer.ask(state_query)[0].stdout)
         # While the engine restarts, the unit is inactive, but its next start is queued as a job.
         return state.get("ActiveState", "inactive") in ("inactive", "failed") and state.get("Job", "") in (

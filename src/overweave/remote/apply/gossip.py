@@ -19,12 +19,12 @@ HEARTBEAT_SECONDS = 2.0
 
 
 def join_gossip(addresses: Mapping[str, str], context: StepContext) -> list[tuple[str, ...]]:
-    """Wait until all engines gossip at their ``addresses``, and push to each those that it does not see.
+    """Wait until all Docker engines see each other in the overlay's gossip, and tell each about the members
+    that it lacks. ``addresses`` are their gossip addresses by host. Return the partitions, if the gossip was
+    split.
 
-    Islands never merge by themselves (moby#35807). A push/pull of the missing members merges them at once,
-    without a restart (measured). Returns the islands, if there was more than one.
-
-    Raises `DeadlineExceeded`, which says who does not see whom.
+    Partitions never merge by themselves (moby#35807). A push/pull of the missing members merges them at once,
+    without a restart (measured). Raises `DeadlineExceeded`, which says who does not see whom.
     """
     worst_split: list[tuple[str, ...]] = []
     timeout_text = f"not all engines see each other by gossip after {GOSSIP_SECONDS:g} s"
@@ -49,6 +49,7 @@ def join_gossip(addresses: Mapping[str, str], context: StepContext) -> list[tupl
         to_push = plan_member_pushes(views)
 
         def push_missing_members(name: str) -> None:
+            """Send one host's engine the gossip members that it does not know."""
             exchange_members(context.writers[name].stream(addresses[name], PORT), to_push[name])
 
         run_parallel(to_push, push_missing_members, cancel=context.cancel)

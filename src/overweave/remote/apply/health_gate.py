@@ -28,14 +28,17 @@ _UNIT_STATE_QUERY = query("systemctl", "show", "-p", "ActiveState,NRestarts,Main
 def pass_gate(
     step: PassGate, context: StepContext, previously_running: Mapping[str, Iterable[RunningContainer]]
 ) -> list[tuple[str, ...]]:
-    """Wait until all hosts of a gate work. Returns the groups into which the gossip was split.
-    ``previously_running`` has the containers that ran on each host when its engine restarted: they are
-    started again.
+    """Run the health check after a change: wait until the step's engines answer, see each other, and stay up.
+    Return the gossip's partitions, if it was split.
 
-    Raises an `OverweaveError`, such as `DeadlineExceeded`, that names the hosts that don't work.
+    ``previously_running`` has the containers that ran on each host when its engine restarted: they are
+    started again. Raises an `OverweaveError`, such as `DeadlineExceeded`, that names the hosts that don't
+    work.
     """
 
     def start_containers(host: str) -> None:
+        """Start the containers that ran on a host before Docker restarted. Failures raise, or are only
+        recorded if the step tolerates them."""
         if failures := start_stopped_containers(host, previously_running.get(host, ()), context):
             if not step.started:
                 raise make_not_started_error(host, failures)
@@ -77,6 +80,8 @@ def _wait_for_stable_engine(host: str, context: StepContext) -> None:
     since = context.clock.monotonic()
 
     def describe_instability() -> str:
+        """Poll docker.service, and return a message if it is down or systemd has only just restarted it;
+        empty once it is stable."""
         nonlocal last_pid, since
         (result,) = context.writers[host].ask(_UNIT_STATE_QUERY)
         state = parse_properties(result.stdout)

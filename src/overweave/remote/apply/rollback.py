@@ -21,7 +21,7 @@ from .fleet_context import Done, StepContext
 
 
 def record_undo(step: HostStep, context: StepContext, done: Done) -> None:
-    """Record on the hosts how to roll a step back, and set aside what it replaces."""
+    """Save a step's rollback scripts on the hosts before it runs, and set aside whatever it replaces."""
     if elsewhere := step.undo_elsewhere():
         other_host, other_record = elsewhere
         context.lock(other_host)
@@ -32,8 +32,8 @@ def record_undo(step: HostStep, context: StepContext, done: Done) -> None:
 
 
 def prepare_undo_commands(step: HostStep, done: Done) -> list[Change]:
-    """Return the commands that write a step's undo records on its own host, and mark that host as
-    uncommitted."""
+    """Return the commands that save a step's rollback scripts on its host, and note in ``done`` that the host
+    has changes to commit or roll back."""
     changes = []
     if (record := step.undo()) and not any(map(step.undone_by, done.steps)):
         done.uncommitted.add(step.host)
@@ -48,6 +48,7 @@ def record_undo_on_all(step: MeshStep, context: StepContext, done: Done) -> None
     """Record how to roll a step back on every host that it changes."""
 
     def record_on_host(host: str) -> None:
+        """Save the step's rollback scripts on one host, and mark that host as uncommitted."""
         for record in step.undo_on(host):
             done.uncommitted.add(host)
             context.do(host, undo.build_write_record_command(record))
@@ -59,6 +60,7 @@ def commit(hosts: list[str], context: StepContext, done: Done) -> None:
     """Make the changes of these hosts permanent."""
 
     def discard_undo_records(host: str) -> None:
+        """Delete a host's saved rollback scripts, after checking that this run still holds its lock."""
         # Without the lock, these records may be another run's.
         context.lock(host)
         context.do(host, undo.build_commit_command())
@@ -82,6 +84,7 @@ def _find_failure_causes(error: OverweaveError, context: StepContext, hosts: lis
 
 
 def _format_causes(host: str, found: Iterable[LoggedCause]) -> list[str]:
+    """Format each known failure cause on a host as two lines: the cause, and its remedy."""
     return [line for cause in found for line in (f"cause on {host}: {cause.text}", f"  -> {cause.remedy}")]
 
 

@@ -24,12 +24,15 @@ def apply(
     then: Callable[[], None] = lambda: None,
     later: Container[str] = (),
 ) -> Done:
-    """Run all steps. Raises the error of the first stage in which a host failed. Later stages then don't run,
-    except with ``go_on``. ``done`` is filled even if this raises.
+    """Run a plan's stages in order on the hosts, and return the record of completed steps. ``done`` is filled
+    even if this raises.
 
-    After an error or Ctrl-C, the changes of guarded stages are rolled back on every host that has not passed
-    its gate. The error says how that went. That also holds for an error of ``then``, which is called after
-    the last stage. The hosts of ``later`` stay uncommitted, for the next plan that is applied with ``done``.
+    Raises the error of the first stage in which a host failed. Later stages then don't run, except with
+    ``go_on``. ``then`` is called after the last stage.
+
+    After an error, also of ``then``, or after Ctrl-C, the stages that are marked for rollback (guarded) are
+    undone on every host that has not passed its health check. The error says how that went. The hosts in
+    ``later`` stay uncommitted, for the next plan that is applied with ``done``.
     """
     done = Done() if done is None else done
     failed: list[OverweaveError] = []
@@ -79,9 +82,11 @@ def apply(
 
 
 def _start_remaining_containers(context: StepContext, done: Done) -> None:
-    """Start the containers that ran before an engine restarted without a gate after it."""
+    """Start the containers that a Docker restart has stopped, on hosts where no later health check has done
+    so."""
 
     def start_on_host(host: str) -> None:
+        """Start one host's previously running containers, and record an error for those that fail."""
         if failures := start_stopped_containers(host, done.ran[host].values(), context):
             context.unstarted.append(make_not_started_error(host, failures))
 

@@ -89,7 +89,8 @@ def _report_step(step: Step, context: StepContext, done: Done) -> Iterator[None]
 
 
 def _run_file_steps(steps: Sequence[FileStep], context: StepContext, done: Done, *, guarded: bool) -> None:
-    """Run a host's file steps in one round trip. Each still runs only when its undo record is on the disk."""
+    """Run a host's file changes in one ssh round trip. With ``guarded``, each runs only once its rollback
+    script is on disk."""
     host = steps[0].host
     context.cancel.check()
     context.lock(host)
@@ -105,7 +106,8 @@ def _run_file_steps(steps: Sequence[FileStep], context: StepContext, done: Done,
 def _run_image_and_file_steps(
     image: ProvideImage, files: Sequence[FileStep], context: StepContext, done: Done, *, guarded: bool
 ) -> None:
-    """Provide an image and write files on a host at the same time.
+    """Put a Docker image on a host while writing files there. With ``guarded``, rollback scripts are saved
+    first.
 
     Both have ended when this raises, so nothing arrives while changes are rolled back.
     """
@@ -123,6 +125,7 @@ def _run_image_and_file_steps(
 
 
 def _run_step(step: Step, context: StepContext, done: Done, *, guarded: bool) -> None:
+    """Run one step of a plan according to its type. With ``guarded``, first save how to roll it back."""
     if isinstance(step, JoinGossip):
         islands = join_gossip(step.addresses, context)
         done.islands = done.islands or islands

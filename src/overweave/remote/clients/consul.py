@@ -29,8 +29,8 @@ PORT = 8500
 
 
 class _StreamHttpClient(consul.base.HTTPClient):  # type: ignore[misc]
-    """Sends py-consul's requests with the session's token: py-consul may take another from the
-    environment."""
+    """py-consul's HTTP transport over an ssh stream. It sends only the session's ACL token, since py-consul
+    may take another from the environment."""
 
     def __init__(self, session: StreamSession) -> None:
         super().__init__(PLACEHOLDER_HOST, PORT, "http")
@@ -42,6 +42,8 @@ class _StreamHttpClient(consul.base.HTTPClient):  # type: ignore[misc]
     def _request(
         self, method: str, callback: Any, path: str, params: Any = None, data: Any = None, **options: Any
     ) -> Any:
+        """Send one HTTP request without py-consul's own token header, and return what ``callback`` makes of
+        the response."""
         headers = options.get("headers") or {}
         other_headers = {
             name: value for name, value in headers.items() if name.lower() != TOKEN_HEADER.lower()
@@ -236,6 +238,7 @@ class ConsulHttp:
                 self._request_json("delete", "/v1/operator/keyring", {"Key": old})
 
     def _look_up_token(self, token: Secret) -> Json | None:
+        """Return Consul's record of an ACL token, or None if the token is unknown or ACLs are off."""
         try:
             return self._request_json("get", "/v1/acl/token/self", headers={TOKEN_HEADER: token.reveal()})
         except StoreErrorResponse as e:

@@ -41,9 +41,10 @@ class EngineApi:
 
     @contextlib.contextmanager
     def _api_call(self, doing: str, *, fine: tuple[int, ...] = ()) -> Iterator[DockerStreamClient]:
-        """Yield the SDK's client, record the block as one call, and translate its errors into ours.
+        """Yield the SDK's client, log the block as one API call described by ``doing``, and translate the
+        SDK's errors into ours.
 
-        ``fine`` are the statuses by which the engine says that there is nothing to do.
+        HTTP error statuses in ``fine`` are ignored: by them the engine says that there is nothing to do.
         """
         # Here, and not above: the SDK takes 0.1 s to load, in which the hosts can answer other questions.
         from .engine_sdk import DockerStreamClient, translate_sdk_errors
@@ -63,6 +64,7 @@ class EngineApi:
             return client.version()
 
     def info(self) -> Json:
+        """Return the engine's system information, as `docker info` does."""
         with self._api_call("reading the engine's state") as client:
             return client.info()
 
@@ -71,14 +73,17 @@ class EngineApi:
             return list(client.networks())
 
     def network(self, name: str, *, verbose: bool = False) -> Json:
+        """Inspect a network. ``verbose`` adds its services and tasks on all swarm nodes."""
         with self._api_call(f"inspecting network {name}") as client:
             return client.inspect_network(name, verbose=verbose or None)
 
     def containers(self) -> list[Json]:
+        """List all containers, including stopped ones."""
         with self._api_call("listing containers") as client:
             return list(client.containers(all=True))
 
     def container(self, name: str) -> Json:
+        """Inspect a container by its name or ID."""
         with self._api_call(f"inspecting container {name}") as client:
             return client.inspect_container(name)
 
@@ -114,6 +119,8 @@ class EngineApi:
             self._client.hang_up()
 
     def load_image(self, image: str, archive: ImageArchive, sent: Callable[[int, int], None]) -> None:
+        """Upload an image from a local archive into the engine. ``sent`` is called with the bytes sent so far
+        and the total."""
         form = image_archive.verify_archive(image, archive)
         action = f"loading image {image}"
         with self._api_call(action) as client:
@@ -178,7 +185,7 @@ class EngineApi:
             client.remove_container(name, force=True, v=True)
 
     def end_container(self, name: str) -> None:
-        """Kill a container that removes itself, and wait until it is gone."""
+        """Kill a container that was created with auto-remove, and wait until it is gone."""
         try:
             with self._api_call(f"ending container {name}", fine=(404,)) as client:
                 if client.supports_api_version(FIRST_TO_WAIT_FOR_REMOVAL):
@@ -199,10 +206,12 @@ class EngineApi:
             client.remove_network(name)
 
     def disconnect(self, network: str, endpoint: str) -> None:
+        """Force a container or a stale endpoint off a network."""
         with self._api_call(f"disconnecting {endpoint} from network {network}") as client:
             client.disconnect_container_from_network(endpoint, network, force=True)
 
     def connect(self, network: str, container: str, settings: Mapping[str, Json]) -> None:
+        """Attach a container to a network, with ``settings`` as its endpoint configuration."""
         with self._api_call(f"connecting {container} to network {network}") as client:
             body = {"Container": container, "EndpointConfig": dict(settings)}
             client.send_json(f"/networks/{network}/connect", body)
@@ -212,6 +221,7 @@ class EngineApi:
             client.remove_volume(name)
 
     def nodes(self) -> list[Json]:
+        """List the swarm's nodes."""
         with self._api_call("listing the swarm's nodes") as client:
             return list(client.nodes())
 
@@ -225,6 +235,7 @@ class EngineApi:
             return list(client.services())
 
     def service(self, id_: str) -> Json:
+        """Inspect a swarm service."""
         with self._api_call(f"inspecting service {id_}") as client:
             return client.inspect_service(id_)
 
@@ -241,6 +252,7 @@ class EngineApi:
             return list(client.get_json("/secrets"))
 
     def configs(self) -> list[Json]:
+        """List the swarm's config objects."""
         # 404: engines before 17.06 have none.
         with self._api_call("listing configs", fine=(404,)) as client:
             return list(client.get_json("/configs"))
@@ -258,6 +270,8 @@ class EngineApi:
             return []
 
     def init_swarm(self, address: str, *, port: int, pool: str = "") -> None:
+        """Create a swarm that advertises ``address``. ``port`` is VXLAN's UDP port, and ``pool`` the address
+        range for overlay subnets."""
         body = _build_node_address_fields(address)
         # Engines before 19.03 ignore the port, and those before 18.09 the pool. Preflight refuses them.
         body["DataPathPort"] = port
@@ -301,6 +315,7 @@ class EngineApi:
             client.leave_swarm(force=True)
 
     def change_node(self, node: str, version: int, spec: Mapping[str, Json]) -> None:
+        """Replace a swarm node's specification. ``version`` is the node object's current version index."""
         with self._api_call(f"changing the node {node}") as client:
             client.send_json(f"/nodes/{node}/update", spec, version=version)
 

@@ -32,7 +32,8 @@ says why."""
 
 
 class DockerStreamClient(StreamSession, docker.APIClient):  # type: ignore[misc]
-    """The SDK's client, which sends everything through our adapter."""
+    """A Docker SDK client that sends all requests over streams to the engine's socket, instead of over
+    TCP."""
 
     def __init__(self, open_stream: OpenStream) -> None:
         adapter = StreamAdapter(open_stream, timeout=CALL_TIMEOUT_SECONDS)
@@ -41,11 +42,15 @@ class DockerStreamClient(StreamSession, docker.APIClient):  # type: ignore[misc]
         )
 
     def _retrieve_server_version(self) -> Json:
-        """The SDK asks /version, for which the engine starts programs. Since 1.13 a ping tells it, too."""
+        """Return the engine's API version from /_ping, which has it since Docker 1.13.
+
+        The SDK's own way is only the fallback: it asks /version, for which the engine starts programs.
+        """
         version = self._get(self._url("/_ping", versioned_api=False)).headers.get("Api-Version", "")
         return version if re.fullmatch(r"1\.[0-9]{2}", version) else super()._retrieve_server_version()
 
     def _get(self, url: str, **kwargs: Any) -> Any:
+        """Send a GET request, by default with the shorter timeout for reads."""
         # The engine has the answer to a read ready.
         return super()._get(url, **{"timeout": READ_SECONDS} | kwargs)
 
@@ -67,6 +72,8 @@ class DockerStreamClient(StreamSession, docker.APIClient):  # type: ignore[misc]
         return self._result(self._get(url, headers=headers, timeout=REGISTRY_SECONDS), json=True)
 
     def send_json(self, path: str, body: Mapping[str, Json], **params: Any) -> Json:
+        """POST a JSON body to an API path, with ``params`` as the query string, and return the decoded
+        answer."""
         response = self._post_json(self._url(path), data=dict(body), params=params)
         return self._result(response, json=bool(response.content))
 

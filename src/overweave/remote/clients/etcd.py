@@ -76,10 +76,12 @@ class EtcdHttp:
             return {"index": int(answer.headers["X-Etcd-Index"]), "node": answer.json()["node"]}
 
     def members(self) -> list[Json]:
+        """List the servers of the etcd cluster."""
         with self._api_call("listing the servers"):
             return list(self._request_json("get", "/v2/members")["members"])
 
     def add_member(self, url: str) -> None:
+        """Add a server to the etcd cluster by its peer URL."""
         with self._api_call(f"adding the server at {url}"):
             self._send_request("post", "/v2/members", sent={"peerURLs": [url]})
 
@@ -111,6 +113,7 @@ class EtcdHttp:
             }
 
     def get(self, key: str) -> bytes | None:
+        """Return a key's value; None if the key is missing or is a directory."""
         with self._api_call(f"reading {key}"):
             found = self._read_node(key)
             return None if found.get("dir") else str(found.get("value") or "").encode()
@@ -143,7 +146,8 @@ class EtcdHttp:
             return True
 
     def _api_call(self, doing: str) -> AbstractContextManager[None]:
-        """Return a context that records its block as one call, and raises its errors as `StoreError`."""
+        """Return a context that logs its block as one API call described by ``doing``, and raises its errors
+        as `StoreError`."""
         return wrap_store_call(self._record, f"{self._where}: {doing}", self._logs)
 
     def _read_node(self, key: str, **parameters: str) -> Json:
@@ -161,6 +165,8 @@ class EtcdHttp:
     def _send_request(
         self, method: str, path: str, parameters: Fields = None, data: Fields = None, sent: Json = None
     ) -> requests.Response:
+        """Send an HTTP request with ``data`` as a form or ``sent`` as a JSON body. Raises
+        `StoreErrorResponse` for an error status."""
         response = self._session.request(
             method,
             f"http://{PLACEHOLDER_HOST}{path}",
@@ -184,6 +190,7 @@ def _build_key_path(key: str) -> str:
 
 
 def _walk_key_values(node: Json) -> Iterator[tuple[str, bytes]]:
+    """Yield the key and value of every leaf in a tree of etcd nodes."""
     if not node.get("dir"):
         yield str(node["key"]).strip("/"), str(node.get("value") or "").encode()
     for child in node.get("nodes") or ():

@@ -27,7 +27,7 @@ MAX_RESPONSE_BYTES = 32 << 20
 
 
 class EndlessAnswer(OSError):
-    """The answer is longer than any real one."""
+    """Raised when an HTTP response exceeds `MAX_RESPONSE_BYTES`, which no real one does."""
 
 
 class _QuietChannelFile(paramiko.ChannelFile):
@@ -86,6 +86,7 @@ class _StreamConnection(urllib3.connection.HTTPConnection):
         self.sock = SizeLimitedStream(stream)
 
     def putrequest(self, *arguments: Any, **more: Any) -> None:
+        """Begin a request, and reset the byte count that limits the size of its response."""
         if isinstance(self.sock, SizeLimitedStream):
             self.sock.received = 0
         super().putrequest(*arguments, **more)
@@ -99,6 +100,8 @@ class _StreamConnection(urllib3.connection.HTTPConnection):
 
 
 class _StreamConnectionPool(urllib3.HTTPConnectionPool):
+    """A pool of HTTP connections that use streams in place of sockets."""
+
     def __init__(self, open_stream: OpenStream, timeout: float) -> None:
         super().__init__("localhost", maxsize=4)
         self._open_stream = open_stream
@@ -112,7 +115,11 @@ class _StreamConnectionPool(urllib3.HTTPConnectionPool):
         return _StreamConnection(self._open_stream, self._seconds)
 
     def _get_conn(self, timeout: float | None = None) -> Any:
-        """The parent's method needs a file descriptor to see whether a connection was dropped."""
+        """Return an idle connection or a new one. A connection whose peer hung up is closed first, so that it
+        reconnects.
+
+        urllib3's own method can't do that here: it needs a file descriptor to detect the hang-up.
+        """
         try:
             connection = self.pool.get_nowait() if self.pool else None
         except queue.Empty:
@@ -132,11 +139,13 @@ class _SinglePoolManager:
         self._adapter = adapter
 
     def connection_from_host(self, *args: Any, **kwargs: Any) -> _StreamConnectionPool:
+        """Return the adapter's only pool, whichever host is asked for."""
         return self._adapter.pool
 
     connection_from_url = connection_from_context = connection_from_host
 
     def clear(self) -> None:
+        """Close the adapter's connection pool."""
         self._adapter.pool.close()
 
 
@@ -148,12 +157,15 @@ class StreamAdapter(requests.adapters.HTTPAdapter):
         super().__init__()
 
     def init_poolmanager(self, *args: Any, **kwargs: Any) -> None:
+        """Install a pool manager that gives every request this adapter's streams."""
         self.poolmanager = _SinglePoolManager(self)
 
     def proxy_manager_for(self, *args: Any, **kwargs: Any) -> Any:
+        """Return the ordinary pool manager, so that no proxy is ever used."""
         return self.poolmanager
 
     def request_url(self, request: requests.PreparedRequest, proxies: Any) -> str:
+        """Return only the path and query for the request line, ignoring proxies."""
         return str(request.path_url)
 
     def hang_up(self) -> None:
@@ -163,14 +175,18 @@ class StreamAdapter(requests.adapters.HTTPAdapter):
 
 
 class StreamSession(requests.Session):
-    """A session with this adapter alone, which reads nothing from the environment. ``more`` is for the other
-    base class of a subclass."""
+    """An HTTP session that sends every request through one `StreamAdapter`, and ignores the environment's
+    settings, such as proxies.
+
+    The keyword arguments in ``more`` are passed on to the other base class of a subclass.
+    """
 
     def __init__(self, adapter: StreamAdapter, **more: Any) -> None:
         self._adapter = adapter
         super().__init__(**more)
 
     def get_adapter(self, url: str | bytes) -> StreamAdapter:
+        """Return the same stream adapter for every URL."""
         return self._adapter
 
     @property

@@ -153,6 +153,7 @@ def stream_archive(
         raise make_unreadable_error(image, archive, e) from e
 
     def yield_with_progress() -> Iterator[bytes]:
+        """Yield the archive's chunks, and report the bytes so far to the progress callback."""
         bytes_sent = 0
         try:
             for chunk in data:
@@ -179,6 +180,7 @@ def format_import_instructions(archive: ImageArchive) -> list[str]:
 
 
 def make_unreadable_error(image: str, archive: ImageArchive, error: Exception) -> UsageError:
+    """Build the error for an image archive that can't be read, with a hint on how to create one."""
     reason = getattr(error, "strerror", None) or str(error)
     if isinstance(error, LookupError | TypeError | AttributeError):
         reason = f"its list of images can't be read: {type(error).__name__}: {error}"

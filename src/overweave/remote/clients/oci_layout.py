@@ -64,6 +64,8 @@ def _get_annotated_names(entry: Mapping[str, Any]) -> list[str]:
 
 
 def _matches_image_name(image: str, names: list[str]) -> bool:
+    """Return whether the first of an index entry's ``names`` is the image's name or tag. An unnamed entry
+    matches any image."""
     wanted = parse_image_name(image)
     return not names or names[0] == wanted.version or normalise_image_name(names[0]) == str(wanted)
 
@@ -91,6 +93,7 @@ def _walk_manifests(tar: tarfile.TarFile, files: Files, entry: Mapping[str, Any]
 
 
 def _require_blob(files: Files, digest: str) -> tarfile.TarInfo:
+    """Return the archive member that holds the blob with this digest, or raise `ValueError`."""
     return _require_member(files, _build_blob_path(digest))
 
 
@@ -99,6 +102,7 @@ def _build_blob_path(digest: str) -> str:
 
 
 def _require_member(files: Files, name: str) -> tarfile.TarInfo:
+    """Return the archive member with this name, or raise `ValueError`."""
     if name not in files:
         raise ValueError(f"it is an OCI layout, but lacks {name}")
     return files[name]

@@ -68,6 +68,7 @@ class TlsStream:
                 return result
 
     def _flush_outgoing(self) -> None:
+        """Send the buffered encrypted bytes over the underlying stream."""
         if self._to_send.pending:
             self._stream.sendall(self._to_send.read())
 

@@ -28,12 +28,12 @@ from .store.local_overlays import LocalOverlayState
 
 @frozen
 class StoreFacts:
-    """The state of the cluster store.
+    """The state of the cluster store (Consul or etcd).
 
-    ``nodes`` are the engines registered in the store, as ``address:port``. ``networks`` and ``endpoints``
-    are the ids of those in its records, None if nobody asked for them. ``admits``: the store knows the tokens
-    of agents and engines. ``refuses``: it does not accept the token of this run. ``members``, only of etcd,
-    has the address at which the others call each server, by its name.
+    ``nodes`` are the engines registered in it, as ``address:port``. ``networks`` and ``endpoints`` are the
+    IDs that Docker has stored there, None if they were not requested. ``admits`` means that the store knows
+    the ACL tokens of agents and engines, and ``refuses`` that it rejects this run's token. ``members``, only
+    for etcd, has each server's peer address by its name.
     """
 
     leader: str
@@ -47,12 +47,12 @@ class StoreFacts:
 
 @frozen
 class TunnelSurvey:
-    """How packets get from host to host, at the port of the tunnel that is to be.
+    """The result of checking whether the hosts can set up a planned WireGuard tunnel.
 
-    - ``reached`` has the HOST:PORT at which the first of two hosts reached the second one.
-    - ``unmeasured`` says why hosts did not take part.
-    - ``uninstallable`` has the hosts whose package manager does not get what the tunnel needs, and its words.
-    - ``unresolved`` has the names of endpoints that a host can't look up.
+    ``reached`` has the HOST:PORT at which the first of two hosts reached the second one's tunnel port.
+    ``unmeasured`` says why hosts did not take part. ``uninstallable`` has the package manager's error for
+    each host that can't get the tunnel's packages. ``unresolved`` has the endpoint names that a host can't
+    look up.
     """
 
     reached: Mapping[tuple[str, str], str]
@@ -106,7 +106,7 @@ class FleetFacts:
     measured_by_backend: tuple[Finding, ...] = ()
 
     def with_fleet(self, fleet: Fleet) -> FleetFacts:
-        """Return a copy of these facts with another wanted fleet."""
+        """Return a copy with the same observed facts, but with ``fleet`` as the desired configuration."""
         return replace(self, fleet=fleet)
 
     @cached_property
@@ -116,6 +116,7 @@ class FleetFacts:
 
     @property
     def ipv4_addresses(self) -> set[str]:
+        """The IPv4 addresses of all interfaces of all hosts."""
         return {address for host in self.hosts.values() for address in host.ipv4_addresses}
 
     def host_at(self, address: str) -> str:
@@ -126,12 +127,12 @@ class FleetFacts:
 
     @property
     def led_store(self) -> StoreFacts | None:
-        """The store, if it has a leader."""
+        """The cluster store's state if it has an elected leader, else None."""
         return self.store if self.store and self.store.leader else None
 
     @property
     def led_swarm(self) -> SwarmFacts | None:
-        """The swarm, if it has a leader."""
+        """The swarm's state if its managers have an elected leader, else None."""
         return self.swarm if self.swarm and self.swarm.leader else None
 
     @property
@@ -141,7 +142,8 @@ class FleetFacts:
 
     @cached_property
     def has_engine_without_token(self) -> bool:
-        """Whether an engine uses the store without its token. Access control would lock it out."""
+        """Whether any Docker engine uses the cluster store without the engines' ACL token, so that enforcing
+        ACLs would lock it out."""
         token = self.credentials.engine if self.credentials else None
         return any(
             isinstance(host.unit, DockerUnit) and host.unit.uses_store and host.credentials.running != token

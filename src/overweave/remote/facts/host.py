@@ -145,7 +145,8 @@ class HostFacts:
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:
-        """The subnets outside its containers that the host needs."""
+        """The subnets that the host itself needs to reach, and that container networks should therefore not
+        overlap."""
         return needed_subnets.list_needed_subnets(self)
 
     @property
@@ -186,10 +187,12 @@ class HostFacts:
 
     @property
     def advertised(self) -> str:
-        """The underlay address that the running engine advertises, "" without one. Its gossip listens there,
-        and others reach its containers through it, even if a deployment would now choose another address. In
-        a swarm, it is the address at which the engine receives VXLAN. Unless the user chose another one, that
-        is the address with which it joined."""
+        """The host address that the running engine advertises to other engines; "" without one.
+
+        Its gossip listens there, and other hosts reach its containers through it, even if a deployment would
+        now choose another address. In a swarm, it is the address at which the engine receives VXLAN: the
+        address with which it joined, unless the user chose another one.
+        """
         if self.member.active:
             node_certificate = self.node_certificate
             return (node_certificate.data_path if node_certificate else "") or normalize_ip(
@@ -224,12 +227,16 @@ class HostFacts:
 
 
 def _run_host_queries(reader: Reader) -> Answers:
+    """Run all read-only shell commands for a host's facts in one round trip."""
     return ask_all(reader, docker_unit.question, engine.dockerd_question, *QUESTIONS.values())
 
 
 def _query_host_and_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
-    """Ask the host and its engine at the same time. If the engine started just then, as when our call wakes
-    it through docker.socket, the one that was too early is asked again."""
+    """Run the host's shell queries and call its Docker API in parallel, and return both results.
+
+    If the engine started just then, as when our call wakes it through docker.socket, whichever of the two
+    still saw it down is repeated.
+    """
     pending_engine = start_in_background(lambda: engine.fetch_engine_facts(reader.engine))
     answers = _run_host_queries(reader)
     unit, dockerd = answers[docker_unit.question], answers[engine.dockerd_question]

@@ -45,14 +45,12 @@ what its unit has logged since the engine last stopped cleanly."""
 
 @frozen
 class HostLive:
-    """The live facts of one host.
+    """A snapshot of one host's container attachments, network namespaces and Docker log.
 
-    - ``attachments`` is None if the engine does not answer.
-    - ``host`` is the host's own namespace. ``docker`` has those in Docker's folder by name, and ``named``
-      those under `NAMED_NETNS_GLOB` by path.
-    - ``inspected`` has the endpoints of the containers that were inspected by name.
-    - ``peers``, only in a swarm, has the addresses that its engine sees in the gossip of each network, by the
-      network's id.
+    ``attachments`` is None if the engine does not answer. ``host`` is the host's own namespace. ``docker``
+    has the namespaces in Docker's folder by name, and ``named`` those under `NAMED_NETNS_GLOB` by path.
+    ``inspected`` has the endpoints of the containers that were inspected by name. ``peers``, only in a swarm,
+    has the addresses that the engine sees in each network's gossip, by network ID.
     """
 
     attachments: tuple[Attachment, ...] | None
@@ -66,13 +64,13 @@ class HostLive:
 
 @frozen
 class Live:
-    """The live facts of a fleet.
+    """A snapshot of the running overlay: every host's containers and namespaces, and the networks and
+    endpoints that the cluster has recorded.
 
-    - ``facts`` are those that `fab status` needs.
-    - ``records`` is None if the store does not answer.
-    - ``chosen`` has the addresses that a deployment would now make the engines advertise.
-    - ``assigned``, only in a swarm, has the addresses that its managers assigned, by the network's id.
-    - ``aliases``, only for doctor, has those of Compose's containers, by the endpoint's id.
+    ``facts`` are those that `fab status` needs. ``records`` is None if the store does not answer. ``chosen``
+    has the addresses that a deployment would now make the engines advertise. ``assigned``, only in a swarm,
+    has the addresses that its managers assigned, by network ID. ``aliases``, only for `fab doctor`, has the
+    DNS aliases of Compose's containers, by endpoint ID.
     """
 
     facts: FleetFacts
@@ -84,6 +82,7 @@ class Live:
 
     @property
     def fleet(self) -> Fleet:
+        """The hosts that these facts are about, with their desired configuration."""
         return self.facts.fleet
 
     def with_fleet(self, fleet: Fleet) -> Live:
@@ -92,12 +91,12 @@ class Live:
 
     @property
     def networks(self) -> Mapping[str, NetworkRecord]:
-        """The recorded overlays by id."""
+        """The overlay networks in the cluster's shared state, by ID; empty if that could not be read."""
         return self.records.networks if self.records else {}
 
     @property
     def endpoints(self) -> tuple[EndpointRecord, ...]:
-        """The recorded endpoints."""
+        """The container endpoints in the cluster's shared state; empty if that could not be read."""
         return self.records.endpoints if self.records else ()
 
     @cached_property

@@ -55,8 +55,12 @@ def parse_clock(date_output: str, sent_at: float, received_at: float) -> ClockRe
 
 @frozen
 class Machine:
-    """Facts of one host that only preflight needs. ``clock`` is None if the host's time can't be read.
-    ``no_wireguard`` says why its kernel refuses a link of WireGuard, "" if it does not, or was not asked."""
+    """A host's kernel, firewall, disks, clock, DNS, units and routing, which only the checks before a
+    deployment need.
+
+    ``clock`` is None if the host's time can't be read. ``no_wireguard`` says why its kernel refuses a
+    WireGuard link; "" if it does not, or was not asked.
+    """
 
     kernel: Kernel
     firewall: Firewall
@@ -86,7 +90,8 @@ def gather_machine(
     textfile: str = "",
     tunnel: bool = False,
 ) -> Machine:
-    """Gather the facts of a host that only preflight needs.
+    """Gather a host's kernel, firewall, disks, clock, DNS, units and routing for the checks before a
+    deployment.
 
     This takes one round trip, or two if one of ``flows`` takes an unexpected route. ``textfile`` is the
     folder for a monitor's metrics. ``tunnel`` says whether the fleet wants a WireGuard tunnel. Raises

@@ -104,6 +104,8 @@ def _list_ssh_and_dns_subnets(host: HostFacts, outside: _ExternalAddresses) -> I
 
 
 def _list_link_and_route_subnets(host: HostFacts, outside: _ExternalAddresses) -> Iterator[NeededSubnet]:
+    """Yield the subnets of a host's interfaces and routes, and its routers, skipping container bridges and
+    default routes."""
     main_addresses = {host.reached_at, host.advertised}
     for interface in host.interfaces.all:
         if interface.name not in outside.bridges:
@@ -123,6 +125,7 @@ def _list_link_and_route_subnets(host: HostFacts, outside: _ExternalAddresses) -
 
 
 def _list_connected_peers(host: HostFacts, outside: _ExternalAddresses) -> Iterator[NeededSubnet]:
+    """Yield a /32 subnet for each address outside its own containers with which the host has a connection."""
     for peer in host.peers.connected:
         if outside.has(peer):
             yield NeededSubnet(IPv4Network(peer), f"{host.name} has a connection with {peer}")

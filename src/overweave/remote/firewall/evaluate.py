@@ -119,6 +119,8 @@ class _ChainEvaluator:
         return self._known[chain.name]
 
     def _evaluate_rules(self, chain: Chain) -> _ChainOutcome:
+        """Walk a chain's rules in order, following jumps, and return whether the packet may be accepted, be
+        dropped or reach the end."""
         accepted, at_end = False, False
         drops: list[Rule] = []
         for rule in chain.rules:

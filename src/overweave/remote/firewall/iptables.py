@@ -70,6 +70,7 @@ def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
 
 
 def _build_chains(table: str, policies: dict[str, str], rules: dict[str, list[Rule]]) -> dict[str, Chain]:
+    """Combine a table's parsed policies and rules into chains by name. Only built-in chains get a hook."""
     return {
         name: Chain(
             name,

@@ -153,6 +153,8 @@ class _RulesetParser:
         yield Rule(text, tuple(conditions), RuleAction.NOTHING)
 
     def _parse_match(self, key: TableKey, raw: Json) -> Iterator[Condition]:
+        """Yield the packet conditions of one nft match statement. ``key`` is the table in which named sets
+        are looked up."""
         op, left, right = raw.get("op"), raw["left"], self._resolve_values(key, raw["right"])
         if op not in ("==", "!=", "in") or (op == "!=" and "concat" in left):
             yield UNKNOWN
@@ -245,8 +247,11 @@ def _build_conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
 
 
 def _build_concat_conditions(parts: list[Json], values: list[Json]) -> Iterator[Condition]:
-    """Yield the conditions for ``a . b`` being one of several pairs. They are necessary but not sufficient,
-    since ``a`` may fit one pair and ``b`` another."""
+    """Yield per-field conditions for matching an nft concatenation, such as ``a . b``, against a set of
+    tuples.
+
+    They are necessary but not sufficient, since ``a`` may fit one tuple and ``b`` another.
+    """
     tuples = [
         v["concat"] if isinstance(v, dict) and "concat" in v else None
         for v in map(_unwrap_set_element, values)

@@ -58,8 +58,12 @@ def choose_rule_location(dropped: PacketDrop, traffic: str, firewall: Firewall) 
 
 
 def render_transition_script(former: Openings, wanted: Openings) -> str:
-    """Render the shell script that replaces one set of rules by another. It may run twice, and from any state
-    in between: until it is done, the record has both sets."""
+    """Render the shell script that changes Overweave's firewall rules on a host from ``former`` to
+    ``wanted``.
+
+    It is safe to run again, also after an interruption: until it is done, the host's record.json lists both
+    sets of rules.
+    """
     kept = {place for place, _ in wanted.places}
     lines = [
         read_bundled_script("remote/firewall/firewall.sh"),
@@ -79,6 +83,8 @@ def render_transition_script(former: Openings, wanted: Openings) -> str:
 
 
 def _render_rules_script(openings: Openings) -> str:
+    """Render rules.sh, which adds Overweave's accept rules to a host's firewall. It also installs a systemd
+    unit if nothing else would restore them at boot."""
     lines = [read_bundled_script("remote/firewall/firewall.sh")]
     places = group_by_key(sorted(openings.places, key=lambda entry: (entry[0].words, entry[1])))
     for place, kinds in places.items():
@@ -119,6 +125,8 @@ def _format_apply_call(place: RuleLocation, rules: str) -> str:
 
 
 def _render_accept_rules(place: RuleLocation, traffic: str, openings: Openings) -> Iterator[str]:
+    """Yield the rules that accept one kind of ``traffic`` (from or to peers, or through the tunnel), in the
+    syntax of the firewall at ``place``."""
     if traffic in _TUNNEL_SIDES:
         yield _render_tunnel_rule(place, _TUNNEL_SIDES[traffic])
         return
@@ -177,6 +185,8 @@ def _render_tunnel_rule(place: RuleLocation, sides: str) -> str:
 
 
 def _render_ufw_rule(peer: str, protocol: str, ports: str, outgoing: bool) -> str:
+    """Render a rule that allows ports from or to a peer, as ufw's rule tuple and its iptables line, joined by
+    a vertical bar."""
     anywhere, ipv6_suffix = ("::/0", "6") if ":" in peer else ("0.0.0.0/0", "")
     addresses, direction = (f"{peer} any {anywhere}", "out") if outgoing else (f"{anywhere} any {peer}", "in")
     rule = (
@@ -197,6 +207,7 @@ def _render_firewalld_rule(peer: str, port: Port) -> str:
 
 
 def _format_address_match(peer: str, outgoing: bool) -> str:
+    """Return the iptables option that matches a peer: -d if ``outgoing``, else -s."""
     return f"-{'d' if outgoing else 's'} {ip_network(peer)}"
 
 

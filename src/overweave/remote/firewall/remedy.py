@@ -160,7 +160,8 @@ def format_restrict_command(
 
 
 def join_remedies(remedies: Iterable[str]) -> str:
-    """Combine several remedies for one host: the manual steps first, then one chain of commands."""
+    """Combine several suggested firewall fixes for one host into one text: the manual steps first, then the
+    shell commands joined by &&."""
     parts = list(dict.fromkeys(remedies))
     commands = " && ".join(
         part.removesuffix(NOT_PERSISTENT_COMMENT)
@@ -174,7 +175,8 @@ def join_remedies(remedies: Iterable[str]) -> str:
 
 
 def append_shell_comment(commands: str, comment: str) -> str:
-    """Append a shell comment to a remedy. A remedy that is not a command is returned unchanged."""
+    """Append a shell comment to a suggested fix. Instructions for a person, rather than commands, are
+    returned unchanged."""
     if commands.startswith(MANUAL_REMEDY_PREFIXES):
         return commands
     return f"{commands}{'; ' if commands.endswith(NOT_PERSISTENT_COMMENT) else '  # '}{comment}"
@@ -190,6 +192,7 @@ def summarize_addresses(addresses: Collection[Address]) -> list[str]:
 
 
 def _split_spec_by_protocol(spec: _RuleSpec, ports: Iterable[tuple[str, int]]) -> list[_RuleSpec]:
+    """Return one copy of a rule for each protocol in ``ports``, with that protocol's port numbers."""
     ports_by_protocol = group_by_key(dict.fromkeys(ports))
     return [
         replace(spec, protocol=protocol, ports=port_numbers)
@@ -208,6 +211,7 @@ def _list_peer_addresses(
 
 
 def _format_ufw_commands(match: _RuleSpec, *, at_top: bool) -> Iterator[str]:
+    """Yield the ufw commands that add a rule; with ``at_top``, before all existing rules."""
     # ufw numbers the rules for IPv6 after all others, and refuses to insert one among those.
     insert_verb = "prepend " if any(":" in other for other in match.others) else "insert 1 "
     start = (
@@ -229,6 +233,8 @@ def _format_ufw_commands(match: _RuleSpec, *, at_top: bool) -> Iterator[str]:
 
 
 def _format_firewalld_remedy(dropped: PacketDrop, packet: Packet, matches: Sequence[_RuleSpec]) -> str:
+    """Return the firewall-cmd commands that let a dropped packet through, or advice on where to look if it
+    needs a manual fix."""
     if packet.outgoing or packet.dnat:
         return "see `firewall-cmd --list-all-policies` and `firewall-cmd --direct --get-all-rules`"
     chain = find_dropping_chain(dropped)
@@ -319,6 +325,8 @@ def _format_insert_command(
 
 
 def _choose_iptables_program(tool: Tool, family: str, default_tool: Tool | None) -> str:
+    """Return the command for an iptables variant and IP family, such as ip6tables-legacy. The host's default
+    variant gets no suffix."""
     name = "iptables" if tool is default_tool else str(tool)
     return name.replace("ip", "ip6", 1) if family == "ip6" else name
 

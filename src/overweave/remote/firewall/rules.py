@@ -129,9 +129,12 @@ class Condition:
                 return None
 
     def _is_in_spans(self, value: int) -> bool:
+        """Return whether a port or numeric address lies in one of the condition's ranges."""
         return any(low <= value <= high for low, high in self.spans)
 
     def _matches_name(self, name: str) -> bool:
+        """Return whether an interface name is among the condition's names, in which a trailing * is a
+        wildcard."""
         return any(name == n or (n.endswith("*") and name.startswith(n[:-1])) for n in self.names)
 
 
@@ -208,8 +211,11 @@ MAX_UNMERGED_RULES = 20
 
 
 def condense_table(table: Table) -> Table:
-    """Return an equivalent table with fewer rules. With a rule for each of hundreds of hosts, each packet
-    would take long to evaluate, and each peer would need packets of its own."""
+    """Return an equivalent table in whose long chains accept rules that differ only in an address are merged.
+
+    With a rule for each of hundreds of hosts, each packet would take long to evaluate, and each peer would
+    need test packets of its own.
+    """
     long = (chain for chain in table.chains.values() if len(chain.rules) > MAX_UNMERGED_RULES)
     shorter = {chain.name: replace(chain, rules=tuple(_merge_accept_rules(chain.rules))) for chain in long}
     return replace(table, chains={**table.chains, **shorter}) if shorter else table
@@ -219,6 +225,7 @@ def _merge_accept_rules(rules: Sequence[Rule]) -> Iterator[Rule]:
     """Merge consecutive accept rules that differ only in one address. Their order does not matter."""
 
     def find_address_condition(rule: Rule) -> Condition | None:
+        """Return an accept rule's first plain match on an address; None if the rule can't be merged."""
         named = (c for c in rule.conditions if c.what in ADDRESS_FIELDS and not (c.negated or c.partial))
         return next(named, None) if rule.act is RuleAction.ACCEPT else None
 

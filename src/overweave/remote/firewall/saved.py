@@ -62,6 +62,7 @@ def parse_saved_chains(text: str, tool: Tool | None) -> dict[ChainKey, str]:
 
 
 def _parse_nft_chains(lines: list[str]) -> Iterator[tuple[str, str, str]]:
+    """Yield the family, table and name of each chain that an nftables configuration declares."""
     family = table = ""
     for line in lines:
         if match := _TABLE.match(line):
@@ -73,6 +74,7 @@ def _parse_nft_chains(lines: list[str]) -> Iterator[tuple[str, str, str]]:
 
 
 def _parse_iptables_chains(lines: list[str]) -> Iterator[tuple[str, str]]:
+    """Yield the table and name of each chain that an iptables-save file declares."""
     table = ""
     for line in lines:
         if match := re.match(rf"\*{_NAME}", line):

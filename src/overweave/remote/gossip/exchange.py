@@ -54,13 +54,15 @@ def fetch_gossip_view(reader: Reader, address: str) -> GossipView | None:
 
 
 def announce_departed_endpoints(connect: Callable[[], Stream], departed: Iterable[DepartedEndpoint]) -> None:
-    """Send one engine the serf event that containers have left. It passes that on to all others.
+    """Send one engine a serf "leave" event for each container endpoint that is gone. It gossips them to all
+    other engines.
 
-    An engine whose host died sends none, so the others still list its containers. When another container gets
-    one of these addresses behind the same VTEP, they believe that its FDB entry exists, and write none
-    (measured on 20.10.5: `Neighbor entry already present`).
+    An engine whose host died sends no such events, so the others still list its containers. When another
+    container gets one of these addresses behind the same VTEP, they believe that its FDB entry exists, and
+    write none (measured on 20.10.5: `Neighbor entry already present`).
 
-    Raises `GossipError` if the engine does not answer, and the errors of ``connect``.
+    ``connect`` opens a stream to the gossip port. Raises its errors, and `GossipError` if the engine does not
+    answer.
     """
     with use_gossip_stream(connect()) as stream:
         lamport_time = parse_event_clock(push_pull(stream))

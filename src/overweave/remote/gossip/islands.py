@@ -23,6 +23,7 @@ class GossipView:
 
     @cached_property
     def _alive_addresses(self) -> frozenset[int]:
+        """The IPv4 addresses, as integers, of the members that the engine lists as alive."""
         return frozenset(int(m.address) for m in self.members if m.alive)
 
     def find_member(self, address: IPv4Address) -> GossipMember | None:
@@ -63,7 +64,8 @@ def find_gossip_partitions(views: Mapping[str, GossipView]) -> list[tuple[str, .
 
 
 def plan_member_pushes(views: Mapping[str, GossipView]) -> dict[str, tuple[GossipMember, ...]]:
-    """Return the members to push to each host: those that it misses, as they describe themselves."""
+    """Return, by host, the gossip member entries to send it so that it learns of the peers that it does not
+    see alive. Each entry is taken from that peer's own view."""
     to_push = {}
     for name, others in find_unseen_peers(views).items():
         self_entries = (views[other].find_member(views[other].address) for other in others)

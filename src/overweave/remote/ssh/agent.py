@@ -47,6 +47,7 @@ class OrderedKeyAgent(paramiko.Agent):
         self._offered = (*mine, *(() if only else others))
 
     def get_keys(self) -> tuple[paramiko.AgentKey, ...]:
+        """Return the agent's keys to offer to the host, the configured ones first."""
         return self._offered
 
 

@@ -27,7 +27,8 @@ class OrderedChannel(paramiko.Channel):
 
     @classmethod
     def from_channel(cls, channel: paramiko.Channel) -> OrderedChannel:
-        """Change the class of a channel, because paramiko has no way to choose it."""
+        """Turn an existing channel into an `OrderedChannel` in place, because paramiko has no way to choose
+        the class of new channels."""
         channel._sending = threading.Lock()  # type: ignore[attr-defined]
         channel._ends = deque()  # type: ignore[attr-defined]
         channel.__class__ = cls
@@ -43,15 +44,21 @@ class OrderedChannel(paramiko.Channel):
         self._flush_close_messages()
 
     def shutdown(self, how: int) -> None:
+        """Shut down one or both directions under the send lock, so that a close message can't overtake the
+        EOF."""
         with self._hold_send_lock():
             super().shutdown(how)
 
     def _send(self, s: Any, m: paramiko.Message) -> int:
+        """Send data under the send lock, so that a close message can't overtake it."""
         with self._hold_send_lock():
             return super()._send(s, m)  # type: ignore[misc,no-any-return]
 
     def _close_internal(self) -> tuple[()]:
-        """Keep the messages here. The callers hold the channel's lock, and would send them too early."""
+        """Mark the channel as closed, and queue its EOF and close messages instead of returning them.
+
+        The callers in paramiko hold the channel's lock, and would send the messages too early.
+        """
         self._ends.extend(m for m in super()._close_internal() if m is not None)  # type: ignore[misc]
         return ()
 
@@ -79,6 +86,7 @@ def _wrap_close_handler(handler: Any) -> Any:
     """Wrap a message handler of paramiko, so that queued close messages are sent after it."""
 
     def handle_and_flush(channel: paramiko.Channel, message: paramiko.Message) -> None:
+        """Call paramiko's handler, then send the channel's queued close messages."""
         handler(channel, message)
         if isinstance(channel, OrderedChannel):
             channel._flush_close_messages()

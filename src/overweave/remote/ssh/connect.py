@@ -34,7 +34,7 @@ RETRY_PAUSE_SECONDS = 0.5
 
 @frozen
 class Connector:
-    """Connects to one host, any number of times."""
+    """A factory of ssh connections to one host, which handles its jump hosts, host key check and login."""
 
     host: Host
     config: fabric.Config
@@ -81,6 +81,8 @@ class Connector:
     def _reuse_or_log_in(
         self, connection: Connection, name: str, excluded: Collection[Connection] = ()
     ) -> Connection:
+        """Return a persistent connection to the same account that is not ``excluded``, or else open
+        ``connection``. A login that needed the user's answers is kept for reuse."""
         account = get_login_account(connection)
         with account.lock:
             try:
@@ -125,7 +127,7 @@ class Connector:
 
 
 def prepare_connection(host: Host, config: fabric.Config) -> Connection:
-    """Prepare a connection without opening it, or those to its jump hosts."""
+    """Build the unopened ssh connection to a host, with its keys, timeout and chain of jump hosts."""
     access = host.access
     # A fresh dictionary per host: Fabric appends key files to the one of the configuration.
     kwargs = {**config.connect_kwargs, "transport_factory": OrderedTransport}

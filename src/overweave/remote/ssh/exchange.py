@@ -93,4 +93,5 @@ def communicate_with_command(channel: paramiko.Channel, stdin: bytes, check: Abo
 
 
 def _is_drained(channel: paramiko.Channel) -> bool:
+    """Return whether a channel has no unread stdout or stderr data."""
     return not channel.recv_ready() and not channel.recv_stderr_ready()

@@ -62,9 +62,10 @@ EngineFactory = Callable[[Callable[[], Stream], Host, Recorder], Engine]
 
 
 class SshHost:
-    """A `Writer` over ssh. Commands, streams and calls to the engine may run at the same time.
+    """The ssh access to one host: runs commands as root, opens TCP connections from it, and calls its Docker
+    API. All of these may run at the same time.
 
-    The ``jump_hosts`` belong to the caller, who closes them after the hosts.
+    It implements `Writer`. The ``jump_hosts`` belong to the caller, who closes them after the hosts.
     """
 
     def __init__(
@@ -186,6 +187,7 @@ class SshHost:
         return connection is not None and connection.transport.is_active()
 
     def _require_connection(self) -> Connection:
+        """Return the open ssh connection, or raise `ConnectionProblem` if it is gone."""
         connection = self._connection
         if connection is None or not connection.transport.is_active():
             raise self._make_disconnected_error()
@@ -229,6 +231,8 @@ class SshHost:
         return channel
 
     def _encode_command_line(self, line: str, description: str) -> bytes:
+        """Encode a shell line as UTF-8. Raises `CommandFailed`, naming ``description``, if it can't be
+        encoded or has a NUL."""
         try:
             encoded = line.encode()
         except UnicodeEncodeError as e:
@@ -238,12 +242,15 @@ class SshHost:
         return encoded
 
     def _dial_engine(self) -> Stream:
+        """Open a stream to the host's Docker socket, through a relay program in a new ssh session."""
         line = f"{REQUIRE_ENGINE_RELAY}; {self._print_mark}; {build_engine_relay_line(self._sudo)}"
         channel = self._start_shell_line(line, f"dial {ENGINE_SOCKET}", password=self._password)
         self._dialed = [*(c for c in self._dialed if not c.closed), channel]
         return NoiseSkippingStream(channel, self._mark, self._make_engine_dial_error)
 
     def _make_engine_dial_error(self, output: bytes) -> ConnectionProblem:
+        """Build the error for a relay to the Docker socket that did not start, from the login shell's
+        output."""
         if parse_relay_error(output) != NO_ENGINE_RELAY:
             return self._make_non_posix_shell_error(output)
         return ConnectionProblem(
@@ -302,8 +309,8 @@ class SshHost:
     def _collect_result(
         self, command: Command, runner_exits: Iterator[CommandExit], check: AbortCheck, *, as_user: bool
     ) -> CommandResult:
-        """Return a command's result from the runner, or run the command in its own session if the runner is
-        unavailable."""
+        """Return a command's result from ``runner_exits``, the results of the host's long-lived command
+        runner. If that is unavailable, run the command in its own ssh session."""
         try:
             outcome = next(runner_exits, None) or self._run_in_own_session(command, check, as_user=as_user)
         except EndlessOutput:
@@ -318,6 +325,8 @@ class SshHost:
     def _run_via_runner(
         self, commands: Sequence[Command], check: AbortCheck, *, as_user: bool
     ) -> Generator[CommandExit, None, None]:
+        """Run commands through the host's long-lived helper program, as root unless ``as_user``, and yield
+        their exits. Yields nothing if the helper is busy or can't run."""
         sudo = () if as_user else self._sudo
         password = f"{self._password.reveal()}\n" if self._password and not as_user else ""
         full_commands = [Command((*sudo, *c.words), password.encode() + c.stdin_bytes()) for c in commands]
@@ -328,6 +337,8 @@ class SshHost:
         )
 
     def _run_in_own_session(self, command: Command, check: AbortCheck, *, as_user: bool) -> CommandExit:
+        """Run a command in a new ssh session, as root unless ``as_user``, and strip the login shell's
+        greeting from its output."""
         with closing(self._start_command(command, as_user=as_user)) as channel:
             outcome = communicate_with_command(channel, command.stdin_bytes(), check)
         if outcome.status == KILLED_STATUS:
@@ -378,7 +389,10 @@ class SshHost:
         )
 
     def _become_root(self, user: str) -> None:
+        """Find out whether sudo needs a password, and use sudo for later commands. Raises `SudoProblem`."""
+
         def run_as_user(command: Command) -> CommandResult:
+            """Run a command as the login user, without adding sudo."""
             (result,) = self._run_commands([command], as_user=True, seconds=ASK_SECONDS)
             return result
 

@@ -107,6 +107,11 @@ class KnownHostsPolicy(paramiko.MissingHostKeyPolicy):
         return tuple(dict.fromkeys([*first, *plain, *certified]))
 
     def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
+        """Verify the key or certificate that a host presents, and save a new key if that is allowed. Raises
+        `HostKeyProblem`.
+
+        paramiko calls this for every key, because its client is given no known keys.
+        """
         shown, blob = key.asbytes(), key.public_blob
         certificate = known_hosts.parse_certificate(blob.key_type, blob.key_blob) if blob else None
         self._refuse_revoked(key, certificate)
@@ -158,6 +163,7 @@ class KnownHostsPolicy(paramiko.MissingHostKeyPolicy):
                 )
 
     def _format_key_removal_hint(self, entry: KnownHostsEntry) -> str:
+        """Tell the user how to remove the host's old key from its known_hosts file."""
         if "*" in entry.hosts or "?" in entry.hosts:
             # `ssh-keygen -R` would remove the line, and so the key of all other hosts that match it.
             return f"add `,!{self._name}` to the names in {entry.file} line {entry.line}"

@@ -26,10 +26,11 @@ Gateway: TypeAlias = fabric.Connection | str | None
 
 
 def resolve_gateway(connection: fabric.Connection, destinations: tuple[Hashable, ...] = ()) -> Gateway:
-    """The gateway that ssh's configuration names, or else Fabric's.
+    """Return the last jump host or the ProxyCommand through which a host is reached, from ssh's configuration
+    or else Fabric's; None for a direct connection.
 
-    ``destinations`` are the hosts that this connection leads to: by `Host *`, a jump host may be behind
-    itself.
+    ``destinations`` are the hosts that this connection leads to. They break loops: by `Host *`, a jump host
+    may be behind itself.
     """
     if "proxyjump" not in connection.ssh_config:
         if "proxycommand" in connection.ssh_config:

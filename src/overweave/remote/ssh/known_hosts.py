@@ -56,13 +56,14 @@ def _matches_pattern(name: str, pattern: str) -> bool:
 
 @lru_cache(maxsize=1 << 16)
 def _parse_hashed_host(hosts: str) -> tuple[bytes, bytes]:
+    """Return the salt and the HMAC digest of a hashed host name in known_hosts."""
     salt, digest = map(base64.b64decode, hosts.removeprefix(HASHED_HOST_PREFIX).split("|"))
     return salt, digest
 
 
 def read_known_hosts(file: Path) -> tuple[KnownHostsEntry, ...]:
-    """Return the entries of a known_hosts file. All hosts ask at once, and only the first parses the file.
-    Raises `OSError`."""
+    """Return the entries of a known_hosts file. The parsing is locked and cached, because the threads of all
+    hosts call this at once. Raises `OSError`."""
     with _READ_LOCK:
         return _parse_known_hosts(file, file.read_text(encoding="utf-8-sig", errors="replace"))
 

@@ -69,6 +69,11 @@ class MultiFactorClient(paramiko.SSHClient):
         look_for_keys: bool,
         passphrase: str | None,
     ) -> None:
+        """Replace paramiko's login: try certificates, key files and ssh-agent's keys, and any further factors
+        that the host requires.
+
+        Raises `NeedsAgent` if the login fails while a key could not be used without ssh-agent.
+        """
         named = [Path(file).expanduser() for file in key_filenames]
         usual = [Path(file).expanduser() for file in DEFAULT_KEY_FILES + FIDO_FILES] if look_for_keys else []
         usual = [path for path in usual if path not in named and os.access(path, os.R_OK)]
@@ -76,6 +81,8 @@ class MultiFactorClient(paramiko.SSHClient):
         phrase = passphrase or password
 
         def list_candidate_keys() -> Iterator[paramiko.PKey]:
+            """Yield the private keys in the order to try them: certified, explicitly given, in ssh-agent,
+            then in the default files."""
             yield from self._load_certified_keys(named or usual, held, phrase)
             yield from filter(None, [pkey])
             yield from self._load_key_files(named, phrase)
@@ -216,6 +223,7 @@ class Connection(fabric.Connection):  # type: ignore[misc]
         self.client = MultiFactorClient(self.ssh_config.get("certificatefile", ()))
 
     def open_gateway(self) -> paramiko.ProxyCommand | paramiko.Channel:
+        """Open a channel to the host through its jump host, or start its ProxyCommand in the user's shell."""
         if not isinstance(self.gateway, str):
             channel: paramiko.Channel = self.gateway.transport.open_channel(
                 "direct-tcpip", (self.host, int(self.port)), ("", 0), timeout=self.connect_timeout

@@ -19,8 +19,10 @@ MAX_NOISE_BYTES = 1 << 16
 
 
 def make_mark() -> str:
-    """Return a random marker line that only POSIX shells print correctly: fish turns two backslashes into
-    one."""
+    """Return a random marker line that separates a login shell's greeting from a command's output.
+
+    It ends in two backslashes, so that it also exposes shells that are not POSIX: fish turns them into one.
+    """
     return rf"overweave-{token_hex(8)}\\"
 
 
@@ -32,9 +34,10 @@ def split_at_mark(data: bytes, mark: str) -> tuple[bytes, bytes | None]:
 
 
 class NoiseSkippingStream:
-    """A socket-like wrapper of a channel that skips the login shell's output up to the mark.
+    """A socket-like wrapper of an ssh channel that discards the login shell's greeting, which is all output
+    up to the marker line ``mark``.
 
-    If the mark does not come, reading or writing raises the error that ``without`` builds from that output.
+    If the marker does not come, reading or writing raises the error that ``without`` builds from that output.
     """
 
     def __init__(
@@ -47,7 +50,8 @@ class NoiseSkippingStream:
         self._rest = b""
 
     def await_mark(self) -> None:
-        """Wait until the program runs. Raises as reading does."""
+        """Discard the login shell's output up to the marker line that precedes the program's. Raises if the
+        stream ends or prints too much without it."""
         while self._seen is not None:
             chunk = self._channel.recv(1 << 12)
             self._seen += chunk
@@ -78,4 +82,5 @@ class NoiseSkippingStream:
 
     @property
     def eof_received(self) -> bool:
+        """Whether the remote end has sent EOF and this wrapper holds no unread bytes."""
         return bool(self._channel.eof_received) and not self._rest

@@ -47,6 +47,8 @@ _ACCOUNTS: dict[Hashable, LoginAccount] = {}
 
 
 def get_login_account(connection: Connection) -> LoginAccount:
+    """Return the process-wide cache of open connections and prompt answers for a connection's user and
+    host."""
     return _ACCOUNTS.setdefault(_make_account_key(connection), LoginAccount())
 
 

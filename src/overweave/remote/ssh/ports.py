@@ -85,6 +85,8 @@ class PortDialer:
 
 
 class _ForwardingServer(ThreadingTCPServer):
+    """The local TCP listener of a port forwarding, with one daemon thread for each connection."""
+
     allow_reuse_address = True
     daemon_threads = True
     block_on_close = False
@@ -92,7 +94,8 @@ class _ForwardingServer(ThreadingTCPServer):
 
 @contextlib.contextmanager
 def forward_local_port(port: int, connect: Callable[[], Stream]) -> Iterator[int]:
-    """Forward a port of loopback over streams, and return its number. 0 chooses a free one.
+    """Listen on a local loopback port during the block, and forward each connection over a new stream from
+    ``connect``. Yields the port's number; ``port`` 0 chooses a free one.
 
     Raises `UsageError` if the port is taken.
     """

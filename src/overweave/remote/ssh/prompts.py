@@ -23,11 +23,13 @@ _TERMINAL_LOCK = threading.Lock()
 
 
 class Queued(Exception):
-    """Other hosts are still asking. Hang up, `acquire_terminal`, and connect again."""
+    """Raised when a login waits too long for the terminal, because other hosts are prompting the user. The
+    caller should hang up, call `acquire_terminal`, and connect again."""
 
 
 class LoginPrompts:
-    """The questions of one login. ``who`` begins each, as in ``ops@web1``. ``batch`` is ssh's `BatchMode`.
+    """Answers the password and second-factor prompts of one ssh login. ``who`` labels each prompt, as in
+    ``ops@web1``. ``batch`` is ssh's `BatchMode`.
 
     ``remembered`` has the answers of an earlier login to this host, which are tried first. They are removed
     if the host refuses them, and each answer that the host accepts is added.
@@ -47,8 +49,8 @@ class LoginPrompts:
 
     @contextmanager
     def track_login(self) -> Iterator[None]:
-        """Enclose one login. Once the login has the terminal, it keeps it until the block ends, so that a
-        host's questions stay together."""
+        """Mark the block as one ssh login, and release the lock on the user's terminal only at its end, so
+        that one host's prompts stay together."""
         try:
             yield
         finally:
@@ -133,6 +135,7 @@ class LoginPrompts:
         return answer
 
     def _check_not_interrupted(self) -> None:
+        """Raise if the run was cancelled or this login has already ended."""
         self._cancel.check()
         if self._ended:
             raise Interrupted("the login has ended")

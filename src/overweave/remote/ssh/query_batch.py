@@ -40,7 +40,8 @@ class QueryBatch:
         return results
 
     def format_for_log(self, combined: CommandResult) -> str:
-        """Return the combined output for the log, without the marks and with private answers redacted."""
+        """Return the combined output for the log, without the random separators and with the output of
+        private queries redacted."""
         pieces = combined.stdout.split(f"\n{self._mark} ")
         for number, query in enumerate(self._queries[: len(pieces)]):
             if query.private:

@@ -34,7 +34,8 @@ REQUIRE_ENGINE_RELAY = f"test -x {PERL} || command -v docker > /dev/null || exec
 
 @cache
 def load_relay_script(name: str) -> str:
-    """Return the Perl source of a relay: its own part that connects, and the part that all relays share."""
+    """Return the Perl program that relays between an ssh session and a socket: the script ``name``, which
+    connects, plus the shared code that copies the data."""
     return read_bundled_script(name) + read_bundled_script("remote/ssh/carry.pl")
 
 
@@ -56,7 +57,8 @@ def build_engine_relay_line(sudo: tuple[str, ...] = ()) -> str:
 
 
 def build_port_relay_line(mark: str, address: str, port: int) -> str:
-    """A line for a POSIX shell that connects to a TCP port. It prints the mark, or why it can't connect."""
+    """Return a POSIX shell line that relays stdin and stdout to a TCP port, with Perl or else bash. It first
+    prints ``mark`` once it is connected, or why it can't connect."""
     command = Command((PERL, "-e", load_relay_script(PORT_RELAY_SCRIPT), mark, address, str(port)))
     bash = Command(("bash", "--norc", "-c", BASH_PORT_RELAY, "bash", mark, address, str(port)))
     return (

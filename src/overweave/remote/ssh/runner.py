@@ -77,7 +77,8 @@ class CommandRunner:
             self._busy.release()
 
     def _ensure_started(self, session: OpenSession, check: AbortCheck) -> paramiko.Channel | None:
-        """Return the channel to the program, starting it if necessary, or None if the host can't run it."""
+        """Return the channel to the Perl program that runs commands on the host, starting it if necessary;
+        None if the host can't run it."""
         channel = self._channel
         # What has come between two commands is no answer. A job of the login shell may have printed it.
         if channel and not (channel.closed or channel.eof_received or channel.recv_ready()):
@@ -108,6 +109,8 @@ class CommandRunner:
 
 
 def _encode_request(command: Command, *, continues_batch: bool) -> bytes:
+    """Encode a command and its input as a frame for run-commands.pl. ``continues_batch`` marks all but the
+    first command of a batch, which stops at a failure."""
     words, stdin = "".join(f"{word}\0" for word in command.words).encode(), command.stdin_bytes()
     return FRAME_HEADER.pack(continues_batch, len(words), len(stdin)) + words + stdin
 
@@ -122,6 +125,7 @@ def _send_all(channel: paramiko.Channel, data: bytes, check: AbortCheck) -> None
 
 
 def _read_command_exit(channel: paramiko.Channel, check: AbortCheck) -> CommandExit:
+    """Read one command's exit status, stdout and stderr from the remote runner's reply frame."""
     status, stdout_size, stderr_size = FRAME_HEADER.unpack(_read_exactly(channel, FRAME_HEADER.size, check))
     if stdout_size + stderr_size > MAX_OUTPUT_BYTES:
         raise EndlessOutput
@@ -143,6 +147,8 @@ def _read_exactly(channel: paramiko.Channel, size: int, check: AbortCheck) -> by
 
 
 def _receive_chunk(channel: paramiko.Channel, size: int, check: AbortCheck) -> bytes:
+    """Wait for up to ``size`` bytes from a channel, calling ``check`` between tries so that it can abort the
+    wait."""
     while True:
         check()
         with suppress(TimeoutError):

@@ -67,7 +67,8 @@ class SessionPool:
         )
 
     def close(self) -> None:
-        """End all sessions. On a connection that is not kept, its end does that."""
+        """Close the sessions on persistent connections, and release the pool's additional connections. Other
+        sessions end with their connection."""
         with self._lock:
             sessions = list(self._on_kept)
         for session in sessions:

@@ -74,8 +74,11 @@ class OpenSshConfig(paramiko.SSHConfig):
         self.configuration, self._options = configuration, tuple(options)
 
     def lookup(self, hostname: str) -> paramiko.SSHConfigDict:
-        """Tokens are replaced only in the paths of keys. Raises `UsageError` if ssh refuses its
-        configuration."""
+        """Return a host's settings as the ssh program resolves them.
+
+        Tokens such as %h are expanded only in the paths of keys. Raises `UsageError` if ssh refuses its
+        configuration.
+        """
         values = resolve_ssh_config(hostname, self.configuration, self._options)
         settings = paramiko.SSHConfigDict(
             {key: values[key][0] for key in PASSTHROUGH_OPTIONS if key in values}

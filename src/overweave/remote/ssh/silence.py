@@ -59,7 +59,7 @@ class KeepaliveSocket:
         """The first bytes from the other end, or those of a ProxyCommand that ends without any."""
 
     def watch(self, ask: Callable[[], None]) -> None:
-        """Start to detect silence.
+        """Start sending keepalives when idle, and raising `Silence` if the other end stops answering.
 
         ``ask`` sends a message that the other end must answer. The reading thread calls it.
         """

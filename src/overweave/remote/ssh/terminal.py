@@ -19,6 +19,7 @@ TICK_SECONDS = 0.1
 
 
 def can_prompt() -> bool:
+    """Return whether the user can be asked for a secret, at a terminal or through SSH_ASKPASS."""
     return bool(_find_askpass_program()) or _has_terminal()
 
 

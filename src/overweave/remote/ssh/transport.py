@@ -53,6 +53,7 @@ class _OrderedChannelMap(ChannelMap):
         self._opening = threading.local()
 
     def put(self, chanid: int, chan: paramiko.Channel) -> None:
+        """Register a new channel as an `OrderedChannel`, and remember that this thread is opening it."""
         self._opening.channel = OrderedChannel.from_channel(chan)
         super().put(chanid, chan)
 
@@ -130,7 +131,8 @@ class OrderedTransport(paramiko.Transport):
         return self.is_active()
 
     def _send_keepalive_request(self) -> None:
-        """Ask for something that every ssh server has to answer, if only with a no."""
+        """Send a keepalive request, which every ssh server has to answer, if only with a refusal. Does
+        nothing during a key exchange."""
         # Not while keys are exchanged: this thread has to read the new ones.
         if self.clear_to_send.is_set():
             request = paramiko.Message()
@@ -140,12 +142,15 @@ class OrderedTransport(paramiko.Transport):
             self._send_user_message(request)  # type: ignore[attr-defined]
 
     def _parse_disconnect(self, m: paramiko.Message) -> None:
+        """Save the reason in the server's disconnect message, then let paramiko handle the message."""
         m.get_int()
         self.last_words = m.get_text()
         m.rewind()
         super()._parse_disconnect(m)  # type: ignore[misc]
 
     def _parse_channel_open_failure(self, m: paramiko.Message) -> None:
+        """Save the server's reason for refusing a channel under that channel's number, then let paramiko
+        handle the message."""
         # paramiko keeps one reason at a time, and gives it to whichever thread asks first.
         number, code, text = m.get_int(), m.get_int(), m.get_text()
         self._not_opened[number] = NotOpened(

@@ -34,7 +34,8 @@ class BaseStep(ABC):
 
     @property
     def asks(self) -> str:
-        """A question that the user has to confirm by name, whatever else was confirmed; "" without one."""
+        """A statement that the user must confirm separately before this step may run, such as that a host is
+        gone for good; "" if there is none."""
         return ""
 
 
@@ -48,12 +49,12 @@ class HostStep(BaseStep):
 
     @abstractmethod
     def undo(self) -> UndoRecord | None:
-        """Return the record by which the host rolls the step back, or None if there is nothing to roll back.
-        See also `no_undo`."""
+        """Return the rollback script to save on the host before the step runs, or None if there is nothing to
+        roll back. See also `no_undo`."""
 
     def undo_elsewhere(self) -> tuple[str, UndoRecord] | None:
-        """Return another host that has to roll something back for this step, with its undo record, or
-        None."""
+        """Return the name of a second host that takes part in rolling this step back, and the script that it
+        must run; None if there is none."""
         return None
 
     def undone_by(self, earlier: BaseStep) -> bool:
@@ -61,14 +62,14 @@ class HostStep(BaseStep):
         return False
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
-        """Return the command that backs up what the step replaces, and the record that removes the backup
-        once the changes are committed. Return None if nothing needs a backup."""
+        """Return the command that backs up what the step replaces, and the cleanup script that deletes the
+        backup once the changes are committed. Return None if nothing needs a backup."""
         return None
 
 
 @frozen
 class MeshStep(BaseStep):
-    """A step that changes its ``hosts`` together: its ``host`` is ""."""
+    """A plan step that changes several ``hosts`` together instead of one, so its ``host`` is ""."""
 
     @property
     @abstractmethod
@@ -81,7 +82,7 @@ class MeshStep(BaseStep):
 
     @abstractmethod
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
-        """Return the records by which one host rolls back its part of the step."""
+        """Return the scripts by which one host rolls back its part of this multi-host step."""
 
 
 def no_undo(reason: str) -> Callable[[HostStep], None]:

@@ -36,6 +36,7 @@ _REMOVE_SCRIPT = render_unit_removal(UNIT, routed.BGP_FOLDER, add_temporary_path
 
 
 def render_bgp_unit() -> str:
+    """Return the text of the systemd unit that runs Overweave's BIRD routing daemon."""
     paths = {"config": CONFIG, "folder": bgp.RUN_FOLDER, "socket": bgp.SOCKET}
     return render_template("remote/steps/bgp.service.j2", name=bgp.NAME, agent=routed.UNIT, **paths)
 
@@ -47,6 +48,7 @@ class InstallBird(InstallPackages):
     listed_in = PACKAGES
 
     def run(self, context: StepContext) -> None:
+        """Install the BIRD routing daemon, then stop and disable the distribution's bird.service."""
         try:
             super().run(context)
         except CommandFailed as e:
@@ -71,8 +73,11 @@ class RemoveBird(RemovePackages):
 
 @frozen
 class RunBgp(FileStep):
-    """Give BIRD its ``config``, and wait for a session in each family of the ``routers``. Sessions whose
-    settings stay the same go on. ``there``: the host has our BIRD already."""
+    """Start or reload the BIRD daemon that announces a host's container subnets (``slices``), and wait for a
+    BGP session in each IP family of the ``routers``.
+
+    Sessions whose settings stay the same go on. ``there`` means that the host has our BIRD already.
+    """
 
     config: Secret = field(repr=False)
     slices: tuple[str, ...]
@@ -84,6 +89,7 @@ class RunBgp(FileStep):
         return f"{'update' if self.there else 'install'} {UNIT}: {what}"
 
     def change(self) -> Change:
+        """Return the command that writes BIRD's configuration and unit, and reloads or starts it."""
         return build_unit_install(
             UNIT,
             {UNIT_FILE: render_bgp_unit()},
@@ -92,7 +98,11 @@ class RunBgp(FileStep):
         )
 
     def run(self, context: StepContext) -> None:
+        """Apply BIRD's configuration, and wait until each IP family has an established BGP session."""
+
         def describe_missing_sessions() -> str:
+            """Name the routers of each IP family that has no BGP session at all; "" if every family has
+            one."""
             down = bgp.find_down_sessions(
                 ask_all(context.writers[self.host], bgp.sessions_question)[bgp.sessions_question],
                 self.routers,
@@ -112,20 +122,26 @@ class RunBgp(FileStep):
         )
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores BIRD's previous files, or removes the service if it is
+        new."""
         if not self.there:
             return UndoRecord("file", _REMOVE_SCRIPT)
         return make_unit_restore_record(UNIT, FILES, "reload-or-restart")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        """Return the command that backs up BIRD's files, and the script that later deletes the backups; None
+        on a first installation."""
         return plan_file_backups(FILES) if self.there else None
 
 
 @frozen
 class RemoveBgp(Removal, FileStep):
-    """Stop Overweave's BIRD and remove its files, so that the routers forget the host's slice."""
+    """Stop Overweave's BIRD and remove its files, so that the routers drop their routes to the host's
+    container subnet."""
 
     def __str__(self) -> str:
         return f"remove {UNIT}, so that the routers forget the slice"
 
     def change(self) -> Change:
+        """Return the command that stops BIRD and deletes its unit and configuration."""
         return change_script(_REMOVE_SCRIPT)

@@ -41,8 +41,8 @@ FORGET_SECONDS = 30.0
 
 @frozen
 class AwaitAgent(QuorumChange):
-    """Wait until the store's agent on a host has joined the servers. If it ``votes``, wait until raft counts
-    its vote and it has caught up with them. ``others`` are hosts with servers."""
+    """Wait until a host's Consul agent has joined the cluster. With ``votes``, also wait until it is a raft
+    voter and has caught up with the servers on the hosts ``others``."""
 
     others: tuple[str, ...] = ()
     votes: bool = False
@@ -53,6 +53,8 @@ class AwaitAgent(QuorumChange):
         return "wait until its agent has joined the servers"
 
     def run(self, context: StepContext) -> None:
+        """Poll the host's Consul agent until it has joined, and register it again if the catalog has it under
+        an old ID."""
         # Read first how far the new server must get: a store in use is written to all the time.
         target_index = max((_fetch_commit_index(context.consul(host)) for host in self.others), default=0)
         store = context.consul(self.host)
@@ -60,6 +62,8 @@ class AwaitAgent(QuorumChange):
         missing = "its agent does not answer"
 
         def describe_join_problem() -> str:
+            """Return why the Consul agent has not joined yet, or "" if it has. Also repairs a stale ID, and
+            raises if the agent keeps crashing."""
             nonlocal missing
             try:
                 agent = store_facts.fetch_agent_info(store)
@@ -103,6 +107,8 @@ class RetireServer(QuorumChange):
             return
 
         def stop_when_gone() -> None:
+            """Wait until the other servers no longer list this server, then stop it and delete its raft
+            data."""
             _await_departure(self, context)
             context.do(self.host, wipe_command)
 
@@ -118,6 +124,7 @@ class RemovePeer(RemoveServer):
     if unknown. ``host`` has a server that stays."""
 
     def run(self, context: StepContext) -> None:
+        """Force the lost server out of Consul's raft configuration and gossip."""
         _force_remove_server(context.consul(self.host), self)
 
 
@@ -132,6 +139,7 @@ class ForgetQuorum(QuorumChange, StopsStore):
         return "stop its server, and delete its copy of the store"
 
     def run(self, context: StepContext) -> None:
+        """Stop the host's Consul server and delete its raft data."""
         context.do(self.host, build_raft_wipe_command(self.run_as))
 
 
@@ -149,13 +157,14 @@ class RecoverQuorum(QuorumChange, StopsStore):
         return "restart its server as the only voter (raft/peers.json)"
 
     def run(self, context: StepContext) -> None:
+        """Restart the Consul server with a peers.json that lists only itself."""
         peers = json.dumps([{"id": self.id, "address": self.address, "non_voter": False}])
         context.do(self.host, build_raft_recovery_command(self.run_as, peers.encode()))
 
 
 @frozen
 class CheckVersion(HostStep):
-    """Check the version in an image: it must be a valid upgrade from those that are ``running``."""
+    """Check that the Consul version in ``image`` is an allowed upgrade from all ``running`` versions."""
 
     image: str
     running: tuple[str, ...]
@@ -203,6 +212,7 @@ class ForgetAgent(Removal):
             store.force_leave(self.agent)
 
         def is_agent_gone() -> bool:
+            """Return whether the agent has left both Consul's gossip and its catalog."""
             known = {member.name for member in store_facts.fetch_members(store) if not member.gone}
             return self.agent not in known | {node.name for node in store_facts.fetch_catalog_nodes(store)}
 
@@ -219,7 +229,8 @@ class ForgetAgent(Removal):
 def _find_agent_problem(
     step: AwaitAgent, store: ClusterStore, agent: store_facts.ConsulAgentInfo, target_index: int
 ) -> str:
-    """Return why an agent has not fully joined the store yet, or "" if it has."""
+    """Return why a Consul agent has not fully joined the cluster yet, or "" if it has. A server must have
+    applied the raft log up to ``target_index``."""
     if not store.leader():
         return "its agent has no leader"
     if agent.server != step.votes:
@@ -238,6 +249,7 @@ def _find_agent_problem(
 
 
 def _fetch_commit_index(store: ClusterStore) -> int:
+    """Return a Consul server's raft commit index; 0 if it does not answer or is only a client."""
     with contextlib.suppress(StoreError):
         raft = store_facts.fetch_agent_info(store).raft
         return raft.commit_index if raft else 0
@@ -250,6 +262,8 @@ def _await_departure(step: RetireServer, context: StepContext) -> None:
     started_at = context.clock.monotonic()
 
     def has_departed() -> bool:
+        """Return whether the retiring server has left raft and the gossip, and force it out if it is
+        overdue."""
         for other in step.others:
             with contextlib.suppress(StoreError):
                 store = context.consul(other)

@@ -45,6 +45,7 @@ class RunContainer(HostStep):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """The container's name if this step replaces it, and so interrupts it; otherwise empty."""
         return (self.name,) if self.replace else ()
 
     def run(self, context: StepContext) -> None:
@@ -79,6 +80,8 @@ class RunContainer(HostStep):
         context.retry(create_and_start, also=(ENDPOINT_EXISTS_ERROR,))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the replaced container, or else removes the new container
+        and its new volumes."""
         if self.replace:
             return UndoRecord("engine", render_restore_container(self.name))
         volumes = "".join(
@@ -88,11 +91,15 @@ class RunContainer(HostStep):
         return UndoRecord("engine", render_undo_call(f"remove container {shlex.quote(self.name)}") + volumes)
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        """Return the command that stops and renames the old container, and the script that deletes it on
+        commit; None if nothing is replaced."""
         return plan_container_backup(self.name) if self.replace else None
 
 
 @frozen
 class StartContainer(HostStep):
+    """A plan step that starts an existing container."""
+
     name: str
 
     def __str__(self) -> str:
@@ -102,6 +109,7 @@ class StartContainer(HostStep):
         context.engine(self.host).start_container(self.name)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that stops the container again."""
         return UndoRecord("engine", f"docker stop {shlex.quote(self.name)} > /dev/null\n")
 
 
@@ -116,6 +124,7 @@ class StopContainers(MoveStep):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """The containers that this step takes down."""
         return self.names
 
     def run(self, context: StepContext) -> None:
@@ -178,6 +187,8 @@ class StartContainers(MoveStep):
 
 @frozen
 class RemoveContainer(Removal):
+    """A plan step that removes a container by force, with its anonymous volumes."""
+
     name: str
     destructive = True
 
@@ -186,6 +197,7 @@ class RemoveContainer(Removal):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """The container that this step takes down."""
         return (self.name,)
 
     def run(self, context: StepContext) -> None:
@@ -206,10 +218,11 @@ class RemoveVolume(Removal):
 
 @frozen
 class FinishBoot(MoveStep):
-    """Run the boot unit again, in the background."""
+    """Rerun overweave-boot.service in the background, to start the containers that Docker gave up on."""
 
     def __str__(self) -> str:
         return "start the containers that Docker has given up, as after a boot"
 
     def run(self, context: StepContext) -> None:
+        """Restart overweave-boot.service without waiting for it."""
         context.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))

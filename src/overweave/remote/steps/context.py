@@ -68,10 +68,12 @@ class StepContext:
         return wait_until(condition, what=what, seconds=seconds, clock=self.clock, host="", hint=hint, **pace)
 
     def wait_out(self, problem: Callable[[], str], seconds: float, hint: str, **pace: float) -> None:
-        """Wait until ``problem`` returns "". Raises `DeadlineExceeded` with its last text."""
+        """Poll ``problem``, which describes what is still wrong, until it returns "". After ``seconds``,
+        raise `DeadlineExceeded` with its last text and ``hint``. ``pace`` sets the polling intervals."""
         last_problem = ""
 
         def is_resolved() -> bool:
+            """Check for the problem again, remember its description, and return whether it is gone."""
             nonlocal last_problem
             return not (last_problem := problem())
 
@@ -81,17 +83,19 @@ class StepContext:
             raise DeadlineExceeded(last_problem or e.message, hint=hint) from e
 
     def retry(self, act: Callable[[], object], *, also: Sequence[str] = ()) -> None:
-        """Call ``act`` until it succeeds, for some seconds. It is repeated after an internal error of the
-        engine (status 500), and after an error that has one of the words in ``also``.
+        """Call ``act``, and repeat it for some seconds after an internal error of the Docker engine (status
+        500), or an error whose message contains a text in ``also``.
 
-        An engine with a stuck thread (see `anchor`) reaches its store at one try and not at the next. An
-        engine in a swarm gives up after 20 s if no manager attaches the container in time, as happens on a
-        busy machine with a manager that was just promoted ("context deadline exceeded"). A join of
-        the gossip that hangs for 30 s outlasts two such tries. So there are always at least three.
+        An engine with a thread stuck in a deleted namespace (see `anchor`) reaches its cluster store at one
+        try and not at the next. An engine in a swarm gives up after 20 s if no manager attaches the container
+        in time, as happens on a busy machine with a manager that was just promoted ("context deadline
+        exceeded"). A join of the gossip that hangs for 30 s outlasts two such tries. So at least three are
+        allowed.
         """
         tries = 0
 
         def count_and_attempt() -> bool:
+            """Count one more try, run the action, and return True unless it raises."""
             nonlocal tries
             tries += 1
             act()
@@ -121,6 +125,7 @@ class StepContext:
         error: EngineError | None = None
 
         def is_condition_met() -> bool:
+            """Evaluate the condition. A temporary engine error is remembered, and counts as False."""
             nonlocal error
             try:
                 error = None
@@ -158,6 +163,7 @@ def ignore_store_errors(request: Callable[[], V]) -> Callable[[], V | None]:
     wait for."""
 
     def try_request() -> V | None:
+        """Return the request's result, or None if it raises `StoreError`."""
         with suppress(StoreError):
             return request()
         return None

@@ -89,6 +89,7 @@ class DetachContainer(HostStep):
         context.retry(lambda: _ensure_disconnected(engine, self.network, self.container))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that reconnects the container with its former settings."""
         name, networks_template = (
             shlex.quote(self.container),
             "{{range $k, $_ := .NetworkSettings.Networks}}{{println $k}}{{end}}",
@@ -113,6 +114,7 @@ class ReattachContainer(HostStep):
 
     @property
     def _reconnect_step(self) -> ReconnectContainer:
+        """The `ReconnectContainer` step that does the work, with the detached container's former settings."""
         detach_step = self.detached
         return ReconnectContainer(
             self.host, self.why, detach_step.container, detach_step.network, detach_step.settings
@@ -122,6 +124,7 @@ class ReattachContainer(HostStep):
         self._reconnect_step.run(context)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that disconnects the container from the new network."""
         return _make_disconnect_record(self.detached.network, self.detached.container)
 
 
@@ -154,10 +157,12 @@ class ConnectContainer(HostStep):
         )
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that disconnects the container again."""
         return _make_disconnect_record(self.network, self.container)
 
 
 def _make_disconnect_record(network: str, container: str) -> UndoRecord:
+    """Return a rollback script that forces a container off a network, and ignores failures."""
     words = shlex.join(("docker", "network", "disconnect", "-f", network, container))
     # The container may not have been connected yet.
     return UndoRecord("engine", f"{words} > /dev/null 2>&1\ntrue\n")
@@ -219,12 +224,14 @@ class HoldAddresses(Repair):
         return f"mark {abbreviate_names(self.addresses)} of {self.subnet} as taken in the store"
 
     def run(self, context: StepContext) -> None:
-        """Set the addresses in the subnet's mask by compare-and-swap.
+        """Mark the addresses as assigned in the subnet's bitmap in the cluster store, by compare-and-swap.
 
-        Engines change the mask, too: it is read again if another one wrote to it in the meantime.
+        Engines change the bitmap, too, so it is read again after a conflict.
         """
 
         def try_mark_addresses() -> bool:
+            """Try once to mark the addresses as assigned in the store. Return False if an engine changed the
+            bitmap meanwhile."""
             old = context.store.get(self.key)
             try:
                 if old is None:
@@ -359,8 +366,12 @@ def _make_disconnected_error(
     cause: BaseException,
     connect_error: OverweaveError,
 ) -> OverweaveError:
-    """The error that says how to connect the container by hand. An interrupted run prints little more than
-    "interrupted", so then it is shown as progress, too."""
+    """Build the error for a container that could not be reconnected, with the command that connects it by
+    hand.
+
+    If ``cause`` is an interruption, also print that command, because such a run shows little more than
+    "interrupted".
+    """
     problem = f"{step.container} is disconnected from {step.network_name}"
     command = _format_connect_command(step.network_name, step.container, settings)
     if isinstance(cause, Interrupted | KeyboardInterrupt):

@@ -65,9 +65,12 @@ class RestartEngine(HostStep):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """What this step takes down for a moment: the engine, and the containers that stop with it."""
         return ("engine", *self.stops)
 
     def run(self, context: StepContext) -> None:
+        """Restart Docker. If its gossip address changes, keep it stopped until the other engines have
+        forgotten the old address."""
         writer = context.writers[self.host]
         if self.former:
             context.progress(
@@ -78,6 +81,8 @@ class RestartEngine(HostStep):
         _restart_engine(writer)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that starts the stopped containers again, after another engine restart
+        if the configuration changed."""
         start = f'sh "${{0%/*}}/take-back" start {shlex.join(self.stops)}\n' if self.stops else "true\n"
         return UndoRecord("engine" if self.same else "restart", start)
 
@@ -98,9 +103,12 @@ class UpgradeEngine(HostStep):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """What this step takes down for a moment: the engine, and the containers that stop with it."""
         return ("engine", *self.stops)
 
     def run(self, context: StepContext) -> None:
+        """Run the upgrade command, restart Docker if needed, and raise unless it then has the wanted
+        version."""
         writer = context.writers[self.host]
         try:
             run_with_restart_lock(writer, change_script(self.command))
@@ -126,8 +134,11 @@ class UpgradeEngine(HostStep):
 
 @frozen
 class ProvideImage(HostStep):
-    """Upload an image from an archive. Without one, make `OWN_IMAGE` on the host, and pull any other.
-    ``otherwise`` is what the user can do so that the image is not needed."""
+    """Put an image on a host: upload it from ``archive`` if there is one, else pull it, or build it there if
+    it is Overweave's `OWN_IMAGE`.
+
+    ``otherwise`` is advice for a failed pull: what the user can do so that the image is not needed.
+    """
 
     image: str
     archive: ImageArchive | None = None
@@ -142,6 +153,7 @@ class ProvideImage(HostStep):
         return self.archive is None and self.image != OWN_IMAGE
 
     def run(self, context: StepContext) -> None:
+        """Upload, pull or build the image, and show the progress of large uploads."""
         if self.archive is None:
             return self._pull_image(context) if self.pulls else self._build_image(context)
         reported_quarters = 0
@@ -163,7 +175,7 @@ class ProvideImage(HostStep):
             raise Refused(message, host=self.host, hint=hint) from e
 
     def unavailable(self, error: EngineError) -> tuple[str, str]:
-        """Return the message and the remedy for an error of the image's registry."""
+        """Return the error message and the advice to show when the image can't be pulled."""
         reason = error.message.removeprefix(f"pulling image {self.image}: ")
         entry = json.dumps({self.image: "FILE"})
         archive = (
@@ -186,6 +198,7 @@ class ProvideImage(HostStep):
             raise CommandFailed(str(self), e.status, e.output, host=self.host, hint=hint) from e
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that removes the image again."""
         return UndoRecord("engine", _REMOVE_IMAGE.format(shlex.quote(self.image)))
 
 
@@ -226,10 +239,14 @@ def _restart_engine(writer: Writer) -> None:
 
 
 def _await_gossip_expiry(address: str, peers: Mapping[str, str], context: StepContext) -> None:
-    """Wait until no peer lists a member at this address. Until then they refuse its name at any other one
-    ("Conflicting address"), and an engine that hears so leaves the gossip for good."""
+    """Wait until none of the ``peers`` lists a gossip member at an engine's old ``address``.
+
+    Until then they refuse the engine's name at a new address ("Conflicting address"), and an engine that is
+    refused leaves the gossip for good.
+    """
 
     def is_forgotten_by_all() -> bool:
+        """Return whether no peer's gossip still lists a member at the old address."""
         views = context.each(peers, lambda name: fetch_gossip_view(context.writers[name], peers[name]))
         return not any(
             peer_view and peer_view.find_member(IPv4Address(address)) for peer_view in views.values()

@@ -42,6 +42,7 @@ class AddMember(QuorumChange):
 
     def run(self, context: StepContext) -> None:
         def add_if_missing(store: EtcdStore) -> None:
+            """Add the new etcd member, unless the cluster already has one at its address."""
             if all(member.address.rpartition(":")[0] != self.address for member in fetch_members(store)):
                 store.add_member(format_peer_url(self.address))
 
@@ -59,6 +60,8 @@ class MoveMember(QuorumChange):
         return f"tell the store that its server moves to {self.address}"
 
     def run(self, context: StepContext) -> None:
+        """Change the etcd member's peer URL to its new address, with retries."""
+
         def update_peer_url(store: EtcdStore) -> None:
             for member in fetch_members(store):
                 if member.name == self.host:
@@ -73,6 +76,7 @@ class RemoveMember(RemoveServer):
 
     def run(self, context: StepContext) -> None:
         def remove_if_listed(store: EtcdStore) -> None:
+            """Remove the etcd member if the cluster still lists it."""
             if any(member.id == self.id for member in fetch_members(store)):
                 store.remove_member(self.id)
 

@@ -61,6 +61,7 @@ class FileStep(HostStep):
         """Return the command that carries out the step."""
 
     def run(self, context: StepContext) -> None:
+        """Run the step's single command on its host."""
         context.do(self.host, self.change())
 
 
@@ -74,9 +75,11 @@ class RecordBefore(FileStep):
         return "record its present state, so that `destroy-overlay` can restore it"
 
     def change(self) -> Change:
+        """Return the command that saves the host's pre-deployment state in before.json."""
         return write_file(RECORD_PATH, self.before.text(), mode="600", folder_mode="700")
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that deletes the saved pre-deployment state."""
         return UndoRecord("file", f"rm -f {RECORD_PATH}\n")
 
 
@@ -101,11 +104,14 @@ class WriteFile(FileStep):
         return f"{'change' if self.previous else 'write'} {self.path}"
 
     def change(self) -> Change:
+        """Return the command that writes the file atomically, and removes any systemd drop-in that it
+        replaces."""
         if self.replaces:
             return write_file(self.path, self.content, self.replaces, then=REPLACE_DROP_IN_SCRIPT)
         return write_file(self.path, self.content)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the previous text, or deletes the file if it is new."""
         if not (self.previous or self.replaces):
             return _make_file_removal_record(self.path, with_folder=self.new_folder)
         former = self.replaces or self.path
@@ -131,11 +137,15 @@ class WriteSecret(FileStep):
         return f"{'change' if self.there else 'write'} {self.path}, readable only by root"
 
     def change(self) -> Change:
+        """Return the command that writes the root-only file, and makes the cluster store reload it if
+        requested."""
         return write_file(
             self.path, self.content, mode=SECRET_FILE_MODE, then=RELOAD_STORE_SCRIPT if self.reload else ""
         )
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the secret file's backup, or deletes the file if it is
+        new."""
         if not self.there:
             return _make_file_removal_record(self.path, with_folder=self.new_folder)
         path, backup_path = shlex.quote(self.path), shlex.quote(self.path + ASIDE_SUFFIX)
@@ -143,6 +153,8 @@ class WriteSecret(FileStep):
         return UndoRecord("file", f"[ ! -e {backup_path} ] || mv {backup_path} {path}{reload_suffix}")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        """Return the command that backs up the existing secret on the host, and the script that deletes the
+        backup on commit; None for a new file."""
         if not self.there:
             return None
         # The secret is copied on the host: it must not get into an undo record, nor into this process.
@@ -162,6 +174,7 @@ class RemoveFile(Removal, FileStep):
         return f"remove {self.path}"
 
     def change(self) -> Change:
+        """Return the command that deletes the file, and its empty folder if requested."""
         return change_script(REMOVE_FILE_SCRIPT, self.path, "yes" if self.with_folder else "")
 
 
@@ -186,5 +199,7 @@ def write_file(
 
 
 def _make_file_removal_record(path: str, *, with_folder: bool) -> UndoRecord:
+    """Return a rollback script that deletes a file, and with ``with_folder`` also its folder if that is then
+    empty."""
     folder = f"rmdir $(dirname {shlex.quote(path)}) 2> /dev/null\n" if with_folder else ""
     return UndoRecord("file", f"rm -f {shlex.join((path, f'{path}.new'))}\n{folder}true\n")

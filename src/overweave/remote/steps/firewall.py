@@ -46,11 +46,13 @@ class ChangeFirewall(FileStep):
         return f"let {firewalls} pass {only}{'; '.join(parts)}"
 
     def change(self) -> Change:
+        """Return the command that replaces Overweave's former firewall rules with the wanted rules."""
         # By standard input: the rules for hundreds of hosts are too large for a command line.
         return change_script(
             'eval "$(cat)"', stdin=render_transition_script(self.former, self.wanted).encode()
         )
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the former firewall rules, after all other rollbacks."""
         # An engine needs the ports to leave its swarm.
         return UndoRecord("last", render_transition_script(self.wanted, self.former))

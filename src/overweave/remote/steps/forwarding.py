@@ -91,7 +91,8 @@ class RepairFdb(Repair):
         return f"on network {self.network}: {'; '.join(parts)}"
 
     def run(self, context: StepContext) -> None:
-        """Write and delete the entries in one round trip. Nothing happens if the namespace is gone.
+        """Write and delete the overlay's FDB and neighbour entries in one round trip. Nothing happens if its
+        namespace is gone.
 
         Each entry is four lines of standard input: as arguments, 2,500 entries are more than Linux takes in
         one argument of ``sh -c`` (128 KiB).

@@ -70,12 +70,14 @@ class AnnounceLeft(Removal):
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
 
     def run(self, context: StepContext) -> None:
+        """Send the host's engine gossip "leave" events for the containers of an engine that is gone."""
         announce_departed_endpoints(lambda: context.writers[self.host].stream(self.address, PORT), self.gone)
 
 
 @frozen
 class ProvePairs(BaseStep):
-    """Test all pairs of some hosts. Unlike a health gate, it makes no change permanent."""
+    """A plan step that tests container connectivity between every two of ``hosts``. Unlike the health check
+    `PassGate`, it does not commit pending changes."""
 
     hosts: tuple[str, ...]
 

@@ -43,11 +43,10 @@ _REMOVE_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE_SUFFIX} {PRIVATE_KEY}.next\n"
 
 @frozen
 class ConnectTunnel(MeshStep):
-    """Give every host the public keys and the addresses of the others, and wait until all have answered.
+    """Configure every host's WireGuard peers, and wait until all have completed a handshake.
 
-    ``entries`` has the other hosts that each one knows, without the keys that are still to be made.
-    ``previous`` is the text that says so on each host now. ``relayed``: how the hosts are connected that
-    don't reach each other, in words.
+    ``entries`` has each host's peers, without the public keys that are still to be generated. ``previous`` is
+    each host's present peers.conf. ``relayed`` describes how hosts that don't reach each other are connected.
     """
 
     entries: Mapping[str, tuple[PeerEntry, ...]] = field(repr=False)
@@ -56,6 +55,7 @@ class ConnectTunnel(MeshStep):
 
     @property
     def hosts(self) -> tuple[str, ...]:
+        """The hosts whose WireGuard peers this step configures."""
         return tuple(self.entries)
 
     def __str__(self) -> str:
@@ -98,6 +98,8 @@ class ConnectTunnel(MeshStep):
         context.each(self.entries, await_handshakes)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        """Return the rollback script that restores a host's previous WireGuard peers; none if it had no
+        peers."""
         # A new tunnel goes with all that it knows.
         previous_peers = self.previous.get(host)
         return (
@@ -109,11 +111,12 @@ class ConnectTunnel(MeshStep):
 
 @frozen
 class RouteOverlay(MeshStep):
-    """Send the packets of some hosts' overlay through the tunnel, or past it. Both ends of a pair change at
-    once, because a kernel may drop what arrives by another path than its answer would take.
+    """Route some hosts' overlay traffic into the WireGuard tunnel, or out of it again.
 
-    ``moving`` are the hosts whose turn it is. ``inside`` has the addresses of those that are in the tunnel
-    afterwards, with all their pairs. ``previous`` is what each host that takes part had before the plan.
+    Both hosts of a pair change at once, because a kernel may drop what arrives by another path than its
+    answer would take. ``moving`` are the hosts that this step switches. ``inside`` has the addresses of the
+    hosts that use the tunnel with all peers afterwards. ``previous`` has each participating host's routes
+    from before the plan.
     """
 
     moving: tuple[str, ...]
@@ -123,6 +126,7 @@ class RouteOverlay(MeshStep):
 
     @property
     def hosts(self) -> tuple[str, ...]:
+        """The hosts whose routes into the tunnel this step sets."""
         return tuple(self.previous)
 
     def compute_routes(self, host: str) -> RoutesConfig:
@@ -136,6 +140,8 @@ class RouteOverlay(MeshStep):
         return f"send the overlay of {abbreviate_names(self.moving)} {path} the tunnel"
 
     def run(self, context: StepContext) -> None:
+        """Set and verify the routes into the WireGuard tunnel on all participating hosts in parallel."""
+
         def apply_routes(host: str) -> None:
             context.do(
                 host,
@@ -147,6 +153,7 @@ class RouteOverlay(MeshStep):
         context.each(self.hosts, apply_routes)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        """Return the rollback script that restores a host's previous routes into the tunnel."""
         text = shlex.quote(self.previous[host].text())
         return (
             UndoRecord("last", f"[ ! -e {ROUTES_SCRIPT} ] || printf %s {text} | sh {ROUTES_SCRIPT} set\n"),
@@ -166,6 +173,7 @@ class ReplaceTunnelKeys(MeshStep):
 
     @property
     def hosts(self) -> tuple[str, ...]:
+        """The hosts that get a new WireGuard key."""
         return tuple(self.keys)
 
     def __str__(self) -> str:
@@ -173,12 +181,15 @@ class ReplaceTunnelKeys(MeshStep):
 
     def run(self, context: StepContext) -> None:
         def run_key_script(target_host: str, *arguments: str) -> CommandResult:
+            """Run one action of tunnel-key.sh, which rotates WireGuard keys, on a host."""
             return context.do(
                 target_host,
                 change_script(read_bundled_script("remote/steps/tunnel-key.sh"), FOLDER, *arguments),
             )
 
         def replace_key(host: str, old_key: str) -> None:
+            """Generate a new WireGuard key on one host, prepare its peers for it, and switch the host and the
+            peers over."""
             context.progress(host, "a new key for the tunnel")
             new_key = _require_public_key(host, run_key_script(host, "make"))
             peers = [peer for peer, peers_text in self.previous.items() if old_key in peers_text]
@@ -190,6 +201,8 @@ class ReplaceTunnelKeys(MeshStep):
             replace_key(host, key)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        """Return the rollback script that restores a host's old WireGuard key and peers, and the script that
+        deletes the spare keys on commit."""
         restore = _RESTORE_OLD_KEY.format(shlex.quote(self.keys[host])) + render_rewrite_files(
             {PEERS: self.previous[host]}
         )
@@ -198,6 +211,7 @@ class ReplaceTunnelKeys(MeshStep):
 
 
 def _require_public_key(host: str, answer: CommandResult) -> str:
+    """Return the WireGuard public key in a command's output, or raise `OverweaveError` for the host."""
     try:
         return parse_public_key(answer.stdout)
     except ValueError:

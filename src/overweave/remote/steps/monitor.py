@@ -20,7 +20,8 @@ from .units import RemoveUnit, add_temporary_paths, build_unit_install, render_u
 
 
 def restart_monitor(context: StepContext, host: str, *obsolete_files: str) -> None:
-    """Enable and restart the monitor, then delete the ``obsolete_files`` that only the former one wrote."""
+    """Enable and restart a host's connectivity monitor service, then delete the ``obsolete_files`` that only
+    its previous instance wrote."""
     # The monitor tells systemd when it listens at its ports, and this waits for that.
     start = f"start_unit restart {UNIT} 90 && exec rm -f -- {shlex.join(obsolete_files)}\n"
     try:
@@ -37,9 +38,13 @@ def build_monitor_removal(host: str, why: str, textfile: str) -> RemoveUnit:
 
 @frozen
 class RunMonitor(HostStep):
-    """Write the monitor's ``files`` (text by path), start it again, and wait until it runs. ``there``: the
-    host has one, which ``runs`` or not. ``textfile`` and ``former_textfile`` are the paths to which the new
-    one and the old one write their metrics, "" for none. Unless it ``starts``, only the files change."""
+    """Install or update a host's connectivity monitor: write its ``files`` (text by path) and, if ``starts``
+    is set, restart it and wait until it runs.
+
+    ``there`` and ``runs`` say whether it was already installed and running. ``listens`` is where it serves
+    metrics. ``textfile`` and ``former_textfile`` are the new and the old path of its metrics file, "" for
+    none.
+    """
 
     files: Mapping[str, str] = field(repr=False)
     listens: str
@@ -55,12 +60,15 @@ class RunMonitor(HostStep):
         return f"{'update' if self.there else 'install'} {UNIT}, with its metrics at {self.listens}"
 
     def run(self, context: StepContext) -> None:
+        """Write the monitor service's files, and restart it unless only the files are to change."""
         # By standard input: the program is too large for a command line.
         list(context.writers[self.host].do_all([write_file(*file) for file in self.files.items()]))
         if self.starts:
             restart_monitor(context, self.host, *({self.former_textfile} - {self.textfile, ""}))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the previous monitor service, or removes it if it is
+        new."""
         if not self.there:
             removal = build_monitor_removal(self.host, self.why, self.textfile)
             return UndoRecord("file", render_unit_removal(UNIT, FOLDER, removal.files))
@@ -74,12 +82,14 @@ class RunMonitor(HostStep):
         )
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        """Return the command that backs up the monitor's files, and the script that deletes the backups on
+        commit; None on a first installation."""
         return plan_file_backups(FILES) if self.there else None
 
 
 @frozen
 class StartMonitor(Repair):
-    """Enable and start a monitor that has its files."""
+    """Enable and start a connectivity monitor service that is already installed."""
 
     def __str__(self) -> str:
         return f"start {UNIT}"

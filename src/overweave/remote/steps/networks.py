@@ -68,9 +68,12 @@ class CreateNetwork(HostStep):
             context.retry(lambda: engine.create_network(self.spec))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that removes the network again."""
         return UndoRecord("engine", render_undo_call(f"remove network {shlex.quote(self.name)}"))
 
     def undone_by(self, earlier: BaseStep) -> bool:
+        """Return whether ``earlier`` created the swarm that holds this network, so that its rollback removes
+        the network, too."""
         # A network of the swarm ends with it.
         return isinstance(earlier, InitSwarm) and self.spec.get("Attachable") is True
 
@@ -122,6 +125,7 @@ class RemoveNetwork(HostStep):
             context.retry(try_remove_network)
 
     def undo(self) -> UndoRecord | None:
+        """Return the rollback script that recreates a replaced network; None for a plain removal."""
         if not self.former:
             return None
         words = shlex.join(build_network_create_args(self.former))
@@ -135,10 +139,11 @@ def _format_ipam_pool(config: Mapping[str, Any]) -> str:
 
 
 def _reset_endpoint_count(network: Json, store: KeyValue) -> bool:
-    """Set the store's count to 0 if it has no endpoint of the network. Returns whether that was done.
+    """Reset a network's endpoint counter in the cluster store to 0 if the store has none of its endpoints.
+    Return whether that was done.
 
-    An engine deletes an endpoint first and lowers the count last, and only logs it if that fails. No engine
-    can remove the network afterwards.
+    The counter can be stale: an engine deletes an endpoint first, and only logs a failure to lower the count.
+    No engine can remove the network afterwards.
     """
     if network.get("Scope") != "global":
         return False

@@ -40,6 +40,9 @@ class PackageStep(HostStep):
 
 @frozen
 class InstallPackages(PackageStep):
+    """A plan step that installs packages with the host's package manager, and lists them for later
+    removal."""
+
     def __str__(self) -> str:
         return f"install {' and '.join(self.packages)}"
 
@@ -47,6 +50,7 @@ class InstallPackages(PackageStep):
         self._make_package_manager(context).change(context.writers[self.host], "install", self.packages)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that removes the packages that this step installed."""
         removal = change_script(*build_package_script("undo", self.manager, self.packages, self.listed_in))
         return UndoRecord("last", f"{removal.to_shell_line()}\n")
 
@@ -85,6 +89,7 @@ class InstallDocker(PackageStep):
 
 
 def list_docker_install_hosts(steps: Iterable[BaseStep]) -> list[str]:
+    """Return the hosts on which these plan steps install Docker."""
     return [step.host for step in steps if isinstance(step, InstallDocker)]
 
 
@@ -98,6 +103,8 @@ class InstallPython(InstallPackages):
     listed_in = python.PYTHON_PACKAGES_FILE
 
     def run(self, context: StepContext) -> None:
+        """Install Python. On failure, warn, and leave a marker file that keeps later deployments from trying
+        again."""
         if failure := self._try_install(context):
             context.do(self.host, write_file(python.INSTALL_FAILURE_FILE, f"{failure}\n", folder_mode="700"))
             retry = (
@@ -127,6 +134,7 @@ class InstallPython(InstallPackages):
         return failure
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that removes the installed Python packages and any failure marker."""
         return UndoRecord("last", f"rm -f {python.INSTALL_FAILURE_FILE}\n{super().undo().text}")
 
 

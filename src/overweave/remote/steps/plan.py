@@ -51,6 +51,7 @@ class Plan:
 
     @property
     def steps(self) -> tuple[Step, ...]:
+        """The steps of all the plan's stages, in order."""
         return tuple(step for stage in self.stages for step in stage.steps)
 
 

@@ -76,8 +76,11 @@ else
 
 @frozen
 class BlockedConnections:
-    """Connections that a policy forbids: ``open`` ones, and those that have ended lately. ``rules`` are the
-    numbers of the rules that select one of the ends."""
+    """The observed connections from one client to a server's port that a network policy forbids.
+
+    ``connections`` counts both the ``open`` ones and those that have ended lately. ``rules`` are the numbers
+    of the policy's rules that select the client or the server.
+    """
 
     client: str
     server: str
@@ -110,6 +113,8 @@ class SetPolicy(FileStep):
         return f"enforce a policy of {format_count(self.rules, 'rule')}, digest {digest_policy(self.text)}"
 
     def change(self) -> Change:
+        """Return the command that writes or deletes the network policy file, and waits until the host
+        enforces the result."""
         write_revision = (
             f"echo {self.revision} {digest_policy(self.text)} > {POLICY_REVISION_FILE} || exit\n"
             f"sync {POLICY_REVISION_FILE}\n"
@@ -119,6 +124,7 @@ class SetPolicy(FileStep):
         return change_script(f"rm -f {POLICY} || exit\n{write_revision}{_render_enforce_script()}")
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores and enforces the host's previous network policy."""
         # A host that had lost its file stays closed.
         as_before = f"touch {POLICY}\n" if self.there else f"rm -f {POLICY}\n"
         return UndoRecord(
@@ -127,4 +133,6 @@ class SetPolicy(FileStep):
         )
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        """Return the command that backs up the policy and its revision file, and the script that deletes the
+        backups on commit."""
         return plan_file_backups([POLICY, POLICY_REVISION_FILE])

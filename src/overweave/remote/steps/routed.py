@@ -60,16 +60,22 @@ class RunRouted(FileStep):
         return f"{'update' if self.there else 'install'} {UNIT}: {self.what}"
 
     def change(self) -> Change:
+        """Return the command that writes the files of the routed network's agent, and enables and restarts
+        its service."""
         program = StdinFile(PROGRAM, self.files[PROGRAM])
         other_files = {path: text for path, text in self.files.items() if path != PROGRAM}
         return build_unit_install(UNIT, other_files, start=_RESTART_SCRIPT, stdin_file=program)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores and restarts the previous agent of the routed network, or
+        removes the agent if it is new."""
         if not self.there:
             return UndoRecord("file", _REMOVE_SCRIPT)
         return make_unit_restore_record(UNIT, FILES, "restart")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:
+        """Return the command that backs up the agent's files, and the script that deletes the backups on
+        commit; None on a first installation."""
         return plan_file_backups(FILES) if self.there else None
 
 
@@ -81,4 +87,6 @@ class RemoveRouted(Removal, FileStep):
         return f"remove {UNIT}, with its routes and packet filters"
 
     def change(self) -> Change:
+        """Return the command that stops the routed network's agent, and removes its routes, packet filters
+        and files."""
         return change_script(_REMOVE_SCRIPT)

@@ -77,16 +77,18 @@ class GrantAccess(HostStep):
         return "restrict the store to the fleet's agents and engines"
 
     def run(self, context: StepContext) -> None:
+        """Create Consul's ACL tokens for agents and Docker engines, and set its gossip encryption key."""
         grant_store_access(self.credentials, context)
 
     undo = no_undo("no single host can roll back the store of the whole fleet")
 
 
 def grant_store_access(credentials: Credentials, context: StepContext) -> None:
-    """Let agents and engines with these credentials into the store.
+    """Create the ACL tokens of Consul's agents and of the Docker engines, and set Consul's gossip encryption
+    key.
 
-    A leader knows the management token only a moment after its election. Raises `DeadlineExceeded` if that
-    takes too long, and `StoreError` if the store refuses.
+    This first waits for the management token, which a leader knows only a moment after its election. Raises
+    `DeadlineExceeded` if that takes too long, and `StoreError` if Consul refuses.
     """
     is_token_accepted = ignore_store_errors(lambda: context.consul().admits(credentials.strongest_token))
     timeout_message, hint = (

@@ -127,6 +127,7 @@ class StopsStore(HostStep):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """The service that this step takes down: Consul."""
         return ("consul",)
 
 
@@ -147,9 +148,11 @@ class RunService(HostStep):
 
     @property
     def restarts(self) -> tuple[str, ...]:
+        """Consul if this step restarts a running service; otherwise empty."""
         return ("consul",) if self.replace else ()
 
     def run(self, context: StepContext) -> None:
+        """Validate Consul's configuration, write its systemd unit, and enable and restart it."""
         writer = context.writers[self.host]
         try:
             writer.do(change_script(RUN_SERVICE_SCRIPT, self.unit, self.path, self.content, CONFIG, SECRETS))
@@ -158,6 +161,8 @@ class RunService(HostStep):
             raise make_start_error("the store", e, writer.host.name, hint) from e
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores Consul's previous systemd unit, or removes a new service
+        with its new data folder."""
         if not self.previous:
             files = shlex.join([self.path, f"{self.path}.new", *([self.new_data] if self.new_data else [])])
             return UndoRecord("service", _REMOVE_SERVICE_TEMPLATE.format(unit=self.unit, files=files))
@@ -181,6 +186,7 @@ class StartService(HostStep):
         context.do(self.host, change_script(START_SERVICE_SCRIPT, self.unit))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that stops the service again."""
         return UndoRecord("service", f"systemctl --no-block stop {self.unit}\n")
 
 
@@ -202,7 +208,8 @@ class RemoveService(Removal, StopsStore):
 
 @frozen
 class MoveStore(StopsStore):
-    """Stop the store on a host, and copy its data for what it is moved ``to``: a container or a service.
+    """Switch a host's Consul between running as a container and as a systemd service: stop it, and copy its
+    data to where the form ``to`` needs them.
 
     The old container or service is removed when the whole plan has succeeded, and so is the ``image`` that a
     deployment had uploaded.
@@ -215,16 +222,21 @@ class MoveStore(StopsStore):
         return f"stop the store, and copy its data for a {self.to}"
 
     def run(self, context: StepContext) -> None:
+        """Copy Consul's data from its Docker volume to the systemd service's folder, or the other way."""
         # By now the old container or service is stopped and set aside: see `set_aside`.
         script = COPY_TO_SERVICE_SCRIPT if self.to == SERVICE else COPY_TO_CONTAINER_SCRIPT
         context.do(self.host, change_script(script, UNIT, VOLUME, DATA))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that deletes the copied data, and starts the former Consul container or
+        service again."""
         if self.to != SERVICE:
             return UndoRecord("engine", _REMOVE_VOLUME + _START_SERVICE.format(UNIT))
         return UndoRecord("engine", f"rm -rf {DATA}\n" + render_restore_container(CONTAINER))
 
     def set_aside(self) -> tuple[Change, UndoRecord]:
+        """Return the command that stops the old Consul container or service, and the script that deletes it
+        with its data on commit."""
         if self.to != SERVICE:
             remove = _REMOVE_SERVICE_TEMPLATE.format(unit=UNIT, files=shlex.join([UNIT_FILE, DATA]))
             return change_script('timeout 60 systemctl stop "$1"', UNIT), UndoRecord("settle", remove)
@@ -237,22 +249,24 @@ class MoveStore(StopsStore):
 
 
 def build_raft_wipe_command(run_as: str) -> Change:
-    """Return the command that stops a server and removes its copy of the store."""
+    """Return the command that stops a Consul server and deletes its raft data. ``run_as`` says whether it is
+    a container or a systemd service."""
     if run_as == SERVICE:
         return change_script(WIPE_SERVICE_SCRIPT, UNIT, DATA)
     return change_script(WIPE_CONTAINER_SCRIPT, CONTAINER, VOLUME)
 
 
 def build_raft_recovery_command(run_as: str, peers: bytes) -> Change:
-    """Return the command that restarts a server with only these peers as voters."""
+    """Return the command that restarts a Consul server with ``peers`` as its peers.json, which lists the only
+    voters. ``run_as`` says whether it is a container or a systemd service."""
     if run_as == SERVICE:
         return change_script(RECOVER_SERVICE, UNIT, DATA, stdin=peers)
     return change_script(RECOVER_CONTAINER, CONTAINER, VOLUME, stdin=peers)
 
 
 def check_not_crash_looping(writer: Writer) -> None:
-    """Raise `OverweaveError` if Docker or systemd keeps restarting the agent, which will not help. The error
-    has the end of its log, which may be gone later."""
+    """Raise `OverweaveError` if Docker or systemd keeps restarting a host's Consul agent, since more restarts
+    will not help. The error includes the end of its log, which may be gone later."""
     restarts_result, unit_test = writer.ask(
         query_script(COUNT_RESTARTS_SCRIPT, UNIT), query_script('test -e "$1"', UNIT_FILE)
     )

@@ -115,10 +115,11 @@ def _read_restorable_keys(context: StepContext) -> dict[str, bytes]:
 
 
 def plan_key_writes(present: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[KeyWrite]:
-    """The writes that turn the present keys into the wanted ones.
+    """Return the writes and deletions that turn the cluster store's ``present`` keys into the ``wanted``
+    keys.
 
-    Taken addresses are written first, so that nobody else gets them, then the parts of a network, and the
-    network itself last. Keys are deleted in the opposite order.
+    Bitmaps of assigned addresses are written first, so that nobody else gets those addresses, then the parts
+    of a network, and the network itself last. Keys are deleted in the opposite order.
     """
     deleted = sorted(present.keys() - wanted.keys(), key=_rank_key_for_writing, reverse=True)
     written = sorted(
@@ -154,6 +155,8 @@ def reregister_stale_agents(host: str, context: StepContext) -> bool:
 def _await_engines_or_warn(
     engines: Mapping[str, str], context: StepContext, list_keys: Callable[[], Collection[str]]
 ) -> None:
+    """Wait for the Docker engines to register in the restored cluster store, and warn about each that does
+    not in time."""
     for host in await_registered(engines, list_keys, context, REGISTERED_SECONDS):
         context.progress(host, f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s")
 
@@ -161,11 +164,17 @@ def _await_engines_or_warn(
 def await_registered(
     engines: Mapping[str, str], list_keys: Callable[[], Collection[str]], context: StepContext, seconds: float
 ) -> list[str]:
-    """Wait until ``list_keys`` lists the key of each host's engine. Returns the hosts that are still
-    missing."""
+    """Wait up to ``seconds`` until each host's Docker engine has registered in the cluster store, and return
+    the hosts that are still missing.
+
+    ``engines`` has each host's registration name, and ``list_keys`` reads the registration keys from the
+    store.
+    """
     missing = list(engines)
 
     def are_all_registered() -> bool:
+        """Refresh the list of engines that are missing from the cluster store, and return whether it is
+        empty."""
         # A store that has just restarted may not answer yet.
         with contextlib.suppress(StoreError, ConnectionProblem):
             keys = list_keys()

@@ -43,6 +43,7 @@ class InitSwarm(HostStep):
         context.engine(self.host).init_swarm(self.address, port=self.port, pool=self.pool)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that makes the engine leave the new swarm."""
         return UndoRecord("engine", render_undo_call("leave"))
 
 
@@ -60,6 +61,8 @@ class ResizeIngress(SwarmChange):
         return f"recreate the swarm's network for published ports, with MTU {self.mtu}"
 
     def run(self, context: StepContext) -> None:
+        """Remove the swarm's ingress network, wait until it is gone, and create it again with the wanted
+        MTU."""
         engine = context.engine(self.host)
 
         def has_ingress() -> bool:
@@ -134,13 +137,16 @@ class JoinSwarm(HostStep):
             raise timeout_error or e from None
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that makes the engine leave the swarm again."""
         return UndoRecord("engine", render_undo_call("leave", "wait"))
 
     def undo_elsewhere(self) -> tuple[str, UndoRecord]:
-        """Return the record by which the manager on ``via`` drops this node in a rollback.
+        """Return the manager's host ``via``, and the rollback script by which it drops this node from the
+        swarm.
 
-        The host on which a swarm was created leaves last. Engines that leave at the same time may not hear
-        each other, and then keep listening on the gossip port ("timeout waiting for leave broadcast", 26.1).
+        That way the host on which a swarm was created leaves last. Engines that leave at the same time may
+        not hear each other, and then keep listening on the gossip port ("timeout waiting for leave
+        broadcast", 26.1).
         """
         return self.via, UndoRecord("engine", render_undo_call(f"forget {shlex.quote(self.address)}"))
 
@@ -167,6 +173,8 @@ class ChangeRole(SwarmChange):
         role = "manager" if self.manager else "worker"
 
         def try_change_role() -> bool:
+            """Request the node's new role if necessary, and return whether it has taken effect or the node is
+            gone."""
             node = swarm.gather_nodes(engine).nodes.get(self.node)
             if node is None:
                 return True
@@ -258,6 +266,8 @@ class TakeOverSwarm(QuorumChange):
         return "make its engine the only manager of the swarm (--force-new-cluster)"
 
     def run(self, context: StepContext) -> None:
+        """Force a new single-manager cluster from this manager's state, and wait until it leads. Raises if
+        the engine is in no swarm."""
         engine = context.engine(self.host)
         if not swarm.fetch_membership(engine).there:
             raise EngineError(

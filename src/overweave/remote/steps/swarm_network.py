@@ -45,6 +45,8 @@ class ReserveAddresses(HostStep):
         return f"reserve an address on {self.network} for each node, with service {RESERVATION_SERVICE}"
 
     def run(self, context: StepContext) -> None:
+        """Create a global service whose tasks never run, so that the swarm allocates each node's load
+        balancer address on the network."""
         engine = context.engine(self.host)
         spec = {
             "Name": RESERVATION_SERVICE,
@@ -60,6 +62,7 @@ class ReserveAddresses(HostStep):
         service = engine.create_service(spec)
 
         def are_tasks_allocated() -> bool:
+            """Return whether the placeholder service has a task past the state "new" for every node."""
             states = [get_nested(task, "Status", "State") for task in engine.tasks(service)]
             return len(states) - states.count("new") >= self.nodes
 
@@ -67,13 +70,14 @@ class ReserveAddresses(HostStep):
         holds_within(RETRY_SECONDS, are_tasks_allocated, context.clock, interval=0.01)
 
     def undo(self) -> UndoRecord:
-        """Return the record that removes the service, because a rollback keeps a swarm that has services."""
+        """Return the rollback script that removes the placeholder service. Left in place, it would keep the
+        rollback from dissolving a new swarm."""
         return UndoRecord("engine", render_undo_call(f"remove service {RESERVATION_SERVICE}"))
 
 
 @frozen
 class EndReservation(SwarmChange):
-    """Remove the service that `ReserveAddresses` created.
+    """Remove the placeholder service by which `ReserveAddresses` got each swarm node an address on a network.
 
     Nodes that have a container on the network keep their address.
     """
@@ -82,6 +86,7 @@ class EndReservation(SwarmChange):
         return f"remove service {RESERVATION_SERVICE}"
 
     def run(self, context: StepContext) -> None:
+        """Remove the placeholder service that reserved the nodes' overlay addresses."""
         context.engine(self.host).remove_service(RESERVATION_SERVICE)
 
 
@@ -102,6 +107,7 @@ class AwaitGossip(MeshStep):
 
     @property
     def hosts(self) -> tuple[str, ...]:
+        """The hosts whose engines must hear of each other by gossip."""
         return self.engines
 
     def __str__(self) -> str:
@@ -114,6 +120,8 @@ class AwaitGossip(MeshStep):
         join_deadline = context.clock.monotonic() + JOIN_SECONDS
 
         def poll_ingress(host: str) -> None:
+            """Inspect a host's ingress network, and note whether it lists all peers and whether it has joined
+            in time."""
             ingress = call_ignoring_404(context.engine(host).network, INGRESS) or {}
             if len(ingress.get("Peers") or ()) >= len(self.engines):
                 unaware.discard(host)
@@ -124,24 +132,28 @@ class AwaitGossip(MeshStep):
                 joining.discard(host)
 
         def has_converged() -> bool:
+            """Return whether all engines list each other on the ingress network, or all have joined it in
+            time."""
             context.each(sorted(unaware | joining), poll_ingress)
             return not (unaware and joining)
 
         holds_within(FULL_SYNC_SECONDS, has_converged, context.clock, interval=0.2)
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        """Return no rollback scripts, because this step only waits."""
         return ()
 
 
 @frozen
 class SpreadNames(MeshStep):
-    """Wait until every engine knows all anchor containers, and restart each anchor that an engine has missed.
+    """Wait until every engine has learned by gossip of every host's anchor, the idle container that keeps the
+    host on the overlay. Restart each anchor that an engine has missed.
 
     ``anchors`` has, by host, the name of its only container on ``network``.
 
-    An engine announces by gossip that it has joined a network, and by chance one of the others may not hear
-    it. That one ignores all its containers until two full exchanges have passed, each due every 30 s
-    (networkdb, ``handleTableEvent``). An engine that leaves the network and joins again announces it again.
+    An engine announces by gossip that it has joined a network, and by chance another may not hear it. That
+    engine ignores all the newcomer's containers until two full exchanges have passed, each due every 30 s
+    (networkdb, ``handleTableEvent``). Leaving the network and joining again repeats the announcement.
     """
 
     network: str
@@ -149,14 +161,18 @@ class SpreadNames(MeshStep):
 
     @property
     def hosts(self) -> tuple[str, ...]:
+        """The hosts that have an idle anchor container on the overlay."""
         return tuple(self.anchors)
 
     def __str__(self) -> str:
         return f"wait until all {len(self.anchors)} engines know the anchors, and restart any that one misses"
 
     def run(self, context: StepContext) -> None:
-        """Restart missed anchors for a few rounds. Anchors that stay unknown are left to the proof, which
-        finds the cause."""
+        """Restart, for a few rounds, each host's idle anchor container that another engine has not heard of
+        by gossip.
+
+        Containers that stay unknown are left to the later connectivity test, which finds the cause.
+        """
         for _ in range(MAX_REJOIN_ROUNDS):
             missed = set().union(
                 *context.each(self.anchors, partial(self._find_missed_hosts, context)).values()
@@ -167,10 +183,12 @@ class SpreadNames(MeshStep):
             context.each(sorted(missed), partial(self._restart_anchor, context))
 
     def _find_missed_hosts(self, context: StepContext, host: str) -> set[str]:
-        """Return the hosts whose anchors the engine on ``host`` has not heard of after a short wait."""
+        """Return the hosts whose idle anchor containers the engine on ``host`` has not heard of by gossip
+        after a short wait."""
         missed = set(self.anchors) - {host}
 
         def knows_all_anchors() -> bool:
+            """Return whether this engine has by now heard of every other host's idle anchor container."""
             known = fetch_gossiped_names(context.engine(host), self.network)
             missed.difference_update(other for other, name in self.anchors.items() if name in known)
             return not missed
@@ -179,6 +197,8 @@ class SpreadNames(MeshStep):
         return missed
 
     def _restart_anchor(self, context: StepContext, host: str) -> None:
+        """Stop and start the idle container that keeps a host on the overlay, so that its engine announces
+        its join by gossip again."""
         engine, anchor = context.engine(host), self.anchors[host]
         context.progress(host, f"restart {anchor}: another engine has missed it in the gossip")
         engine.stop_container(anchor)
@@ -186,6 +206,7 @@ class SpreadNames(MeshStep):
         context.retry(lambda: engine.start_container(anchor))
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
+        """Return no rollback scripts, because this step changes nothing that lasts."""
         return ()
 
 

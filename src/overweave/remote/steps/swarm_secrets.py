@@ -52,6 +52,8 @@ class RenewCa(Renewal):
         names = ""
 
         def describe_pending_nodes() -> str:
+            """Report the CA rotation's progress. Return "" once it is complete, else a timeout message with
+            the nodes that still have an old certificate."""
             nonlocal reported, names
             # Managers may elect another leader while they take their new certificates.
             if (facts := try_gather_nodes(engine)) is None:
@@ -127,6 +129,8 @@ class UnlockSwarm(SwarmChange):
         return f"unlock its manager with {f'the key from {self.via}' if self.via else 'the saved key'}"
 
     def run(self, context: StepContext) -> None:
+        """Unlock the manager if it is locked, wait until it is active, and have the containers started that
+        Docker gave up on meanwhile."""
         engine = context.engine(self.host)
         if swarm.fetch_membership(engine).state != swarm.LOCKED:
             return
@@ -154,10 +158,14 @@ def _build_autolock_spec(cluster: Cluster, *, on: bool) -> Mapping[str, Json]:
 def _update_swarm_spec(
     engine: Engine, build_spec: Callable[[Cluster], Mapping[str, Json]], context: StepContext, **renew: bool
 ) -> SwarmFacts:
-    """Change the swarm's specification. It is read again if somebody else changes it in the meantime. Returns
-    the facts from before the change."""
+    """Replace the swarm's specification with the result of ``build_spec``, retrying after a concurrent
+    change, and return the swarm's facts from before.
+
+    ``renew`` has the flags that also rotate the join tokens or the unlock key.
+    """
 
     def try_update() -> SwarmFacts | None:
+        """Read and update the swarm once. Return its former facts, or None after a version conflict."""
         facts = swarm.gather_nodes(engine)
         update = partial(engine.change_cluster, facts.cluster.version, build_spec(facts.cluster), **renew)
         return facts if try_versioned_update(update) else None

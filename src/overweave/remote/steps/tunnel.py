@@ -35,8 +35,11 @@ RELOAD_TUNNEL = f"! systemctl --quiet is-active {UNIT} || systemctl reload {UNIT
 
 @frozen
 class InstallTunnel(HostStep):
-    """Install the unit of the tunnel with its ``files`` (text by path), and start it. It makes the host's key
-    if there is none. ``previous`` are the files that exist now."""
+    """Install and start the systemd unit of a host's WireGuard tunnel, which generates a private key if the
+    host has none.
+
+    ``files`` has the text to write by path, and ``previous`` the files that exist now.
+    """
 
     files: Mapping[str, str] = field(repr=False)
     previous: Mapping[str, str] = field(repr=False)
@@ -49,10 +52,14 @@ class InstallTunnel(HostStep):
         return f"{'change' if self.previous else 'install'} the encrypted tunnel{at}"
 
     def run(self, context: StepContext) -> None:
+        """Write the WireGuard tunnel's files, start its unit, and enable the unit whose firewall rules keep
+        traffic inside the tunnel."""
         start = TRY_GUARD + START_TUNNEL_SCRIPT + ENABLE_GUARD
         context.do(self.host, build_unit_install(UNIT, self.files, start=start))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the tunnel's previous interface settings, or removes the
+        tunnel if it is new."""
         if not self.previous:
             remove = (
                 f"sh -s {shlex.join((UNIT, FOLDER))} <<'END'\n"
@@ -95,9 +102,13 @@ class ClosePorts(HostStep):
         )
 
     def run(self, context: StepContext) -> None:
+        """Restrict the ports to traffic from the WireGuard tunnel, or lift the restriction if there are no
+        ports."""
         context.do(self.host, change_script(CLOSE_PORTS_SCRIPT, CLOSED_PORTS_FILE, GUARD, *self.ports))
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the previous list of tunnel-only ports, or lifts the
+        restriction if there was none."""
         if self.previous:
             return UndoRecord(
                 "last", render_rewrite_files({CLOSED_PORTS_FILE: " ".join(self.previous)}) + RELOAD_TUNNEL

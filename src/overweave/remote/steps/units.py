@@ -120,12 +120,14 @@ def add_temporary_paths(paths: Iterable[str]) -> tuple[str, ...]:
 
 
 def render_unit_removal(unit: str, folder: str, files: Iterable[str]) -> str:
-    """Return shell code that does what `RemoveUnit` does, for an undo record or a longer script."""
+    """Return shell code that stops and disables a systemd unit, and deletes its ``files``, and ``folder`` if
+    that is then empty. It is for a rollback or a longer script."""
     return f"set -- {shlex.join((unit, folder, *files))}\n{REMOVE_UNIT}"
 
 
 def make_unit_restore_record(unit: str, files: tuple[str, ...], verb: str) -> UndoRecord:
-    """Return the record that restores a unit's backed-up ``files``, and queues ``systemctl VERB`` for it."""
+    """Return the rollback script that restores a systemd unit's backed-up ``files``, and queues ``systemctl
+    VERB`` for it."""
     return UndoRecord("service", f"{render_restore_files(files)}systemctl --no-block {verb} {unit}\n")
 
 
@@ -143,6 +145,7 @@ class InstallUnit(FileStep):
         return f"{'change' if self.previous else 'install'} {self.unit}"
 
     def change(self) -> Change:
+        """Return the command that writes the unit's files, enables the unit, and deletes obsolete files."""
         start = _START_AT_ONCE
         if obsolete := sorted(self.previous.keys() - self.files.keys()):
             # If the unit is running its former script, that would miss them.
@@ -150,6 +153,8 @@ class InstallUnit(FileStep):
         return build_unit_install(self.unit, self.files, start=start)
 
     def undo(self) -> UndoRecord:
+        """Return the rollback script that restores the unit's previous files, or removes the unit if it is
+        new."""
         if self.previous:
             new_files = sorted(self.files.keys() - self.previous.keys())
             remove = f"rm -f {shlex.join(new_files)}\n" if new_files else ""
@@ -174,13 +179,16 @@ class RemoveUnit(Removal, FileStep):
         return f"remove {self.unit}"
 
     def change(self) -> Change:
+        """Return the command that stops and disables the unit, and deletes its files."""
         return change_script(REMOVE_UNIT, self.unit, self.folder, *self.files)
 
 
 @frozen
 class TuneLink(InstallUnit):
-    """Install a unit that runs ``command``, and start it. When it stops, it restores the former settings, so
-    whatever removes a unit also rolls this step back."""
+    """Install and start a systemd unit that tunes a network interface with ``command``, now and at each boot.
+
+    The unit restores the former settings when it stops, so removing it also rolls this step back.
+    """
 
     command: str = ""
 
@@ -188,5 +196,6 @@ class TuneLink(InstallUnit):
         return f"run `{self.command}`, now and at each boot ({self.unit})"
 
     def run(self, context: StepContext) -> None:
+        """Install the systemd unit that tunes the network interface, and start it."""
         super().run(context)
         context.do(self.host, change_script(START_TUNING, self.unit))

@@ -37,7 +37,8 @@ def has_grpc(versions: Iterable[str]) -> bool:
 
 
 def list_listeners(store: Store, server_count: int, *, grpc: bool = False) -> tuple[Listener, ...]:
-    """The ports on which a store with that many servers listens."""
+    """Return the ports on which a Consul cluster with ``server_count`` servers listens. ``grpc`` adds the
+    gRPC port of newer versions."""
     port_overrides = store.options.get("ports")
     ports = {"dns": 8600, "server": 8300, "serf_lan": 8301, "grpc_tls": 8503 if grpc else -1}
     if isinstance(port_overrides, dict):
@@ -144,12 +145,13 @@ def parse_server_addresses(config: str) -> tuple[str, ...]:
 
 
 def is_server(config: str) -> bool:
+    """Return whether the text of a Consul configuration file sets up a server rather than a client agent."""
     return common.parse_store_config(config).get("server") is True
 
 
 def build_agent_arguments(data_folder: str = "") -> list[str]:
-    """The program's arguments. ``data_folder`` is its data folder if it is not the one in the configuration
-    file."""
+    """Return the command line arguments that start a Consul agent. ``data_folder`` overrides the data
+    directory of the configuration file."""
     files = (f"-config-file={path}" for path in (CONFIG, SECRETS))
     return ["agent", "-ui", *files, *([f"-data-dir={data_folder}"] if data_folder else [])]
 

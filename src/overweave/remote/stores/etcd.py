@@ -92,7 +92,7 @@ def is_etcd_config(text: str) -> bool:
 
 
 def parse_server_addresses(flags: str) -> tuple[str, ...]:
-    """The servers' addresses in the flags of an engine's unit."""
+    """Return the etcd servers' addresses from the --cluster-store option in dockerd's ``flags``."""
     match = re.search(r"--cluster-store=etcd://(\S+)", flags)
     return tuple(peer.rpartition(":")[0] for peer in match[1].split(",")) if match else ()
 

@@ -39,7 +39,7 @@ YOUNG, OLD = True, False
         ),
     ],
 )
-def test_failure_is_confirmed_only_if_persistent_between_older_containers(rounds):
+def test_probe_failure_is_confirmed_only_if_it_repeats_and_no_container_just_started(rounds):
     grace = GracePeriodTracker()
     for number, (result, young, state) in enumerate(rounds):
         assert grace.assign_states([(result, young)], (), number * GRACE_SECONDS) == [
@@ -47,7 +47,7 @@ def test_failure_is_confirmed_only_if_persistent_between_older_containers(rounds
         ]
 
 
-def test_round_within_grace_period_neither_confirms_nor_delays_failure():
+def test_repeated_failure_within_grace_period_stays_unconfirmed_and_keeps_its_deadline():
     grace = GracePeriodTracker()
     states = [
         grace.assign_states([(FAILURE_AT_80, OLD)], (), now)[0].state
@@ -56,7 +56,7 @@ def test_round_within_grace_period_neither_confirms_nor_delays_failure():
     assert states == [SUSPECT, SUSPECT, FAILED]
 
 
-def test_accepted_failure_stays_accepted_after_grace_period():
+def test_failure_matching_an_accept_rule_never_becomes_confirmed_failure():
     grace, accepts = GracePeriodTracker(), [Accept("peers", containers=("d*",))]
     assert {grace.assign_states([(FAILURE_AT_80, OLD)], accepts, now)[0].state for now in (0, 100)} == {
         ACCEPTED

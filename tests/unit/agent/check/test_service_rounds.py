@@ -66,6 +66,8 @@ def test_inactive_tasks_and_services_on_other_networks_are_not_probed():
         ),
     ],
 )
-def test_mesh_port_fails_unless_answer_matches_task_answer(of_port, of_task, is_held, verdict):
+def test_routing_mesh_port_check_fails_unless_port_answers_like_the_service_container(
+    of_port, of_task, is_held, verdict
+):
     plans = plan_mesh_calls("host1", HOST_ADDRESS, [MeshPort("web", 80, (TASK.address,), is_held)])
     assert run_measurement(plans, {HOST_ADDRESS: of_port, TASK.address: make_answer(of_task)}) == verdict

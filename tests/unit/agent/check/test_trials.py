@@ -48,7 +48,7 @@ def make_per_container_policy(count):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_trials_match_model_and_cover_each_container_and_group_pair(seed):
+def test_policy_probes_match_reference_model_and_cover_every_selected_container(seed):
     random = Random(seed)
     written = policy_model.random_policy(random, ["c0", "c1"], ["host1", "host2"], ["10.0.0.0/8"])
     expected, labels = make_expectations(written), [policy_model.random_labels(random) for _ in range(16)]
@@ -85,7 +85,7 @@ def test_trials_match_model_and_cover_each_container_and_group_pair(seed):
             assert any(not t.denial and t.server == container for t in chosen)
 
 
-def test_pair_trials_cover_listening_rule_and_discard_ports():
+def test_policy_probes_try_listening_ports_ports_named_in_rules_and_port_9():
     expected = make_expectations(WEB_TO_DB)
     web, db = (
         make_endpoint(expected, "web", ports=(80, 81), role="web"),
@@ -101,7 +101,7 @@ def test_pair_trials_cover_listening_rule_and_discard_ports():
     assert (ports(web, expected.host("host1")), ports(db, expected.host("host1"))) == ({}, {(9,): "from"})
 
 
-def test_inconclusive_egress_probes_are_skipped():
+def test_egress_policy_is_not_probed_for_ping_dns_or_in_network_targets():
     expected = make_expectations(WEB_TO_DB)
     db = make_endpoint(expected, "db", role="db")
     assert expected.find_outbound_denial(db, "192.0.2.1", 443) is None
@@ -118,13 +118,13 @@ def test_inconclusive_egress_probes_are_skipped():
     ("address", "proxy", "numbers"),
     [("10.0.0.1", True, (1,)), ("127.0.0.1", True, None), ("127.0.0.1", False, (1,)), ("fd00::1", True, ())],
 )
-def test_host_rule_opens_published_port_only_through_docker_proxy(address, proxy, numbers):
+def test_rule_allowing_a_host_covers_published_port_only_via_loopback_docker_proxy(address, proxy, numbers):
     expected = make_expectations([{"to": {"name": "db"}, "allow": [{"from": {"host": "host1"}}]}])
     denial = expected.find_published_port_denial(make_endpoint(expected, "db"), 5432, address, lambda: proxy)
     assert (denial and denial.numbers) == numbers
 
 
-def test_trials_per_round_are_bounded_with_1000_rules():
+def test_number_of_policy_probes_per_round_is_bounded_with_1000_rules():
     expected, local, others = make_per_container_policy(500)
     for turn, max_pairs in ((7, 100), (None, 250 + 2 * 256)):
         chosen = list(choose_round_trials(expected, expected.host("host1"), local, others, turn))
@@ -149,7 +149,7 @@ def test_monitor_rotates_through_all_pairs_and_repeats_failing_pair():
     assert all(failing in planned(failing) for _ in range(5))
 
 
-def test_host_with_different_policy_is_skipped_and_reported_after_rollout():
+def test_peer_with_different_policy_is_not_probed_and_is_reported_after_grace_period():
     expected, rounds = make_expectations(WEB_TO_DB), PolicyTrialPlanner("host1", in_turns=True)
     local, far = (
         Listing((make_endpoint(expected, "web", role="web"),)),
@@ -166,14 +166,14 @@ def test_host_with_different_policy_is_skipped_and_reported_after_rollout():
     assert [[result.target_host for result in results] for results in seen] == [[], ["host2"], [], []]
 
 
-def test_unselected_container_is_probed_only_on_host_with_same_policy():
+def test_container_matching_no_rule_is_probed_only_if_its_host_has_the_same_policy():
     expected = make_expectations(WEB_TO_DB)
     source, target = make_endpoint(expected, "cache"), make_endpoint(expected, "db", 2)
     assert _restrict_to_allowed_ports(expected, source, target) == target
     assert _restrict_to_allowed_ports(expected, source, target._replace(policy="")) is None
 
 
-def test_listing_carries_only_policy_terms_even_if_long():
+def test_container_list_for_peers_has_only_labels_used_by_policy_even_long_ones():
     expected = make_expectations([{"to": {"label": "k=" + "v" * 998}, "allow": []}])
     listing = Listing((make_endpoint(expected, "db", k="v" * 998, token="secret"),))
     assert [len(term) for term in listing.endpoints[0].terms] == [1006]

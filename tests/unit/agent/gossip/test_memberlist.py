@@ -52,7 +52,7 @@ MEMBERS = st.lists(
 )
 
 
-def test_captured_engine_answer_decodes_to_three_members():
+def test_gossip_message_captured_from_dockerd_decodes_to_three_members():
     assert decode_push_pull(CAPTURED).members == tuple(
         GossipMember(f"host{n}", IPv4Address(f"10.96.0.1{n}"), 7946, 1, 0, b"\xff\x80", VERSIONS)
         for n in (2, 1, 3)

@@ -54,7 +54,7 @@ def test_combined_bpf_filter_passes_packets_matching_any_branch():
         assert [data for data, _ in read_pending_packets(receiver)] == wanted
 
 
-def test_ping_is_recognized_by_token_plain_and_inside_vxlan():
+def test_own_ping_is_recognized_by_payload_token_with_or_without_vxlan_encapsulation():
     ping, token = build_ipv4(ICMP, b"\x08" + bytes(7) + b"12345678"), b"12345678"
     wrapped = build_ipv6(UDP, build_udp(4789, struct.pack("!II12xH", 8 << 24, 256 << 8, 0x800) + ping))
     assert describe_traced_ping(IpPacket(ping), token) == "request 36 64"
@@ -81,7 +81,7 @@ def test_gossip_type_is_detected_only_in_cleartext(packet, expected):
     st.sampled_from([b"", build_ipv4(UDP, b""), build_ipv4(TCP, b""), build_ipv6(UDP, b"")]),
     st.binary(max_size=80),
 )
-def test_arbitrary_packets_parse_without_error_or_token_match(header, rest):
+def test_random_packets_neither_crash_parsers_nor_pass_for_our_traced_ping(header, rest):
     packet = IpPacket(header + rest)
     assert parse_clear_gossip_type(packet) in (None, *range(14))
     assert describe_frame(*packet.decode_vxlan()[1:]).split()[0] in ("arp", "ip", "type")
@@ -89,7 +89,7 @@ def test_arbitrary_packets_parse_without_error_or_token_match(header, rest):
     assert len(dns.parse_answer_addresses(rest)) <= len(rest) // 15
 
 
-def test_bond_ports_and_tunnel_count_as_secondary_interfaces():
+def test_packet_capture_skips_bond_members_and_wireguard_interface():
     links = "1: lo: <UP>\n2: eth0@if9: <UP> bond_slave state\n3: eth1: <UP> vrf_slave table 1\n4: wg0: <UP>\n"
     assert (find_interfaces_to_skip(links, "wg0"), find_interfaces_to_skip(links, "")) == ([2, 4], [2])
 

@@ -45,14 +45,14 @@ JSON = st.recursive(
 WEB = Endpoint("e1", "a b", "wéb\n", "/ns", "shop", "n1", "10.0.0.2", "web.shop", (80, 443), True)
 
 
-def test_listing_round_trips_without_whitespace():
+def test_container_list_round_trips_through_whitespace_free_json():
     listing = Listing((WEB,), (Published("e1", "a", "web", "::", 80, "172.18.0.2", 80),))
     (word,) = encode_json_word(listing).split()
     assert Listing.decode(load_json_text(word)) == listing
 
 
 @given(st.integers(0, len(WEB) - 1), JSON)
-def test_decode_keeps_field_types_or_raises(index, value):
+def test_corrupted_endpoint_json_decodes_to_correct_field_types_or_raises_value_error(index, value):
     row = load_json_text(encode_json_word(WEB))
     row[index] = value
     with contextlib.suppress(ValueError):
@@ -73,7 +73,7 @@ def test_decode_keeps_field_types_or_raises(index, value):
         "{}",
     ],
 )
-def test_malformed_listing_is_refused(text):
+def test_malformed_container_list_raises_value_error(text):
     with pytest.raises(ValueError, match=r"\w"):
         Listing.decode(load_json_text(text))
 
@@ -116,7 +116,7 @@ def test_peer_pairs_cover_all_containers_within_neighbour_table_budget(counts):
     assert max(entries.values()) <= 3 * 256
 
 
-def test_small_fleet_probes_all_pairs_and_rotating_host_is_sampled():
+def test_all_container_pairs_are_probed_in_small_fleet_but_only_a_sample_in_large_one():
     local, *_ = listings = make_listings(5, 5, 5)
     assert (
         len({(a, b) for a, b in choose_peer_pairs(local, select_ring_successors(listings, 0)) if a != b})
@@ -132,7 +132,7 @@ def test_small_fleet_probes_all_pairs_and_rotating_host_is_sampled():
     }
 
 
-def test_single_host_network_pairs_local_containers_for_name_probes():
+def test_dns_probes_run_between_local_containers_if_network_has_only_one_host():
     (own,) = make_listings(2)
     assert choose_name_pairs(own, []) == [own.endpoints, own.endpoints[::-1]]
 
@@ -169,7 +169,7 @@ def test_batches_respect_limits_and_lose_no_probe():
         ("web..1", "shop", True, ""),
     ],
 )
-def test_dns_name_falls_back_to_short_id_bare_name_or_empty(name, network, knows, asked):
+def test_name_to_look_up_falls_back_to_short_id_or_unqualified_name_or_is_empty(name, network, knows, asked):
     assert choose_dns_name(name, "0123456789abcdef", network, knows_all_names=knows) == asked
 
 
@@ -211,7 +211,7 @@ def test_container_names_are_never_sent_to_public_resolver():
         pytest.param(Accept("egress", hosts=("b",)), False, id="the host that merely answers"),
     ],
 )
-def test_accept_rule_matches_by_check_source_host_and_container(rule, covers):
+def test_rule_for_tolerated_failures_matches_by_check_name_source_host_and_container(rule, covers):
     assert (
         rule.covers_result(Result("egress.fleet", source_host="a", source="web", target_host="b")) is covers
     )

@@ -12,7 +12,7 @@ from overweave.agent.runtime.fleet_keys import KeyFiles
 OLD_KEY, NEW_KEY = b"o" * 64, b"n" * 64
 
 
-def test_format_1_monitor_gets_decodable_listing_without_newer_fields():
+def test_older_monitor_is_sent_container_list_without_fields_added_later():
     known = Endpoint("e1", "web1", "api", address="10.0.0.2")
     listing = Listing((known._replace(aliases=("api",), udp_ports=(53,)),))
     request = b"00ff 9 " + hmac.digest(OLD_KEY, b"ask\x0000ff 9", "sha256").hex().encode() + b"\n"
@@ -23,14 +23,14 @@ def test_format_1_monitor_gets_decodable_listing_without_newer_fields():
     assert Listing.decode(sent) == Listing((known,))
 
 
-def test_format_1_monitor_state_is_decoded():
+def test_state_written_by_older_monitor_version_is_decoded():
     state = MonitorState("web1", failures=(Result("peers.reach", "failed", port=80),))
     assert (
         MonitorState.decode(load_json_text(encode_json_word([*state[:8], [state.failures[0][:12]]]))) == state
     )
 
 
-def test_digests_reveal_only_labels_named_in_peer_policy():
+def test_peer_recovers_hashed_container_labels_only_if_its_policy_names_them():
     concealed = TermDigests([OLD_KEY], ()).conceal(
         tuple(build_container_terms("db", {"role": "old", "token": "secret"}))
     )

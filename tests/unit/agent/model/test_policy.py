@@ -74,7 +74,7 @@ def test_user_text_never_appears_in_nft_tables():
     assert ("ruleset" in text, text.count("flush")) == (False, 2)
 
 
-def test_selectors_skip_anchors_and_label_keys_containing_equals_sign():
+def test_selectors_ignore_overlay_anchor_containers_and_label_keys_with_equals_sign():
     policy = Policy(
         parse_rules([{"to": {"label": "role=db"}, "allow": []}, {"from": {}, "allow": []}]), CONFIG
     )
@@ -84,7 +84,7 @@ def test_selectors_skip_anchors_and_label_keys_containing_equals_sign():
 
 
 @given(JSON)
-def test_arbitrary_policy_file_is_refused_or_yields_tables(value):
+def test_arbitrary_policy_json_raises_value_error_or_renders_as_nft_tables(value):
     for text in (
         value,
         [["to", ["every"], [["ranges", value, []]]]],

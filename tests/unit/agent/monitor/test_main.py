@@ -98,7 +98,7 @@ def monitor(tmp_path, capsys):
     return MonitorHarness(tmp_path, capsys)
 
 
-def test_journal_logs_each_change_once(monitor):
+def test_monitor_logs_each_health_change_to_journal_only_once(monitor):
     assert not monitor.healthy
     assert (monitor.round(make_result()), monitor.healthy) == (["<5>healthy"], 1)
     assert (monitor.round(make_result(SUSPECT)), monitor.healthy) == ([], 1)
@@ -132,7 +132,7 @@ def test_monitor_is_unhealthy_when_engine_is_down(monitor):
     assert (lines[0], monitor.healthy) == ("<3>failed: monitor.engine: web1: it is down", 0)
 
 
-def test_suspect_probes_delay_recovery_for_limited_time(monitor):
+def test_unconfirmed_probe_failures_delay_return_to_healthy_only_for_limited_time(monitor):
     monitor.wait(HOLD_SECONDS)
     monitor.round(make_result(FAILED))
     monitor.round(make_result(SUSPECT, "a"))
@@ -141,7 +141,7 @@ def test_suspect_probes_delay_recovery_for_limited_time(monitor):
     assert monitor.round(make_result(SUSPECT, "c")) == ["<5>healthy"]
 
 
-def test_closed_ports_and_accepted_failures_keep_monitor_healthy(monitor):
+def test_monitor_stays_healthy_despite_firewalled_published_ports_and_tolerated_failures(monitor):
     lines = monitor.round(make_result(ACCEPTED), make_result(FAILED, "", REMOTE_PORT))
     assert lines == ["<4>closed: ports.remote: web1 -> db (web2) on net: no answer", "<5>healthy"]
     assert 'overweave_ports_closed{host="web1"} 1' in format_monitor_metrics(monitor.output.state)
@@ -228,7 +228,7 @@ def simulate_rounds(hosts, count, failing=(), local_networks=("net",), networks=
 
 
 @pytest.mark.parametrize("size", [0, 1, 2, 3, 10, 1000])
-def test_rounds_query_ring_neighbours_and_rotate_through_other_hosts(size):
+def test_monitor_always_queries_adjacent_hosts_and_one_other_host_in_rotation(size):
     names = [host.name for host in make_hosts(size)]
     asked = simulate_rounds(make_hosts(size), max(size - RING_NEIGHBOURS, 1))
     assert {(*round_hosts[:RING_NEIGHBOURS], len(round_hosts)) for round_hosts in asked} == {
@@ -237,7 +237,7 @@ def test_rounds_query_ring_neighbours_and_rotate_through_other_hosts(size):
     assert {name for round_hosts in asked for name in round_hosts} == set(names)
 
 
-def test_failing_host_and_sole_network_peer_stay_in_later_rounds():
+def test_monitor_keeps_querying_failing_host_and_one_peer_of_each_shared_network():
     def networks(name):
         return ("net", "rare") if name in ("host4", "host5") else ("net",)
 

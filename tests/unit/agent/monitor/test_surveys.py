@@ -18,13 +18,13 @@ def make_survey_cache(seconds, problem=""):
     return SurveyCache(survey, lambda: len(began) * seconds), began
 
 
-def test_fresh_survey_is_reused():
+def test_recent_docker_container_scan_is_served_from_cache():
     surveys, began = make_survey_cache(0.1)
     assert [surveys.get(1), surveys.get(1)] == [(Survey(), "")] * 2
     assert began == [0]
 
 
-def test_survey_age_is_measured_from_survey_start():
+def test_age_of_cached_container_scan_counts_from_when_the_scan_began():
     surveys, began = make_survey_cache(3)
     for seconds in (1, 10, 1):
         surveys.get(seconds)

@@ -52,7 +52,7 @@ def test_port_owner_is_parsed_from_ss_output(port, expected):
     assert find_port_owner(SS_OUTPUT, *port) == expected
 
 
-def test_probe_must_match_run_token_and_receiver():
+def test_probe_packet_is_ignored_unless_its_token_and_receiver_number_match():
     probes = (b"t 1 2", b"u 1 2", b"t 1 3", b"t x 2", b"t 1 2 ", b"t 1", b"")
     assert [parse_probe_sender(probe, "t", 2) for probe in probes] == [1, *[None] * 6]
 

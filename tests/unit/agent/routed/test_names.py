@@ -73,7 +73,7 @@ def parse_announcement(*containers):
     return parse_containers(json.dumps(containers).encode(), SLICES)
 
 
-def test_hosts_do_not_resolve_unqualified_dotted_alias():
+def test_lookup_from_host_resolves_dotted_container_alias_only_with_network_suffix():
     (container,) = parse_announcement(
         [["10.211.2.7"], ["Web", "bank.example", "localhost", "a b", "x" * 64, ""]]
     )
@@ -99,7 +99,7 @@ def test_unready_replicas_resolve_only_if_none_is_ready():
     assert resolve(NameDirectory({"net": build_zone(sick, stopping)}), "web") == ["10.211.2.8", "10.211.2.9"]
 
 
-def test_readiness_is_announced_in_backward_compatible_format():
+def test_container_readiness_is_sent_to_peer_agents_in_backward_compatible_format():
     sick = WEB._replace(terms=("label:a=b", "label:secret=1"), is_ready=False)
     body = encode_containers([sick], frozenset({"label:a=b"}))
     assert json.loads(body) == [[["10.211.2.7"], ["web", "bank.example"], "label:a=b", "!ready"]]
@@ -164,18 +164,18 @@ def test_corrupted_query_is_ignored_or_answered_with_matching_id(noise, start, e
 
 
 @pytest.mark.parametrize("address", ["10.211.3.7", "fd4f:5700:0:3::7", "127.0.0.1"])
-def test_announced_address_outside_peer_slice_is_refused(address):
+def test_container_address_from_peer_is_refused_if_outside_that_peers_subnet(address):
     with pytest.raises(ValueError, match="is not in its slice"):
         parse_announcement([["10.211.2.7"], ["own"]], [[address], ["web"]])
 
 
-def test_announcement_with_too_many_containers_is_refused():
+def test_peer_message_listing_too_many_containers_is_refused():
     with pytest.raises(ValueError, match="at most 20000"):
         parse_announcement(*[[[], []]] * (MAX_CONTAINERS + 1))
 
 
 @given(JSON)
-def test_arbitrary_announcement_is_refused_or_stays_within_slice(value):
+def test_arbitrary_peer_json_is_refused_or_yields_only_addresses_in_peers_subnet(value):
     with contextlib.suppress(ValueError):
         containers = parse_containers(json.dumps(value).encode(), SLICES)
         assert {address for one in containers for address in one.addresses} <= {"10.211.2.7"}

@@ -124,7 +124,7 @@ def test_connection_flood_evicts_only_clients_from_same_address(serve):
 
 
 @pytest.mark.parametrize("listing", [LISTING, Listing(), None])
-def test_fetch_passes_max_age_and_returns_peer_listing(serve, listing):
+def test_fetch_from_peer_monitor_sends_max_cache_age_and_returns_its_container_list(serve, listing):
     port = serve(partial(answer_listing_request, KEY, "web1", {9: listing}.__getitem__))
     assert fetch_peer_listing(KEY, WEB1, port, 9) == listing
 
@@ -140,7 +140,9 @@ def test_fetch_passes_max_age_and_returns_peer_listing(serve, listing):
         (KEY, "web1", Listing((Endpoint("x" * peers.MAX_LISTING_BYTES),)), "more than 2 MiB"),
     ],
 )
-def test_fetch_refuses_unauthenticated_invalid_or_oversized_listing(serve, key, host, listing, why):
+def test_unauthenticated_invalid_or_oversized_container_list_from_peer_is_refused(
+    serve, key, host, listing, why
+):
     with pytest.raises(ValueError, match=why):
         fetch_peer_listing(KEY, WEB1, serve(partial(answer_listing_request, key, host, lambda _: listing)), 1)
 
@@ -159,7 +161,7 @@ def test_fetch_refuses_replayed_answer(serve):
 
 
 @pytest.mark.parametrize("seconds", ["", -1, "soon", "9" * 5000])
-def test_signed_request_with_invalid_age_gets_no_listing(serve, seconds):
+def test_signed_request_with_invalid_max_cache_age_gets_no_container_list(serve, seconds):
     with pytest.raises(ValueError, match="another key"):
         fetch_peer_listing(
             KEY, WEB1, serve(partial(answer_listing_request, KEY, "web1", pytest.fail)), seconds

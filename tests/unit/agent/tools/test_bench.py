@@ -40,7 +40,7 @@ def ask():
     assert program.returncode == 0
 
 
-def test_receiver_reports_each_stream(ask):
+def test_benchmark_receiver_reports_a_result_for_each_parallel_tcp_stream(ask):
     answers = ask("stream 1 127.0.0.1 {port} 0.1 2", lambda it: it.done)
     assert (set(answers.received[1]), answers.failed) == ({0, 1}, {})
 

@@ -83,7 +83,7 @@ def send_all(sock, data):
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_each_direction_transfers_several_windows_and_half_closes(ends, first):
+def test_data_larger_than_flow_control_window_arrives_intact_both_ways_with_half_close(ends, first):
     pair, data = ends.connect(), os.urandom(3 * WINDOW_BYTES + 1)
     with pair[0], pair[1], ThreadPoolExecutor(1) as pool:
         for sender in (first, 1 - first):
@@ -116,7 +116,7 @@ def test_connection_reset_is_propagated(ends, first):
         other.recv(1)
 
 
-def test_killed_agent_resets_both_ends(ends):
+def test_killing_forwarding_agent_resets_both_client_and_server_connections(ends):
     pair = ends.connect()
     ends.agent.kill()
     for sock in pair:

@@ -157,7 +157,7 @@ def machine(tmp_path):
     return FakeBackupHost(tmp_path)
 
 
-def test_backup_is_private_and_named_by_index_and_version(machine):
+def test_backup_file_is_owner_only_and_named_by_raft_index_and_consul_version(machine):
     status, output = machine.run()
     (name,) = machine.names()
     parsed = parse_backup_name(name)
@@ -188,7 +188,7 @@ esac
 """
 
 
-def test_service_store_is_backed_up_without_docker(machine):
+def test_consul_running_as_systemd_service_is_backed_up_without_docker(machine):
     (machine.folder / "bin/docker").unlink()
     (machine.folder / "bin/consul").write_text(FAKE_CONSUL_SCRIPT)
     (machine.folder / "bin/consul").chmod(0o755)

@@ -30,13 +30,13 @@ def test_first_deployment_can_be_rolled_back_from_every_stage(its):
     assert [gate.later for gate in list_health_gates(plan)] == ([] if its else [site.fleet.names])
 
 
-def test_each_batch_is_committed_at_own_health_gate():
+def test_changes_of_each_host_batch_become_final_once_it_passes_its_health_check():
     site = Site(inventory_of(3))
     found = list_health_gates(plan_deployment(site.facts(), batch=Batch(1)))
     assert [gate.later for gate in found] == [(), (), ()]
 
 
-def test_successful_swarm_join_leaves_no_undo_record_on_manager(tmp_path):
+def test_successful_swarm_join_leaves_no_rollback_script_on_any_host(tmp_path):
     """A leftover record would remove the new nodes as soon as the run has ended."""
     hosts = SwarmHosts(tmp_path)
     for host in hosts.hosts.values():

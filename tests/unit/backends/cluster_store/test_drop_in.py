@@ -41,7 +41,7 @@ def find_drop_in_step(site, host="host2"):
     return next(s for s in plan_deployment(site.facts()).steps if isinstance(s, WriteFile) and s.host == host)
 
 
-def test_engine_keeps_old_gossip_address_until_own_restart_batch():
+def test_rolling_address_change_expects_old_gossip_ip_of_hosts_not_yet_restarted():
     site = make_deployed_site()
     for n in (1, 2, 3):
         site.boxes[f"host{n}"].interfaces["eth1"] = [1500, f"10.7.0.{n}/24"]

@@ -118,7 +118,7 @@ def test_neighbour_entry_of_reassigned_address_is_kept(overlay):
     assert (step.drop_neighbours, step.drop_forwarding) == ((), (("02:42:0a:d3:00:04", REMOVED_ADDRESS),))
 
 
-def test_malformed_endpoint_records_are_not_announced(overlay):
+def test_host_removal_sends_no_gossip_leave_message_for_malformed_endpoint_records(overlay):
     live = overlay.live()
     endpoints = remaining.list_endpoints_at(live, REMOVED_ADDRESS)
     odd = [replace(endpoints[0], mac="02:42\nleave"), replace(endpoints[0], id="x")]
@@ -161,7 +161,7 @@ def test_overweave_containers_do_not_block_removal(overlay):
     assert hosts_preflight.list_user_attachments(live, "host3") == ()
 
 
-def test_leaving_host_is_restored_and_containers_are_restarted(overlay):
+def test_removed_host_is_reverted_to_predeploy_state_and_its_containers_restarted(overlay):
     overlay.site.boxes["host2"].containers["web"] = ["nginx", True, {}]
     overlay.site.boxes["host2"].containers["app-host2"] = ["busybox:1.36", True, {}]
     plan = Plan(leave_cluster_store.plan_leaving_host_restore(overlay.live(), "host2"))
@@ -180,7 +180,7 @@ def test_leaving_host_is_restored_and_containers_are_restarted(overlay):
     )
 
 
-def test_live_host_is_restored_before_cleanup_on_other_hosts(overlay):
+def test_removal_cleans_up_the_reachable_leaving_host_before_the_remaining_hosts(overlay):
     plan = leave_cluster_store.plan_host_removal(
         overlay.live(), "host3", REMOVED_ADDRESS, STORE_MEMBERSHIP, "host1"
     )

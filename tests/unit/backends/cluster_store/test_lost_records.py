@@ -95,7 +95,7 @@ def test_store_removed_with_volume_counts_as_data_loss():
     assert list_store_findings(site) == []
 
 
-def test_store_missing_running_endpoint_is_reported_outdated():
+def test_store_lacking_the_endpoint_of_a_running_container_is_reported_as_outdated():
     seen = make_fleet_facts(networks=[NETWORK], without=["web"], remembered=False)
     (found,) = check_lost_records(seen)
     assert (found.check, found.seen) == ("store.older", STORE_OUTDATED_MESSAGE)
@@ -116,7 +116,7 @@ def test_complete_or_unavailable_store_is_not_reported_as_data_loss():
     assert list_store_findings(site) == []
 
 
-def test_container_exited_before_recheck_is_not_reported():
+def test_endpoint_missing_from_store_is_not_reported_if_its_container_exited_meanwhile():
     seen = make_fleet_facts(networks=[NETWORK], without=["web"])
     known = dict(seen.remembered)
     known["host1"] = replace(known["host1"], joined=known["host1"].joined[1:])

@@ -13,7 +13,7 @@ from overweave.remote.steps import MoveMember, RestartEngine
 ETCD_INVENTORY = inventory_of(3, store={"kind": "etcd", "servers": 3})
 
 
-def test_readdressed_engine_restarts_first_with_former_address_and_peers():
+def test_engine_with_new_ip_restarts_first_and_its_step_carries_old_ip_and_peer_ips():
     site = make_deployed_site(ETCD_INVENTORY)
     site.boxes["host2"].interfaces = {"eth0": [1500, "10.0.0.12/24", "10.0.0.99/24"]}
     site.wanted["hosts"]["host2"]["advertise"] = "10.0.0.99"

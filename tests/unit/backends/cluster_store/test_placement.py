@@ -45,7 +45,7 @@ def test_servers_are_spread_over_zones():
     )
 
 
-def test_marked_hosts_become_servers_before_unmarked_hosts():
+def test_hosts_with_store_true_in_inventory_are_preferred_as_store_servers():
     site = make_site(5, servers=3)
     site.wanted["hosts"]["host5"]["store"] = True
     assert select_servers(site) == ("host1", "host2", "host5")
@@ -73,14 +73,14 @@ def test_existing_store_is_located_while_engines_are_down():
     assert find_store_after_reorder(site, "host3", "host1") == "host1"
 
 
-def test_inventory_mark_overrides_existing_store_location():
+def test_store_true_in_inventory_overrides_host_where_store_currently_runs():
     assert (
         find_store_after_reorder(make_deployed_site(), "host1", "host2", "host3", host3={"store": True})
         == "host3"
     )
 
 
-def test_majority_of_drop_ins_decides_store_location():
+def test_store_host_is_the_host_that_most_dockerd_systemd_drop_ins_point_to():
     site = make_deployed_site()
     site.boxes["host3"].drop_in = site.boxes["host3"].drop_in.replace(
         "consul://10.0.0.11", "consul://10.0.0.13"

@@ -71,7 +71,7 @@ def test_ambiguous_dead_host_address_is_refused_with_candidates():
     )
 
 
-def test_replacement_address_is_not_taken_for_dead_host_address():
+def test_address_of_replacement_machine_is_not_mistaken_for_that_of_the_dead_host():
     with pytest.raises(Refused):
         find_advertised_address(
             "host9", make_host3("10.9.9.9"), {"10.0.0.13": frozenset({"host3"})}, moved=True

@@ -26,7 +26,7 @@ def make_rotation_plan(site, **store):
     )
 
 
-def test_new_gossip_key_reaches_agents_before_secret_files():
+def test_new_gossip_key_is_given_to_running_consul_agents_before_being_written_to_files():
     site = make_deployed_site()
     grant, *files = make_rotation_plan(site).steps
     assert isinstance(grant, GrantAccess)
@@ -113,7 +113,7 @@ def test_ca_rotation_with_several_servers_restarts_nothing():
     assert simulate_ca_rotation(make_deployed_site(make_inventory_with_servers(5, 3))) == [[], [], []]
 
 
-def test_ca_rotation_restarts_single_server_host_last():
+def test_ca_rotation_restarts_docker_last_on_the_host_of_the_only_store_server():
     assert simulate_ca_rotation(make_deployed_site()) == [[], ["host2", "host3"], ["host1"], []]
     assert simulate_ca_rotation(make_deployed_site(), Batch(1)) == [[], ["host2", "host3"], ["host1"], []]
 
@@ -180,7 +180,7 @@ def drop_host3(site):
     ],
     ids=["no store", "an earlier version's", "a part of the fleet", "external"],
 )
-def test_ca_rotation_requires_managed_store_certificates_and_all_hosts(site, text):
+def test_ca_rotation_is_refused_for_external_store_missing_certs_or_partial_host_list(site, text):
     fleet_site = site()
     with pytest.raises(Refused) as caught:
         require_ca_rotatable(fleet_site.facts())

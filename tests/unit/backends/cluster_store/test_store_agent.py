@@ -69,7 +69,7 @@ def test_store_data_is_detected_in_folder_or_volume():
     assert store_agent.has_data(make_host_facts(volumes=["overweave-consul"]))
 
 
-def test_removal_covers_service_and_container_but_spares_foreign_container():
+def test_removal_deletes_our_consul_service_and_container_but_not_a_users_consul():
     box = make_deployed_site().boxes["host1"]
     box.service = STOPPED_SERVICE
     assert [type(step) for step in agent_steps.plan_store_agent_removal(box.facts({}), "why")] == [
@@ -85,7 +85,7 @@ def test_removal_covers_service_and_container_but_spares_foreign_container():
     )
 
 
-def test_move_to_service_is_deferred_while_engine_is_down():
+def test_moving_consul_from_container_to_systemd_service_waits_while_docker_is_down():
     """The service would start without data, beside a container that comes back with its engine."""
     site = make_deployed_site(inventory_of(3, store={"image": "consul:1.8.7", "servers": 1}))
     site.boxes["host1"].running = False

@@ -34,26 +34,26 @@ def test_overlay_backend_refuses_the_name_of_a_routed_network():
         with_backend(replace(SITE.fleet, backend="swarm"), {"host1": HOST})
 
 
-def test_routed_network_is_noticed_beside_another_network():
+def test_host_is_detected_as_having_a_routed_network_other_than_the_named_one():
     assert serves_other_network(HOST, "other")
     assert not serves_other_network(HOST, CONFIG.network)
     assert not serves_other_network(SITE.hosts["host1"], "other")
 
 
 @pytest.mark.parametrize(("driver", "sizes"), [("bridge", (1400, 1450)), ("overlay", (1350, 1400))])
-def test_mtus_follow_the_data_path_of_the_network(driver, sizes):
+def test_container_and_underlay_mtu_are_derived_differently_for_routed_and_overlay(driver, sizes):
     labels = {ROUTED_LABEL: CONFIG.subnet, OVERHEAD_LABEL: "50"}
     network = NetworkFact("id", "name", driver, "local", (), {MTU_OPTION: "1400"}, labels=labels)
     assert (compute_container_mtu(network), compute_needed_underlay_mtu(network)) == sizes
 
 
-def test_proof_takes_the_transport_from_the_first_host_with_settings():
+def test_encapsulation_settings_come_from_first_host_that_has_a_routed_config():
     assert DATA_PATH.find_transport([SITE.hosts["host2"], HOST]) == Transport(
         has_vxlan=False, host_device=DEVICE, ranges=(CONFIG.subnet,), signs=frozenset({"routed"})
     )
 
 
-def test_trace_follows_the_direct_route_between_slices():
+def test_trace_in_direct_mode_shows_a_plain_route_between_host_subnets_without_vxlan():
     carrier = RoutedCarrier(CONFIG._replace(interface="eth0"))
     routes = {"10.211.0.2": RouteTo("eth0", "10.0.0.2", "10.0.0.1")}
     ends = [make_trace_end(n, make_side(n, carrier=carrier, routes=routes)) for n in (1, 2)]
@@ -64,7 +64,7 @@ def test_trace_follows_the_direct_route_between_slices():
 
 
 @pytest.mark.parametrize(("flag", "expected"), [(True, OVERLAY_DRIVER), (False, DATA_PATH)])
-def test_former_flag_selects_the_data_path(flag, expected):
+def test_legacy_overlay_driver_flag_of_backend_selects_overlay_or_routed_data_path(flag, expected):
     class ThirdParty(Backend):
         overlay_driver = flag
         is_member = plan_deploy = removal = None

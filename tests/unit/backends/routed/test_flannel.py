@@ -69,7 +69,7 @@ def test_network_adopts_flannel_range_subnets_and_smallest_mtu():
     ]
 
 
-def test_flannel_is_ignored_if_stopped_or_network_exists_or_mode_is_set():
+def test_flannel_is_not_adopted_if_stopped_or_if_vxlan_mode_is_configured_or_deployed():
     vxlan_configs = plan_configs(routed=RoutedSettings(mode="vxlan"))
     assert (vxlan_configs["host1"].mode, vxlan_configs["host1"].subnet) == ("vxlan", "10.211.0.0/16")
     assert plan_configs(DEFAULT_LEASES, vxlan_configs) == vxlan_configs
@@ -81,7 +81,7 @@ def test_flannel_is_ignored_if_stopped_or_network_exists_or_mode_is_set():
     )
 
 
-def test_host_keeps_slice_without_lease_file_and_follows_new_lease():
+def test_host_keeps_its_subnet_if_flannel_lease_is_missing_but_adopts_a_changed_lease():
     configs = plan_configs()
     assert plan_configs(DEFAULT_LEASES | {"host1": FlannelFacts()}, configs) == configs
     moved = plan_configs(DEFAULT_LEASES | {"host1": make_flannel_facts("10.5.3.1/24")}, configs)["host2"]

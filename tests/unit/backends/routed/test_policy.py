@@ -43,14 +43,14 @@ def test_new_host_inherits_deployed_policy():
     assert "host2" not in policy.plan_policy_changes(with_policy(facts, ()))
 
 
-def test_host_in_rule_is_translated_to_network_member_name():
+def test_inventory_host_name_in_rule_is_replaced_by_the_name_it_was_deployed_under():
     config = deploy_configs({}, 1)["host1"]
     config = config._replace(members=(config.local_member._replace(name="10.0.0.1"),))
     facts = with_policy(make_routed_facts({"host1": config}, 1))
     assert policy.resolve_wanted_rules(facts.fleet, facts.hosts)[0].allow[0].values == ("10.0.0.1",)
 
 
-def test_unmatched_selector_and_second_network_cause_warnings():
+def test_preflight_warns_if_rule_selects_no_container_or_one_also_on_another_network():
     facts = with_policy(make_routed_facts({}, 1), (*RULES, Rule(INGRESS, (EVERY_CONTAINER, "name:cache"))))
     db = Container("db", "postgres", True, {"role": "db"}, ("overweave", "shop_default"))
     facts = replace_host_facts(facts, "host1", engine=replace(facts.hosts["host1"].engine, containers=(db,)))
@@ -76,7 +76,7 @@ def test_newest_policy_revision_wins_over_majority(newer):
     assert policy.resolve_wanted_rules(facts.fleet, facts.hosts) == newer
 
 
-def test_conflicting_policies_of_same_revision_need_inventory_policy():
+def test_hosts_with_different_policies_at_same_revision_require_a_policy_in_inventory():
     facts = make_facts_with_revisions((2, RULES), (2, ()))
     assert "policy.members" in {one.check for one in policy.check_policy_preconditions(facts)}
     assert {step.revision for step in policy.plan_policy_changes(with_policy(facts)).values()} == {3}

@@ -45,11 +45,11 @@ def make_rules(allow, selector="{label: role=db}"):
         ("{from: {host: host1}}", "{from: {host: '*'}}", ["all hosts -> role=db all ports"]),
     ],
 )
-def test_new_access_lists_only_previously_denied_traffic(old, new, gained):
+def test_policy_diff_lists_only_traffic_that_was_denied_before_and_is_now_allowed(old, new, gained):
     assert list_new_access(make_rules(old), make_rules(new)) == gained
 
 
-def test_first_rule_adds_no_access_and_removing_last_rule_opens_all_ports():
+def test_adding_first_rule_allows_nothing_new_but_removing_last_rule_opens_all_ports():
     assert list_new_access((), make_rules(ALLOW_API)) == []
     assert list_new_access(make_rules(ALLOW_API), ()) == ["anybody -> role=db all ports"]
 
@@ -139,5 +139,5 @@ def test_unmatched_selector_gets_specific_advice(label, severity, advice):
 @pytest.mark.parametrize(
     ("allow", "count"), [(ALLOW_API, 0), (STRAY_DASH, 1), ("{from: {range: 10.211.1.3}}", 1)]
 )
-def test_stray_dash_and_range_inside_network_are_reported(allow, count):
+def test_allow_entry_split_by_extra_yaml_dash_or_naming_a_container_ip_is_reported(allow, count):
     assert len(list(check_entries(make_rules(allow), IPv4Network("10.211.0.0/16")))) == count

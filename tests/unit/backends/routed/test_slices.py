@@ -68,11 +68,11 @@ def list_membership_findings(configs, *numbers, **more):
         (24, 12, 28),
     ],
 )
-def test_slices_leave_room_for_twice_the_hosts(prefix, hosts, length):
+def test_per_host_subnet_size_leaves_room_for_twice_as_many_hosts(prefix, hosts, length):
     assert choose_slice_length(IPv4Network(("10.0.0.0", prefix)), hosts) == length
 
 
-def test_slices_are_stable_when_hosts_are_reordered_or_added():
+def test_per_host_subnets_stay_the_same_when_hosts_are_reordered_or_added():
     first = deploy_configs({}, 1, 2, 3)
     assert get_slices_by_host(first) == {f"host{n}": f"10.211.{n}.0/24" for n in (1, 2, 3)}
     assert deploy_configs(first, 3, 1, 2) == deploy_configs(first, 2) == first
@@ -81,25 +81,25 @@ def test_slices_are_stable_when_hosts_are_reordered_or_added():
     assert {config.serial for config in more.values()} == {2}
 
 
-def test_new_machine_at_same_address_gets_same_slice():
+def test_new_machine_at_same_address_gets_same_container_subnet():
     first = deploy_configs({}, 1, 2, 3)
     assert deploy_configs({name: first[name] for name in ("host1", "host3")}, 1, 2, 3) == first
 
 
-def test_adding_host_is_refused_while_member_is_omitted():
+def test_adding_host_is_refused_if_an_existing_member_is_missing_from_host_list():
     assert list_membership_findings(deploy_configs({}, 1, 2, 3), 1, 2, 4) == [
         ("error", "", "the network changes, and host3 would not learn of that")
     ]
 
 
-def test_dead_host_slice_is_reserved_and_restored_on_return():
+def test_dead_hosts_subnet_stays_reserved_and_is_given_back_when_it_returns():
     configs = deploy_configs(retire_dead_host(deploy_configs({}, 1, 2, 3), "host2", 1, 3), 1, 3, 4)
     assert get_slices_by_host(configs)["host4"] == "10.211.4.0/24"
     back = deploy_configs(configs, 1, 2, 3, 4)
     assert (get_slices_by_host(back)["host2"], back["host1"].retired) == ("10.211.2.0/24", ())
 
 
-def test_full_subnet_reuses_dead_host_slice_and_refuses_host_return():
+def test_dead_hosts_subnet_is_reused_if_none_is_free_and_its_rejoin_is_then_refused():
     small = {"subnet": "10.211.0.0/26"}
     full = deploy_configs({}, 1, 2, 3, 4, **small)
     assert list_membership_findings(full, 1, 2, 3, 4, 5, **small) == [

@@ -33,7 +33,9 @@ INSTALL_MODULES_HINT = "`dnf install kernel-modules-extra-$(uname -r)`"
         ("iptables", "", "6.12.0", "`modprobe iptable_filter`"),
     ],
 )
-def test_failed_filter_trial_names_required_version_or_package(trial, nft, release, advice):
+def test_failed_test_load_of_firewall_rules_names_required_version_or_kernel_module(
+    trial, nft, release, advice
+):
     (finding,) = report_trial_failures(
         ROCKY, FilterTrialReport({trial: "No such file or directory"}, nft, release)
     )
@@ -42,7 +44,7 @@ def test_failed_filter_trial_names_required_version_or_package(trial, nft, relea
 
 
 @pytest.mark.parametrize("answer", ["nonsense", "[]", '[7,"",""]'])
-def test_malformed_filter_trial_result_yields_only_note(answer):
+def test_unparsable_result_of_firewall_rule_test_load_gives_only_a_note(answer):
     outcome = FilterTrialReport()
     outcome.read(["result", answer])
     assert [finding.severity for finding in report_trial_failures(HOST, outcome)] == ["note"]
@@ -67,7 +69,7 @@ def test_policy_is_refused_without_br_netfilter():
     assert errors == ["policy.module"]
 
 
-def test_calico_gets_a_warning_only_with_a_policy():
+def test_calico_packet_mark_conflict_is_warned_about_only_if_network_has_a_policy():
     facts = replace(
         SITE, machines={"host1": machine_with_firewall(":cali-FORWARD - [0:0]\n-A FORWARD -j cali-FORWARD")}
     )

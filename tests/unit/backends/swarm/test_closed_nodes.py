@@ -51,7 +51,7 @@ def test_validate_refuses_drained_node_before_creating_containers(fleet, fresh):
     assert not any("creating container" in call for engine in fleet.engines.values() for call in engine.calls)
 
 
-def test_declared_network_is_refused_without_two_active_nodes():
+def test_creating_inventory_overlay_is_refused_with_fewer_than_two_active_swarm_nodes():
     overlay = SwarmOverlay()
     overlay.nodes[2] = {"availability": "drain"}
     network = WantedNetwork("blue", "overlay", ("host1", "host2", "host3"))
@@ -78,7 +78,7 @@ def test_drained_node_is_named_as_reason_for_missing_replica(fleet):
     }
 
 
-def test_service_proof_without_ingress_skips_mesh_port_and_fails():
+def test_service_check_without_ingress_network_publishes_no_routing_mesh_port_and_fails():
     specs = {
         mode: services.build_probe_spec("a", "busybox", "n", "r", mode=mode, mesh=False)
         for mode in ("vip", "dnsrr")

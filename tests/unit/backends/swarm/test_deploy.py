@@ -22,7 +22,7 @@ def list_planned_steps(machines, kind, facts=None):
     return [s for s in plan_deployment(facts or machines.facts()).steps if isinstance(s, kind)]
 
 
-def test_join_lists_all_other_managers_with_token_source_first():
+def test_swarm_join_lists_all_other_managers_starting_with_the_join_token_issuer():
     joins = {step.host: step for step in list_planned_steps(make_swarm_site(managers=3), JoinSwarm)}
     assert {step.via for step in joins.values()} == {"host1"}
     assert joins["host2"].remotes == ("10.0.0.11:2377", "10.0.0.13:2377")
@@ -66,7 +66,7 @@ def test_stale_nodes_are_removed_only_for_fleet_hosts():
     assert plan_stale_node_removal(name="elsewhere") == []
 
 
-def test_current_node_of_host_is_kept_while_down():
+def test_deploy_does_not_remove_a_hosts_current_swarm_node_just_because_it_is_down():
     machines = make_deployed_site(inventory_of(4, backend="swarm", store={}))
     seen = machines.facts()
     nodes = {id_: replace(node, state="down") for id_, node in seen.swarm.nodes.items()}

@@ -22,7 +22,7 @@ def make_same_hostname_swarm():
     return overlay
 
 
-def test_unlisted_node_with_same_hostname_is_not_considered_lost():
+def test_down_node_outside_inventory_is_not_deemed_stale_for_sharing_a_hostname():
     site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS))
     for box in site.boxes.values():
         box.hostname = "ubuntu"

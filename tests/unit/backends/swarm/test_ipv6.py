@@ -38,7 +38,7 @@ def test_host_joins_ipv6_swarm_at_ipv6_address():
     assert SwarmMembership(remotes=step.remotes).managers == {"fd00::1": 2377}
 
 
-def test_overlay_mtu_allows_for_ipv6_header_and_ingress_mtu_is_reported():
+def test_overlay_mtu_leaves_room_for_ipv6_header_and_too_large_ingress_mtu_is_reported():
     assert build_network_spec(make_ipv6_swarm_facts())["Options"] == {MTU_OPTION: "1480"}
     (finding,) = check_mtu_fits_ipv6(make_ipv6_swarm_facts())
     assert finding.seen.startswith("containers on ingress have the MTU 1450, which is 20 bytes too much")

@@ -226,7 +226,7 @@ def test_removing_sole_manager_is_refused_without_ready_worker():
     assert capture_refusal(plan_live_removal, overlay, "host1") == f"host1: {NO_OTHER_MANAGER_ERROR}"
 
 
-def test_worker_removal_is_refused_if_no_manager_is_selected():
+def test_worker_removal_is_refused_if_host_list_includes_no_manager():
     overlay = clear_attachments(SwarmOverlay(managers=1), "host3")
     hosts = {name: settings for name, settings in overlay.site.wanted["hosts"].items() if name != "host1"}
     overlay.site.wanted = overlay.site.wanted | {"hosts": hosts}
@@ -293,7 +293,7 @@ def test_preexisting_swarm_member_stays_in_swarm(overlay):
     ]
 
 
-def test_host_without_undo_record_keeps_images_and_bridges(overlay):
+def test_removal_keeps_images_and_bridges_if_hosts_predeploy_state_was_not_saved(overlay):
     overlay.site.boxes["host3"].before = None
     titles = [stage.title for stage in plan_live_removal(clear_attachments(overlay, "host3"), "host3").stages]
     assert titles == ["anchor, probes and boot unit", "fewer managers", "the swarm", "its node"]
@@ -375,7 +375,7 @@ def test_dead_host_removal_is_refused_without_reachable_manager(overlay):
     )
 
 
-def test_old_node_is_not_removed_by_replacement_of_same_name(overlay):
+def test_dead_node_is_removed_via_another_manager_than_its_same_named_replacement(overlay):
     """`replace-host` looks at the new machine, too: it may be in the swarm already."""
     overlay.site.nodes |= {
         "old": {"name": "host1", "role": "manager", "address": "10.0.0.77", "gone": 1},

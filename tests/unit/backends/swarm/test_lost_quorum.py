@@ -95,7 +95,7 @@ def test_reachable_unlisted_managers_count_towards_quorum(fleet):
     ],
     ids=["restarted manager", "worker"],
 )
-def test_listed_manager_counts_for_quorum_only_with_manager_certificate(fleet, manager, seen):
+def test_surviving_host_counts_towards_quorum_only_if_it_has_a_manager_certificate(fleet, manager, seen):
     facts = gather_facts(fleet.session("host1", "host3"))
     host, now = facts.hosts["host3"], datetime.now(UTC)
     host = replace(
@@ -109,7 +109,7 @@ def test_listed_manager_counts_for_quorum_only_with_manager_certificate(fleet, m
     assert [finding.seen for finding in found] == [seen]
 
 
-def test_resumed_recovery_skips_takeover():
+def test_rerun_of_recovery_skips_force_new_cluster_if_survivor_already_leads():
     fleet = LeaderlessFleet(3, **SWARM).begin()
     fleet.leaderless = False
     planned = make_recovery(fleet.session("host1", "host3"), "host1")

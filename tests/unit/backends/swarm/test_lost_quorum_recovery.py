@@ -110,7 +110,7 @@ def test_recovery_is_refused_if_unlisted_manager_answers():
     ]
 
 
-def test_leader_blocks_recovery_unless_most_managers_are_unreachable():
+def test_recovery_is_refused_if_swarm_has_a_leader_unless_most_managers_are_unreachable():
     left = SurvivingSwarm()
     left.swarm = SwarmFacts(left.nodes)
     assert left.told() == [

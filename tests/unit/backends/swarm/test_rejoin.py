@@ -89,13 +89,13 @@ def test_rejoin_of_sole_manager_is_refused_if_temporary_manager_is_gone():
         plan_rejoin(facts, "host1", replace(make_rejoin_record(facts, "host1", {}), stand_in="gone"))
 
 
-def test_rejoin_refuses_record_for_node_of_another_host():
+def test_rejoin_is_refused_if_saved_node_state_belongs_to_another_host():
     facts = make_moved_host_facts("host2", 3)
     with pytest.raises(Refused, match="is about the node of host1"):
         plan_rejoin(facts, "host2", make_rejoin_record(facts, "host1", {}))
 
 
-def test_rejoin_provides_missing_anchor_image_first():
+def test_rejoin_first_supplies_missing_image_for_the_overlay_anchor_container():
     facts = make_moved_host_facts("host2", 1)
     host = facts.hosts["host2"]
     bare = replace(host, engine=replace(host.engine, images=frozenset()))

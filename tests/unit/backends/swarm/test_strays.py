@@ -30,7 +30,7 @@ def summarize_strays(facts):
     ]
 
 
-def test_only_deployed_host_counts_as_having_left_swarm(facts):
+def test_host_outside_swarm_counts_as_having_left_only_if_it_was_deployed_before(facts):
     assert summarize_strays(facts) == []
     assert summarize_strays(replace_host2_membership(facts, SwarmMembership())) == [
         ("host2", StrayKind.LEFT, ["n2"])
@@ -38,7 +38,7 @@ def test_only_deployed_host_counts_as_having_left_swarm(facts):
     assert summarize_strays(replace_host2_membership(facts, SwarmMembership(), before=None)) == []
 
 
-def test_node_of_other_swarm_is_ignored_and_removed_node_is_cut_off(facts):
+def test_host_removed_from_our_swarm_is_flagged_but_member_of_another_swarm_is_not(facts):
     unknown = SwarmMembership("active", "other", "10.0.0.12", remotes=("10.9.9.9:2377",))
     assert summarize_strays(replace_host2_membership(facts, unknown)) == []
     removed = replace(unknown, remotes=("10.0.0.11:2377",))
@@ -52,7 +52,7 @@ def test_duplicate_node_record_is_detected(facts):
     ]
 
 
-def test_host_lacking_node_address_is_clone_and_cannot_take_over_node(facts):
+def test_host_with_another_hosts_node_id_is_detected_as_clone_and_refused_rejoin_as_it(facts):
     facts = replace_host2_membership(facts, facts.hosts["host3"].engine.member)
     assert summarize_strays(facts) == [("host2", StrayKind.CLONE, [])]
     with pytest.raises(Refused, match="it is a clone of host3"):

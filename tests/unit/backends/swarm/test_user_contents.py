@@ -24,7 +24,7 @@ def test_swarm_is_kept_for_user_services_secrets_networks_and_nodes():
     ]
 
 
-def test_only_hosts_in_use_stay_in_preexisting_swarm():
+def test_teardown_keeps_added_hosts_in_preexisting_swarm_only_if_they_run_user_tasks():
     site = Site(INVENTORY)
     init_foreign_swarm(site, "host1")
     converge_site(site)

@@ -18,7 +18,7 @@ STEPS = tuple(DisconnectEndpoint("host1", "", n * 64, f"app{n}", "a", "overweave
 FOUND = Checkup(("host1",), tuple(Fault(error("endpoints.stale", ""), (step,)) for step in STEPS), 0.0)
 
 
-def test_gone_host_prompt_names_host_endpoints_and_consequences():
+def test_prompt_to_declare_host_dead_names_its_address_endpoints_and_consequences():
     assert doctor.format_gone_host_prompt("10.0.0.13", STEPS) == (
         "The host at 10.0.0.13 was not asked, and neither the store nor the gossip knows it now. "
         "Disconnect its endpoints app1 (overweave), app2 (overweave); if that host does come back, stop its "
@@ -39,7 +39,7 @@ assert told == [FOUND]
 """
 
 
-def test_gone_host_prompt_reports_findings_and_treats_ctrl_d_as_no():
+def test_prompt_to_declare_host_dead_shows_doctor_report_and_treats_ctrl_d_as_no():
     pty_master, terminal = os.openpty()
     try:
         os.write(pty_master, b"\x04")
@@ -60,7 +60,7 @@ def test_yes_option_does_not_declare_host_gone():
 
 
 @pytest.mark.parametrize("words", [["10.0.0.13,10.0.0.14"], ["10.0.0.13", " 10.0.0.14 "]])
-def test_gone_option_skips_prompt(words):
+def test_hosts_named_with_gone_option_are_declared_dead_without_prompting(words):
     assert doctor.GoneHosts(words, yes=False, report=fail_if_reported)(FOUND) == {"10.0.0.13", "10.0.0.14"}
 
 

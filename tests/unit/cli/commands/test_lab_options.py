@@ -9,10 +9,10 @@ from overweave.core.errors import UsageError
 
 
 @pytest.mark.parametrize("port", ["²", "", "0", "65536", pytest.param("9" * 5000, id="huge")])
-def test_drop_refuses_invalid_port(port):
+def test_packet_drop_fault_option_refuses_invalid_port(port):
     with pytest.raises(UsageError, match="is not a port"):
         _parse_protocol_and_port(f"udp/{port}")
 
 
-def test_drop_accepts_highest_port():
+def test_packet_drop_fault_option_accepts_port_65535():
     assert _parse_protocol_and_port("tcp/65535") == ("tcp", 65535)

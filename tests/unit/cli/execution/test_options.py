@@ -74,7 +74,7 @@ def test_every_option_of_every_task_has_help():
     assert without == []
 
 
-def test_session_accepts_legacy_keywords():
+def test_runbook_session_still_accepts_keyword_arguments_of_earlier_releases():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         names = (f"127.0.0.1:{closed.getsockname()[1]}",)
@@ -83,7 +83,7 @@ def test_session_accepts_legacy_keywords():
             pytest.fail("nothing listens there")
 
 
-def test_exit_unless_exits_with_code_1_only_on_failure():
+def test_exit_helper_exits_with_code_1_only_if_its_condition_is_false():
     exit_unless(True)
     with pytest.raises(Exit) as ended:
         exit_unless(False)

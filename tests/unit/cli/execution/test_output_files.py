@@ -79,7 +79,7 @@ def test_only_text_is_printed_without_report_options(capsys):
     assert "6 of 6 directed pairs green on overweave" in capsys.readouterr().out
 
 
-def test_late_write_failure_is_usage_error(tmp_path):
+def test_report_path_that_becomes_unwritable_during_the_run_raises_usage_error(tmp_path):
     (tmp_path / "folder").mkdir()
     result = output_files.wanted(html=str(tmp_path / "folder/x"))
     (tmp_path / "folder").rmdir()

@@ -83,7 +83,7 @@ def test_failing_task_overwrites_stale_report(task, option, tmp_path):
 
 
 @pytest.mark.parametrize("task", ["validate-overlay", "deploy-overlay"])
-def test_unreachable_host_turns_previous_green_reports_red(task, green):
+def test_unreachable_host_replaces_earlier_passing_reports_with_failure_reports(task, green):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         status, _, _ = run_cli(
@@ -103,7 +103,7 @@ def test_unreachable_host_turns_previous_green_reports_red(task, green):
         (ZeroDivisionError("a bug"), "failed", "ZeroDivisionError: a bug", 1),
     ],
 )
-def test_any_exception_writes_red_reports_with_reason(green, error, reason, message, exit_code):
+def test_any_exception_writes_failure_reports_that_give_the_reason(green, error, reason, message, exit_code):
     with pytest.raises(type(error)), ensure_reports_written("validate-overlay", green, {}):
         raise error
     assert_red(green, reason, message, exit_code)
@@ -133,14 +133,14 @@ def test_error_message_is_escaped_in_reports(green):
     assert ElementTree.parse(green["junit"]).getroot().get("failures") == "1"
 
 
-def test_missing_inventory_reuses_network_label_of_last_run(green):
+def test_failure_metrics_reuse_network_label_of_last_run_if_inventory_is_missing(green):
     file = Path(green["prometheus"])
     file.write_text(file.read_text().replace('network="overweave"', 'network="shop"'))
     assert run_cli("validate-overlay", "--inventory", f"{file}.none", *make_report_arguments(green))[0] == 2
     assert read_metrics(green)["overweave_proof_green"] == [({"network": "shop"}, 0)]
 
 
-def test_unwritable_output_file_turns_other_reports_red(green, tmp_path):
+def test_one_unwritable_output_file_makes_the_other_reports_show_failure(green, tmp_path):
     status, _, err = run_cli(
         "deploy-overlay", *make_report_arguments(green), "--timeline", f"{tmp_path}/none/t.svg"
     )
@@ -149,7 +149,7 @@ def test_unwritable_output_file_turns_other_reports_red(green, tmp_path):
 
 
 @pytest.mark.parametrize("dry", [("deploy-overlay", "--dry-run"), ("--dry", "deploy-overlay")])
-def test_dry_run_reports_neither_green_nor_red(green, dry):
+def test_dry_run_leaves_metrics_unchanged_and_writes_json_without_pass_or_fail(green, dry):
     before = read_metrics(green)
     assert run_cli(*dry, *make_report_arguments(green))[0] == 2
     assert read_metrics(green) == before
@@ -167,7 +167,7 @@ def test_later_error_does_not_overwrite_written_result(green):
     assert len(read_metrics(green)["overweave_pair_green"]) == 2
 
 
-def test_single_host_proof_is_not_green_and_skipped_in_junit(green):
+def test_connectivity_proof_of_single_host_does_not_pass_and_is_skipped_in_junit(green):
     with ensure_reports_written("deploy-overlay", green, {}):
         conclude(make_fleet_proof(1), output_files.wanted(**green), lambda host, what: None)
     assert read_metrics(green)["overweave_proof_green"] == [({"network": "overweave"}, 0)]
@@ -175,7 +175,7 @@ def test_single_host_proof_is_not_green_and_skipped_in_junit(green):
     assert "is the only one here" in skipped.get("message")
 
 
-def test_proof_is_incomplete_if_host_was_skipped(green):
+def test_connectivity_result_is_marked_incomplete_if_a_host_was_unreachable(green):
     proof, messages = make_fleet_proof(2), []
     missing = UnreachableHosts((*proof.hosts, "web9"), {"web9": Unreachable("no answer", host="web9")})
     conclude(proof, output_files.wanted(**green), lambda host, message: messages.append(message), missing)

@@ -152,7 +152,7 @@ def test_error_note_gives_final_log_path(place):
     assert "ended by OverweaveError: no" in path.read_text()
 
 
-def test_log_is_marked_changed_as_soon_as_step_completes(place):
+def test_log_file_name_gets_changed_suffix_as_soon_as_a_step_has_modified_a_host(place):
     log = RunLog("repair", "head", fail_on_warning, may_change=True)
     log(CallRecord("h", "create network", 0.1, STEP_DONE))
     log.note("", "later")
@@ -169,7 +169,7 @@ def create_old_logs(place, count, kind, task="status"):
     return paths
 
 
-def test_pruning_removes_only_logs_of_same_kind(place):
+def test_log_pruning_deletes_only_old_logs_of_runs_with_the_same_outcome(place):
     kept = create_old_logs(place, 50, LogKind.OPEN)
     for name in ("notes.txt", "z.log", ".hidden"):
         kept.append(place / name)
@@ -191,7 +191,7 @@ def test_pruning_removes_only_logs_of_same_kind(place):
     )
 
 
-def test_failure_after_long_gap_counts_as_new_and_evicts_oldest_log(place):
+def test_failure_long_after_the_last_is_not_filed_as_repeat_and_evicts_oldest_log(place):
     oldest, *others = create_old_logs(place, RETENTION_LIMITS[LogKind.FAILED][0], LogKind.FAILED, "check")
     path = simulate_logged_run("check", error=Exit(code=1))
     assert set(place.iterdir()) == {*others, path}

@@ -56,7 +56,7 @@ def test_no_color_option_sets_environment_variable(monkeypatch):
     assert os.environ["NO_COLOR"] == "1"
 
 
-def test_every_task_has_output_options_and_option_help(tmp_path):
+def test_every_task_has_quiet_verbose_and_no_color_flags_and_help_for_each_option(tmp_path):
     tasks = collect(tmp_path)
     for context in tasks.to_contexts():
         assert isinstance(tasks[context.name], ClusterTask)
@@ -65,7 +65,7 @@ def test_every_task_has_output_options_and_option_help(tmp_path):
         assert without == [], context.name
 
 
-def test_progress_separates_host_pair_from_message(capsys):
+def test_progress_line_keeps_space_between_long_host_label_and_message(capsys):
     Progress()("host1 -> host2", "warning: packets get lost")
     output = capsys.readouterr().err.partition(" s  ")[2]
     assert output == "host1 -> host2 warning: packets get lost\n"

@@ -6,7 +6,7 @@ from overweave.cli.execution.timeline import Span, Timeline
 from overweave.cli.report.timeline_svg import render_timeline_svg
 
 
-def test_host_span_ends_at_last_reply():
+def test_timeline_bar_of_host_activity_ends_at_last_reply_from_that_host():
     run = Timeline()
     run.begin("", "looking", 0)
     run.record_answer("a", 1)
@@ -25,7 +25,7 @@ def test_host_span_ends_at_last_reply():
     }
 
 
-def test_upload_span_outlasts_concurrent_write_span():
+def test_overlapping_steps_on_same_host_each_keep_own_start_and_end_time():
     run = Timeline()
     run.begin("a", "upload", 0)
     run.begin("a", "write", 1)
@@ -47,7 +47,7 @@ def test_svg_draws_20_slowest_hosts_and_escapes_labels():
     assert "<b> &" in words
 
 
-def test_concurrent_span_gets_no_overlapping_label():
+def test_svg_omits_label_of_step_that_runs_during_another_step():
     spans = [Span("upload", 0, 6, done=True), Span("write", 1, 3, done=True), Span("run", 6, 9, done=True)]
     _, lane = ElementTree.fromstring(render_timeline_svg("deploy", {"": [], "a": spans})).findall("{*}g")
     assert [words.text for words in lane.findall("{*}text")] == ["a", "upload", "run"]

@@ -46,7 +46,7 @@ def write_vagrant_inventory(folder, text):
     return f"vagrant:{folder}/wanted.yml"
 
 
-def test_vagrant_machines_become_hosts_advertising_private_interface(checkout):
+def test_running_vagrant_machines_become_hosts_that_use_eth1_for_cluster_traffic(checkout):
     fleet = choice.load_fleet([], "vagrant:")
     assert fleet.names == ("host1", "host2")
     host = fleet.host("host2")
@@ -118,7 +118,7 @@ def look(c, inventory=None):
 CONTEXT = FleetContext(fabric.Config(), task_name="it", host_names=(), remainder="", own_ssh_config=False)
 
 
-def test_vagrant_option_becomes_inventory_prefix_and_refuses_stdin():
+def test_vagrant_flag_prefixes_inventory_argument_and_rejects_inventory_from_stdin():
     received_inventories.clear()
     look(CONTEXT, vagrant=True)
     look(CONTEXT, vagrant=True, inventory="wanted.yml")

@@ -54,7 +54,7 @@ def render_benchmark(benchmark):
     return out.getvalue()
 
 
-def test_all_figures_fit_80_columns():
+def test_benchmark_report_shows_throughput_and_latency_within_80_columns():
     output = render_benchmark(make_benchmark(make_measured_pair("a", "b")))
     assert "a -> b      8.0 / 10.0  0.80  8.0 / 10.0  0.80   100 / 100  1.00" in output
     assert "        overlay     0.100  0.100  2.000  2.000    0.100  2.000     1" in output

@@ -39,7 +39,7 @@ def make_overlay_with_wrong_vtep():
     return overlay
 
 
-def test_healthy_report_says_no_packets_were_sent():
+def test_healthy_doctor_report_points_out_that_no_test_packets_were_sent():
     assert render_text(text.render_checkup(make_checkup(Overlay()))) == (
         "healthy: 3 hosts in 1.2 s: nothing found\n"
         "No packets were sent. Run `fab check` to test from each container.\n"
@@ -105,7 +105,7 @@ def test_doctor_json_lists_findings_with_repair_steps():
     ]
 
 
-def test_repair_json_has_findings_before_stages_and_findings_after():
+def test_repair_json_lists_repair_plan_and_problems_found_before_and_after():
     overlay = make_overlay_with_wrong_vtep()
     before = make_checkup(overlay)
     plan = plan_repair(overlay.live(), before.faults)

@@ -54,7 +54,7 @@ def round_trip_proof_json(result):
     return json.loads(json.dumps(data.proof_to_json(result)), parse_constant=refuse)
 
 
-def test_proof_schema_is_valid_json_schema():
+def test_published_connectivity_report_schema_is_valid_json_schema():
     Draft202012Validator.check_schema(SCHEMA)
 
 
@@ -68,7 +68,7 @@ def test_proof_schema_is_valid_json_schema():
         Matrix("n", (), (), {}),
     ],
 )
-def test_proof_json_matches_schema(result):
+def test_connectivity_report_json_matches_published_schema(result):
     VALIDATOR.validate(round_trip_proof_json(result))
 
 
@@ -85,11 +85,11 @@ def test_cleartext_packets_are_reported_per_host():
 
 
 @pytest.mark.parametrize("word", HOSTILE_STRINGS)
-def test_proof_with_hostile_strings_matches_schema(word):
+def test_connectivity_report_with_hostile_strings_matches_schema(word):
     VALIDATOR.validate(round_trip_proof_json(make_hostile_proof(word)))
 
 
-def test_deployment_proof_matches_schema():
+def test_connectivity_report_with_added_deployment_plan_matches_schema():
     VALIDATOR.validate(
         round_trip_proof_json(make_fleet_proof(3)) | {"changed": True, "plan": [{"title": "x", "steps": []}]}
     )
@@ -115,7 +115,7 @@ def walk_in_parallel(original, duplicate):
             yield from walk_in_parallel(original[key], duplicate[key])
 
 
-def test_pair_json_has_cell_failed_checks_and_measurements():
+def test_json_of_host_pair_has_overall_state_failed_checks_latency_and_loss():
     result = make_two_fault_proof(25)
     found = {(p["from"], p["to"]): p for p in round_trip_proof_json(result)["pairs"]}
     assert len(found) == 600
@@ -132,7 +132,7 @@ def test_pair_json_has_cell_failed_checks_and_measurements():
     assert slow["checks"]["icmp"] == {"ok": True, "detail": "41.0 ms", "milliseconds": 41.0, "loss": 0.12}
 
 
-def test_proof_json_has_median_diagnosis_isolation_and_skipped_checks():
+def test_connectivity_json_has_median_latency_causes_isolation_and_skipped_checks():
     found = round_trip_proof_json(make_two_fault_proof(25))
     assert (found["version"], found["kind"], found["network"]) == (1, "proof", "overweave")
     assert not found["green"]
@@ -154,7 +154,7 @@ def test_proof_json_has_median_diagnosis_isolation_and_skipped_checks():
     assert round_trip_proof_json(make_fleet_proof(50))["left_out"] == {"tcp": 1950, "mtu": 1950}
 
 
-def test_reference_documents_plan_preflight_state_and_audit_keys():
+def test_manual_lists_all_json_keys_of_plan_preflight_status_and_audit_reports():
     page = (REFERENCE / "reports.md").read_text()
     state = State((HostState("h", "e", "a", True, 1, "s"),), "s", ((),), ("n",))
     step = RestartEngine("h", "why")

@@ -142,20 +142,20 @@ def read_released_keys():
 
 
 @pytest.mark.parametrize("name", WRITERS)
-def test_json_report_keeps_released_keys(name):
+def test_json_report_keys_are_unchanged_since_release(name):
     assert (
         outline_keys(json.loads(json.dumps(make_sample_report(WRITERS[name])))) == read_released_keys()[name]
     )
 
 
 @pytest.mark.parametrize("name", SHARED_PARTS)
-def test_shared_report_part_keeps_released_keys(name):
+def test_keys_of_json_objects_shared_by_several_reports_are_unchanged_since_release(name):
     assert SHARED_PARTS[name] == read_released_keys()[name]
 
 
-def test_every_released_report_is_checked():
+def test_every_report_in_snapshot_of_released_json_keys_has_a_compatibility_test():
     assert set(read_released_keys()) == {*WRITERS, *SHARED_PARTS}
 
 
-def test_backend_adds_in_swarm_key_to_status():
+def test_status_json_key_in_swarm_is_false_by_default_and_true_for_swarm_backend():
     assert (Status.data, SwarmStatus.data) == ({"in_swarm": False}, {"in_swarm": True})

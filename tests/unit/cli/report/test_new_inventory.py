@@ -133,7 +133,7 @@ def test_generated_inventory_parses_back_to_requested_fleet(wanted):
     jsonschema.validate(yaml.safe_load(text), build_json_schema())
 
 
-def test_existing_tunnel_is_written_even_if_not_requested():
+def test_generated_inventory_includes_deployed_wireguard_tunnel_even_if_not_requested():
     site = Site(inventory_of(2, underlay="wireguard", **DEFAULT_SETTINGS))
     site.carry_out(plan_deployment(site.facts()))
     asked = replace(load.parse_fleet(json.dumps(site.wanted)), tunnel=None)

@@ -62,7 +62,7 @@ def test_status_reports_down_worker_unreachable_manager_or_missing_leader(manage
     assert (found.down, found.healthy) == ((down,), False)
 
 
-def test_status_reports_split_gossip_and_stopped_store():
+def test_status_reports_partitioned_docker_gossip_and_stopped_consul_container():
     site = make_deployed_site()
     site.islands = [["host1"], ["host2", "host3"]]
     assert summarize_site(site).down == ("host1, host2, host3: the gossip lacks some engines",)

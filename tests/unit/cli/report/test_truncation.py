@@ -28,7 +28,7 @@ from overweave.cli.report.truncation import format_nodeset
         (["a" + "9" * 10, "a" + "9" * 9], "a9999999999, a999999999"),
     ],
 )
-def test_names_that_differ_by_a_number_are_folded(names, told):
+def test_numbered_host_names_are_abbreviated_as_bracketed_ranges(names, told):
     assert format_nodeset(names) == told
 
 
@@ -50,10 +50,10 @@ NAMES = st.from_regex(r"\A[a-z]{0,2}[0-9]{0,2}[a-z.]{0,2}[0-9]{1,3}[a-z]{0,2}\Z"
 
 
 @given(st.lists(NAMES, min_size=1, max_size=30, unique=True))
-def test_nodeset_expands_back_to_same_names(names):
+def test_host_names_abbreviated_as_ranges_expand_back_to_same_names(names):
     assert expand_nodeset(format_nodeset(names)) == set(names)
 
 
 @given(st.lists(st.text(), max_size=5))
-def test_nodeset_accepts_arbitrary_names(names):
+def test_abbreviating_host_names_as_ranges_never_raises_on_arbitrary_text(names):
     assert isinstance(format_nodeset(names), str)

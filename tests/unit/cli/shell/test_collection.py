@@ -24,7 +24,7 @@ def test_task_catalogue_is_up_to_date():
     assert is_fresh, "run `python -m overweave.cli.shell.collection`"
 
 
-def test_catalogue_stubs_have_same_options_and_help_as_real_tasks():
+def test_lazy_loading_task_stubs_have_same_options_and_help_as_real_tasks():
     def described(tasks):
         options = {c.name: [vars(a) for a in c.args.values()] for c in tasks.to_contexts()}
         return options, tasks.serialized()
@@ -35,12 +35,12 @@ def test_catalogue_stubs_have_same_options_and_help_as_real_tasks():
     assert described(listed) == described(real)
 
 
-def test_calling_catalogue_stub_runs_real_task(capsys):
+def test_calling_lazy_loading_task_stub_runs_real_task(capsys):
     collect(ROOT, [])["inventory-schema"](CONTEXT)
     assert '"hosts"' in capsys.readouterr().out
 
 
-def test_edited_runbook_bypasses_catalogue(tmp_path):
+def test_edited_runbook_file_no_longer_matches_cached_task_metadata(tmp_path):
     ours, edited = ROOT / "playbooks/add_host.py", tmp_path / "add_host.py"
     edited.write_text(ours.read_text().replace("Prove", "Check"))
     assert catalogue.compute_runbook_key(ours) in catalogue.read_entries()
@@ -74,7 +74,7 @@ def test_command_line_loads_only_modules_of_invoked_tasks(typed, names):
 @pytest.mark.parametrize(
     "typed", ["", "--list", "--list status", "--complete -- fab status", "statsu", "lab"]
 )
-def test_listing_completion_and_typos_see_all_task_names(typed):
+def test_all_task_names_are_available_for_list_tab_completion_and_typo_suggestions(typed):
     assert collect(ROOT, typed.split()).task_names == collect(ROOT).task_names
 
 
@@ -100,7 +100,7 @@ UNRELATED_PACKAGES = {
 }
 
 
-def test_modules_listed_as_unneeded_exist():
+def test_module_names_forbidden_by_lazy_import_tests_refer_to_real_modules():
     assert [name for name in HEAVY_MODULES | UNRELATED_PACKAGES if not find_spec(name)] == []
 
 
@@ -123,7 +123,7 @@ def test_command_imports_no_unneeded_modules(typed, says, needless):
     assert needless & modules == set()
 
 
-def test_listing_user_runbook_imports_no_heavy_modules(tmp_path):
+def test_task_list_shows_user_runbook_without_importing_slow_modules(tmp_path):
     (tmp_path / "playbooks").mkdir()
     source = (ROOT / "playbooks/replace_dead_host.py").read_text()
     (tmp_path / "playbooks/mine.py").write_text(source.replace("replace-dead-host", "mine"))
@@ -134,7 +134,7 @@ def test_listing_user_runbook_imports_no_heavy_modules(tmp_path):
 
 
 @pytest.mark.parametrize("program", ["fab", "overweave"])
-def test_command_writes_bytecode_cache(program, tmp_path):
+def test_running_cli_caches_imported_modules_as_pyc_files(program, tmp_path):
     usual = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     command = [Path(sys.executable).with_name(program), "show-inventory", "-H", "web1"]
     subprocess.run(command, env=usual | {"PYTHONPYCACHEPREFIX": str(tmp_path)}, cwd=ROOT, check=True)

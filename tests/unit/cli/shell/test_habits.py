@@ -38,7 +38,7 @@ TASKS = {"status", "trace", "add-host"}
         ("-q", "-q"),
     ],
 )
-def test_misplaced_options_and_bare_json_flag_are_normalized(typed, read):
+def test_misplaced_options_are_reordered_and_json_flag_without_file_means_stdout(typed, read):
     assert habits.normalise_arguments(typed.split(), TASKS) == read.split()
 
 
@@ -64,11 +64,11 @@ def test_task_help_uses_invoked_program_name(words):
     assert "Example: fab add-host web4\n" in run_cli(*words.split(), custom_program=make_stock_fab())[1]
 
 
-def test_short_options_reach_the_task():
+def test_short_flags_q_and_v_are_passed_to_task_as_quiet_and_verbose():
     assert run_cli("status", "-q", "-v")[2].startswith("overweave: --quiet and --verbose")
 
 
-def test_help_opens_with_start_section_and_groups_every_task():
+def test_help_lists_getting_started_tasks_first_and_puts_every_task_in_a_section():
     status, out, _ = run_cli()
     assert status == 0
     assert out.splitlines()[2] == "Start here:"
@@ -102,7 +102,7 @@ def test_hints_use_invoked_program_name(words, read):
     assert called_as.insert_program_name(words) == words
 
 
-def test_substituted_program_name_wraps_and_keeps_style():
+def test_hint_still_wraps_and_stays_bold_after_fab_is_replaced_by_program_name():
     output = io.StringIO()
     console = terminal.SafeConsole(file=output, width=40)
     line = Text.assemble("the engine is down: ", ("run `fab repair` now", "bold"))

@@ -109,7 +109,7 @@ def make_stock_fab():
     return program
 
 
-def test_stock_fab_gives_same_usage_error_with_fab_in_hint():
+def test_unknown_task_run_through_fabric_cli_gets_usage_error_suggesting_fab_list():
     assert run_cli("deploy", custom_program=make_stock_fab()) == (
         2,
         "",

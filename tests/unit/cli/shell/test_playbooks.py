@@ -115,7 +115,7 @@ def test_broken_runbook_is_reported_without_affecting_other_runbooks(folder, lin
         assert (status, err) == (2, f"overweave: {why}\n  -> fix the module or move it away\n")
 
 
-def test_runbook_with_syntax_error_is_named_after_file(folder):
+def test_calling_unparsable_runbook_by_its_file_name_reports_the_syntax_error(folder):
     (folder / "by_night.py").write_text(f"{IMPORT_LINE}\ndef (\n")
     status, _, err = run_with_playbooks(folder, "runbook.by-night")
     assert (status, "SyntaxError: invalid syntax" in err) == (2, True)
@@ -148,7 +148,7 @@ def test_runbook_task_is_named_after_file_and_has_lab_test(path):
 
 
 @pytest.mark.parametrize("path", RUNBOOK_FILES, ids=lambda path: path.stem)
-def test_runbook_imports_only_runbook_module_from_overweave(path):
+def test_bundled_runbooks_import_overweave_only_through_public_runbook_api(path):
     lines = [line for line in path.read_text().splitlines() if re.match("(from|import) .*overweave", line)]
     assert lines == ["from overweave.cli import runbook"]
 

@@ -59,7 +59,7 @@ def test_help_wraps_prose_but_not_examples():
 
 
 @pytest.mark.parametrize("program", ["fab", "overweave"])
-def test_bare_command_fits_screen_and_list_shows_all_tasks(program):
+def test_help_without_arguments_fits_one_screen_while_list_flag_shows_all_tasks(program):
     def shown(*words):
         return subprocess.check_output((FAB.with_name(program), *words), cwd=ROOT, text=True)
 

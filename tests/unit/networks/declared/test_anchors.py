@@ -26,18 +26,18 @@ def make_applied_world(network=MESH):
     return world
 
 
-def test_anchors_take_highest_unused_and_unreserved_addresses():
+def test_idle_anchor_containers_take_highest_unused_and_unreserved_addresses():
     later = [{"host": "host1", "name": "later", "address": "10.78.0.253"}]
     subnets = [{"subnet": "10.78.0.0/24", "gateway": "10.78.0.254"}]
     world = make_applied_world(MESH | {"subnets": subnets, "containers": later})
     assert list_anchor_addresses(world) == ["10.78.0.252", "10.78.0.251"]
 
 
-def test_engine_chooses_anchor_address_without_declared_subnet():
+def test_docker_assigns_address_of_idle_anchor_container_if_overlay_declares_no_subnet():
     assert list_anchor_addresses(make_applied_world({"driver": "overlay"})) == ["", ""]
 
 
-def test_existing_overlay_gets_missing_anchors():
+def test_missing_idle_anchor_containers_are_created_on_existing_overlay():
     world = make_applied_world()
     for host in world.names:
         world.anchors[host].clear()
@@ -47,14 +47,14 @@ def test_existing_overlay_gets_missing_anchors():
     assert list_anchor_addresses(world) == ["10.78.0.253", "10.78.0.252"]
 
 
-def test_a_stopped_anchor_is_replaced():
+def test_stopped_anchor_container_that_keeps_host_on_overlay_is_replaced():
     world = make_applied_world()
     world.anchors["host2"][TWO] = replace(world.anchors["host2"][TWO], running=False)
     _, step = world.apply()
     assert step.startswith(f"host2: replace container {TWO}")
 
 
-def test_swarm_and_unmanaged_overlays_get_no_anchors():
+def test_swarm_and_user_created_overlays_get_no_idle_anchor_containers():
     swarm = SimulatedFleet({"mesh": MESH}, site=make_deployed_site(inventory_of(2, **SWARM_SETTINGS)))
     swarm.apply()
     assert swarm.anchors == {"host1": {}, "host2": {}}
@@ -67,7 +67,7 @@ def test_swarm_and_unmanaged_overlays_get_no_anchors():
     assert unmanaged.plan() == []
 
 
-def test_replacing_overlay_recreates_anchors_and_needs_engine_restart():
+def test_replacing_overlay_recreates_idle_anchor_containers_and_needs_docker_restart():
     world = make_applied_world()
     assert world.decide().harmed == ()
     world.wanted = {"mesh": MESH | {"internal": True}}
@@ -76,7 +76,7 @@ def test_replacing_overlay_recreates_anchors_and_needs_engine_restart():
     assert stages == ["-- old anchors", "-- old networks", "-- networks", "-- anchors"]
 
 
-def test_teardown_removes_anchors_of_vanished_network():
+def test_teardown_removes_idle_anchor_containers_whose_network_is_already_gone():
     world = make_applied_world()
     for host in world.names:
         world.networks[host].clear()
@@ -88,7 +88,7 @@ def test_teardown_removes_anchors_of_vanished_network():
     ]
 
 
-def test_anchor_on_unselected_host_blocks_network_removal():
+def test_idle_anchor_container_on_host_left_out_of_run_blocks_network_removal():
     world = make_applied_world()
     world.wanted, world.only = {}, ("host1",)
     assert world.refused() == [

@@ -76,7 +76,7 @@ def test_label_key_with_surrogate_or_nul_is_refused():
     ("typed", "before"),
     [("1.10", "1.1"), ("0125", "85"), ("12:30", "750"), ("true", "True"), ("no", "False")],
 )
-def test_yaml_coerced_labels_from_0_1_0_are_not_drift(typed, before):
+def test_label_values_mangled_by_yaml_typing_in_old_release_do_not_count_as_changed(typed, before):
     world = JsonRoundTripWorld({"shop": SHOP | {"labels": {"note": before}}}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP | {"labels": {"note": typed}}}
@@ -88,7 +88,7 @@ def test_yaml_coerced_labels_from_0_1_0_are_not_drift(typed, before):
 @pytest.mark.parametrize(
     "value", ["2024-02-30", "[" * 5000, "1 # one", "0b_", "9" * 5000], ids=lambda v: v[:9]
 )
-def test_changed_label_is_drift_however_yaml_would_parse_value(value):
+def test_changed_label_is_detected_even_if_new_value_is_tricky_to_parse_as_yaml(value):
     world = JsonRoundTripWorld({"shop": SHOP | {"labels": {"note": "1"}}}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP | {"labels": {"note": value}}}

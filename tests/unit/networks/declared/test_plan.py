@@ -61,7 +61,7 @@ def test_swarm_overlay_is_created_attachable_with_encryption_option():
     assert (its["Attachable"], its["Options"]) == (True, {"encrypted": ""})
 
 
-def test_overlay_is_refused_without_store_or_swarm():
+def test_overlay_network_is_refused_when_docker_has_neither_cluster_store_nor_swarm():
     assert SimulatedFleet({"mesh": MESH}).refused() == [
         "no engine here can create the overlay mesh\n"
         "  -> `fab deploy-overlay` gives them a cluster store or a swarm first"
@@ -160,7 +160,7 @@ DRIFT_CASES = [
 
 
 @pytest.mark.parametrize(("change", "told"), DRIFT_CASES, ids=[told for _, told in DRIFT_CASES])
-def test_network_drift_is_named_and_fixed_only_with_replace(change, told):
+def test_network_differing_from_inventory_is_reported_and_needs_replace_flag_to_fix(change, told):
     world = SimulatedFleet({"shop": SHOP}, hosts=1)
     world.apply()
     world.wanted = {"shop": SHOP | change}
@@ -239,7 +239,7 @@ def test_networks_dropped_from_inventory_are_removed():
     assert "theirs" in world.networks["host1"]
 
 
-def test_shim_is_installed_and_removed_with_network():
+def test_host_side_macvlan_interface_is_installed_and_removed_with_its_network():
     world = SimulatedFleet({"lan": LAN | {"shim": True}}, hosts=1)
     told = world.apply()
     assert told[-2:] == [
@@ -261,7 +261,7 @@ def test_shim_is_installed_and_removed_with_network():
     ]
 
 
-def test_toggling_shim_does_not_replace_network():
+def test_adding_or_removing_host_side_macvlan_interface_does_not_recreate_network():
     world = SimulatedFleet({"lan": LAN}, hosts=1)
     world.apply()
     world.run("host1", "theirs", "lan")
@@ -277,7 +277,7 @@ def test_toggling_shim_does_not_replace_network():
     ]
 
 
-def test_missing_shim_address_is_drift_only_when_shim_is_declared():
+def test_network_needs_reserved_host_address_only_if_host_side_macvlan_is_enabled():
     world = SimulatedFleet({"lan": LAN}, hosts=1)
     world.apply()
     del world.networks["host1"]["lan"]["IPAM"]["Config"][0]["AuxiliaryAddresses"]
@@ -347,7 +347,7 @@ def test_plan_is_refused_when_engine_is_down():
     ]
 
 
-def test_store_overlay_refuses_duplicate_container_names():
+def test_same_container_name_on_two_hosts_is_refused_on_cluster_store_overlay():
     both = [{"host": host, "name": "app"} for host in ("host1", "host2")]
     world = SimulatedFleet({"mesh": MESH | {"containers": both}}, overlay=True)
     assert world.refused() == [
@@ -396,7 +396,7 @@ def test_service_without_running_tasks_blocks_overlay_removal():
     assert refused.startswith("services are on the overlay mesh: shop\n  -> on a manager, `docker service rm")
 
 
-def test_bridge_named_like_declared_overlay_is_refused_once():
+def test_existing_bridge_with_name_of_declared_overlay_yields_exactly_one_error():
     world = SimulatedFleet({"mesh": MESH}, overlay=True)
     world.make("host1", "mesh")
     (refused,) = world.refused()

@@ -33,7 +33,7 @@ class CannedHost:
         return tuple(CommandResult(q, 0, text, "") for q, text in zip(queries, QUERY_OUTPUTS, strict=True))
 
 
-def test_parent_facts_list_interfaces_and_missing_kernel_drivers():
+def test_host_query_lists_possible_macvlan_parent_interfaces_and_missing_kernel_drivers():
     gathered = parent_facts.gather_parents(CannedHost())
     assert gathered.lacks == dict.fromkeys(("ipvlan", "vlan"), "Error: Unknown device type.")
     assert gathered.interfaces["eth0"] == ParentInterface("eth0", False, 9000, bridge="br0")
@@ -110,7 +110,7 @@ def test_missing_ipvlan_and_vlan_kernel_support_are_both_reported():
     ]
 
 
-def test_differing_parent_mtus_are_error():
+def test_macvlan_parent_interfaces_with_different_mtus_across_hosts_are_an_error():
     world = SimulatedFleet({"lan": LAN})
     world.parents["host2"] = ParentFacts({"eth0": ParentInterface("eth0", True, 9000)})
     assert list_finding_lines(world) == [
@@ -123,7 +123,7 @@ def test_differing_parent_mtus_are_error():
     ]
 
 
-def test_parent_used_by_another_network_is_error():
+def test_macvlan_parent_interface_used_by_another_docker_network_is_an_error():
     world = SimulatedFleet({"lan": LAN}, hosts=1)
     world.make("host1", "theirs", driver="macvlan", Options={"parent": "eth0"})
     assert list_finding_lines(world) == [

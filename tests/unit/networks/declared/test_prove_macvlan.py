@@ -52,7 +52,7 @@ def judge_outside_probes(network, reached=lambda host, target: True):
     return evaluate_host_targets(make_proof(isolation=seen), network, probe_targets)
 
 
-def test_macvlan_container_must_reach_other_hosts_but_not_own_host():
+def test_macvlan_container_must_reach_other_hosts_but_need_not_reach_its_own_host():
     found = judge_outside_probes(LAN, reached=lambda host, target: host != target.host)
     assert found.outside == (
         OutsideReachResult("a", "a (10.0.0.11)", False, False),
@@ -63,7 +63,7 @@ def test_macvlan_container_must_reach_other_hosts_but_not_own_host():
     assert (found.green, found.isolation) == (True, ())
 
 
-def test_macvlan_container_must_reach_own_host_through_shim():
+def test_container_must_reach_its_own_host_when_host_side_macvlan_is_enabled():
     kept = replace(LAN, subnets=(SUBNET_WITH_SHIMS,))
     assert not any(t.shim for t in choose_host_targets(kept, HOST_ADDRESSES)), (
         "their addresses are kept, and nobody has them"
@@ -79,7 +79,7 @@ def test_macvlan_container_must_reach_own_host_through_shim():
     assert not found.green
 
 
-def test_targets_behind_gateway_are_reported_but_not_required():
+def test_unreachable_hosts_outside_macvlan_subnet_are_reported_but_do_not_fail_test():
     far = replace(LAN, subnets=(replace(SUBNET, subnet=IPv4Network("10.5.0.0/24")),))
     found = judge_outside_probes(far, reached=lambda host, target: False)
     assert {t.wanted for t in found.outside} == {False}
@@ -97,7 +97,7 @@ def test_targets_behind_gateway_are_reported_but_not_required():
         ("ipvlan", "nothing passes between containers: other addresses than the hosts' own may be dropped"),
     ],
 )
-def test_fully_blocked_pair_gets_driver_specific_cause(driver, seen):
+def test_total_packet_loss_between_hosts_gets_macvlan_or_ipvlan_specific_explanation(driver, seen):
     network = replace(LAN, driver=driver)
     found = evaluate_host_targets(make_proof("icmp", "connect", "tcp", "mtu"), network, [])
     assert [(c.where, c.seen, c.pairs) for c in found.causes] == [("a, b", seen, (("a", "b"),))]
@@ -113,7 +113,7 @@ def render_matrix(result):
     return capture.get()
 
 
-def test_report_lists_reached_and_unreached_outside_targets():
+def test_report_shows_which_host_addresses_macvlan_containers_could_reach():
     assert "outside: all 2 probes reached the hosts' own addresses" in render_matrix(
         judge_outside_probes(LAN)
     )

@@ -34,7 +34,7 @@ def test_bridges_get_distinct_subnets_avoiding_ssh_client_address():
     assert world.apply() == [], "a second run has nothing to do"
 
 
-def test_store_overlay_subnet_avoids_underlay():
+def test_subnet_chosen_for_cluster_store_overlay_avoids_the_hosts_own_network():
     """Engines give 10.0.0.0/24 first, whatever routes there are."""
     assert apply_and_list_created(SimulatedFleet({"mesh": MESH}, overlay=True)) == [
         f"overlay network mesh (10.255.255.0/24) {LISTED}"
@@ -45,7 +45,7 @@ def test_store_overlay_subnet_avoids_underlay():
     ("pool", "subnet"),
     [("10.0.0.0/8", "10.255.255.0/24"), ("10.0.0.0/16", "10.255.255.0/24"), ("10.240.0.0/12", "any subnet")],
 )
-def test_swarm_chooses_overlay_subnet_only_from_non_conflicting_pool(pool, subnet):
+def test_overlay_subnet_choice_is_left_to_swarm_only_if_its_address_pool_has_no_conflict(pool, subnet):
     site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS))
     site.pool = pool
     assert apply_and_list_created(SimulatedFleet({"mesh": MESH}, site=site)) == [

@@ -51,7 +51,7 @@ def test_suggested_policy_allows_only_observed_flow_for_any_labels(project, serv
     assert [flow for flow in tried if not flow.with_policy_verdict(policy).denial] == tried[:1]
 
 
-def test_suggested_policy_matches_every_kind_of_peer():
+def test_suggested_policy_allows_observed_flows_with_hosts_external_ips_and_docker_proxy():
     web = make_container_party("web", 2)
     gateway = FlowParty(HOST, "host2", "10.211.2.1", by_name=(INGRESS, EGRESS))
     host = FlowParty(HOST, "host2", "10.0.0.2", by_name=(EGRESS,))

@@ -24,7 +24,7 @@ LISTEN 0      9            0.0.0.0%eth0:84         0.0.0.0:*
 """
 
 
-def test_alias_trace_prefers_resolved_container_on_other_host():
+def test_tracing_dns_alias_prefers_remote_container_among_those_that_dns_returns():
     both = frozenset({LOCAL_BACKEND.address, REMOTE_BACKEND.address})
     assert rank_replicas(ResolvedAlias("db", (LOCAL_BACKEND, REMOTE_BACKEND), both), CLIENT).backends == (
         REMOTE_BACKEND,
@@ -46,7 +46,7 @@ def test_alias_trace_prefers_resolved_container_on_other_host():
     ]
 
 
-def test_alias_fails_on_empty_dns_answer_but_not_on_skipped_query():
+def test_dns_alias_check_fails_on_empty_answer_but_passes_if_dns_was_not_queried():
     assert ResolvedAlias("db", (REMOTE_BACKEND,), None).ok
     alias = ResolvedAlias("db", (REMOTE_BACKEND,), frozenset())
     assert not alias.ok
@@ -95,7 +95,7 @@ def test_port_check_passes_only_with_listener_on_reachable_address(number, said)
         ({}, "could not be watched", "could not be checked"),
     ],
 )
-def test_port_check_explains_failure_despite_listener(seen, said, verdict):
+def test_port_check_gives_reason_when_probe_fails_although_a_program_listens(seen, said, verdict):
     check = PortCheck(Port(80), REMOTE_BACKEND.address, ("*",), **seen)
     assert not check.ok
     assert said in describe_port_check(check)

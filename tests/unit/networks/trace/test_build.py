@@ -432,7 +432,7 @@ def test_same_host_bridge_path_has_no_vxlan_or_underlay_hops():
     assert identify_shared_network(make_trace_end(1), make_trace_end(2)) == OVERLAY
 
 
-def test_inter_container_drop_rule_marks_bridge_hop():
+def test_icc_drop_rule_is_reported_as_problem_at_bridge_hop():
     rule = "-A FORWARD -i docker0 -o docker0 -j DROP"
     first, second = make_bridge_ends(rules=rule)
     found = trace_path(first, second, identify_shared_network(first, second), known={})
@@ -476,7 +476,7 @@ def make_trace(echo_there=ECHO_OK, echo_back=ECHO_OK, **sides):
     return add_echo_results(made, echo_there, echo_back)
 
 
-def test_trace_is_ok_only_without_hop_problems_or_lost_echoes():
+def test_trace_passes_only_if_no_hop_has_problems_and_pings_are_answered():
     assert make_trace().ok
     assert not make_trace(echo_back=ECHO_SMALL_ONLY).ok
     assert not make_trace(echo_there=ECHO_LOST).arrives
@@ -485,7 +485,7 @@ def test_trace_is_ok_only_without_hop_problems_or_lost_echoes():
     assert not small.ok
 
 
-def test_lazily_resolved_neighbour_entry_is_note_not_problem():
+def test_neighbour_entry_that_appears_only_after_first_packet_is_not_an_error():
     before = make_trace(first=make_side(1, overlay=make_overlay_with(1, neighbours=())))
     after = note_late_entries(before, make_trace())
     assert after.ok
@@ -601,7 +601,7 @@ def test_capture_locates_loss_of_large_packets_when_small_pass():
     assert (found.broken.kind, found.broken.space.host) == (HopKind.UNDERLAY, "host2")
 
 
-def test_uncaptured_namespace_is_noted_and_not_blamed():
+def test_namespace_where_packet_capture_failed_is_mentioned_but_not_blamed_for_loss():
     trace = make_trace(ECHO_LOST, ECHO_LOST)
     blind = list_capture_namespaces(trace)[1]
     seen = [s for s in make_sightings(trace, requests=5, replies=0) if s.space != blind]
@@ -612,7 +612,7 @@ def test_uncaptured_namespace_is_noted_and_not_blamed():
     assert found.notes == ("host1: /var/run/docker/netns/1-df8f31cc76 was not watched: no packet socket",)
 
 
-def test_capture_blames_no_second_hop_when_fault_is_already_known():
+def test_packet_capture_adds_no_second_problem_when_faulty_hop_is_already_known():
     wrong = make_overlay_with(1, forwarding=(FdbEntry(mac(2), "vxlan0", "10.0.0.3", True),))
     trace = make_trace(ECHO_LOST, ECHO_LOST, first=make_side(1, overlay=wrong))
     found = add_capture_results(trace, Capture(tuple(make_sightings(trace, requests=4, replies=0))), 4789)

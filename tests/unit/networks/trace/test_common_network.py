@@ -92,7 +92,7 @@ def test_different_bridges_on_same_host_suggest_network_connect():
         ),
     ],
 )
-def test_trace_stops_for_stopped_host_mode_or_none_mode_container(changes, seen, fix):
+def test_trace_finds_no_path_if_container_is_stopped_or_uses_network_host_or_none(changes, seen, fix):
     for ends in (
         (make_container(1), make_container(2, **changes)),
         (make_container(2, **changes), make_container(1)),
@@ -102,7 +102,7 @@ def test_trace_stops_for_stopped_host_mode_or_none_mode_container(changes, seen,
         assert [who for who, _ in found.networks] == [f"{end.name} on {end.host}" for end in ends]
 
 
-def test_trace_stops_for_containers_sharing_sandbox():
+def test_trace_between_containers_sharing_a_network_namespace_points_to_localhost():
     sidecar = make_container(2, host="host1", shares="web", endpoints=make_container(1).endpoints)
     assert expect_no_path(make_container(1), sidecar).seen == (
         "web and db share one sandbox: they reach each other at 127.0.0.1"

@@ -15,7 +15,7 @@ def parse_echo_lines(*lines):
     return report.to_result(1450)
 
 
-def test_echo_is_complete_when_small_and_full_size_pings_return():
+def test_ping_check_fully_passes_when_small_and_mtu_sized_pings_are_answered():
     found = parse_echo_lines("echo small 3 3 0.124 -", "echo full 1 1 0.160 -")
     assert found == EchoResult(EchoCount(3, 3, 0.124), EchoCount(1, 1, 0.16), 1450)
     assert found.answered
@@ -47,5 +47,5 @@ def test_unanswered_echo_lists_first_two_distinct_icmp_errors():
 
 
 @given(st.lists(st.text().filter(str.split)))
-def test_echo_without_valid_counts_is_reported_as_not_sent(lines):
+def test_ping_is_reported_as_not_sent_when_output_has_no_valid_packet_counts(lines):
     assert parse_echo_lines("echo small 3 3 0.1 - and more", *lines).problem == NOT_SENT_MESSAGE

@@ -42,7 +42,7 @@ def test_route_lookup_output_parses_to_route_or_problem(stdout, stderr, found):
 
 
 @given(st.text(), st.text())
-def test_random_route_output_yields_either_device_or_problem(stdout, stderr):
+def test_arbitrary_ip_route_output_parses_to_either_an_interface_or_an_error(stdout, stderr):
     found = parse_route(stdout, stderr)
     assert bool(found.device) != bool(found.problem)
 
@@ -73,7 +73,7 @@ def test_advertise_setting_resolves_to_ip_address(value, address):
     assert parse_advertised(value, NAMESPACES[HOST_NAMESPACE]) == address
 
 
-def test_trace_side_has_host_addresses_and_default_vxlan_port():
+def test_traced_host_exposes_its_ip_addresses_and_defaults_to_vxlan_port_4789():
     side = PathHost("host1", NAMESPACES[HOST_NAMESPACE], NAMESPACES[OVERLAY], {}, "10.96.0.11")
     assert {"10.96.0.11", "172.17.0.1"} <= side.addresses
     assert side.port == 4789

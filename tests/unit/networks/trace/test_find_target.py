@@ -31,7 +31,7 @@ def make_session(*ranges):
     return fleet.session()
 
 
-def test_alias_is_found_on_other_slice_of_routed_network():
+def test_dns_alias_is_found_in_another_hosts_subnet_of_same_routed_network():
     replicas = list_alias_replicas(make_session("10.64.0.0/16", "10.64.0.0/16"), CLIENT, "db")
     assert [replica.word for replica in replicas] == ["host2:shop-db-1"]
 

@@ -42,7 +42,7 @@ def apply_policy_to_trace(trace, rules=TO_DB, port=0, **probe):
     return add_port_verdict(trace, PortCheck(Port(port), "10.211.0.2", **probe), *ends) if port else trace
 
 
-def test_a_dropped_ping_names_the_rule_and_the_port_to_try():
+def test_trace_names_policy_rule_that_drops_ping_and_suggests_an_allowed_port():
     trace = apply_policy_to_trace(make_trace(ECHO_LOST, ECHO_OK))
     assert not trace.ok
     assert (
@@ -65,7 +65,7 @@ def test_a_dropped_ping_names_the_rule_and_the_port_to_try():
     ]
 
 
-def test_the_allowed_ports_are_those_that_both_ends_allow():
+def test_listed_ports_are_intersection_of_sender_egress_and_receiver_ingress_rules():
     egress = "{from: {name: web}, allow: [{ports: [tcp/80-90, tcp/91, tcp/5432, udp]}]}"
     ingress = "{to: {}, allow: [{ports: [tcp/85-100, udp]}, {from: {name: other}, ports: [tcp/80]}]}"
     there, back = apply_policy_to_trace(make_trace(ECHO_LOST, ECHO_LOST), f"{ingress}, {egress}").forbidden
@@ -112,7 +112,7 @@ def test_loss_with_other_cause_is_not_blamed_on_policy(trace):
     assert apply_policy_to_trace(trace) == trace
 
 
-def test_a_capture_marks_no_hop_for_a_packet_that_the_policy_drops():
+def test_packet_capture_reports_no_broken_hop_when_policy_drops_packet_on_purpose():
     lost, nothing_seen = make_trace(ECHO_LOST, ECHO_OK), Capture((), {})
     assert add_capture_results(lost, nothing_seen, 8472).broken
     assert not add_capture_results(apply_policy_to_trace(lost), nothing_seen, 8472).broken

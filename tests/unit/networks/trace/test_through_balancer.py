@@ -49,7 +49,7 @@ RULES = """\
         ),
     ],
 )
-def test_balancer_hop_reports_missing_mark_and_ipvs_task_mismatches(rules, table, seen):
+def test_trace_reports_missing_fwmark_rule_and_ipvs_backends_differing_from_swarm_tasks(rules, table, seen):
     endpoint = ContainerEndpoint("back", "n", "e", "10.240.1.6", 24, "", "")
     sandbox = BalancerSandbox("a", BALANCER_NAME, "e", "", True, 0, "", (endpoint,))
     balancer_end = PathEnd(sandbox, endpoint, PathHost("a", None, None, {}, ""))

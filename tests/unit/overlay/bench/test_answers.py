@@ -57,7 +57,7 @@ def test_malformed_benchmark_line_is_ignored(line):
 
 
 @given(st.sampled_from(["ready", "done", "failed", "received", "trips", "rate", "cpu"]), st.text())
-def test_no_line_puts_unprintable_text_into_a_report(what, rest):
+def test_arbitrary_benchmark_output_never_yields_unprintable_error_text(what, rest):
     assert all(errno.isprintable() for errno in parse_answer_lines(f"{what} {rest}").failed.values())
 
 

@@ -53,7 +53,7 @@ def make_pair_measurement(overlay_rate, underlay_rate):
     )
 
 
-def test_ratio_needs_both_overlay_and_underlay_measurements():
+def test_overlay_to_underlay_speed_ratio_is_none_unless_both_were_measured():
     pair = make_pair_measurement(5e8, 1e9)
     assert pair.ratio("one") == 0.5
     assert pair.planes[UNDERLAY].get_figure("requests") == 10
@@ -63,7 +63,7 @@ def test_ratio_needs_both_overlay_and_underlay_measurements():
     assert make_pair_measurement(0, 1e9).ratio("one") is None
 
 
-def test_median_ratio_uses_per_pair_ratios_and_skips_failed_pairs():
+def test_overall_overlay_to_underlay_ratio_is_median_over_successful_host_pairs():
     pairs = (
         make_pair_measurement(1e8, 1e9),
         make_pair_measurement(9e9, 1e10),

@@ -60,7 +60,7 @@ def test_offload_features_are_parsed_from_ethtool_output():
     assert parse_ethtool_features("tx-checksumming:\ntx-checksumming: maybe\n") == {}
 
 
-def test_fast_overlay_reports_only_mtu_limit():
+def test_overlay_nearly_as_fast_as_underlay_lists_only_mtu_overhead_as_bottleneck():
     (only,) = find_speed_limits(
         make_pairs_with_ratio(0.96), {"a": DEFAULT_DEVICE, "b": EgressDevice("eth0", 1500, 1450)}
     )
@@ -85,7 +85,7 @@ def test_jumbo_underlay_suggests_larger_overlay_mtu():
     ]
 
 
-def test_saturated_cpus_are_reported_as_limit():
+def test_saturated_cpus_are_reported_as_throughput_bottleneck():
     devices = {"a": DEFAULT_DEVICE, "b": DEFAULT_DEVICE}
     one_core_busy, all_cores_busy = CpuLoad(0.3, 0.99, 8), CpuLoad(0.95, 1.0, 8)
     assert find_speed_limits(make_pairs_with_ratio(0.5, one_core_busy), devices)[1:] == (
@@ -120,7 +120,7 @@ def test_disabled_offload_is_reported_only_for_slow_overlay():
     assert unasked == (SpeedLimit("offload", "unknown: ethtool is not installed", ("a",)),)
 
 
-def test_unexplained_slowness_is_reported_as_unknown_limit():
+def test_unexplained_low_throughput_is_reported_as_unknown_bottleneck():
     assert find_speed_limits(make_pairs_with_ratio(0.5), {"a": DEFAULT_DEVICE})[1:] == (
         SpeedLimit(
             "unknown",
@@ -130,12 +130,12 @@ def test_unexplained_slowness_is_reported_as_unknown_limit():
     )
 
 
-def test_only_mtu_limit_is_reported_without_measurements():
+def test_mtu_overhead_is_only_reported_bottleneck_when_throughput_was_not_measured():
     nothing = [MeasuredPair("a", "b", {OVERLAY: PlaneResults(), UNDERLAY: PlaneResults()})]
     assert list_limit_kinds(find_speed_limits(nothing, {"a": DEFAULT_DEVICE})) == [("mtu", ("a",))]
 
 
-def test_userspace_tunnel_is_blamed_instead_of_offloads():
+def test_low_throughput_is_blamed_on_userspace_wireguard_not_on_disabled_nic_offloads():
     off = dict.fromkeys(ALL_ON, False)
     devices = {
         "a": EgressDevice("eth0", 1500, 1370, off, KERNEL),

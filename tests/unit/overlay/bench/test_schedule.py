@@ -42,7 +42,7 @@ def test_schedule_is_deterministic():
     assert schedule_rounds(["a"]) == []
 
 
-def test_truncated_schedule_returns_skipped_pairs():
+def test_limiting_number_of_benchmark_rounds_returns_the_host_pairs_left_out():
     kept, left = limit_rounds(schedule_rounds([f"host{n}" for n in range(25)]), 5)
     assert [len(pairs) for pairs in kept] == [12] * 5
     assert len(left) == 300 - 60

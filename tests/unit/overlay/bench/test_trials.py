@@ -32,7 +32,7 @@ UNTUNED_LINK = LinkSettings("eth0", "veth", frozenset({"tx-checksum-ip-generic"}
 BASELINE_RATES = (100, 101, 102, 103, 104, 105)
 
 
-def test_tuning_tries_only_changeable_settings_and_units_revert_on_stop():
+def test_nic_tuning_skips_fixed_offloads_and_is_undone_when_its_systemd_unit_stops():
     answers = [
         CommandResult(query("true"), 0, out, "") for out in (ETHTOOL, '[{"qdisc": "mq", "txqlen": 10}]', "")
     ]
@@ -83,23 +83,23 @@ def make_trial(rate):
     return Trial("offloads", {"a": "ethtool"}, compare_turns(turns))
 
 
-def test_noise_and_drift_do_not_count_as_tuning_gain():
+def test_random_noise_or_steadily_rising_throughput_does_not_count_as_tuning_gain():
     dice = random.Random(1)
     assert sum(bool(make_trial(lambda *_: dice.uniform(1, 9)).kept) for _ in range(1000)) <= 5
     assert make_trial(lambda turn, _: 2**turn).kept == ()
 
 
-def test_host_drops_setting_that_harms_another_metric():
+def test_nic_tuning_that_raises_throughput_is_not_kept_where_it_lowers_request_rate():
     gains = [RateComparison(tuple(ends), "one", BASELINE_RATES, (200,) * 6) for ends in ("ab", "cd")]
     loss = RateComparison(("b", "a"), "requests", BASELINE_RATES, (50,) * 6)
     assert Trial("gro", dict.fromkeys("abc", ""), (*gains, loss)).kept == ("c",)
 
 
-def test_trial_measures_each_tuned_host_as_sender_and_receiver():
+def test_tuning_benchmark_measures_each_tuned_host_as_sender_and_receiver():
     assert schedule_trial_rounds("abcde", "de") == [(tuple(ends),) for ends in ("cd", "dc", "ea", "ae")]
 
 
-def test_tuning_report_shows_before_after_cpu_and_advice():
+def test_tuning_report_shows_old_and_new_throughput_plus_cpu_load_and_advice():
     before, after = (
         make_benchmark(make_measured_pair("a", "b", over=1e9)),
         make_benchmark(make_measured_pair("a", "b")),

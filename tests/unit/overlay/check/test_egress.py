@@ -39,14 +39,14 @@ def make_probe_result(check, state, problem="", **more):
         ),
     ],
 )
-def test_passed_accepted_or_unmeasured_egress_keeps_proof_green(probed, state, detail):
+def test_connectivity_proof_passes_if_egress_works_is_unmeasured_or_is_allowed_to_fail(probed, state, detail):
     proof = add_egress_results(make_fleet_proof(2), tuple(extract_anchor_egress(probed, {"host1": "anchor"})))
     assert proof.egress == (EgressResult("host1", "another host", state, detail),)
     assert (proof.green, proof.causes) == (True, ())
 
 
 @pytest.mark.parametrize("hosts", [1, 2])
-def test_failed_egress_probe_fails_proof_with_cause(hosts):
+def test_failed_egress_probe_fails_connectivity_proof_and_names_unreachable_target(hosts):
     probed = ProbeOutcome(
         (
             make_probe_result(TO_FLEET, PASSED),

@@ -42,7 +42,7 @@ def test_failed_probes_are_grouped_by_common_container_or_host(fails, places):
     assert sorted(failure.where for failure in group_failed_probes(fails)) == places
 
 
-def test_egress_failures_are_grouped_by_sender_per_target():
+def test_failed_egress_probes_to_same_target_are_grouped_by_source_host():
     probes = [
         Result(check, source_host=host, source=name, target=target, target_host="" if target else "z")
         for host, name in CONTAINERS
@@ -56,7 +56,7 @@ def test_egress_failures_are_grouped_by_sender_per_target():
     )
 
 
-def test_failure_cause_is_related_error_preferably_naming_container():
+def test_likely_cause_of_failed_probe_prefers_error_naming_container_over_host_error():
     (failure,) = group_failed_probes(lambda p: p.target == "db-b")
     unrelated = [
         error("resources.disk", "full", host="b"),
@@ -87,13 +87,13 @@ def test_failure_cause_is_related_error_preferably_naming_container():
         ),
     ],
 )
-def test_last_hop_is_chosen_by_path_order_not_timestamps(seen, sentence):
+def test_place_where_lost_packet_was_last_seen_follows_path_order_not_timestamps(seen, sentence):
     result = Result(source_host="a", source="web-a", target_host="b", target_id="db")
     target = Endpoint("db", "b", "db-b", "/db", "shop", "abcdefghijklmnop")
     assert describe_last_hop(result, seen, {"db": target}) == sentence
 
 
-def test_a_large_fleet_probes_a_ring_on_each_network():
+def test_host_in_large_fleet_probes_only_next_few_hosts_but_covers_each_of_its_networks():
     hosts = tuple(Host(f"h{n}") for n in range(100))
     networks = {host.name: {"all"} for host in hosts} | {name: {"all", "rare"} for name in ("h95", "h50")}
     ring = [f"h{n % 100}" for n in range(96, 96 + MAX_PROBED_HOSTS)]

@@ -48,7 +48,7 @@ def test_replicas_and_stopped_containers_cause_no_alias_conflict():
     )
 
 
-def test_alias_conflicts_ignore_case_and_compose_run_containers():
+def test_dns_name_conflict_check_is_case_insensitive_and_skips_containers_without_alias():
     both = ((make_compose_attachment(1, "shop", "pg"),), (make_compose_attachment(2, "blog", "db"),))
     assert len(find_alias_conflicts(*both, aliases={"1" * 64: frozenset({"pg", "DB"})})) == 1
     assert (
@@ -66,7 +66,7 @@ def test_plain_container_named_like_compose_service_is_conflict():
     assert "outside of Compose: db on host1; project blog" in finding.seen
 
 
-def test_private_network_name_conflicts_only_with_overlay_name():
+def test_service_name_on_project_network_conflicts_only_if_same_name_is_on_overlay():
     def private(number, project):
         own = {"network": project * 8, "network_name": f"{project}_default", "endpoint": f"{project}-db"}
         app = make_compose_attachment(number, project, f"{project}-app")

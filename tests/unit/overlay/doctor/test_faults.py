@@ -76,14 +76,14 @@ def test_a_healthy_fleet_has_no_fault(overlay):
         ({"boot_enabled": False}, "overweave-boot.service is not enabled"),
     ],
 )
-def test_failed_or_disabled_boot_unit_is_warning(overlay, changes, seen):
+def test_failed_or_disabled_service_that_starts_containers_after_reboot_is_a_warning(overlay, changes, seen):
     for key, value in changes.items():
         setattr(overlay.site.boxes["host2"], key, value)
     assert overlay.told() == [("boot.unit", "host2", seen)]
     assert get_only_fault(overlay).finding.severity == "warning"
 
 
-def test_recent_backup_and_non_server_hosts_cause_no_backup_finding(overlay):
+def test_no_backup_warning_if_backup_is_recent_or_host_runs_no_cluster_store_server(overlay):
     overlay.site.boxes["host1"].backup |= {
         "newest": parse_backup_name(BACKUP_FILE_NAME),
         "now": time_after_backup(hours=47),
@@ -221,7 +221,7 @@ def test_wrong_fdb_or_neighbour_entry_is_error_with_repair_step(overlay, changes
         ),
     ],
 )
-def test_fdb_and_neighbour_entries_of_removed_container_are_only_noted(overlay, changes, seen):
+def test_fdb_and_neighbour_entries_of_removed_container_are_reported_but_not_repaired(overlay, changes, seen):
     overlay.change(1, **changes)
     fault = get_only_fault(overlay)
     finding = fault.finding
@@ -253,7 +253,7 @@ def test_repair_drops_every_wrong_fdb_entry_for_mac(overlay):
     assert step.drop_forwarding == ((mac(2), vtep(3)), (mac(2), "10.0.0.99"))
 
 
-def test_gossip_split_is_single_fault_fixed_by_join_and_fdb_writes(overlay):
+def test_gossip_partition_is_reported_once_and_repaired_by_rejoin_and_new_fdb_entries(overlay):
     overlay.site.islands = [["host1", "host2"], ["host3"]]
     overlay.change(1, neighbours=(make_neighbour(2),), forwarding=(make_fdb_entry(2),))
     overlay.change(3, neighbours=(), forwarding=())
@@ -266,7 +266,7 @@ def test_gossip_split_is_single_fault_fixed_by_join_and_fdb_writes(overlay):
     assert (at3.host, [row.vtep for row in at3.write]) == ("host3", [vtep(1), vtep(2)])
 
 
-def test_asymmetric_gossip_view_is_reported_with_host_names(overlay):
+def test_one_host_missing_another_from_its_gossip_members_is_reported_by_host_name(overlay):
     live = overlay.live()
     views = dict(live.facts.views)
     kept = tuple(m for m in views["host2"].members if m.address != IPv4Address(vtep(3)))
@@ -279,7 +279,7 @@ def test_asymmetric_gossip_view_is_reported_with_host_names(overlay):
     )
 
 
-def test_engine_broken_by_upgrade_suggests_downgrade_not_deploy(overlay):
+def test_docker_too_new_for_cluster_store_gets_advice_to_downgrade_not_to_redeploy(overlay):
     """The deployment would refuse it."""
     for version, fix in (("20.10.5", "`fab deploy-overlay` fixes this"), ("26.1.5", "install Docker 20.10")):
         overlay.site.boxes["host3"].running, overlay.site.boxes["host3"].version = False, version
@@ -328,7 +328,9 @@ def test_engine_start_failure_is_reported_once_with_journal_reason(overlay):
         ),
     ],
 )
-def test_unhealthy_engine_is_restarted_only_if_useful_and_store_is_up(overlay, change, check, seen, restarts):
+def test_docker_restart_is_planned_only_if_it_can_fix_fault_and_cluster_store_is_up(
+    overlay, change, check, seen, restarts
+):
     for key, value in change.items():
         setattr(overlay.site.boxes["host3"], key, value)
     fault = next(f for f in overlay.faults() if f.finding.check == check)
@@ -342,7 +344,7 @@ def test_unhealthy_engine_is_restarted_only_if_useful_and_store_is_up(overlay, c
             assert fault.finding.fix == "fix the store first: without it `fab repair` restarts no engine"
 
 
-def test_engine_outside_inventory_is_reported_and_endpoints_skipped(overlay):
+def test_docker_host_missing_from_inventory_is_reported_and_its_endpoints_not_checked(overlay):
     overlay.forget("host3")
     assert overlay.told() == [
         (
@@ -354,7 +356,7 @@ def test_engine_outside_inventory_is_reported_and_endpoints_skipped(overlay):
     ]
 
 
-def test_endpoint_of_vanished_host_is_stale_and_needs_gone_option(overlay):
+def test_removing_stale_endpoint_of_vanished_host_requires_user_to_declare_host_gone(overlay):
     overlay.forget("host3")
     overlay.site.boxes["host3"].registered = overlay.site.boxes["host3"].gossips = False
     (stale,) = overlay.faults()
@@ -372,7 +374,7 @@ def test_endpoint_of_vanished_host_is_stale_and_needs_gone_option(overlay):
     assert [check for check, *_ in overlay.told()] == ["rows.stale", "rows.stale"]
 
 
-def test_store_endpoint_without_container_is_stale(overlay):
+def test_endpoint_in_cluster_store_without_running_container_is_reported_as_stale(overlay):
     overlay.attachments[3] = (make_attachment(3, running=False, endpoint="", address="", mac=""),)
     overlay.spaces[3] = {}
     overlay.site.boxes["host1"].containers["app-host3"] = ["x", False, {}]
@@ -383,7 +385,7 @@ def test_store_endpoint_without_container_is_stale(overlay):
     )
 
 
-def test_unlisted_endpoint_confirmed_by_inspect_is_not_stale(overlay):
+def test_endpoint_absent_from_container_list_but_shown_by_docker_inspect_is_not_stale(overlay):
     overlay.attachments[3] = (make_attachment(3, running=False, endpoint="", address="", mac=""),)
     overlay.tree[endpoint_key("3" * 64)] = make_endpoint_record(3, name="before")
     overlay.spaces[3] = {}
@@ -471,13 +473,13 @@ def test_missing_consul_agent_is_reported_without_engine_restart(stopped):
     assert [told[:2] for told in overlay.told()] == [("store.servers", "host3"), ("nodes.missing", "host2")]
 
 
-def test_store_registration_is_checked_at_advertised_address(overlay):
+def test_host_is_looked_up_in_cluster_store_by_address_that_docker_really_advertises(overlay):
     overlay.site.boxes["host3"].registered = False
     overlay.chosen["host3"] = "192.168.7.13"
     assert ("nodes.missing", "host3", "10.0.0.13 is not registered in the store") in overlay.told()
 
 
-def test_fdb_entries_pointing_to_unqueried_engine_are_not_stale(overlay):
+def test_fdb_entries_pointing_to_host_outside_inventory_are_not_reported_as_stale(overlay):
     overlay.forget("host3")
     overlay.site.boxes["host3"].gossips = False
     its = make_overlay_namespace(1)
@@ -558,7 +560,7 @@ def test_missing_neighbour_entries_are_noted_and_repaired(overlay):
     assert step.write == (FdbRepair(address(2), mac(2), vtep(2)), FdbRepair(address(3), mac(3), vtep(3)))
 
 
-def test_empty_fdb_counts_as_unread_unless_device_is_down(overlay):
+def test_completely_empty_fdb_is_reported_only_when_vxlan_device_is_down(overlay):
     overlay.change(1, forwarding=())
     assert overlay.told() == []
     overlay.change(1, links=tuple(replace(its, up=False) for its in make_overlay_namespace(1).links))
@@ -581,7 +583,7 @@ def test_down_vxlan_device_is_reported_with_link_up_command(overlay):
     )
 
 
-def test_engine_without_gossip_or_advertised_address_is_reported(overlay):
+def test_docker_absent_from_gossip_and_advertising_nonexistent_interface_is_reported(overlay):
     set_advertise_flag(overlay, 3, ["--cluster-advertise=eth7:2376"])
     overlay.site.boxes["host3"].gossips = False
     fault = next(f for f in overlay.faults() if f.finding.check == "gossip.silent")
@@ -607,7 +609,7 @@ def test_network_in_use_but_missing_from_store_is_reported(overlay):
     ]
 
 
-def test_namespace_with_two_digit_epoch_is_matched_to_network(overlay):
+def test_overlay_namespace_whose_name_has_two_digit_prefix_is_matched_to_its_network(overlay):
     overlay.spaces[1] = {
         "10-aaaaaaaaa": replace(
             make_overlay_namespace(1), name="10-aaaaaaaaa", forwarding=(make_fdb_entry(3),)
@@ -616,7 +618,7 @@ def test_namespace_with_two_digit_epoch_is_matched_to_network(overlay):
     assert [told[0] for told in overlay.told()] == ["rows.forwarding"]
 
 
-def test_stale_endpoint_with_duplicate_name_has_no_remedy(overlay):
+def test_stale_endpoint_sharing_its_name_with_another_endpoint_is_not_auto_repaired(overlay):
     overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="app-host1", locator=vtep(2))
     fault = next(f for f in overlay.faults() if f.finding.check == "endpoints.stale")
     assert fault.remedies == ()
@@ -626,14 +628,14 @@ def test_stale_endpoint_with_duplicate_name_has_no_remedy(overlay):
     )
 
 
-def test_stale_endpoint_without_host_has_no_remedy(overlay):
+def test_stale_endpoint_whose_store_entry_names_no_host_is_not_auto_repaired(overlay):
     overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="gone", locator="")
     (fault,) = overlay.faults()
     assert (fault.finding.check, fault.remedies) == ("endpoints.stale", ())
     assert fault.finding.fix == "its record names no host, so it is left alone: find out who made it"
 
 
-def test_stale_endpoint_name_used_on_all_engines_suggests_rename(overlay):
+def test_renaming_is_advised_when_every_host_has_container_named_like_stale_endpoint(overlay):
     for n in (1, 2, 3):
         overlay.site.boxes[f"host{n}"].containers["gone"] = ["x", False, {}]
     overlay.tree[endpoint_key("9" * 64)] = make_endpoint_record(9, name="gone", locator=vtep(1))
@@ -675,7 +677,7 @@ def add_duplicate_address(overlay, **changes):
         )
 
 
-def test_older_container_keeps_duplicate_address(overlay):
+def test_duplicate_ip_is_repaired_by_reconnecting_the_newer_container(overlay):
     add_duplicate_address(overlay)
     fault = get_only_fault(overlay)
     assert fault.finding.seen == (
@@ -684,7 +686,7 @@ def test_older_container_keeps_duplicate_address(overlay):
     assert [(s.host, s.container) for s in fault.remedies] == [("host3", "app-host3")]
 
 
-def test_container_with_static_ip_keeps_duplicate_address(overlay):
+def test_duplicate_ip_is_repaired_by_reconnecting_the_container_without_static_ip(overlay):
     add_duplicate_address(overlay, fixed=True)
     assert [(s.host, s.container) for s in get_only_fault(overlay).remedies] == [("host2", "app-host2")]
 
@@ -703,7 +705,7 @@ def test_same_container_name_on_two_hosts_is_no_fault(overlay):
     assert overlay.told() == []
 
 
-def test_used_addresses_marked_free_in_store_are_reserved(overlay):
+def test_repair_reserves_container_ips_that_cluster_store_wrongly_marks_as_free(overlay):
     overlay.tree[f"{store_records.SUBNETS_PREFIX}10.211.0.0/16/"] = make_address_mask(2)
     fault = get_only_fault(overlay)
     assert fault.finding.seen == (
@@ -759,7 +761,7 @@ def test_conflicting_foreign_vxlan_device_is_reported_but_not_removed(overlay, n
     assert fault.finding.fix.endswith(f"needs the device: `nsenter --net={path} ip link del {name}`")
 
 
-def test_named_alias_of_docker_namespace_is_not_leftover(overlay):
+def test_docker_overlay_namespace_also_mounted_in_run_netns_is_not_reported_as_leftover(overlay):
     overlay.named[2]["/run/netns/docker"] = replace(make_overlay_namespace(2), name="/run/netns/docker")
     assert overlay.told() == []
 
@@ -840,7 +842,7 @@ def test_leaderless_store_is_reported_and_dependent_checks_skipped(overlay):
     assert overlay.told() == [("store.leader", "", "the store has no leader")]
 
 
-def test_missing_store_suggests_deployment(overlay):
+def test_doctor_suggests_deploying_when_no_host_runs_a_cluster_store(overlay):
     overlay.site.boxes["host1"].containers = {}
     (fault,) = overlay.faults()
     assert (fault.finding.check, fault.finding.seen) == (
@@ -850,7 +852,7 @@ def test_missing_store_suggests_deployment(overlay):
     assert fault.finding.fix == "`fab deploy-overlay` fixes this"
 
 
-def test_fix_names_store_running_on_unselected_host(overlay):
+def test_doctor_advises_including_cluster_store_host_when_it_was_left_out_of_run(overlay):
     """When -H selects only some hosts, deploying would be the wrong remedy."""
     overlay.forget("host1")
     fault = next(f for f in overlay.faults() if f.finding.check == "store.leader")

@@ -82,13 +82,13 @@ def test_stopped_container_on_removed_network_is_reported(network, severity, fix
     ],
     ids=["there", "never ran", "made anew each time", "of a service", "runs"],
 )
-def test_startable_running_or_service_container_has_no_network_finding(container):
+def test_removed_network_check_ignores_swarm_tasks_and_containers_that_run_or_can_start(container):
     overlay = Overlay()
     overlay.attachments[2] = (make_attachment(2), container)
     assert overlay.told() == []
 
 
-def test_removed_network_check_is_skipped_without_store_records():
+def test_check_for_containers_on_removed_networks_is_skipped_without_cluster_store_data():
     overlay = Overlay()
     overlay.attachments[2] = (make_attachment(2), make_stopped_attachment(network="b" * 64))
     live = replace(overlay.live(), records=None)

@@ -74,7 +74,7 @@ def test_repair_stages_run_from_least_to_most_disruptive(overlay):
     assert set(gates[0].gossip) == {"host1", "host2", "host3"}
 
 
-def test_gate_does_not_wait_for_engine_with_pending_restart(overlay):
+def test_health_check_after_docker_restart_does_not_wait_for_hosts_yet_to_be_restarted(overlay):
     for name in ("host2", "host3"):
         overlay.site.boxes[name].gossips = False
     made = make_repair_plan(overlay)
@@ -84,7 +84,7 @@ def test_gate_does_not_wait_for_engine_with_pending_restart(overlay):
     assert all(step.same for step in made.steps if isinstance(step, RestartEngine))
 
 
-def test_ineffective_disruptive_step_is_not_repeated(overlay):
+def test_docker_restart_or_container_reconnect_that_did_not_help_is_not_planned_again(overlay):
     overlay.site.boxes["host3"].stray_threads = 1
     add_duplicate_address(overlay)
     first = make_repair_plan(overlay)
@@ -120,7 +120,7 @@ def test_an_engine_with_two_faults_restarts_once(overlay):
     assert [type(s) for s in make_repair_plan(overlay).steps] == [RestartEngine, PassGate]
 
 
-def test_duplicate_address_stays_reserved_after_reconnect(overlay):
+def test_duplicate_ip_stays_allocated_after_one_of_its_two_containers_is_reconnected(overlay):
     add_duplicate_address(overlay)
     (step,) = make_repair_plan(overlay).steps
     assert str(step) == "reconnect app-host3 to network overweave with another address"
@@ -131,7 +131,7 @@ def test_duplicate_address_stays_reserved_after_reconnect(overlay):
     )
 
 
-def test_used_address_stays_reserved_after_stale_endpoint_removal(overlay):
+def test_removing_stale_endpoint_keeps_its_ip_allocated_if_running_container_uses_it(overlay):
     overlay.tree[f"{store_records.ENDPOINTS_PREFIX}{NETWORK}/{'9' * 64}/"] = make_endpoint_record(
         9, name="gone", ep_iface={"addr": f"{address(2)}/16", "mac": mac(2)}, locator=vtep(1)
     )
@@ -141,7 +141,7 @@ def test_used_address_stays_reserved_after_stale_endpoint_removal(overlay):
     ]
 
 
-def test_address_on_unqueried_engine_stays_reserved(overlay):
+def test_removing_stale_endpoint_keeps_its_ip_allocated_if_unresponsive_host_may_use_it(overlay):
     overlay.attachments[2] = None
     overlay.tree[f"{store_records.ENDPOINTS_PREFIX}{NETWORK}/{'9' * 64}/"] = make_endpoint_record(
         9, name="gone", ep_iface={"addr": f"{address(2)}/16", "mac": mac(2)}, locator=vtep(1)
@@ -191,7 +191,7 @@ def test_fdb_repairs_of_different_devices_stay_separate_steps():
     assert plan_repair(site.live().with_fleet(site.site.fleet), [fault]).steps == tuple(rows)
 
 
-def test_address_reservation_is_planned_only_once(overlay):
+def test_container_ips_wrongly_marked_free_are_reserved_in_a_single_repair_stage(overlay):
     overlay.tree[f"{store_records.SUBNETS_PREFIX}10.211.0.0/16/"] = make_address_mask(2)
     (stage,) = make_repair_plan(overlay).stages
     assert stage.title == "addresses"

@@ -63,7 +63,7 @@ def test_repair_inspects_healthy_network_once_and_does_nothing():
     assert (network.said, result.plan, result.done.steps) == (["look"], Plan(), [])
 
 
-def test_safe_steps_run_before_prompt_and_are_reported_if_declined():
+def test_nondisruptive_repairs_run_and_are_reported_even_if_user_declines_the_rest():
     network = ScriptedRepair([FDB_STAGE, REJOIN_WEB], [REJOIN_WEB], answer=DECLINED)
     result = network.repair()
     assert network.said == ["look", "show host1 web", "do host1", "look", "ask web"]
@@ -74,7 +74,7 @@ def test_safe_steps_run_before_prompt_and_are_reported_if_declined():
     )
 
 
-def test_confirmed_plan_runs_after_reinspection():
+def test_repair_inspects_network_again_between_user_confirmation_and_applying_plan():
     network = ScriptedRepair([REJOIN_WEB], [REJOIN_WEB], [])
     result = network.repair()
     assert network.said == ["look", "show web", "ask web", "look", "do web", "look"]
@@ -96,18 +96,18 @@ def test_repair_does_nothing_if_fault_clears_during_prompt():
     assert network.repair().done.steps == []
 
 
-def test_plan_runs_without_reinspection_when_no_prompt_was_needed():
+def test_repair_applies_plan_without_inspecting_again_if_user_was_not_prompted():
     network = ScriptedRepair([REJOIN_WEB], [], answer=False)
     network.repair()
     assert network.said == ["look", "show web", "ask web", "do web", "look"]
 
 
-def test_repair_result_includes_stages_of_all_rounds():
+def test_repair_result_lists_steps_from_every_inspect_and_fix_iteration():
     network = ScriptedRepair([FDB_STAGE, REJOIN_WEB], [REJOIN_WEB], [SECOND_FDB_STAGE], [], answer=False)
     assert network.repair().plan == Plan((FDB_STAGE, REJOIN_WEB, SECOND_FDB_STAGE))
 
 
-def test_ineffective_safe_step_is_retried_only_after_disruptive_steps():
+def test_nondisruptive_repair_that_did_not_help_is_retried_only_after_disruptive_repairs():
     network = ScriptedRepair(
         [FDB_STAGE, REJOIN_WEB], [FDB_STAGE, REJOIN_WEB], [FDB_STAGE], [FDB_STAGE], answer=False
     )

@@ -73,12 +73,12 @@ def test_down_engine_is_not_queried_for_networks():
     assert live.records.nodes == {"10.0.0.11:", "10.0.0.12:"}
 
 
-def test_no_swarm_records_are_gathered_without_responding_manager():
+def test_no_swarm_network_or_node_data_is_collected_when_no_manager_responds():
     live = gather_live_state(FakeSessionFleet(2, **SWARM).session())
     assert (live.records, live.facts.swarm) == (None, None)
 
 
-def test_healthy_swarm_needs_no_recheck(fleet):
+def test_doctor_finishes_without_waiting_to_recheck_when_swarm_is_healthy(fleet):
     for number, engine in enumerate(fleet.engines.values(), 1):
         engine.there = [make_container_listing(number)]
     checkup, facts = examine(fleet.session())
@@ -123,7 +123,7 @@ def test_lost_manager_is_reported_unreachable(fleet):
     assert summarize_faults(checkup) == [("swarm.manager", "", "manager host3 (10.0.0.13) is unreachable")]
 
 
-def test_engine_error_during_gathering_names_host(fleet):
+def test_docker_error_while_inspecting_networks_names_the_host(fleet):
     def network(name):
         raise EngineError(f"inspecting network {name}: the engine gave up", status=500)
 

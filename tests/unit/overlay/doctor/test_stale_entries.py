@@ -27,7 +27,7 @@ def make_stale_peer_finding(number, host):
 
 
 @pytest.mark.parametrize(("endpoint", "former"), [("dummy", 1), ("dummy", 3), ("e" * 64, 3)])
-def test_repair_announces_leave_to_engine_before_rewriting_fdb(endpoint, former):
+def test_repair_tells_docker_that_stale_endpoint_is_gone_before_rewriting_fdb(endpoint, former):
     overlay = Overlay()
     overlay.journals[1] = make_peerdb_log_line(2, (endpoint, vtep(former)), APP2)
     overlay.change(1, forwarding=(make_fdb_entry(2, vtep=vtep(former)), make_fdb_entry(3)))
@@ -38,14 +38,14 @@ def test_repair_announces_leave_to_engine_before_rewriting_fdb(endpoint, former)
     assert (tell, type(write)) == (AnnounceLeft("host1", cause[2], vtep(1), (gone,)), RepairFdb)
 
 
-def test_stale_peerdb_entry_is_found_despite_correct_kernel_fdb():
+def test_stale_overlay_peer_in_docker_log_is_reported_even_if_kernel_fdb_is_correct():
     overlay = Overlay()
     overlay.journals[1] = make_peerdb_log_line(2, ("dummy", vtep(3)), ("e" * 64, vtep(3)), APP2)
     assert overlay.told() == [make_stale_peer_finding(2, "host3")]
     assert len(overlay.faults()[0].remedies) == 2
 
 
-def test_stale_peerdb_entry_is_found_before_address_is_reused():
+def test_stale_overlay_peer_in_docker_log_is_reported_before_its_ip_is_reused():
     overlay = Overlay()
     overlay.journals[1] = make_peerdb_log_line(7, ("dummy", vtep(1)), operation="Delete")
     overlay.change(
@@ -68,7 +68,7 @@ def test_stale_peerdb_entry_is_found_before_address_is_reused():
     ],
     ids=["same host", "removed since", "emptied since", "of an earlier network", "no VTEP", "no address"],
 )
-def test_harmless_outdated_or_malformed_peerdb_log_lines_are_ignored(journal):
+def test_harmless_outdated_or_malformed_docker_log_lines_about_overlay_peers_are_ignored(journal):
     overlay = Overlay()
     overlay.journals[1] = journal
     assert overlay.told() == []

@@ -65,19 +65,19 @@ def test_tunnel_fault_is_reported_only_for_affected_host(changed, seen, mended, 
         (lambda *both: (*both, TunnelPeer("X=", "", ())), "accepts keys of no host of the fleet: X="),
     ],
 )
-def test_running_peers_differing_from_config_are_reported_and_repaired(changed, seen):
+def test_active_wireguard_peers_differing_from_config_are_reported_and_repaired(changed, seen):
     site = make_moved_site()
     change_running_peers(site, "host2", changed)
     assert diagnose_tunnel(site) == ([f"host2: its tunnel {seen}"], ["host2"])
 
 
-def test_tunnel_key_unknown_to_peer_is_reported_without_remedy():
+def test_wireguard_public_key_unknown_to_peer_is_reported_but_not_auto_repaired():
     site = make_moved_site(2)
     update_tunnel(site, "host2", running=replace(site.boxes["host2"].tunnel.running, key="new"))
     assert diagnose_tunnel(site) == (["host1: its tunnel does not know the key of host2"], [])
 
 
-def test_peer_counts_as_moved_only_after_losing_old_address():
+def test_changed_wireguard_endpoint_is_reported_only_if_peer_no_longer_has_its_old_ip():
     site = make_moved_site(2)
     change_running_peers(site, "host1", lambda two: (replace(two, endpoint="10.0.0.99:51820"),))
     assert diagnose_tunnel(site) == ([], [])

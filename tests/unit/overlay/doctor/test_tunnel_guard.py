@@ -62,7 +62,7 @@ def test_ip_rule_bypassing_tunnel_is_named_and_repair_is_planned(found, seen):
     assert [step.host for step in fault.remedies] == renewed == ["host2"]
 
 
-def test_ip_rule_at_priority_1_gets_manual_fix_only():
+def test_ip_rule_bypassing_tunnel_at_priority_1_must_be_deleted_manually():
     fault, renewed = diagnose_changed_host2(
         detour=make_detour(BY_MAIN, "1:\tfrom all iif a;b [detached] lookup main", OURS)
     )
@@ -80,14 +80,16 @@ def test_ip_rule_at_priority_1_gets_manual_fix_only():
         ({"stops_relaying": ("net.ipv4.ip_forward is 0",)}, "but net.ipv4.ip_forward is 0", Severity.ERROR),
     ],
 )
-def test_missing_guard_part_or_forwarding_is_reported_and_restored(changed, seen, severity):
+def test_incomplete_tunnel_leak_protection_or_disabled_ip_forward_is_reported_and_fixed(
+    changed, seen, severity
+):
     fault, renewed = diagnose_changed_host2(**changed)
     assert seen in fault.finding.seen
     assert fault.finding.severity is severity
     assert [step.host for step in fault.remedies] == renewed == ["host2"]
 
 
-def test_outdated_guard_files_are_replaced_keeping_tunnel_config():
+def test_outdated_leak_protection_files_are_replaced_without_changing_wireguard_config():
     files = make_moved_site().boxes["host2"].tunnel.files
     earlier = {path: text for path, text in files.items() if path != GUARD_UNIT_FILE} | {GUARD: "# earlier"}
     fault, renewed = diagnose_changed_host2(files=earlier, unguarded=("boot",))

@@ -59,7 +59,7 @@ def test_default_network_options_are_read_from_daemon_json_and_flags(settings, k
     assert get_default_option_keys(make_facts(**settings).hosts["host1"], "bridge") == keys
 
 
-def test_overlay_overrides_default_mtu_and_tolerates_other_defaults():
+def test_overlay_overrides_daemon_default_mtu_but_accepts_other_default_network_opts():
     added = {MTU_OPTION: "1400", "dsr": ""}
     facts = make_facts(daemon_json={"default-network-opts": {"overlay": added}})
     network = make_network_fact(build_network_spec(facts), "swarm", added)
@@ -68,21 +68,21 @@ def test_overlay_overrides_default_mtu_and_tolerates_other_defaults():
     assert list_network_differences(make_facts(), network) == ["option dsr , wanted unset"]
 
 
-def test_routed_network_tolerates_default_options_but_forces_icc():
+def test_routed_network_accepts_daemon_default_options_but_always_sets_enable_icc():
     facts = make_facts("routed")
     network = make_routed_network(facts, {HOST_BINDING_OPTION: "127.0.0.1", routed.ICC_OPTION: "false"})
     assert network.options[routed.ICC_OPTION] == "true"
     assert routed.list_differences(facts, network) == []
 
 
-def test_routed_network_without_icc_option_has_no_drift():
+def test_existing_routed_network_without_enable_icc_option_still_matches_inventory():
     facts = make_facts("routed")
     network = make_routed_network(facts, {})
     del network.options[routed.ICC_OPTION]
     assert routed.list_differences(facts, network) == []
 
 
-def test_routed_network_differs_after_option_is_removed_from_inventory():
+def test_option_removed_from_inventory_but_still_on_routed_network_is_reported_as_drift():
     network = make_routed_network(make_facts("routed", {HOST_BINDING_OPTION: "127.0.0.1"}), {})
     assert routed.list_differences(make_facts("routed"), network) == [f"option {HOST_BINDING_OPTION}"]
 

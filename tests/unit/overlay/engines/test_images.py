@@ -72,7 +72,7 @@ def list_removed_images(facts, name):
     return [s.name for s in forget_deployment(facts.fleet, facts.hosts[name]) if isinstance(s, RemoveImage)]
 
 
-def test_busybox_of_earlier_release_stays_in_use_until_teardown():
+def test_fleet_deployed_with_busybox_helper_image_keeps_using_it_until_teardown():
     fleet = make_deployed_site(make_swarm_inventory(2, probe=BUSYBOX))
     fleet.wanted = make_swarm_inventory(2)
     assert not plan_deployment(fleet.facts())
@@ -93,7 +93,7 @@ def test_busybox_pulled_later_by_user_is_neither_run_nor_removed():
     assert list_removed_images(fleet.facts(), "host1") == [OWN_IMAGE]
 
 
-def test_new_probe_image_replaces_anchors_and_teardown_removes_both_images():
+def test_changing_helper_image_recreates_its_containers_and_teardown_removes_both_images():
     fleet = make_deployed_site(make_swarm_inventory(1))
     fleet.wanted = make_swarm_inventory(1, probe="busybox:2")
     assert [str(step) for step in plan_deployment(fleet.facts()).steps] == [
@@ -104,7 +104,7 @@ def test_new_probe_image_replaces_anchors_and_teardown_removes_both_images():
     assert list_removed_images(fleet.facts(), "host1") == ["busybox:2", OWN_IMAGE]
 
 
-def test_all_hosts_fall_back_to_busybox_if_any_python_install_fails():
+def test_all_hosts_pull_busybox_helper_image_if_python_install_failed_on_any_host():
     fleet = make_deployed_site(make_swarm_inventory(2))
 
     def facts():

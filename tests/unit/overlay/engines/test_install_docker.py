@@ -37,7 +37,7 @@ def list_engine_findings(facts):
     return [finding for finding in run_preflight_checks(facts) if finding.check.startswith("engine.")]
 
 
-def test_plan_installs_docker_permanently_and_python_reversibly():
+def test_planned_docker_install_has_no_rollback_but_python_install_has():
     facts = with_host2(make_dockerless_facts(), python=PythonFacts(missing=True))
     assert [(found.check, found.severity) for found in list_engine_findings(facts)] == [
         ("engine.install", "note")
@@ -57,7 +57,7 @@ def test_docker_is_installed_only_on_selected_hosts_and_on_request():
     assert not install_docker.plan_docker_install(make_dockerless_facts(None), ["host2"])
 
 
-def test_auto_chooses_swarm_when_docker_is_yet_to_be_installed():
+def test_automatic_backend_choice_is_swarm_when_docker_is_yet_to_be_installed():
     facts = make_dockerless_facts()
     fleet = replace(facts.fleet, store=replace(facts.fleet.store, decided=False))
     assert choose_backend(fleet, facts.hosts)[0] == "swarm"
@@ -101,7 +101,9 @@ def test_uninstallable_docker_is_refused_with_cause_and_fix(manager, status, sai
         ("20.10.5+dfsg1-1", "note", "Docker is not installed: the deployment installs docker.io (20.10.5)"),
     ],
 )
-def test_store_backend_refuses_docker_package_without_cluster_store(offered, severity, seen):
+def test_consul_backend_refuses_to_install_docker_version_without_cluster_store_support(
+    offered, severity, seen
+):
     (found,) = list_engine_findings(
         make_dockerless_facts(
             parse_docker_offer(CommandResult(query("true"), 0, f"{offered}\ndocker.io\n", ""))
@@ -110,7 +112,7 @@ def test_store_backend_refuses_docker_package_without_cluster_store(offered, sev
     assert (found.severity, found.seen) == (severity, seen)
 
 
-def test_package_query_timeout_warns_and_defers_package_choice():
+def test_package_manager_query_timeout_only_warns_and_docker_install_is_still_planned():
     facts = make_dockerless_facts(parse_docker_offer(CommandResult(query("true"), 124, "", "")))
     assert [found.severity for found in list_engine_findings(facts)] == ["warning"]
     (step,) = install_docker.plan_docker_install(facts, ["host2"]).steps
@@ -143,7 +145,7 @@ def test_docker_install_is_refused_if_docker0_would_overlap_ssh_client():
         ("socket\n", "another program listens", "`ss -xlp | grep docker.sock`"),
     ],
 )
-def test_each_unsupported_engine_kind_gets_specific_refusal(said, seen, fix):
+def test_snap_rootless_podman_and_other_unsupported_setups_each_get_specific_error(said, seen, fix):
     (found,) = list_engine_findings(with_host2(make_dockerless_facts(None), engine=parse_other_engine(said)))
     assert (found.check, found.severity) == ("engine.other", "error")
     assert (seen in found.seen, fix in found.fix) == (True, True), found

@@ -40,7 +40,7 @@ def test_missing_python_is_installed_and_removed_on_rollback(deployed, manager, 
     )
 
 
-def test_python_install_skips_unsupported_failed_or_unselected_hosts(deployed):
+def test_python_install_skips_host_that_lacks_package_manager_failed_before_or_is_excluded(deployed):
     assert not plan_deployment(with_python(deployed, "", missing=True))
     assert not plan_deployment(with_python(deployed, missing=True, failed=True))
     assert not plan_deployment(with_python(deployed, missing=True), about=["host1"])
@@ -54,7 +54,7 @@ def test_python_install_skips_unsupported_failed_or_unselected_hosts(deployed):
         ({"failed": True}, [f"host2: remove {INSTALL_FAILURE_FILE}"]),
     ],
 )
-def test_only_python_installed_by_deploy_is_removed_with_boot_unit(deployed, state, removed):
+def test_teardown_removes_python_only_if_deployment_installed_it(deployed, state, removed):
     facts = with_python(deployed, **state)
     teardown = backend_of(facts.fleet).removal.plan_destroy(facts, alone=False)
     assert format_steps(python.plan_python_removal(facts, facts.fleet.names, teardown)) == removed

@@ -36,7 +36,7 @@ def test_restart_needs_no_prompt_when_no_container_stops():
     )
 
 
-def test_gather_detects_running_auto_remove_containers():
+def test_docker_inspection_flags_running_containers_started_with_rm_option():
     engine = FakeEngine(registry=("x",))
     engine.pull_image("x")
     for name, settings in (("job", {"AutoRemove": True}), ("web", {}), ("stopped", {"AutoRemove": True})):

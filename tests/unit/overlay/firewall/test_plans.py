@@ -52,7 +52,7 @@ def format_steps_by_host(plan):
     return {step.host: str(step) for step in plan.steps}
 
 
-def test_blocking_host_opens_role_ports_only_to_peers():
+def test_closed_firewall_opens_only_ports_for_hosts_swarm_role_and_only_to_peers():
     facts = with_open_firewall(make_swarm_site().facts(), host1=[DROP], host4=[DROP])
     assert format_steps_by_host(plan_firewall_opening(facts)) == {
         "host1": "let iptables pass tcp 2377,7946, udp 4789,7946 from 10.0.0.12/31, 10.0.0.14",
@@ -62,7 +62,7 @@ def test_blocking_host_opens_role_ports_only_to_peers():
 
 
 @pytest.mark.parametrize("on", [None, False])
-def test_firewall_stays_closed_by_default_and_fix_suggests_option(on):
+def test_firewall_is_not_changed_by_default_and_error_suggests_open_firewall_flag(on):
     facts = with_open_firewall(make_swarm_site().facts(), on, host1=[DROP])
     assert not plan_firewall_opening(facts)
     (finding,) = apply_open_firewall_option(check_firewall_rules(facts), facts)
@@ -78,7 +78,7 @@ def test_firewall_already_admitting_fleet_gets_no_rules(own):
     assert not plan_firewall_opening(with_open_firewall(make_swarm_site().facts(), host1=own))
 
 
-def test_ports_are_opened_despite_undecidable_accept_rule():
+def test_ports_are_opened_when_existing_accept_rule_depends_on_unknown_ipset():
     assert plan_firewall_opening(
         with_open_firewall(
             make_swarm_site().facts(), host1=["-A INPUT -m set --match-set admins src -j ACCEPT", DROP]
@@ -86,14 +86,14 @@ def test_ports_are_opened_despite_undecidable_accept_rule():
     )
 
 
-def test_closed_output_chain_opens_esp_and_peer_ports_for_encrypted_network():
+def test_blocking_output_chain_is_opened_for_esp_and_swarm_ports_of_encrypted_network():
     facts = make_swarm_site(network={"options": {"encrypted": ""}}).facts()
     assert format_steps_by_host(
         plan_firewall_opening(with_open_firewall(facts, host4=["-A OUTPUT -j DROP"]))
     ) == {"host4": "let iptables pass esp, tcp 2377,7946, udp 4789,7946 to 10.0.0.11, 10.0.0.12/31"}
 
 
-def test_tunnel_interface_is_opened_even_if_peer_addresses_are_accepted():
+def test_wireguard_interface_gets_accept_rule_even_if_peer_addresses_are_already_allowed():
     host_rules = ["-A INPUT -s 10.0.0.12/31 -j ACCEPT", DROP]
     assert format_steps_by_host(
         plan_firewall_opening(with_open_firewall(make_moved_site().facts(), host1=host_rules))
@@ -124,7 +124,7 @@ def test_rules_are_added_through_ufw_or_firewalld_when_active(name, place):
     assert step.wanted.places == {(place, "in")}
 
 
-def test_drop_rule_is_info_before_opening_and_error_if_still_blocking():
+def test_drop_rule_is_an_error_only_if_it_still_blocks_after_ports_were_opened():
     facts = with_open_firewall(make_swarm_site().facts(), host1=[DROP])
     assert [
         (f.check, f.severity) for f in apply_open_firewall_option(check_firewall_rules(facts), facts)
@@ -137,7 +137,7 @@ def test_drop_rule_is_info_before_opening_and_error_if_still_blocking():
     ] == [("firewall.input", "error")]
 
 
-def test_prerouting_drop_stays_error_despite_open_firewall():
+def test_prerouting_drop_rule_remains_an_error_even_with_open_firewall_flag():
     facts = with_open_firewall(make_swarm_site().facts(), host1=[DROP])
     firewall = facts.machines["host1"].firewall
     raw = parse_iptables("*raw\n:PREROUTING ACCEPT\n-A PREROUTING -p udp -j DROP\nCOMMIT", Tool.IPTABLES_NFT)
@@ -147,7 +147,7 @@ def test_prerouting_drop_stays_error_despite_open_firewall():
     } == {Severity.ERROR}
 
 
-def test_unneeded_ports_are_closed_only_in_full_fleet_run():
+def test_unneeded_ports_are_closed_only_when_command_runs_on_all_hosts():
     site = make_swarm_site()
     site.carry_out(plan_deployment(site.facts()))
     facts = with_open_firewall(site.facts(), host1=[DROP])
@@ -175,7 +175,7 @@ def make_openings_plan(step, wanted):
         {"ports": [["tcp", "22 accept"]]},
     ],
 )
-def test_openings_record_round_trips_and_is_ignored_if_damaged(damage):
+def test_saved_list_of_opened_ports_round_trips_and_is_ignored_if_corrupt(damage):
     def read(text):
         return question.parse([CommandResult(query("x"), 0, text, "")])
 
@@ -184,7 +184,7 @@ def test_openings_record_round_trips_and_is_ignored_if_damaged(damage):
     assert not read(json.dumps(json.loads(step.wanted.text()) | damage))
 
 
-def test_per_host_rules_are_condensed_without_changing_verdicts():
+def test_merging_per_address_iptables_rules_does_not_change_which_packets_are_dropped():
     hosts = [f"10.{number}.0.7" for number in range(200)]
     accepts = [
         f"-A INPUT -s {host}/32 -p {to} -j ACCEPT" for host in hosts for to in ("udp", "tcp --dport 7946")

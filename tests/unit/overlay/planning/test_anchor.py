@@ -14,7 +14,7 @@ from overweave.overlay.planning.plan import plan_deployment
 FLEET, HOST = Site().fleet, Site().facts().hosts["host1"]
 
 
-def test_anchor_always_restarts_stops_by_sigkill_and_joins_only_overlay():
+def test_idle_anchor_container_has_restart_always_sigkill_stop_signal_and_only_overlay():
     spec = anchor.build_anchor_spec(FLEET, HOST)
     assert spec["Image"] == "busybox:1.36"
     assert spec["StopSignal"] == "SIGKILL"
@@ -26,7 +26,7 @@ def test_anchor_always_restarts_stops_by_sigkill_and_joins_only_overlay():
     assert list(spec["NetworkingConfig"]["EndpointsConfig"]) == ["overweave"]
 
 
-def test_anchor_digest_is_stable_until_network_or_image_changes():
+def test_config_hash_of_idle_anchor_container_is_stable_until_network_or_image_changes():
     digest = anchor.build_anchor_spec(FLEET, HOST)["Labels"][SPEC_LABEL]
     assert digest == "37234e5c74d1b18d", "anchors of earlier deployments would be made anew"
     others = (
@@ -37,7 +37,7 @@ def test_anchor_digest_is_stable_until_network_or_image_changes():
     assert anchor.make_anchor_name(FLEET, "fd00::1") == "overweave-anchor-overweave-fd00--1"
 
 
-def test_anchor_with_name_too_long_to_resolve_is_replaced():
+def test_idle_anchor_container_with_name_too_long_for_dns_is_replaced():
     """Earlier versions gave hosts with long names such anchors."""
     site = make_deployed_site()
     box = site.boxes["host2"]
@@ -50,7 +50,7 @@ def test_anchor_with_name_too_long_to_resolve_is_replaced():
     ]
 
 
-def test_anchor_named_after_former_host_name_is_kept():
+def test_idle_anchor_container_is_not_recreated_when_its_host_is_renamed():
     site = make_deployed_site()
     box = site.boxes["host2"]
     box.containers["overweave-anchor-overweave-10.0.0.12"] = box.containers.pop(

@@ -37,7 +37,7 @@ def get_bridge_reason(peers=SSH_PEERS, routes=(), **box):
     return find_hosts_needing_bridge(replace(facts, hosts={"host1": host})).get("host1", "")
 
 
-def test_gwbridge_is_left_to_engine_without_address_conflict():
+def test_docker_gwbridge_is_not_precreated_when_default_subnet_has_no_conflict():
     assert get_bridge_reason(Peers()) == ""
     assert (
         get_bridge_reason(Peers(came_from=IPv4Address("10.0.0.1"), connected=(IPv4Address("10.9.0.1"),)))
@@ -51,12 +51,12 @@ def test_gwbridge_is_precreated_if_default_would_overlap_ssh_client():
     assert get_bridge_reason(version="28.5.2") == reason
 
 
-def test_gwbridge_is_left_to_engine_if_conflicting_range_has_route():
+def test_docker_gwbridge_is_not_precreated_if_host_route_makes_docker_avoid_conflict():
     assert get_bridge_reason(routes=[("172.18.0.0/16", False)]) == ""
 
 
 @pytest.mark.parametrize(("version", "left"), [("20.10.5", NO_RANGE_REASON), ("26.1.5", ""), ("28.5.2", "")])
-def test_full_tunnel_vpn_leaves_old_engines_no_gwbridge_range(version, left):
+def test_catch_all_vpn_routes_leave_old_docker_no_free_subnet_for_docker_gwbridge(version, left):
     """OpenVPN's redirect-gateway; moby#42598 is in 23.0."""
     halves = [("0.0.0.0/1", True), ("128.0.0.0/1", True)]
     assert get_bridge_reason(Peers(), halves, version=version) == left

@@ -114,7 +114,7 @@ SWARM_SCOPE_MISMATCH = "driver overlay and scope swarm, wanted overlay and globa
         (make_network(b="1", a="2"), ["option a 2, wanted unset", "option b 1, wanted unset"]),
     ],
 )
-def test_network_differences_cover_driver_scope_subnet_and_options(network, differences):
+def test_existing_network_is_compared_with_inventory_by_driver_scope_subnet_and_options(network, differences):
     fake_site = make_site()
     assert list_network_differences(fake_site.facts(), network) == differences
 
@@ -153,7 +153,7 @@ def test_network_spec_is_attachable_in_swarm():
     assert build_network_spec(fake_site.facts()) == plain | {"Attachable": True}
 
 
-def test_explicit_network_mtu_must_match_exactly():
+def test_existing_network_with_smaller_mtu_than_inventory_sets_is_reported_as_different():
     fake_site = make_site(mtu=1500)
     differences = list_network_differences(fake_site.facts(), make_network(**{MTU_OPTION: "1450"}))
     assert differences == [f"option {MTU_OPTION} 1450, wanted 1500"]

@@ -30,7 +30,7 @@ def list_teardown_refusals(engine, **more):
     return check_store_only_containers(facts, plan_teardown(facts), lambda host: engine)
 
 
-def test_containers_of_dead_engine_block_teardown(engine):
+def test_user_containers_still_registered_on_overlay_by_dead_host_block_teardown(engine):
     engine.left_behind |= {("overweave", n) for n in ("overweave-anchor-overweave-host3", "known")}
     assert list_teardown_refusals(engine) == [], (
         "ours are taken off it, and those of hosts that answer are named by them"

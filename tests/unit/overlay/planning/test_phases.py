@@ -39,7 +39,7 @@ def list_phases(module):
     return [f for f in functions if "Stage" in f.__annotations__["return"] and f.__code__.co_argcount == 1]
 
 
-def test_plan_collects_phase_stages_in_order_and_drops_empty_stages():
+def test_plan_keeps_step_groups_in_order_of_planning_functions_and_drops_empty_groups():
     def one(host):
         return Stage("one", (AwaitLeader(host, "why"),))
 

@@ -54,7 +54,7 @@ def test_errors_about_unselected_hosts_become_warnings():
     ]
 
 
-def test_add_host_updates_only_boot_unit_on_other_hosts():
+def test_adding_host_changes_nothing_on_other_hosts_except_their_boot_time_systemd_unit():
     site = make_site_with_new_host()
     plan = plan_deployment(site.facts(), about=NEW_HOSTS)
     others = [step for step in plan.steps if step.host not in (*NEW_HOSTS, "")]
@@ -85,7 +85,7 @@ def test_add_host_is_refused_if_other_engine_would_restart():
     )
 
 
-def test_add_host_is_refused_if_store_would_grow():
+def test_adding_host_is_refused_if_it_would_also_raise_number_of_consul_servers():
     site = make_site_with_new_host(
         store={"image": "consul:1.8.7", "servers": 5}, hosts=inventory_of(5)["hosts"]
     )
@@ -93,7 +93,7 @@ def test_add_host_is_refused_if_store_would_grow():
     assert "host1: another host would be changed: change /etc/overweave/consul.json" in message
 
 
-def test_leftover_probe_on_other_host_does_not_block_add_host():
+def test_leftover_test_container_on_other_host_does_not_block_adding_a_host():
     site = make_site_with_new_host()
     site.boxes["host1"].containers["overweave-probe-1"] = ["busybox:1.36", True, {"io.overweave.probe": "1"}]
     assert plan_deployment(site.facts(), about=NEW_HOSTS)

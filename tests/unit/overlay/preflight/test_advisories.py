@@ -66,24 +66,24 @@ def test_engine_with_cleartext_cves_is_error_only_for_encrypted_network(version,
 
 
 @pytest.mark.parametrize("version", ["25.0.13", "25.0.14", "28.2.2", "29.0.0", "29.2.0"])
-def test_mixing_engines_with_incompatible_key_naming_is_error(version):
+def test_mixing_docker_versions_with_incompatible_overlay_encryption_is_an_error(version):
     assert ("error", KEYS) in find_host2_advisories(version, "28.5.2")
     assert ("error", KEYS) in find_host2_advisories(version, "29.2.1")
     assert ("error", KEYS) not in find_host2_advisories(version, "29.1.3"), "all of them do it the same way"
 
 
 @pytest.mark.parametrize("version", ["25.0.12", "25.0.15", "28.2.1", "28.3.0", "29.2.1"])
-def test_versions_outside_key_naming_advisory_are_not_flagged(version):
+def test_docker_versions_without_overlay_encryption_compatibility_bug_are_not_flagged(version):
     assert ("error", KEYS) not in find_host2_advisories(version, "28.5.2")
 
 
-def test_encryption_on_custom_vxlan_port_is_error_before_24_0_3():
+def test_encryption_on_custom_vxlan_port_is_an_error_before_docker_24_0_3():
     assert ("error", PORT) in find_host2_advisories("24.0.2", port=4790)
     assert ("error", PORT) not in find_host2_advisories("24.0.2")
     assert ("error", PORT) not in find_host2_advisories("24.0.3", port=4790)
 
 
-def test_firewalld_reload_advisory_depends_on_chains_and_engine_version():
+def test_firewalld_reload_cve_warning_needs_affected_firewalld_and_unfixed_docker():
     for chain in ("INPUT_ZONES", "INPUT_POLICIES", "filter_INPUT_ZONES"):
         assert ("warning", RELOADED) in find_host2_advisories("29.9.2", chain=chain)
     assert ("warning", RELOADED) not in find_host2_advisories("29.9.2", chain="filter_INPUT_POLICIES")
@@ -104,7 +104,9 @@ def test_firewalld_reload_advisory_depends_on_chains_and_engine_version():
         ("INPUT_ZONES", "firewalld-1.3.4-9.el9_5.noarch", True),
     ],
 )
-def test_firewalld_advisory_considers_direct_rules_and_rhel_backports(chain, firewalld, deletes):
+def test_firewalld_reload_cve_warning_accounts_for_direct_rules_and_rhel_backported_fix(
+    chain, firewalld, deletes
+):
     assert (
         ("warning", RELOADED) in find_host2_advisories("29.9.2", chain=chain, firewalld=firewalld)
     ) is deletes
@@ -126,7 +128,7 @@ def test_published_port_and_dns_advisories_match_only_affected_setups(version, c
     ] == sources
 
 
-def test_autolock_and_alias_advisories_apply_only_when_feature_is_used():
+def test_docker_bugs_in_swarm_autolock_and_service_aliases_are_reported_only_if_used():
     def sources(version, autolock, aliases):
         networks = [{"Target": "id", "Aliases": aliases}]
         contents = parse_contents(
@@ -140,7 +142,7 @@ def test_autolock_and_alias_advisories_apply_only_when_feature_is_used():
     assert sources("29.5.0", True, ["front"]) == []
 
 
-def test_local_user_cve_advisory_has_note_severity():
+def test_docker_cve_that_requires_a_local_user_is_only_informational():
     assert find_host2_advisories("29.8.1") == {("note", USERS)}
     assert find_host2_advisories("25.0.19") == find_host2_advisories("29.8.2") == set()
 
@@ -159,7 +161,7 @@ def make_swarm_facts(*versions):
     return site.facts()
 
 
-def test_advisory_appears_in_preflight_and_backends_table():
+def test_known_docker_bug_is_shown_by_both_preflight_and_backends_commands():
     facts = make_swarm_facts("28.1.1", "28.2.2", "28.3.0")
     (finding,) = (f for f in run_preflight_checks(facts) if f.check == "engine.advisory")
     assert (finding.host, finding.severity) == ("host2", "warning")

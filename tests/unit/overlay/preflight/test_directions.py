@@ -39,7 +39,7 @@ def test_failed_host_pairs_collapse_into_fewest_groups(bad, expected):
     assert summarize_groups(bad) == expected
 
 
-def test_group_distinguishes_inbound_from_outbound_failure():
+def test_failures_grouped_by_host_say_whether_inbound_or_outbound_traffic_fails():
     (into,) = group_failing_directions([("b", "a"), ("c", "a")], ALL_ABC_PAIRS)
     (out_of,) = group_failing_directions([("a", "b"), ("a", "c")], ALL_ABC_PAIRS)
     assert (into.has_inbound, into.has_outbound, into.peers) == (True, False, ("b", "c"))
@@ -69,7 +69,7 @@ def test_partitioned_fleet_yields_single_failure_group():
     st.sets(st.sampled_from(list_directed_pairs("a", "b", "c", "d"))),
     st.sets(st.sampled_from(list_directed_pairs("a", "b", "c", "d"))),
 )
-def test_groups_cover_exactly_failed_host_pairs(some, others):
+def test_grouping_failed_host_pairs_neither_loses_nor_adds_any_pair(some, others):
     measured = sorted(some | others)
     found = list(group_failing_directions(some, measured))
     assert {d for g in found for d in g.directions} == some

@@ -30,7 +30,7 @@ def find_exposed_ports(*, machine=HEALTHY_MACHINE, public=PUBLIC, advertise=True
     return list(check_exposed_ports(replace(facts, machines=dict.fromkeys(site.boxes, machine))))
 
 
-def test_exposed_ports_give_single_warning_with_fleet_allowlist_rules():
+def test_ports_open_to_internet_give_one_warning_with_iptables_rules_allowing_only_peers():
     (finding,) = find_exposed_ports(backend="swarm", store={})
     assert (finding.check, finding.severity, finding.host) == ("firewall.exposed", "warning", "")
     assert finding.seen == (
@@ -46,7 +46,7 @@ def test_exposed_ports_give_single_warning_with_fleet_allowlist_rules():
     )
 
 
-def test_unadvertised_public_address_exposes_only_vxlan_port():
+def test_public_ip_not_used_for_cluster_traffic_is_reported_to_expose_only_vxlan_port():
     (finding,) = find_exposed_ports(advertise=False, public=PUBLIC[:1])
     assert finding.seen == "UDP 4789 can be reached from the Internet on host1"
 
@@ -58,7 +58,7 @@ def test_private_addresses_cause_no_exposure_warning(public):
     assert find_exposed_ports(public=public) == []
 
 
-def test_ports_firewall_may_drop_are_not_reported_exposed():
+def test_ports_that_firewall_might_block_are_not_reported_as_open_to_internet():
     assert find_exposed_ports(machine=machine_with_firewall(policy="DROP")) == []
     assert (
         find_exposed_ports(machine=machine_with_firewall("-A INPUT -m geoip --source-country DE -j DROP"))

@@ -56,7 +56,7 @@ def list_port_findings(facts):
 @pytest.mark.parametrize(
     "facts", [lambda: make_moved_site().facts(), behind_a_router, lambda: make_survey_facts("host1", "host2")]
 )
-def test_rule_dropping_all_tunnel_packets_is_single_error_on_host(facts, host):
+def test_rule_dropping_wireguard_port_gives_one_error_for_host_that_has_the_rule(facts, host):
     (finding,) = check_tunnel_firewall(with_iptables_rules(facts(), **{host: [DROP]}))
     assert (finding.check, finding.severity, finding.host) == ("tunnel.firewall", Severity.ERROR, host)
     assert f"`{DROP}`, table filter (iptables), drops the tunnel's udp 51820 from host" in finding.seen
@@ -71,7 +71,7 @@ def test_input_and_output_drops_merge_into_single_finding():
     assert "-I OUTPUT" in finding.fix
 
 
-def test_finding_names_peer_of_source_specific_drop_rule():
+def test_rule_dropping_one_source_address_is_reported_with_name_of_blocked_peer():
     (finding,) = check_tunnel_firewall(
         with_iptables_rules(make_moved_site().facts(), host2=["-A INPUT -s 10.0.0.13/32 -j DROP"])
     )
@@ -92,13 +92,13 @@ def test_closed_inbound_port_is_error_when_peer_is_behind_nat():
     ]
 
 
-def test_closed_inbound_port_is_warning_when_host_can_initiate():
+def test_closed_inbound_wireguard_port_only_warns_if_host_can_start_handshakes_itself():
     assert list_port_findings(with_iptables_rules(make_moved_site().facts(), host2=[REPLIES, DROP])) == [
         ("host2", Severity.WARNING)
     ]
 
 
-def test_firewall_errors_replace_tunnel_reachability_error():
+def test_generic_peer_unreachable_error_is_omitted_when_firewall_rules_explain_it():
     facts = with_iptables_rules(make_survey_facts(), **dict.fromkeys(NAMES, (REPLIES, DROP)))
     assert list_port_findings(facts) == [(name, Severity.ERROR) for name in NAMES]
     assert list(tunnel.check_tunnel_reachability(facts)) == []
@@ -108,7 +108,7 @@ def test_firewall_errors_replace_tunnel_reachability_error():
     ] == ["tunnel.ways"]
 
 
-def test_drop_rule_on_only_possible_relay_explains_unreachable_pairs():
+def test_unreachable_wireguard_peers_are_blamed_on_drop_rule_of_host_that_could_relay():
     facts = with_iptables_rules(make_survey_facts(), host1=[DROP])
     assert (list_port_findings(facts), list(tunnel.check_tunnel_reachability(facts))) == (
         [("host1", Severity.ERROR)],
@@ -120,7 +120,7 @@ def list_relay_findings(facts):
     return [finding for finding in firewall.check_firewall_rules(facts) if finding.check == "firewall.relay"]
 
 
-def test_blocked_forwarding_is_reported_only_on_relay_host():
+def test_blocked_forwarding_is_reported_only_on_host_that_relays_wireguard_traffic():
     facts = make_survey_facts("host1")
     machines = dict.fromkeys(
         NAMES, replace(HEALTHY_MACHINE, firewall=load_captured_firewall("firewalld-2.5"))
@@ -131,7 +131,7 @@ def test_blocked_forwarding_is_reported_only_on_relay_host():
     assert "--permanent --zone=trusted --change-interface=overweave0" in finding.fix
 
 
-def test_forward_drop_is_reported_only_before_tunnel_accept_rule():
+def test_forward_drop_rule_is_reported_only_if_it_precedes_tunnel_accept_rule():
     own, drop = "-A FORWARD -i overweave0 -o overweave0 -j ACCEPT", "-A FORWARD -j DROP"
     counts = [
         len(list_relay_findings(with_iptables_rules(make_survey_facts("host1"), host1=r)))

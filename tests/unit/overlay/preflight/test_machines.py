@@ -170,7 +170,9 @@ def test_kernel_without_esp_is_error_only_for_encrypted_network():
         (machine_with_service(restarts=3), "engine.restarts", "note"),
     ],
 )  # fmt: skip
-def test_each_host_problem_gives_exactly_matching_finding(machine, check, severity):
+def test_each_kernel_firewall_disk_or_clock_problem_is_reported_once_with_right_severity(
+    machine, check, severity
+):
     assert summarize_findings(run_preflight(machine=machine)) == [(check, severity, "host2")]
 
 
@@ -210,7 +212,7 @@ def test_harmless_or_unknown_host_settings_give_no_finding(machine):
         ({"warnings": ("WARNING: No swap limit support\x1b[2J",)}, "engine.warnings", "note"),
     ],
 )
-def test_each_engine_problem_gives_single_printable_finding(engine, check, severity):
+def test_each_docker_daemon_problem_is_reported_once_without_control_characters(engine, check, severity):
     (its,) = run_preflight(engine=engine)
     assert (its.check, its.severity.value, its.host) == (check, severity, "host2")
     assert its.seen.isprintable()
@@ -341,11 +343,11 @@ def test_more_containers_than_neighbour_table_limit_is_reported():
 
 
 @pytest.mark.parametrize(("count", "even"), [(1, False), (2, True), (3, False), (4, True), (5, False)])
-def test_even_store_server_count_is_reported(count, even):
+def test_even_number_of_cluster_store_servers_is_reported(count, even):
     assert [f.check for f in store.check_odd_server_count(count)] == (["store.servers"] if even else [])
 
 
-def test_drop_rule_is_not_error_for_packets_measured_to_arrive():
+def test_firewall_drop_rule_is_not_an_error_when_test_packets_still_arrive():
     site = Site()
     facts = site.facts()
     closed = machine_with_firewall("-A INPUT -p udp -j DROP")
@@ -365,7 +367,7 @@ def test_drop_rule_is_not_error_for_packets_measured_to_arrive():
     assert judged(host1=came) == [("error", "drops udp 4789, udp 7946 from host3")]
 
 
-def test_missing_port_forwarding_is_error_only_for_store_backend():
+def test_unavailable_ssh_port_forwarding_is_an_error_with_cluster_store_but_not_swarm():
     closed = {"host2": NoWayToPorts("it forwards no ports", host="host2", hint="install Perl")}
     assert summarize_findings(run_preflight_checks(replace(Site().facts(), closed=closed))) == [
         ("store.ports", "error", "host2")
@@ -382,7 +384,7 @@ def test_missing_port_forwarding_is_error_only_for_store_backend():
         ("28.1.1", "/srv/my data", "'/srv/my data/engine-id' /etc/docker/key.json"),
     ],
 )
-def test_duplicate_engine_id_remedy_fits_version_and_data_root(version, root, files):
+def test_fix_for_duplicate_docker_id_names_right_files_for_docker_version_and_data_root(version, root, files):
     findings = run_preflight(engine={"id": "of host1", "version": version, "root": root})
     assert [finding.fix for finding in findings if finding.check == "identity.engine-id"] == [
         f"`rm -f {files} && systemctl restart docker` on it"

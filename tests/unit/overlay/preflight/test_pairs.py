@@ -89,7 +89,7 @@ def test_healthy_paths_give_no_findings(count):
     assert SimulatedPaths(count).found() == []
 
 
-def test_underlay_pings_do_not_mask_dead_tunnel_path(wire):
+def test_dead_wireguard_link_is_reported_even_if_pings_outside_tunnel_succeed(wire):
     wire.change(("host1", "host2"), ports=dict.fromkeys(GOSSIP_PORTS, "silent"), vxlan=LOST_PINGS)
     moved = replace(wire.facts.fleet, tunnel=Tunnel(keeping=frozenset(wire.ends)))
     (finding,) = paths.check_path_reachability(wire.facts.with_fleet(moved))
@@ -98,7 +98,7 @@ def test_underlay_pings_do_not_mask_dead_tunnel_path(wire):
     assert finding.fix.startswith("let UDP 51820 pass")
 
 
-def test_unmeasured_paths_give_no_findings():
+def test_host_to_host_checks_report_nothing_when_no_measurements_were_taken():
     site = Site()
     assert [f for check in CHECKS for f in check(site.facts())] == []
 
@@ -115,7 +115,7 @@ def test_vxlan_blocked_in_single_direction_is_error_naming_direction(wire):
     )
 
 
-def test_path_findings_name_custom_vxlan_port():
+def test_host_to_host_connectivity_errors_name_the_custom_vxlan_port():
     wire = SimulatedPaths()
     wanted = inventory_of(3, backend="swarm", store={}, swarm={"port": 4790})
     wire.site = Site(wanted)
@@ -219,14 +219,14 @@ def test_store_port_unreachable_from_all_peers_gives_single_finding(wire):
     assert "to it, from all of its peers (host2 and host3)" in finding.seen
 
 
-def test_closed_store_peer_port_is_only_note_with_single_server(wire):
+def test_closed_consul_raft_port_is_only_informational_with_single_consul_server(wire):
     wire.close(STORE_PEER_PORT, ("host2", "host1"), ("host3", "host1"))
     finding = wire.only()
     assert summarize_finding(finding) == (Severity.NOTE, "pairs.store-peers", "", "")
     assert finding.seen == "TCP 8300 closed: host2 -> host1 and host3 -> host1"
 
 
-def test_fully_blocked_direction_gives_single_path_finding(wire):
+def test_all_traffic_blocked_from_one_host_to_another_gives_one_error_not_one_per_port(wire):
     """Connections in the reverse direction fail for lack of replies, which is not a second cause."""
     dead = MeasuredPath(
         dict.fromkeys((*GOSSIP_PORTS, STORE_PORT, STORE_PEER_PORT), "silent"), LOST_PINGS, LOST_PINGS
@@ -240,7 +240,7 @@ def test_fully_blocked_direction_gives_single_path_finding(wire):
     assert "moby#17248" in finding.matters
 
 
-def test_unreachable_host_gives_single_path_finding(wire):
+def test_host_cut_off_from_all_peers_gives_one_error_not_one_per_peer(wire):
     for d in list(wire.paths):
         if "host3" in d:
             wire.paths[d] = MeasuredPath(dict.fromkeys(wire.paths[d].ports, "silent"), LOST_PINGS, LOST_PINGS)
@@ -248,7 +248,7 @@ def test_unreachable_host_gives_single_path_finding(wire):
     assert summarize_finding(finding) == (Severity.ERROR, "pairs.path", "host3", "")
 
 
-def test_filtered_icmp_is_note_and_mtu_comes_from_vxlan_probes(wire):
+def test_filtered_icmp_is_only_informational_and_path_mtu_is_then_measured_over_vxlan(wire):
     for d in wire.paths:
         wire.change(d, underlay=LOST_PINGS)
     finding = wire.only()
@@ -279,7 +279,7 @@ def test_fragmentation_on_path_is_warning(wire):
     assert summarize_finding(finding) == (Severity.WARNING, "pairs.mtu", "host2", "")
 
 
-def test_an_mtu_that_fits_a_small_path_is_no_finding():
+def test_low_path_mtu_is_not_reported_when_configured_mtu_fits_it():
     wire = SimulatedPaths(mtu=1400)
     for d in wire.paths:
         wire.change(d, underlay=Pings(10, 10, 1400, 0.2), vxlan=Pings(10, 10, 1350, 0.2))
@@ -298,7 +298,7 @@ def test_packet_loss_between_hosts_is_warning(wire):
     assert finding.seen == "packets get lost, up to 3 of 30"
 
 
-def test_rate_limited_icmp_is_not_loss_and_hides_no_mtu_problem(wire):
+def test_icmp_rate_limiting_is_not_reported_as_loss_and_mtu_problems_are_still_found(wire):
     wire.change(("host1", "host2"), underlay=Pings(30, 7, 84, 0.2))
     assert wire.found() == []
     wire.change(("host1", "host2"), vxlan=Pings(10, 10, 1350, 0.2))
@@ -310,7 +310,7 @@ def test_single_lost_packet_is_not_reported(wire):
     assert wire.found() == []
 
 
-def test_a_long_round_trip_is_a_note(wire):
+def test_high_latency_between_hosts_is_reported_as_informational(wire):
     for d in (("host1", "host2"), ("host2", "host1")):
         wire.change(d, underlay=replace(GOOD_UNDERLAY_PINGS, milliseconds=180.0))
     finding = wire.only()
@@ -338,7 +338,7 @@ def test_vxlan_probe_setup_failure_is_classified_by_reason(wire, why, check, sev
     assert why in finding.seen
 
 
-def test_pair_checks_do_not_repeat_missing_kernel_vxlan_support(wire):
+def test_missing_kernel_vxlan_support_is_not_reported_again_by_host_to_host_checks(wire):
     why = "RTNETLINK answers: Operation not supported"
     wire.ends["host2"] = replace(wire.ends["host2"], no_vxlan=f"device: {why}")
     kernel = Kernel({"bridge": "", "veth": "", "vxlan": why}, True, 1024, True, ())
@@ -346,7 +346,7 @@ def test_pair_checks_do_not_repeat_missing_kernel_vxlan_support(wire):
     assert [f for f in wire.found() if f.check.startswith("pairs.")] == []
 
 
-def test_pair_checks_omit_failures_explained_by_firewall_rule(wire):
+def test_host_to_host_checks_omit_failures_already_explained_by_a_firewall_rule(wire):
     dropping = make_iptables_tables("-A INPUT -p udp --dport 4789 -j DROP")
     wire.machines["host2"] = replace(HEALTHY_MACHINE, firewall=Firewall(Tool.IPTABLES_NFT, dropping))
     for other in ("host1", "host3"):
@@ -385,7 +385,7 @@ def test_gossip_listener_left_from_former_swarm_suggests_engine_restart(wire):
     ]
 
 
-def test_silent_gossip_port_of_deployed_engine_is_blamed_on_firewall(wire):
+def test_unanswered_port_7946_on_already_deployed_host_is_blamed_on_firewall(wire):
     wire.site = make_deployed_site()
     wire.ends["host2"] = replace(
         wire.ends["host2"], taken=tuple(make_taken_port(port, "dockerd") for port in GOSSIP_PORTS)
@@ -418,7 +418,7 @@ def test_port_held_by_other_process_is_error_naming_process(wire, port, process,
     assert finding.fix
 
 
-def test_foreign_consul_gives_single_finding_suggesting_external_store(wire):
+def test_unmanaged_consul_on_needed_ports_gives_one_error_suggesting_to_reuse_it(wire):
     its = [
         make_taken_port(port, "consul")
         for port in (STORE_PORT, STORE_PEER_PORT, Port("udp", 8301), Port("udp", 8600))
@@ -439,7 +439,7 @@ def test_foreign_consul_gives_single_finding_suggesting_external_store(wire):
     assert summarize_finding(wire.only()) == (Severity.ERROR, "ports.taken", "host3", "")
 
 
-def test_foreign_etcd_gives_single_finding_suggesting_other_backend(wire):
+def test_unmanaged_etcd_on_needed_ports_gives_one_error_suggesting_another_backend(wire):
     wire.site = Site(inventory_of(3, backend="etcd", store={}))
     wire.ends["host1"] = replace(
         wire.ends["host1"],

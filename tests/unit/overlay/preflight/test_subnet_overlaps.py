@@ -28,7 +28,7 @@ def test_fresh_deployment_has_no_subnet_overlaps():
             assert run_check(check, site) == []
 
 
-def test_ingress_overlapping_underlay_is_reported_with_free_subnet():
+def test_swarm_ingress_overlapping_host_network_is_reported_and_free_subnet_suggested():
     site = make_deployed_site(inventory_of(2, **SWARM_SETTINGS))
     site.shared["ingress"] = ["overlay", "swarm", ["10.0.0.0/24"], {}, False]
     (found,) = check_overlay_overlaps(site.facts())
@@ -63,7 +63,7 @@ def test_bridge_subnet_containing_ssh_client_address_is_warning():
 
 
 @pytest.mark.parametrize(("peer", "severity"), [("10.30.0.9", "error"), ("10.30.9.9", "warning")])
-def test_swarm_pool_containing_connected_peer_is_reported(peer, severity):
+def test_swarm_address_pool_containing_ip_that_a_host_is_connected_to_is_reported(peer, severity):
     """Its first /24 is given to ingress at once."""
     site = Site(inventory_of(2, **SWARM_SETTINGS, swarm={"pool": "10.30.0.0/16"}))
     assert list(check_address_pools(site.facts())) == []
@@ -73,7 +73,7 @@ def test_swarm_pool_containing_connected_peer_is_reported(peer, severity):
     assert (found.severity, found.seen) == (severity, seen)
 
 
-def test_exhausted_private_ranges_are_reported_for_gwbridge_and_pool():
+def test_lack_of_free_private_subnet_is_reported_for_docker_gwbridge_and_swarm_pool():
     """All of them are on links of the host."""
     site = Site(inventory_of(1, **SWARM_SETTINGS))
     blocks = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "198.18.0.0/15")

@@ -76,7 +76,7 @@ def test_unloadable_wireguard_module_is_refused_without_userspace_fallback(progr
     )
 
 
-def test_finding_quotes_package_manager_error():
+def test_uninstallable_wireguard_is_reported_with_package_managers_error_text():
     survey = TunnelSurvey(
         ALL_PAIRS_REACHED, uninstallable={"host1": "E: Unable to locate package wireguard-tools"}
     )
@@ -94,7 +94,7 @@ def test_finding_quotes_package_manager_error():
         ("5.4.0", "pacman", "see `pacman --sync wireguard-tools wireguard-go` on the host"),
     ],
 )
-def test_the_remedy_for_missing_packages_fits_the_system(release, manager, fix):
+def test_install_hint_for_missing_wireguard_packages_matches_hosts_distribution(release, manager, fix):
     survey = TunnelSurvey(ALL_PAIRS_REACHED, uninstallable={"host1": "no such package"})
     tools = WireGuardSupport(nft=True, device=True, release=release)
     (finding,) = run_tunnel_check(tunnel.check_wireguard_available, survey, tools=tools, manager=manager)
@@ -176,7 +176,7 @@ def test_changing_subnet_of_existing_tunnel_is_reported():
     assert finding.seen == "its tunnel has the range 10.255.255.0/24, and the inventory wants 10.9.0.0/24"
 
 
-def test_swarm_address_on_down_tunnel_is_not_reported_missing():
+def test_swarm_node_ip_is_not_reported_missing_when_its_wireguard_interface_is_down():
     """The usual hint would put the address on a NIC, where packets would leave unencrypted."""
     site = make_deployed_site(inventory_of(3, underlay="wireguard", backend="swarm", store={}))
     box = site.boxes["host2"]

@@ -21,7 +21,7 @@ def parse_line_verdict(line, check, peer=1):
     return parse_agent_lines(line).get_verdict(check, peer, address="10.0.0.2", mtu=1450)
 
 
-def test_agent_report_records_ports_stages_and_results():
+def test_probe_program_output_is_parsed_into_ports_progress_markers_and_check_results():
     said = parse_agent_lines(
         "ready 40001 40002",
         "connect 1 0.125",
@@ -83,7 +83,7 @@ def test_agent_report_records_ports_stages_and_results():
         ("tcp 1 ECONNRESET", Verdict(False, "reset")),
     ],
 )
-def test_result_line_gives_verdict_only_for_matching_check_and_peer(line, expected):
+def test_probe_output_line_yields_pass_or_fail_only_for_the_check_and_peer_it_names(line, expected):
     check = line.split()[0]
     assert parse_line_verdict(line, check) == expected
     assert parse_line_verdict(line, check, peer=2) is None

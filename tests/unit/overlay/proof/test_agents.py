@@ -155,7 +155,7 @@ def make_passing_verdicts(address):
     }
 
 
-def test_agents_receive_peers_then_light_heavy_and_end_commands():
+def test_probe_programs_get_peer_list_then_run_quick_checks_then_bulk_transfer_then_exit():
     hosts = make_agent_hosts()
     answers = run_agent_checks(hosts, avoid={"x on green": "10.9.9.9", "the host a": "10.0.0.1"})
     assert (answers.lost, answers.no_python) == ({}, frozenset())
@@ -178,21 +178,21 @@ def test_agents_receive_peers_then_light_heavy_and_end_commands():
     assert [c.namespace for c in hosts.values()] == [f"/proc/{n}/ns/net" for n in (100, 101, 102)]
 
 
-def test_agent_token_is_unique_per_run():
+def test_token_that_marks_probe_program_output_differs_between_runs():
     first, second = make_agent_hosts(), make_agent_hosts()
     run_agent_checks(first)
     run_agent_checks(second)
     assert first["a"].program.token != second["a"].program.token
 
 
-def test_icmp_and_udp_only_run_skips_heavy_stage_and_other_checks():
+def test_selecting_only_icmp_and_udp_skips_bulk_tcp_transfer_and_all_other_checks():
     there = make_agent_hosts()
     answers = run_agent_checks(there, checks=("icmp", "udp"))
     assert there["a"].program.told[-2:] == ["light", "end"]
     assert {tuple(v) for v in answers.verdicts.values()} == {("icmp", "udp")}
 
 
-def test_agent_lifetime_exceeds_sum_of_stage_timeouts():
+def test_probe_program_time_limit_exceeds_sum_of_timeouts_of_all_its_phases():
     for timeout in (0.1, 3.0, 60.0):
         longest = READY_SECONDS + LIGHT_SECONDS + HEAVY_SECONDS + BYE_SECONDS + 2 * timeout
         assert compute_agent_lifetime(timeout, 3) > longest
@@ -214,7 +214,7 @@ EARLY, LATE = "its checks ended early", "its checks did not end in time"
     ],
     ids=["silent", "ended", "endless", "no python", "failed", "broken off", "not started"],
 )
-def test_agent_that_never_gets_ready_does_not_block_other_pairs(fate, why, no_python):
+def test_probe_program_failing_to_start_on_one_host_does_not_block_other_host_pairs(fate, why, no_python):
     hosts = make_agent_hosts(b=fate)
     answers = run_agent_checks(hosts)
     assert answers.lost == ({} if no_python else {"b": why})
@@ -238,7 +238,7 @@ def test_agent_that_never_gets_ready_does_not_block_other_pairs(fate, why, no_py
     ],
     ids=["ends in light", "hangs in light", "broken off", "ends in heavy", "hangs at the end"],
 )
-def test_agent_lost_mid_run_leaves_inbound_udp_unmeasured(fate, why):
+def test_udp_towards_host_has_no_result_when_its_probe_program_dies_mid_run(fate, why):
     answers = run_agent_checks(make_agent_hosts(b=fate))
     assert answers.lost == {"b": why}
     found = answers.verdicts

@@ -165,7 +165,7 @@ FAILED_VERDICTS = {
     ],
     ids=["green", "dead", "mtu only", "tcp only", "tcp comes back in part", "dns only"],
 )
-def test_busybox_script_fails_only_broken_checks_of_broken_peer(box, finds, red):
+def test_busybox_probe_reports_failure_only_for_the_affected_peer_and_protocol(box, finds, red):
     assert box.check(**finds) == {
         "p-a": make_passing_verdicts("p-a") | {check: FAILED_VERDICTS[check] for check in red},
         "p-b": make_passing_verdicts("p-b"),
@@ -176,7 +176,7 @@ def test_old_nslookup_output_format_is_understood(box):
     assert box.check(OLD_NSLOOKUP="1") == {name: make_passing_verdicts(name) for name in PEERS}
 
 
-def test_dns_check_fails_and_shows_wrong_address(box):
+def test_name_resolving_to_wrong_address_fails_dns_check_and_shows_that_address(box):
     found = box.check(DNS="p-a=10.211.0.99 p-b=10.211.0.33")
     assert found["p-a"]["dns"] == Verdict(False, "10.211.0.99")
 
@@ -257,7 +257,7 @@ class FakeBusyboxHost:
         return CommandResult(change, 0, "\n".join(["sh: noise", "probe-z dns ok 1", *lines]), "")
 
 
-def test_each_host_probes_only_requested_peers_in_ring_order():
+def test_each_host_probes_only_requested_peers_starting_with_next_host_in_list():
     hosts = {name: FakeBusyboxHost(name) for name in "abc"}
     endpoints = {n: ProbeEndpoint(n, f"probe-{n}", f"10.211.0.{i}", 1) for i, n in enumerate(hosts, start=1)}
     wanted = {(a, b): ("dns", "tcp", "udp") for a in "abc" for b in "abc" if a != b}

@@ -41,14 +41,14 @@ def test_check_and_exclude_patterns_select_checks_by_regex_search(
     assert made.whole is (overlay == OVERLAY_CHECKS)
 
 
-def test_cleartext_check_runs_only_with_check_that_sends_packets():
+def test_unencrypted_traffic_check_runs_only_alongside_a_check_that_generates_traffic():
     assert (select_checks("clear").overlay, select_checks("clear").clear) == (("icmp",), True)
     assert not select_checks("", "clear").clear
     assert not select_checks("", "clear").whole
     assert not select_checks("", "icmp|udp|connect|tcp|mtu|vxlan").clear
 
 
-def test_check_selection_keeps_timeout_repeat_and_fresh_options():
+def test_filtering_checks_preserves_timeout_repeat_count_and_fresh_containers_flag():
     made = select_checks("dns", timeout=0.1, repeat=1000, fresh=True)
     assert (made.timeout, made.repeat, made.fresh) == (0.1, 1000, True)
 

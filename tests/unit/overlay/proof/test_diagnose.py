@@ -213,7 +213,9 @@ def mirror_context(context):
 
 
 @pytest.mark.parametrize(("rule", "shown", "known", "told"), PATTERNS)
-def test_each_verdict_pattern_yields_single_expected_cause(rule, shown, known, told):
+def test_each_known_combination_of_failed_checks_is_diagnosed_with_exactly_one_cause(
+    rule, shown, known, told
+):
     back = make_proof_pair("b", "a", wanted=shown.get("wanted", OVERLAY_CHECKS))
     # Where it is of a host, both directions are in it.
     if known.get("lost"):
@@ -229,7 +231,7 @@ def test_each_verdict_pattern_yields_single_expected_cause(rule, shown, known, t
 
 
 @pytest.mark.parametrize("under", [("udp-4789",), UNDERLAY_CHECKS])
-def test_fix_names_tunnel_port_instead_of_overlay_ports(under):
+def test_suggested_fix_on_encrypted_network_names_wireguard_port_not_vxlan_port(under):
     (cause,) = diagnose_pairs(
         [make_proof_pair("a", "b", red=PACKET_CHECKS, under=under), make_proof_pair("b", "a")], tunnel=51820
     )
@@ -239,7 +241,7 @@ def test_fix_names_tunnel_port_instead_of_overlay_ports(under):
     )
 
 
-def test_blocked_tunnel_explains_missing_reverse_fdb_entry():
+def test_blocked_tunnel_is_sole_diagnosis_even_if_return_path_also_lacks_fdb_entry():
     pairs = [
         make_proof_pair("a", "b", red=PACKET_CHECKS, under=("udp-4789",)),
         make_proof_pair("b", "a", red=PACKET_CHECKS, under=()),
@@ -249,12 +251,12 @@ def test_blocked_tunnel_explains_missing_reverse_fdb_entry():
     ]
 
 
-def test_every_diagnosis_rule_has_test_pattern():
+def test_every_diagnosis_rule_is_covered_by_a_test_case():
     assert {"tunnel-path", *(rule for rule, *_ in PATTERNS)} == {rule.name for rule in RULES}
     assert [rule.name for rule in RULES if rule.warns] == ["loss"]
 
 
-def test_a_green_matrix_has_no_cause():
+def test_no_failure_cause_is_diagnosed_when_all_host_pairs_pass():
     assert diagnose_pairs([make_proof_pair("a", "b"), make_proof_pair("b", "a")]) == ()
     assert (
         diagnose_pairs(
@@ -265,7 +267,7 @@ def test_a_green_matrix_has_no_cause():
     )
 
 
-def test_lost_replies_are_blamed_on_reverse_direction():
+def test_checks_failing_only_for_lost_replies_are_blamed_on_broken_return_path():
     answers = ("icmp", "connect", "tcp", "mtu")
     found = diagnose_pairs(
         [make_proof_pair("a", "b", red=PACKET_CHECKS), make_proof_pair("b", "a", red=answers)],
@@ -298,7 +300,7 @@ def make_all_pairs(hosts, is_broken, red=PACKET_CHECKS):
         ("abcd", lambda a, b: a in "ab" and b in "cd", ["a -> c", "a -> d", "b -> c", "b -> d"]),
     ],
 )
-def test_failed_pairs_are_grouped_by_widest_matching_scope(hosts, red, places):
+def test_failures_are_summarized_for_whole_fleet_or_per_host_before_per_host_pair(hosts, red, places):
     pairs = make_all_pairs(hosts, red)
     found = diagnose_pairs(pairs, fdb={(p.source, p.target): "" for p in pairs})
     assert [c.where for c in found] == places
@@ -307,7 +309,7 @@ def test_failed_pairs_are_grouped_by_widest_matching_scope(hosts, red, places):
     assert sorted(blamed) == [(p.source, p.target) for p in sorted(pairs, key=str) if red(p.source, p.target)]
 
 
-def test_fix_names_source_and_target_of_failure_scope():
+def test_suggested_firewall_fix_names_the_affected_source_and_destination_hosts():
     def fix(red):
         pairs = make_all_pairs("abc", red)
         rows = {(p.source, p.target): VTEPS[p.target] for p in pairs}
@@ -321,7 +323,7 @@ def test_fix_names_source_and_target_of_failure_scope():
     assert fix(lambda a, b: (a, b) == ("b", "c")) == "open UDP 4789 from 10.0.0.2 to 10.0.0.3"
 
 
-def test_cause_gives_lowest_path_mtu_and_host_name_when_vtep_unknown():
+def test_diagnosis_reports_lowest_path_mtu_and_falls_back_to_host_name_for_unknown_ip():
     pairs = make_all_pairs("abc", lambda a, b: b == "b", red=("mtu",))
     (cause,) = diagnose_pairs(pairs, largest={("a", "b"): 1420, ("c", "b"): 1400, ("a", "c"): 1300})
     assert "the underlay carries 1400 bytes at most" in cause.seen
@@ -348,7 +350,7 @@ def test_format_placeholders_in_host_message_are_kept_verbatim():
     assert "{a} %s {0}" in cause.seen
 
 
-def test_directions_blaming_each_other_are_reported_unexplained():
+def test_contradictory_results_of_two_directions_are_reported_as_unexplained():
     """VXLAN of one does not arrive on the underlay, while the overlay's packets do, but not the other way."""
     chosen = ("dns", "udp")
     odd = make_proof_pair("a", "b", red=("dns",), under=("udp-4789",), wanted=chosen)
@@ -365,7 +367,7 @@ UNDERLAY_FAILURES = st.none() | st.sets(st.sampled_from(UNDERLAY_CHECKS)).map(tu
 
 
 @given(st.data())
-def test_every_failed_pair_has_cause_in_either_direction(data):
+def test_every_failed_host_pair_or_its_reverse_direction_gets_a_diagnosis(data):
     hosts, wanted = data.draw(HOSTS), data.draw(CHOSEN)
     ends = [(a, b) for a in hosts for b in hosts if a != b]
     pairs = [

@@ -37,7 +37,7 @@ def make_proof_matrix(*pairs, hosts=("a", "b"), **more):
     return Matrix("n", tuple(hosts), tuple(pairs), {}, **more)
 
 
-def test_matrix_is_green_when_all_pairs_pass_all_checks():
+def test_connectivity_proof_passes_when_all_host_pairs_pass_all_checks():
     whole = make_proof_matrix(make_proof_pair("a", "b"), make_proof_pair("b", "a"))
     assert whole.green
     assert whole.red == ()
@@ -47,7 +47,7 @@ def test_matrix_is_green_when_all_pairs_pass_all_checks():
 
 @pytest.mark.parametrize("check", OVERLAY_CHECKS)
 @pytest.mark.parametrize("how", ["red", "missing"])
-def test_single_failed_or_missing_check_fails_pair_and_matrix(check, how):
+def test_one_failed_or_missing_check_fails_its_host_pair_and_whole_connectivity_proof(check, how):
     bad = make_proof_pair("b", "a", **{how: (check,)})
     found = make_proof_matrix(make_proof_pair("a", "b"), bad)
     assert not found.green
@@ -65,7 +65,7 @@ def test_single_failed_or_missing_check_fails_pair_and_matrix(check, how):
     ],
     ids=["none", "one way", "one way twice", "a stranger"],
 )
-def test_a_pair_that_was_not_measured_makes_the_matrix_red(pairs):
+def test_connectivity_proof_fails_unless_exactly_the_expected_host_pairs_were_measured(pairs):
     assert not make_proof_matrix(*pairs).green
 
 
@@ -74,7 +74,7 @@ def test_unrequested_checks_do_not_fail_pair():
     assert PairResult("a", "b", {"icmp": OK, "tcp": RED}, wanted=("icmp",)).green
 
 
-def test_a_red_underlay_alone_does_not_make_a_network_red():
+def test_failed_underlay_checks_do_not_fail_connectivity_proof_if_overlay_works():
     assert make_proof_matrix(
         make_proof_pair("a", "b", under=UNDERLAY_CHECKS), make_proof_pair("b", "a")
     ).green
@@ -84,7 +84,7 @@ def test_failed_checks_are_listed_in_canonical_order():
     assert PairResult("a", "b", {}).failed == OVERLAY_CHECKS
 
 
-def test_isolation_breach_fails_matrix():
+def test_reaching_container_on_another_network_fails_connectivity_proof():
     good = IsolationResult("a", "x on green", "")
     assert make_proof_matrix(make_proof_pair("a", "b"), make_proof_pair("b", "a"), isolation=(good,)).green
     assert not make_proof_matrix(
@@ -119,7 +119,7 @@ def test_isolation_breach_fails_matrix():
         ({"trip": 0.2, "loss": 0.04}, {"trip": 0.2}, PairState.OK),
     ],
 )
-def test_cell_status_is_derived_from_both_directions_and_underlay(there, back, cell):
+def test_host_pair_status_combines_results_of_both_directions_and_of_underlay(there, back, cell):
     # The third host's round trips are the median.
     others = [make_proof_pair(x, "c", trip=0.2) for x in "ab"] + [
         make_proof_pair("c", x, trip=0.2) for x in "ab"
@@ -149,7 +149,7 @@ def test_median_latency_is_none_without_round_trips():
     assert make_proof_matrix(make_proof_pair("a", "b", trip=3.0), make_proof_pair("b", "a")).median == 3.0
 
 
-def test_heavy_checks_use_ten_ring_neighbours_above_32_hosts():
+def test_above_32_hosts_each_host_runs_expensive_checks_against_only_ten_peers():
     hosts = tuple(f"h{n}" for n in range(33))
     assert set(HEAVY_CHECKS) < set(OVERLAY_CHECKS)
     assert list_heavy_check_peers(hosts[:32], "h30") == (*hosts[31:32], *hosts[:30])
@@ -158,7 +158,7 @@ def test_heavy_checks_use_ten_ring_neighbours_above_32_hosts():
     assert [sum(h in list_heavy_check_peers(hosts, other) for other in hosts) for h in hosts] == [10] * 33
 
 
-def test_causes_and_verdicts_format_as_single_safe_line():
+def test_diagnoses_format_as_one_line_and_check_details_are_sanitized_and_truncated():
     assert Cause("r", "a -> b", "it is cut", "mend it").summary == "a -> b: it is cut: mend it"
     assert Cause("r", "a", "cut", "mend it", ("m#1", "m#2")).summary == "a: cut (m#1, m#2): mend it"
     assert format_verdict_detail(None) == "not measured"
@@ -166,7 +166,7 @@ def test_causes_and_verdicts_format_as_single_safe_line():
     assert len(format_verdict_detail(Verdict(False, "x" * 999))) == 100
 
 
-def test_single_host_proof_neither_passes_nor_fails():
+def test_connectivity_proof_with_single_host_neither_passes_nor_fails():
     alone = make_proof_matrix(hosts=("a",))
     assert (alone.green, alone.failed, alone.red) == (False, False, ())
     assert alone.summary == "nothing was proven between hosts: a is the only one here"

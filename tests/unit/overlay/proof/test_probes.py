@@ -108,7 +108,7 @@ def test_probes_are_removed_after_exception_or_ctrl_c(hosts):
         cancel.check()
 
 
-def test_probe_sharing_container_namespace_takes_no_address(hosts):
+def test_probe_container_sharing_another_containers_network_gets_no_ip_of_its_own(hosts):
     with start_probes(hosts) as endpoints:
         before, beside = (
             list_container_names(hosts),

@@ -270,7 +270,7 @@ def map_failed_checks(matrix):
     return {(p.source, p.target): p.failed for p in matrix.red}
 
 
-def test_proof_uses_existing_anchors_without_creating_probes(fleet):
+def test_connectivity_proof_reuses_idle_anchor_containers_instead_of_starting_new_ones(fleet):
     fleet.stand(*NAMES)
     seen = fleet.prove()
     matrix = seen.matrix
@@ -291,7 +291,7 @@ def test_proof_uses_existing_anchors_without_creating_probes(fleet):
 
 
 @pytest.mark.parametrize("why", ["a host has none", "new ones were asked for", "nobody has any"])
-def test_probes_are_created_when_anchor_is_missing_or_fresh_is_set(fleet, why):
+def test_temporary_test_containers_start_on_request_or_if_a_host_has_no_permanent_one(fleet, why):
     fleet.stand(*{"a host has none": NAMES[:2], "new ones were asked for": NAMES}.get(why, ()))
     matrix = fleet.prove(select_checks(fresh=why == "new ones were asked for")).matrix
     assert matrix.green
@@ -301,7 +301,7 @@ def test_probes_are_created_when_anchor_is_missing_or_fresh_is_set(fleet, why):
 
 
 @pytest.mark.parametrize("check", ["dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan"])
-def test_failed_check_fails_only_affected_pair_and_gets_cause(fleet, check):
+def test_failed_check_marks_only_affected_host_pair_as_failed_and_is_diagnosed(fleet, check):
     fleet.stand(*NAMES)
     fleet.hosts["b"].red = {("c:1", check)}
     seen = fleet.prove()
@@ -323,7 +323,7 @@ def test_missing_or_wrong_fdb_entry_fails_vxlan_check(fleet):
     assert found == {("row-missing", "a -> b"), ("other-address", "from b")}
 
 
-def test_proof_fails_when_packets_bypass_vxlan_device(fleet):
+def test_connectivity_proof_fails_when_packets_bypass_vxlan_device(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["a"].sent = 0
     matrix = fleet.prove().matrix
@@ -342,7 +342,7 @@ def test_host_without_overlay_namespace_fails_vxlan_check(fleet):
 
 
 @pytest.mark.parametrize("at", ["start", "light", "heavy", "end"])
-def test_host_lost_during_proof_fails_own_pairs_with_single_cause(fleet, at):
+def test_host_lost_mid_test_fails_only_pairs_involving_it_and_is_diagnosed_once(fleet, at):
     fleet.stand(*NAMES)
     fleet.hosts["b"].lost = at
     seen = fleet.prove()
@@ -354,7 +354,7 @@ def test_host_lost_during_proof_fails_own_pairs_with_single_cause(fleet, at):
     assert cause.seen == "some checks could not be made there: its checks ended early"
 
 
-def test_proof_runs_only_selected_checks(fleet):
+def test_connectivity_proof_runs_only_selected_checks(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["a"].red = {("b", "tcp"), ("b", "dns")}
     matrix = fleet.prove(select_checks("dns|icmp")).matrix
@@ -363,7 +363,7 @@ def test_proof_runs_only_selected_checks(fleet):
     assert {tuple(p.checks) for p in matrix.pairs} == {("dns", "icmp")}
 
 
-def test_isolation_breach_fails_proof(fleet):
+def test_reaching_container_on_another_network_fails_connectivity_proof(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].reaches = {"10.9.9.8"}
     matrix = fleet.prove(Choice()).matrix
@@ -377,7 +377,7 @@ def test_isolation_breach_fails_proof(fleet):
 ESP = ExpectedEncryption({name: (address,) for name, address in VTEPS.items()})
 
 
-def test_an_encrypted_overlay_is_green_if_only_encrypted_packets_leave_each_host(fleet):
+def test_encryption_check_passes_if_only_encrypted_packets_leave_each_host(fleet):
     fleet.stand(*NAMES)
     matrix = fleet.prove(encryption=ESP).matrix
     assert (matrix.green, matrix.encryption) == (True, "ESP")
@@ -394,7 +394,7 @@ def test_an_encrypted_overlay_is_green_if_only_encrypted_packets_leave_each_host
         ((0, 0), "no encrypted packet left it: nothing is proven"),
     ],
 )
-def test_encrypted_proof_fails_on_cleartext_or_no_traffic(fleet, sends, wrong):
+def test_encryption_check_fails_on_cleartext_packets_or_when_no_packets_were_seen(fleet, sends, wrong):
     fleet.stand(*NAMES)
     fleet.hosts["b"].sends = sends
     seen = fleet.prove(encryption=ESP)
@@ -408,14 +408,14 @@ def test_encrypted_proof_fails_on_cleartext_or_no_traffic(fleet, sends, wrong):
     assert [(c.rule, c.where) for c in found] == ([("clear", "b")] if sends[0] else [])
 
 
-def test_isolation_breach_is_kept_when_host_is_lost_later(fleet):
+def test_network_isolation_breach_is_still_reported_if_host_stops_responding_afterwards(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].reaches, fleet.hosts["b"].lost = {"10.9.9.8"}, "heavy"
     tried = fleet.prove(Choice()).matrix.isolation
     assert [i for i in tried if i.source == "b"] == [IsolationResult("b", "y on green", "y on green")]
 
 
-def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
+def test_busybox_fallback_is_used_only_for_host_pairs_involving_host_without_python(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].python = False
     fleet.hosts["a"].red = {("c:1", "udp"), ("b", "tcp")}
@@ -435,7 +435,7 @@ def test_busybox_checks_the_pairs_of_a_host_without_python_and_no_others(fleet):
     assert seen.context.fdb["a", "b"] == VTEPS["b"]
 
 
-def test_proof_is_refused_when_all_selected_checks_need_missing_python(fleet):
+def test_connectivity_proof_is_refused_when_all_selected_checks_need_missing_python(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].python = fleet.hosts["a"].python = False
     with pytest.raises(Refused) as caught:
@@ -446,7 +446,7 @@ def test_proof_is_refused_when_all_selected_checks_need_missing_python(fleet):
     )
 
 
-def test_a_probe_that_does_not_start_is_an_error(fleet):
+def test_probe_container_that_fails_to_start_raises_error_naming_host(fleet):
     fleet.hosts["b"].engine.remove_network("blue")
     with pytest.raises(
         EngineError, match=r"^b: starting container overweave-probe-[0-9a-f]{8}-b: network blue "
@@ -454,7 +454,7 @@ def test_a_probe_that_does_not_start_is_an_error(fleet):
         fleet.prove()
 
 
-def test_stopped_anchor_raises_error_naming_host(fleet):
+def test_connectivity_proof_raises_error_naming_host_whose_anchor_container_is_stopped(fleet):
     fleet.stand(*NAMES)
     fleet.hosts["b"].engine.restart()
     fleet.hosts["b"].engine.hang_up()
@@ -462,7 +462,7 @@ def test_stopped_anchor_raises_error_naming_host(fleet):
         fleet.prove()
 
 
-def test_proof_removes_probes_after_exception_or_ctrl_c(fleet):
+def test_connectivity_proof_removes_its_temporary_containers_after_exception_or_ctrl_c(fleet):
     def fail():
         raise RuntimeError("broken")
 
@@ -484,7 +484,7 @@ def test_proof_removes_probes_after_exception_or_ctrl_c(fleet):
     assert fleet.made()
 
 
-def test_large_fleet_limits_heavy_checks_to_ring_neighbours():
+def test_large_fleet_runs_tcp_transfer_and_mtu_checks_only_against_next_ten_hosts():
     hosts = tuple(f"h{n}" for n in range(40))
     wanted = assign_checks_to_pairs(hosts, OVERLAY_ONLY)
     assert len(wanted) == 40 * 39

@@ -34,7 +34,7 @@ def write_proof_record(session, facts):
 
 
 @pytest.mark.parametrize(("leader", "what"), [(None, "does not answer"), ("", "has no leader")])
-def test_proof_blames_unavailable_store_instead_of_missing_network(leader, what):
+def test_connectivity_proof_reports_cluster_store_outage_rather_than_missing_network(leader, what):
     """Engines list no network of a store without a leader; it is there again with one."""
     site = make_deployed_site(inventory_of(3))
     site.shared = {}
@@ -50,7 +50,7 @@ def test_proof_blames_unavailable_store_instead_of_missing_network(leader, what)
     )
 
 
-def test_proof_record_is_written_and_removed_on_all_hosts(swarm):
+def test_marker_file_for_passed_connectivity_proof_is_written_and_removed_on_all_hosts(swarm):
     session, site = swarm
     facts = site.facts()
     assert not proof_record.is_proven(session, facts)
@@ -64,7 +64,7 @@ def test_proof_record_is_written_and_removed_on_all_hosts(swarm):
     assert not any(host.path(proof_record.PROOF_RECORDS).exists() for host in session.hosts.values())
 
 
-def test_forgetting_proof_keeps_records_of_other_networks(swarm):
+def test_deleting_saved_connectivity_result_keeps_results_of_other_networks(swarm):
     session, site = swarm
     other = session.hosts["host1"].path(f"{proof_record.PROOF_RECORDS}/other")
     write_proof_record(session, site.facts())
@@ -74,7 +74,7 @@ def test_forgetting_proof_keeps_records_of_other_networks(swarm):
 
 
 @pytest.mark.parametrize("content", [None, "", "of another state", "\xff" * 300])
-def test_missing_or_different_record_on_any_host_invalidates_proof(swarm, content):
+def test_saved_connectivity_result_is_invalid_if_missing_or_different_on_any_host(swarm, content):
     session, site = swarm
     write_proof_record(session, site.facts())
     path = session.hosts["host2"].path(f"{proof_record.PROOF_RECORDS}/overweave")
@@ -85,14 +85,14 @@ def test_missing_or_different_record_on_any_host_invalidates_proof(swarm, conten
     assert not proof_record.is_proven(session, site.facts())
 
 
-def test_unreachable_host_invalidates_recorded_proof(swarm):
+def test_unreachable_host_invalidates_saved_connectivity_result(swarm):
     session, site = swarm
     write_proof_record(session, site.facts())
     session.hosts["host2"].gone = True
     assert not proof_record.is_proven(session, site.facts())
 
 
-def test_engine_restart_invalidates_recorded_proof(swarm):
+def test_docker_restart_invalidates_saved_connectivity_result(swarm):
     session, site = swarm
     write_proof_record(session, site.facts())
     site.boxes["host3"].started += 1
@@ -122,14 +122,14 @@ def test_network_unlisted_on_workers_is_found_through_manager():
     )
 
 
-def test_proof_blames_stopped_engine_instead_of_missing_network(swarm):
+def test_connectivity_proof_reports_stopped_docker_rather_than_missing_network(swarm):
     session, site = swarm
     site.boxes["host2"].running = False
     with pytest.raises(Refused, match=r"^the engine is down on host2\n"):
         proof_place.find_proof_target(session, site.facts(), OVERLAY_ONLY)
 
 
-def test_single_host_fleet_never_counts_as_proven(swarm):
+def test_single_host_fleet_never_counts_as_having_passed_connectivity_proof(swarm):
     session, site = swarm
     session.fleet = replace(site.fleet, hosts=site.fleet.hosts[:1])
     write_proof_record(session, site.facts())

@@ -25,12 +25,12 @@ def make_proof(*pairs, sent=5, seconds=1.0, **more):
     return replace(make_proof_matrix(*pairs), evidence=evidence, seconds=seconds, **more)
 
 
-def test_merging_single_proof_returns_same_proof():
+def test_merging_a_single_connectivity_proof_run_returns_it_unchanged():
     first = make_proof(causes=(Cause("r", "a", "x", "y"),))
     assert merge_matrices([first]) is first
 
 
-def test_merged_passing_proofs_sum_durations_and_packet_counts():
+def test_merging_passed_connectivity_proof_runs_sums_durations_and_packet_counts():
     found = merge_matrices(
         [make_proof(sent=5, seconds=1.0), make_proof(sent=7, seconds=2.5), make_proof(sent=0, seconds=0.5)]
     )
@@ -40,7 +40,7 @@ def test_merged_passing_proofs_sum_durations_and_packet_counts():
     assert found.pair("a", "b").checks["tcp"] == Verdict(True, "x")
 
 
-def test_check_failing_in_any_run_fails_with_failure_count():
+def test_check_that_failed_in_any_run_stays_failed_and_says_in_how_many_runs():
     bad = make_proof(
         make_proof_pair("a", "b", red=("tcp",)),
         make_proof_pair("b", "a"),
@@ -57,7 +57,7 @@ def test_check_failing_in_any_run_fails_with_failure_count():
         assert found.causes == ()
 
 
-def test_merged_traffic_is_summed_and_every_run_needs_encrypted_packets():
+def test_merging_runs_sums_packet_counts_and_flags_any_run_without_encrypted_packets():
     def runs(*sent):
         return merge_matrices([make_proof(encryption="ESP", traffic={"a": traffic}) for traffic in sent])
 
@@ -71,7 +71,7 @@ def test_merged_traffic_is_summed_and_every_run_needs_encrypted_packets():
     assert runs(EncryptionTraffic(), EncryptionTraffic()).traffic == {"a": EncryptionTraffic()}
 
 
-def test_check_unmeasured_in_any_run_fails_merged_proof():
+def test_check_without_result_in_any_run_counts_as_failed_in_merged_result():
     lost = make_proof(
         make_proof_pair("a", "b", missing=OVERLAY_CHECKS), make_proof_pair("b", "a", missing=("udp",))
     )
@@ -85,7 +85,7 @@ def test_check_unmeasured_in_any_run_fails_merged_proof():
     assert detail == "failed in 2 of 3 runs: y"
 
 
-def test_merged_proof_has_median_latency_and_mean_loss():
+def test_merged_test_runs_report_median_latency_and_mean_packet_loss():
     runs = [
         make_proof(make_proof_pair("a", "b", trip=t, loss=x), make_proof_pair("b", "a"))
         for t, x in ((9.0, 0.0), (1.0, 0.3), (2.0, 0.3))
@@ -105,7 +105,7 @@ def test_underlay_failure_in_any_run_survives_merge():
     assert found.pair("a", "b").underlay_failed == ("mtu",)
 
 
-def test_isolation_breach_in_any_run_fails_merged_proof():
+def test_network_isolation_breach_in_any_run_fails_merged_result():
     def tried(*ends):
         return tuple(IsolationResult(a, "x", reached) for a, reached in ends)
 
@@ -126,7 +126,7 @@ def test_pair_absent_from_later_runs_keeps_first_result():
     assert merge_matrices([make_proof(), make_proof(PairResult("a", "b", {}))]).pair("b", "a").green
 
 
-def test_external_target_unreached_in_any_run_fails_merged_proof():
+def test_external_target_unreachable_in_any_run_fails_merged_result():
     ok, bad = (OutsideReachResult("a", "b (10.0.0.2)", reached, wanted=True) for reached in (True, False))
     for runs in ([ok, bad], [bad, ok]):
         found = merge_matrices([make_proof(outside=(run,)) for run in runs])

@@ -37,7 +37,7 @@ class ScriptedProofs:
         )
 
 
-def test_passing_proof_is_not_retried():
+def test_passed_connectivity_proof_is_not_retried():
     its = ScriptedProofs(make_proof())
     assert its.settled().green
     assert (its.done, its.said) == (["prove"], [])
@@ -54,7 +54,7 @@ def test_passing_proof_is_not_retried():
     ],
 )
 @pytest.mark.parametrize("each", [2.0, 2 * SETTLE_SECONDS])
-def test_failed_proof_is_retried_whatever_the_cause(rule, why, mends, each):
+def test_failed_connectivity_proof_is_retried_at_least_once_whatever_the_cause(rule, why, mends, each):
     """Also where there was nothing to mend by then, and where a proof takes long."""
     its = ScriptedProofs(make_proof(rule), make_proof(), each=each)
     assert its.settled().green
@@ -62,14 +62,14 @@ def test_failed_proof_is_retried_whatever_the_cause(rule, why, mends, each):
     assert its.said == [f"{why}; proving again"]
 
 
-def test_proof_with_transient_causes_is_retried_until_green():
+def test_connectivity_proof_with_transient_failures_is_retried_until_it_passes():
     its = ScriptedProofs(*[make_proof("row-missing", "names")] * 4, make_proof())
     assert its.settled().green
     assert its.done.count("prove") == 5
 
 
 @pytest.mark.parametrize("each", [0.5, 20.0, 300.0])
-def test_proof_retries_on_broken_network_end_in_bounded_time(each):
+def test_connectivity_proof_on_broken_network_stops_retrying_within_time_limit(each):
     closed = ScriptedProofs(make_proof("vxlan-port"), each=each)
     assert closed.settled().failed
     assert closed.done == ["prove", "prove"]

@@ -27,14 +27,14 @@ def derive_signs(forward, back=None, **context):
     return collect_pair_signs(forward, proof_matrix, DiagnosisContext(VTEPS, **context))
 
 
-def test_each_requested_check_yields_pass_or_fail_symptom():
+def test_diagnosis_input_has_a_pass_or_fail_marker_for_each_requested_check():
     assert derive_signs(make_proof_pair("a", "b", red=("tcp",), missing=("mtu",))) == {
         *("+dns", "+icmp", "+udp", "+connect", "-tcp", "-mtu", "+vxlan")
     }
     assert derive_signs(make_proof_pair("a", "b", wanted=("icmp", "udp"))) == {"+icmp", "+udp"}
 
 
-def test_symptoms_include_underlay_and_reverse_direction():
+def test_diagnosis_input_for_host_pair_includes_underlay_and_reverse_direction_results():
     found = derive_signs(
         make_proof_pair("a", "b", under=("mtu",)),
         make_proof_pair("b", "a", red=("udp",), under=("udp-4789",)),
@@ -56,7 +56,7 @@ def test_fdb_entry_is_classified_as_right_wrong_or_missing(row, sign):
     assert found == ({sign} if sign else set())
 
 
-def test_packet_loss_gossip_split_and_lost_host_yield_symptoms():
+def test_diagnosis_input_flags_packet_loss_gossip_partition_and_unresponsive_host():
     assert LOSSY in derive_signs(make_proof_pair("a", "b", loss=0.05))
     assert LOSSY not in derive_signs(make_proof_pair("a", "b", loss=0.04)), "one of 25 is no rate"
     assert LOSSY not in derive_signs(make_proof_pair("a", "b", red=("icmp",), loss=1.0))
@@ -90,7 +90,7 @@ def test_packet_loss_gossip_split_and_lost_host_yield_symptoms():
         (("udp", "icmp"), ("udp",), "-udp"),
     ],
 )
-def test_udp_symptom_is_inferred_from_other_checks_when_udp_is_skipped(wanted, red, sign):
+def test_udp_reachability_is_inferred_from_other_checks_when_udp_check_is_skipped(wanted, red, sign):
     found = derive_signs(
         make_proof_pair("a", "b", wanted=wanted, red=red), make_proof_pair("b", "a", wanted=wanted, red=red)
     )

@@ -77,7 +77,7 @@ def test_healthy_path_passes_all_requested_checks():
         ),
     ],
 )
-def test_degraded_measurement_changes_only_related_verdicts(path, changed):
+def test_packet_loss_low_mtu_or_closed_port_affects_only_the_matching_check_results(path, changed):
     assert judge_path(**path) == PASSING_VERDICTS | changed
 
 

@@ -53,7 +53,7 @@ def test_first_host_of_each_pair_initiates_tunnel():
     }
 
 
-def test_unreachable_host_initiates_tunnel_to_all_peers():
+def test_host_without_inbound_reachability_initiates_wireguard_handshake_to_all_peers():
     result = compute_peerings(make_tunnel_site(3), "host1")
     assert format_peers(result) == {
         "host1": "host2! host3!",
@@ -67,7 +67,7 @@ def test_unreachable_host_initiates_tunnel_to_all_peers():
     }
 
 
-def test_two_unreachable_hosts_connect_through_common_relay():
+def test_two_hosts_behind_nat_connect_through_a_relay_host_that_both_can_reach():
     result = compute_peerings(make_tunnel_site(4), "host3", "host4")
     assert format_peers(result) == {
         "host1": "host2! host3? host4?",
@@ -81,7 +81,7 @@ def test_two_unreachable_hosts_connect_through_common_relay():
     assert through.allowed == ("10.255.255.1", "10.255.255.4")
 
 
-def test_relay_count_is_minimized():
+def test_as_few_hosts_as_possible_are_chosen_to_relay_wireguard_traffic():
     """host1 has no path to host5, so host2 is the only host that all others reach."""
     pairs = (("host1", "host5"), ("host5", "host1"))
     result = compute_peerings(make_tunnel_site(5), "host3", "host4", "host5", *pairs)
@@ -124,7 +124,7 @@ def test_changed_host_address_updates_endpoint_on_peers():
     assert {e.endpoint for e in step.entries["host1"]} == {"10.0.0.99:51820", "10.0.0.13:51820"}
 
 
-def test_inventory_endpoint_is_configured_on_peers():
+def test_wireguard_endpoint_set_for_host_in_inventory_is_written_to_its_peers():
     site = make_deployed_site(inventory_of(2, **WIREGUARD_SETTINGS))
     hosts = site.wanted["hosts"]
     site.wanted = site.wanted | {"hosts": hosts | {"host2": hosts["host2"] | {"endpoint": "office.test:99"}}}
@@ -136,7 +136,7 @@ def test_inventory_endpoint_is_configured_on_peers():
     assert [e.endpoint for e in step.entries["host1"]] == ["office.test:99"]
 
 
-def test_run_on_host_subset_keeps_other_tunnel_peers():
+def test_deploying_to_some_hosts_keeps_their_wireguard_peer_entries_for_other_hosts():
     site = make_deployed_site(inventory_of(3, **WIREGUARD_SETTINGS))
     hosts = site.wanted["hosts"]
     site.wanted = site.wanted | {"hosts": {name: hosts[name] for name in ("host1", "host2")}}

@@ -46,13 +46,13 @@ def get_peer_endpoints(facts):
     return {(name, e.host): e.endpoint for name, peers in entries.items() for e in peers if e.endpoint}
 
 
-def test_private_endpoint_with_handshake_needs_no_survey():
+def test_port_forwarded_wireguard_endpoint_with_recent_handshake_is_not_probed_again():
     facts = deploy_forwarded_site().facts()
     assert find_valid_peer_entries(facts)
     assert not plan_deployment(facts)
 
 
-def test_endpoint_without_recent_handshake_is_kept_until_survey():
+def test_wireguard_endpoint_without_recent_handshake_is_kept_until_probed_again():
     site = deploy_forwarded_site()
     update_tunnel(site, "host1", now=500)
     assert find_valid_peer_entries(site.facts()) is None
@@ -67,7 +67,7 @@ def test_endpoints_and_relays_are_kept_while_tunnel_is_down():
     assert plan_tunnel_topology(site.facts()).relayed == {("host2", "host3"): "host1"}
 
 
-def test_unmeasured_host_keeps_known_endpoints():
+def test_host_that_could_not_be_probed_keeps_its_configured_wireguard_endpoints():
     guess = dict.fromkeys(ENDPOINTS_BY_PAIR, "10.0.0.99:51820")
     kept = prefer_recorded_endpoints(deploy_forwarded_site().facts(), guess, {"host3"})
     assert kept == {
@@ -75,7 +75,7 @@ def test_unmeasured_host_keeps_known_endpoints():
     }
 
 
-def test_changed_endpoint_or_port_needs_survey_despite_handshake():
+def test_changing_wireguard_endpoint_or_port_requires_probing_despite_recent_handshake():
     site = deploy_forwarded_site()
     site.wanted["hosts"]["host2"] |= {"endpoint": "office.test:99"}
     assert find_valid_peer_entries(site.facts()) is None
@@ -85,7 +85,7 @@ def test_changed_endpoint_or_port_needs_survey_despite_handshake():
     assert find_valid_peer_entries(site.facts()) is None
 
 
-def test_endpoint_at_ssh_address_is_kept_despite_other_nat_source():
+def test_wireguard_endpoint_matching_ssh_address_is_kept_when_nat_source_ip_differs():
     site = deploy_forwarded_site()
     site.boxes["host1"].reached_at = "172.20.0.1"
     assert not has_endpoint_moved(site.facts().hosts["host1"], OUTER_ENDPOINTS["host1"], "172.20.0.200:1024")
@@ -112,12 +112,12 @@ def test_oversized_mtu_of_existing_tunnel_warns_without_change():
 
 
 @pytest.mark.parametrize(("mtu", "fits"), [(1492, True), (1480, True), (1479, False)])
-def test_no_fragmentation_warning_within_ipv6_headroom(mtu, fits):
+def test_path_mtu_up_to_20_bytes_below_interface_mtu_gives_no_fragmentation_warning(mtu, fits):
     facts = replace(deploy_forwarded_site().facts(), bottleneck=Bottleneck(mtu, "host1", "host3"))
     assert (list(check_tunnel_fragmentation(facts)) == []) == fits
 
 
-def test_plan_marks_userspace_tunnels():
+def test_plan_says_which_hosts_will_run_wireguard_in_userspace():
     site = Site(inventory_of(2, underlay="wireguard"))
     update_tunnel(site, "host2", tools=replace(site.boxes["host2"].tunnel.tools, kernel=False, program=True))
     steps = [step for step in plan_deployment(site.facts()).steps if isinstance(step, InstallTunnel)]

@@ -51,7 +51,7 @@ def list_move_batches(plan):
 
 
 @pytest.mark.parametrize("wanted", [*BACKENDS, {"network": {"mtu": 1400}}])
-def test_overlay_moves_into_tunnel_without_restart_and_back_out(wanted):
+def test_wireguard_can_be_enabled_on_running_overlay_without_restart_and_disabled_again(wanted):
     site = make_unmoved_site(**wanted)
     plan = plan_deployment(site.facts())
     assert list_move_batches(plan) == ["host1", "host2", "host3"]
@@ -67,7 +67,7 @@ def test_overlay_moves_into_tunnel_without_restart_and_back_out(wanted):
     assert not plan_deployment(site.facts())
 
 
-def test_hosts_move_into_tunnel_in_batches_with_relay_first():
+def test_running_overlay_is_switched_to_wireguard_in_batches_starting_with_relay_host():
     site = make_unmoved_site()
     reached = {(name, "host3"): "10.0.0.13:51820" for name in ("host1", "host2")}
     plan = plan_deployment(replace(site.facts(), survey=TunnelSurvey(reached)), batch=Batch(count=2))
@@ -75,7 +75,7 @@ def test_hosts_move_into_tunnel_in_batches_with_relay_first():
 
 
 @pytest.mark.parametrize("wanted", [BACKENDS[0], BACKENDS[2]])
-def test_tunnel_move_and_key_rotation_refuse_host_subset(wanted):
+def test_enabling_wireguard_or_rotating_its_keys_is_refused_unless_all_hosts_are_named(wanted):
     for site, plan in (
         (make_unmoved_site(4, **wanted), plan_deployment),
         (make_moved_site(4, **wanted), plan_tunnel_key_rotation),
@@ -85,7 +85,7 @@ def test_tunnel_move_and_key_rotation_refuse_host_subset(wanted):
             plan(site.facts())
 
 
-def test_tunnel_move_refuses_kernel_without_port_routing():
+def test_encrypting_running_overlay_is_refused_if_kernel_cannot_route_by_port():
     site = make_unmoved_site()
     update_tunnel(
         site, "host2", tools=replace(site.boxes["host2"].tunnel.tools, release="4.15.0-213-generic")
@@ -94,7 +94,7 @@ def test_tunnel_move_refuses_kernel_without_port_routing():
         plan_deployment(site.facts())
 
 
-def test_host_added_after_tunnel_move_advertises_underlay_address():
+def test_host_joining_overlay_encrypted_after_deployment_advertises_its_non_tunnel_ip():
     site = Site(inventory_of(3))
     deploy(site, 2)
     site.wanted = site.wanted | WIREGUARD_SETTINGS
@@ -114,7 +114,7 @@ def test_deploy_restores_lost_tunnel_routes():
     ]
 
 
-def test_fragmentation_is_warning_before_tunnel_move_and_info_after():
+def test_fragmentation_is_a_warning_before_enabling_wireguard_and_informational_after():
     (before,), (after,) = (
         check_tunnel_fragmentation(site.facts()) for site in (make_unmoved_site(), make_moved_site())
     )
@@ -128,7 +128,7 @@ def test_fragmentation_is_warning_before_tunnel_move_and_info_after():
     )
 
 
-def test_narrow_path_still_warns_after_tunnel_move():
+def test_low_path_mtu_remains_a_warning_after_overlay_is_switched_to_wireguard():
     (finding,) = check_tunnel_fragmentation(
         replace(make_moved_site().facts(), bottleneck=Bottleneck(1400, "host1", "host3"))
     )

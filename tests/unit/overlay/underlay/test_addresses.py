@@ -65,7 +65,7 @@ def test_vagrant_nat_address_shared_by_all_hosts_is_skipped(reached_at):
     assert [f[1] for f in found.values()] == ["192.168.56.11", "192.168.56.12"]
 
 
-def test_two_shared_subnets_are_refused_as_ambiguous():
+def test_advertise_address_is_refused_as_ambiguous_when_hosts_share_two_subnets():
     both = [("eth1", 1500, "192.168.56.1{}/24"), ("eth2", 1500, "10.9.0.1{}/24")]
     hosts = {
         n: make_host("127.0.0.1", *((i, m, a.format(k)) for i, m, a in both)) for k, n in enumerate("ab", 1)
@@ -92,7 +92,7 @@ def test_hosts_without_common_subnet_are_refused():
     ]
 
 
-def test_ssh_addresses_in_different_subnets_are_assumed_routed():
+def test_ssh_addresses_are_advertised_even_when_hosts_are_in_different_subnets():
     found, refused = choose_for_hosts(
         a=make_host("10.1.0.1", ("eth0", 1500, "10.1.0.1/24")),
         b=make_host("10.2.0.1", ("eth0", 1500, "10.2.0.1/24")),
@@ -157,7 +157,7 @@ def test_duplicate_advertise_address_is_refused():
     ]
 
 
-def test_store_node_name_uses_address_when_interface_is_advertised():
+def test_cluster_store_node_is_named_by_ip_and_port_even_if_interface_name_is_advertised():
     assert Advertise("eth1", "10.0.0.1", 1500, "eth1").node == "10.0.0.1:2376"
 
 
@@ -196,7 +196,7 @@ def test_joining_host_prefers_subnet_of_swarm_nodes():
     )
 
 
-def test_ssh_address_breaks_tie_within_swarm_subnet():
+def test_host_with_two_addresses_in_swarm_subnet_advertises_the_one_used_for_ssh():
     both = make_dual_homed(3, ("eth2", 1500, "10.0.0.33/24"))
     assert choose_ips({"a": "10.0.0.1"}, a=make_dual_homed(1), c=both)["c"] == "10.0.0.3"
 

@@ -61,14 +61,14 @@ def test_swarm_gets_free_pool_when_default_overlaps(there, pool):
     assert choose_free_swarm_pool(make_facts(**there)) == pool
 
 
-def test_route_to_entire_private_range_is_avoided_but_no_conflict():
+def test_private_range_routed_whole_to_vpn_is_no_conflict_but_new_subnets_avoid_it():
     """VPNs and company networks have such routes, with few hosts behind them."""
     wide = [(block, "tun0", True) for block in PRIVATE_RANGES]
     assert choose_free_swarm_pool(make_facts(routes=wide)) == ""
     assert str(find_free_bridge_subnet(make_facts(routes=wide))) == "100.127.252.0/22"
 
 
-def test_bridge_subnet_is_chosen_far_from_known_addresses():
+def test_bridge_subnet_is_taken_from_end_of_a_private_range_that_hosts_do_not_use():
     assert str(find_free_bridge_subnet(make_facts())) == "172.31.252.0/22"
     from_there = Peers(came_from=IPv4Address("172.18.0.5"))
     assert str(find_free_bridge_subnet(make_facts("10.0.0.11/24", peers=from_there))) == "192.168.252.0/22"
@@ -86,7 +86,7 @@ def test_no_subnet_is_free_when_all_ranges_are_on_link():
     assert find_free_bridge_subnet(make_facts(routes=halves)) is None
 
 
-def test_known_subnets_exclude_local_container_networks():
+def test_subnets_that_host_must_keep_reaching_exclude_its_own_docker_bridge_networks():
     routes = [("172.19.0.0/16", "br-web", False), ("172.18.0.0/16", "br-0123456789ab", False)]
     peers = Peers(connected=(IPv4Address("172.19.0.4"), IPv4Address("172.20.0.4")))
     facts = make_facts(routes=routes, peers=peers, networks={"web": ["172.19.0.0/16"]})

@@ -63,7 +63,7 @@ def test_same_address_on_two_interfaces_is_accepted():
     assert (found.address, found.interface) == ("10.128.1.2", "eth0")
 
 
-def test_shared_subnet_is_preferred_and_default_route_breaks_ties():
+def test_advertise_address_prefers_subnet_shared_by_all_hosts_then_default_route():
     site = make_cloud_site()
     for number, box in enumerate(site.boxes.values(), 1):
         box.interfaces["eth1"] = [1500, f"10.1.0.{number}/24"]
@@ -79,20 +79,20 @@ def test_shared_subnet_is_preferred_and_default_route_breaks_ties():
     ("source", "router", "expected"),
     [("", None, "10.1.0.2"), ("", "10.2.0.1", "10.2.0.2"), ("10.3.0.2", "10.2.0.1", "10.3.0.2")],
 )
-def test_kernel_source_address_is_chosen_among_interface_addresses(source, router, expected):
+def test_interface_with_several_ips_advertises_source_address_of_default_route(source, router, expected):
     eth0 = Interface("eth0", 1500, tuple(IPv4Interface(f"10.{n}.0.2/24") for n in (1, 2, 3)))
     default = Route(IPv4Network("0.0.0.0/0"), "eth0", True, router and IPv4Address(router), source)
     found, _ = choose_addresses({"a": (Host("a", Access("a")), Interfaces((eth0,), (default,)), "192.0.2.1")})
     assert found["a"].address == expected
 
 
-def test_duplicate_private_addresses_are_refused_with_encrypt_hint():
+def test_hosts_with_same_private_ip_are_refused_with_hint_to_use_encrypted_tunnel():
     first, _ = choose_advertise_addresses(make_cloud_site(own="192.168.1.2/24").facts())[1]
     assert first.message == "the other hosts can't reach it at 192.168.1.2, which host2 has, too"
     assert "--encrypt" in first.hint
 
 
-def test_unreachable_private_addresses_get_encrypt_hint():
+def test_hosts_unable_to_reach_each_others_private_ips_get_hint_to_use_encrypted_tunnel():
     nothing = Pings(30, 0, 0)
     found = list(
         check_path_reachability(make_measured_facts(make_cloud_site(), MeasuredPath({}, nothing, nothing)))
@@ -124,7 +124,7 @@ def test_inventory_mtu_overrides_measured_mtu():
     assert build_network_spec(facts)["Options"] == {MTU_OPTION: "1400"}
 
 
-def test_mtu_1500_is_assumed_only_for_unmeasured_routed_paths():
+def test_mtu_1500_is_assumed_only_for_unmeasured_paths_that_cross_a_router():
     assert assume_router_bottleneck(make_cloud_site().facts(), ["host1"]) == replace(
         BOTTLENECK_1500, measured=False
     )
@@ -142,7 +142,7 @@ def test_only_hosts_whose_connections_stall_get_mtu_probing():
     ]
 
 
-def test_unmeasured_nat_host_uses_ssh_address_or_initiates_tunnel():
+def test_unprobed_host_behind_nat_is_contacted_at_ssh_address_only_by_other_nat_hosts():
     site = make_cloud_site(3, underlay="wireguard")
     site.boxes["host1"].reached_at = "10.128.1.2"
     assert guess_unmeasured_endpoints(site.facts(), {}, ["host2"]) == {

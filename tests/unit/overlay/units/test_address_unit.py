@@ -24,13 +24,13 @@ HOST = Host("a", Access("10.0.0.1"), advertise="wg0")
 FILES = address_unit.render_unit_files("wg0")
 
 
-def test_address_unit_is_ordered_before_docker():
+def test_systemd_unit_that_waits_for_host_ip_is_ordered_before_docker():
     unit = FILES[UNIT_FILE]
     for line in ("Before=docker.service", "WantedBy=docker.service", f"ExecStart=/bin/sh {SCRIPT} wg0"):
         assert f"\n{line}\n" in unit
 
 
-def test_only_hosts_with_advertise_setting_get_address_unit():
+def test_only_hosts_with_explicit_advertise_address_get_systemd_unit_that_waits_for_it():
     (step,) = address_unit.plan_unit_update(HOST, AddressUnit())
     assert step == InstallUnit("a", "the engine waits for wg0 at boot", UNIT, FILES, {}, FOLDER)
     assert address_unit.plan_unit_update(HOST, AddressUnit(FILES, enabled=True)) == []
@@ -43,7 +43,7 @@ def test_only_hosts_with_advertise_setting_get_address_unit():
 
 
 @pytest.mark.parametrize(("status", "enabled"), [(0, True), (1, False)])
-def test_address_unit_query_parses_files_and_enabled_state(status, enabled):
+def test_files_and_enabled_state_of_wait_for_address_service_are_parsed_from_host_output(status, enabled):
     results = [
         CommandResult(q, status, text, "")
         for q, text in zip(question.queries, ("", "script", "unit"), strict=True)

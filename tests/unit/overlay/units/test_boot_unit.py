@@ -37,7 +37,7 @@ PEERS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
 WANTED_FILES = boot_unit.render_boot_unit_files("10.0.0.2", PEERS)
 
 
-def test_boot_unit_lists_own_address_first_and_does_not_block_docker():
+def test_boot_recovery_service_starts_after_docker_with_own_ip_as_first_argument():
     unit = WANTED_FILES[UNIT_FILE]
     assert f"\nExecStart=/bin/sh {SCRIPT} 10.0.0.2 10.0.0.1 10.0.0.3\n" in unit
     for line in (
@@ -168,7 +168,7 @@ def introduce_engines(*engines):
             engine.merge(other.members())
 
 
-def test_gossip_merge_joins_isolated_engine_with_all_partitions(served, tmp_path):
+def test_boot_script_reconnects_isolated_docker_daemon_to_every_gossip_partition(served, tmp_path):
     fleet = served(4)
     alone, *others = fleet.engines
     introduce_engines(*others[:2])
@@ -181,7 +181,7 @@ def test_gossip_merge_joins_isolated_engine_with_all_partitions(served, tmp_path
     assert run_gossip_script(tmp_path, *fleet.addresses()) == (0, "")
 
 
-def test_gossip_merge_revives_dead_member_with_higher_incarnation(served, tmp_path):
+def test_boot_script_makes_gossip_members_that_consider_each_other_dead_reconnect(served, tmp_path):
     fleet = served(2)
     one, two = fleet.engines
     introduce_engines(one, two)
@@ -194,7 +194,7 @@ def test_gossip_merge_revives_dead_member_with_higher_incarnation(served, tmp_pa
     assert two.known["e1"].incarnation == 301
 
 
-def test_gossip_merge_skips_offline_peers_but_fails_without_local_gossip(served, tmp_path):
+def test_gossip_repair_ignores_offline_peers_but_fails_if_local_daemon_does_not_answer(served, tmp_path):
     fleet = served(1)
     (own,) = fleet.addresses()
     off = own.rpartition(".")[0] + ".77"
@@ -270,7 +270,9 @@ def own():
         (f"{NETWORK} {ENDPOINT}  0 ", ""),
     ],
 )
-def test_local_containers_are_announced_as_serf_join_events(tmp_path, own, line, told):
+def test_boot_script_sends_serf_join_event_to_docker_gossip_for_each_local_container(
+    tmp_path, own, line, told
+):
     found = capture_serf_events(tmp_path, own, containers=f"{line}\n")
     assert found == ([(f"jl {own} {NETWORK} {ENDPOINT}", f"join {told}")] if told else [])
 
@@ -309,7 +311,7 @@ def serve_store(address, records, status=200):
 
 
 @pytest.mark.parametrize("status", [200, 500])
-def test_peer_endpoints_from_store_are_announced_to_local_engine(tmp_path, own, status):
+def test_boot_script_tells_local_docker_about_remote_containers_listed_in_consul(tmp_path, own, status):
     """Endpoints of the local host, of unknown hosts and with duplicate addresses are skipped.
 
     So are those of a peer that the engine does not see in the gossip: it would miss later changes to their
@@ -350,7 +352,9 @@ def test_peer_endpoints_from_store_are_announced_to_local_engine(tmp_path, own, 
         ("app-1", ["own"], False),
     ],
 )
-def test_leave_event_is_sent_only_for_stale_endpoint_of_local_host(tmp_path, own, name, locators, ours):
+def test_gossip_leave_event_is_sent_only_if_stale_endpoint_belongs_to_this_host(
+    tmp_path, own, name, locators, ours
+):
     """An endpoint does not count as this host's if another host has a container of that name."""
     records = [make_endpoint_record(9, "10.211.0.9/16", "10.0.0.2")]
     for number, locator in enumerate(locators, 2):
@@ -528,7 +532,7 @@ def test_boot_script_changes_nothing_on_healthy_host(host):
     assert host.log() == []
 
 
-def test_only_containers_on_store_overlays_are_announced(host):
+def test_boot_script_announces_to_gossip_only_containers_on_cluster_store_overlays(host):
     container_dir = host.engine / "containers" / CONTAINER_ID
     container_dir.mkdir()
     (container_dir / "joined").write_text("id1 e1 10.0.0.2 24 02:42\nid9 e9 10.9.0.2 24 02:43\n\n")
@@ -537,7 +541,7 @@ def test_only_containers_on_store_overlays_are_announced(host):
     assert (host.engine / "store").read_text().split("\n") == ["", "consul://127.0.0.1:8500", ""], "once"
 
 
-def test_container_abandoned_by_docker_is_started_with_reason_logged(host):
+def test_boot_script_starts_container_that_docker_failed_to_start_and_logs_dockers_error(host):
     host.given_up()
     assert host.run() == (
         0,
@@ -554,12 +558,12 @@ def test_boot_without_python_starts_containers_and_skips_gossip_repair(host):
     assert (status, rest[-1], host.log()) == (0, "all there", [f"start {CONTAINER_ID}"])
 
 
-def test_container_skipped_by_docker_is_started(host):
+def test_boot_script_starts_container_that_docker_left_stopped_without_an_error(host):
     (host.given_up() / "quiet").touch()
     assert host.run() == (0, ["started app: Docker did not, and nobody had stopped it", "all there"])
 
 
-def test_neighbour_entry_gets_missing_permanent_fdb_entry(host):
+def test_boot_script_adds_permanent_fdb_entry_where_only_neighbour_entry_exists(host):
     """The engine itself resolves peers that have neither entry. Complete pairs stay, wherever they point."""
     peers = [f"10.0.0.2 id1 10.9.0.{n} 02:42:0a:09:00:0{n}" for n in range(2, 7)]
     (host.engine / "peers").write_text("\n".join([*peers, "10.0.0.2 id9 10.8.0.2 02:42:0a:08:00:02", ""]))
@@ -637,7 +641,7 @@ def test_container_created_after_engine_start_is_not_started(host):
     assert host.log() == []
 
 
-def test_container_outside_overlays_is_not_started(host):
+def test_boot_script_does_not_start_container_that_is_on_no_overlay_network(host):
     host.given_up(networks="other=id9")
     (host.engine / "networks").write_text("id1 overweave global\n")
     (host.engine / "then").write_text("")
@@ -673,7 +677,7 @@ Error: failed to start containers: aaaa
 """
 
 
-def test_name_held_by_stale_store_endpoint_is_freed(host):
+def test_boot_script_removes_stale_endpoint_whose_name_prevents_container_from_starting(host):
     (host.given_up() / "fails").write_text(NAME_TAKEN_ERROR)
     (host.engine / "left").write_text("0")
     assert host.run() == (
@@ -695,7 +699,7 @@ def test_name_held_by_stale_store_endpoint_is_freed(host):
     ]
 
 
-def test_endpoint_name_held_by_other_host_is_not_freed(host):
+def test_boot_script_keeps_conflicting_endpoint_that_belongs_to_another_host(host):
     (host.given_up() / "fails").write_text(NAME_TAKEN_ERROR)
     (host.engine / "left").write_text("1")
     status, output = host.run()
@@ -709,7 +713,7 @@ def test_temporarily_renamed_container_regains_name_after_power_loss(host):
     assert host.log() == ["rename aaaa app", "start aaaa"]
 
 
-def test_engine_stuck_after_power_loss_restarts_once_without_store(host):
+def test_docker_stuck_after_power_loss_is_restarted_once_without_cluster_store_flags(host):
     exec_start, drop_in = (
         "ExecStart=/usr/sbin/dockerd -H fd:// $DOCKER_OPTS",
         host.engine / "drop-ins/no-store.conf",

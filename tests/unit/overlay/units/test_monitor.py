@@ -45,7 +45,7 @@ def restrict_inventory(site, *names):
     site.wanted = site.wanted | {"hosts": {name: site.wanted["hosts"][name] for name in names}}
 
 
-def test_monitor_key_is_shared_by_hosts_and_hidden_from_plans(site):
+def test_monitoring_secret_is_same_on_all_hosts_and_never_appears_in_plans(site):
     (key,) = {box.monitor_files[KEY] for box in site.boxes.values()}
     site.boxes["host1"].monitor_files = {}
     plan = plan_deployment(site.facts())
@@ -61,14 +61,14 @@ def test_reordered_or_partial_host_list_does_not_change_monitors(site, names):
     assert not monitor.plan_monitor_update(site.facts())
 
 
-def test_monitors_drop_host_absent_from_inventory_and_swarm(site):
+def test_host_in_neither_inventory_nor_swarm_is_removed_from_monitoring_config(site):
     restrict_inventory(site, "host1", "host2")
     site.nodes = {id_: node for id_, node in site.nodes.items() if node["name"] != "host3"}
     site.carry_out(monitor.plan_monitor_update(site.facts()))
     assert list_monitored_hosts(site, "host1") == ["host1", "host2"]
 
 
-def test_monitor_targets_change_only_through_inventory(site):
+def test_monitored_egress_targets_are_kept_unless_inventory_file_changes_them(site):
     facts = site.facts()
     assert not monitor.plan_monitor_update(facts.with_fleet(replace(facts.fleet, check=Check())))
     site.wanted = site.wanted | {"check": None}
@@ -76,7 +76,7 @@ def test_monitor_targets_change_only_through_inventory(site):
     assert get_monitor(site, "host2").settings.targets == ()
 
 
-def test_host_removal_updates_peers_first_and_preserves_monitor_state(site):
+def test_host_removal_updates_other_hosts_monitors_first_and_keeps_their_settings(site):
     site.boxes["host2"].monitor["SubState"] = "dead"
     site.wanted = site.wanted | {"monitor": {"listen": 9100}, "check": None}
     before = get_monitor(site, "host1")
@@ -91,14 +91,14 @@ def test_host_removal_updates_peers_first_and_preserves_monitor_state(site):
     assert not monitor.plan_monitor_host_removal(site.facts(), "host3", "")
 
 
-def test_monitors_drop_host_configured_under_different_name(site):
+def test_removed_host_is_deleted_from_monitoring_config_even_if_named_differently_there(site):
     for box in site.boxes.values():
         box.monitor_files[CONFIG] = box.monitor_files[CONFIG].replace('"host', '"web')
     site.carry_out(monitor.plan_monitor_host_removal(site.facts(), "host3", "10.0.0.13"))
     assert list_monitored_hosts(site, "host1") == ["web1", "web2"]
 
 
-def test_monitors_drop_dead_host_by_address(site):
+def test_dead_host_given_by_ip_is_removed_from_monitoring_config_of_other_hosts(site):
     restrict_inventory(site, "host1", "host2")
     site.carry_out(monitor.plan_monitor_host_removal(site.facts(), "10.0.0.13", "10.0.0.13"))
     assert list_monitored_hosts(site, "host1") == ["host1", "host2"]
@@ -153,7 +153,7 @@ def test_unbindable_metrics_port_is_reported_unless_held_by_monitor(site, state,
     assert "".join(one.check for one in needed_ports.check_monitor_ports(facts)) == check
 
 
-def test_preflight_finds_blocked_monitor_peer_port(site):
+def test_preflight_reports_blocked_port_that_monitoring_services_use_between_hosts(site):
     ends = {name: HostEnd(site.boxes[name].address) for name in ALL_HOSTS}
     measured = {
         ("host1", "host2"): MeasuredPath({PEERS_TCP_PORT: "silent"}),

@@ -36,7 +36,7 @@ def list_event_texts(events):
     return [event.text for event in events]
 
 
-def test_watch_has_no_verdict_until_all_hosts_report_or_probe_fails():
+def test_fleet_health_is_unknown_until_all_hosts_have_reported_or_any_probe_fails():
     board = Board("ab", NOW)
     assert board.advance([make_sample()], NOW) == []
     assert (board.view.healthy, board.view.summary) == (None, "waiting for the first result of 1 of 2 hosts")
@@ -79,7 +79,7 @@ def test_healthy_verdict_expires_without_new_samples(seconds):
     assert (board.view.healthy, board.view.rows[0].state) == (False, None)
 
 
-def test_lost_host_emits_single_event_and_keeps_failures_open():
+def test_unreachable_host_is_logged_once_and_its_earlier_failures_stay_unresolved():
     board = Board("a", NOW)
     board.advance([make_sample(FAILED_PROBE)], NOW)
     lost = [Sample("a", NOW, problem=why) for why in ("ssh is gone", "connection refused")]
@@ -96,7 +96,7 @@ def test_lost_host_emits_single_event_and_keeps_failures_open():
     ]
 
 
-def test_failure_event_keeps_journal_timestamp():
+def test_failure_already_in_hosts_journal_is_shown_with_its_original_time():
     history = tuple(
         Event(NOW - 900, "a", EventLevel.ERROR, t)
         for t in (FAILURE_TEXT, "NOT healthy: 1 of 9 probes failed")
@@ -137,7 +137,7 @@ def test_monitor_state_age_accounts_for_host_clock_skew(skew):
     ],
     ids=["no-file", "stopped", "hangs", "no-time", "future", "cut", "other", "starting"],
 )
-def test_monitor_without_current_verdict_yields_no_state(text, problem):
+def test_stopped_hung_starting_or_incompatible_monitor_yields_no_health_result(text, problem):
     assert answers.parse_monitor_sample("a", text, NOW, 0) == Sample(
         "a", NOW, SampleSource.MONITOR, problem=problem
     )

@@ -84,7 +84,7 @@ def test_container_start_is_retried_until_success(hosts):
     assert len(hosts.clock.pauses) == 3
 
 
-def test_slow_start_failure_is_retried_twice(hosts):
+def test_container_start_is_tried_three_times_even_if_each_failure_takes_20_seconds(hosts):
     """An engine of a swarm waits 20 s for a manager to attach a container, and its gossip may hang for 30."""
 
     class Slow(FailingStartEngine):
@@ -103,7 +103,7 @@ def test_slow_start_failure_is_retried_twice(hosts):
     assert engine.times == 997
 
 
-def test_forbidden_container_start_is_not_retried(hosts):
+def test_container_start_rejected_with_http_403_is_not_retried(hosts):
     """A status 403 without a name conflict, as for a forbidden option, needs a fix by the user."""
     prepare_engine(hosts, FailingStartEngine(403))
     assert (
@@ -127,7 +127,7 @@ def test_image_without_executable_fails_with_rmi_hint(hosts):
     assert hosts["a"].engine.containers() == []
 
 
-def test_endpoint_is_kept_when_container_inspect_fails(hosts):
+def test_stale_endpoint_is_not_disconnected_when_inspecting_its_container_fails(hosts):
     class Broken(FakeEngine):
         def container(self, name):
             raise EngineError(f"inspecting container {name}: it gave up", status=500, host="a")
@@ -141,7 +141,7 @@ def test_endpoint_is_kept_when_container_inspect_fails(hosts):
     assert hosts["a"].engine.calls == []
 
 
-def test_rejoin_keeps_container_connected_when_inspect_fails(hosts):
+def test_network_reconnect_does_not_disconnect_container_when_inspecting_it_fails(hosts):
     class Broken(FlakyConnectEngine):
         def container(self, name):
             raise EngineError(f"inspecting container {name}: it gave up", status=500, host="a")
@@ -154,7 +154,7 @@ def test_rejoin_keeps_container_connected_when_inspect_fails(hosts):
     assert (hosts["a"].engine.on, hosts["a"].engine.settings) == (True, [])
 
 
-def test_interrupted_rejoin_reconnects_container(hosts):
+def test_ctrl_c_during_network_reconnect_still_leaves_container_connected(hosts):
     class Slow(FakeStore):
         def get(self, key):
             raise Interrupted("interrupted")
@@ -173,7 +173,9 @@ ALREADY_ATTACHED_ERRORS = [
 
 
 @pytest.mark.parametrize(("status", "words"), ALREADY_ATTACHED_ERRORS)
-def test_rejoin_succeeds_when_failed_connect_took_effect(hosts, status, words):
+def test_network_reconnect_succeeds_when_docker_reported_error_but_did_connect_container(
+    hosts, status, words
+):
     class Late(FlakyConnectEngine):
         """Connects it, says that it did not, and at the next call that it has."""
 
@@ -189,7 +191,7 @@ def test_rejoin_succeeds_when_failed_connect_took_effect(hosts, status, words):
 
 
 @pytest.mark.parametrize(("status", "words"), ALREADY_ATTACHED_ERRORS)
-def test_rejoin_fails_when_other_endpoint_holds_container_name(hosts, status, words):
+def test_network_reconnect_fails_when_another_endpoint_has_the_containers_name(hosts, status, words):
     class Taken(FlakyConnectEngine):
         def connect(self, network, container, settings):
             raise EngineError(words, status=status)
@@ -201,7 +203,7 @@ def test_rejoin_fails_when_other_endpoint_holds_container_name(hosts, status, wo
     )
 
 
-def test_forbidden_rejoin_fails_with_manual_reconnect_hint(hosts):
+def test_network_reconnect_rejected_with_http_403_fails_with_hint_to_connect_manually(hosts):
     class Forbidden(FlakyConnectEngine):
         def connect(self, network, container, settings):
             raise EngineError("no such option", status=403)
@@ -277,7 +279,7 @@ def get_container_networks(engine, name):
     return set(engine.container(name)["NetworkSettings"]["Networks"])
 
 
-def test_stop_rewire_and_start_skip_missing_container(hosts):
+def test_steps_that_stop_start_or_change_networks_of_containers_skip_missing_container(hosts):
     engine = prepare_engine(hosts, FakeEngine("a", registry=["x:1"]))
     hosts.do(RUN_WEB)
     rewired = RewireContainer("a", "why", "web", ("n",), {"n": {"Aliases": ["w"]}, "m": {}})
@@ -290,7 +292,7 @@ def test_stop_rewire_and_start_skip_missing_container(hosts):
     assert engine.container("web")["State"]["Running"]
 
 
-def test_rewire_stops_running_container_and_is_idempotent(hosts):
+def test_changing_networks_of_running_container_stops_it_and_is_idempotent(hosts):
     """A restart policy may have started the container. After an interruption, it joins only missing
     networks."""
     engine = prepare_engine(hosts, FakeEngine("a", registry=["x:1"]))

@@ -30,20 +30,20 @@ def register_engines(hosts, *nodes):
         hosts.store.put(NODES + node, b"")
 
 
-def test_gate_passes_healthy_hosts_without_waiting(hosts):
+def test_health_check_passes_immediately_on_healthy_hosts(hosts):
     register_engines(hosts, "10.0.0.1:2376", "10.0.0.2:2376")
     hosts.do(make_gate("a", "b", nodes={"a": "10.0.0.1:2376", "b": "10.0.0.2:2376"}))
     assert hosts.clock.pauses == []
 
 
-def test_gate_times_out_on_unresponsive_engine(hosts):
+def test_health_check_times_out_when_docker_does_not_respond(hosts):
     hosts["b"].engine.version = lambda: hosts["b"].engine.network("gone")
     assert capture_error(lambda: hosts.do(make_gate("a", "b")), DeadlineExceeded) == (
         "b: the engine does not answer: not within 20 s\n  -> see `journalctl -u docker` on the host"
     )
 
 
-def test_gate_timeout_names_engines_not_registered_in_store(hosts):
+def test_health_check_timeout_names_hosts_not_registered_in_cluster_store(hosts):
     register_engines(hosts, "10.0.0.1:2376")
     nodes = {name: f"10.0.0.{n}:2376" for n, name in enumerate("abc", 1)}
     assert capture_error(lambda: hosts.do(make_gate(*"abc", nodes=nodes)), DeadlineExceeded) == (
@@ -52,7 +52,7 @@ def test_gate_timeout_names_engines_not_registered_in_store(hosts):
     )
 
 
-def test_gate_retries_while_store_is_starting(hosts):
+def test_health_check_retries_while_cluster_store_is_starting(hosts):
     register_engines(hosts, "10.0.0.1:2376")
     answers = [StoreError("no answer"), StoreError("no answer")]
     keys = hosts.store.keys
@@ -99,7 +99,7 @@ def is_running(engine, name):
 
 
 @pytest.mark.parametrize("policy", ["always", "unless-stopped", "no", "on-failure"])
-def test_containers_run_again_after_engine_restart_with_any_policy(hosts, policy):
+def test_containers_run_again_after_docker_restart_whatever_their_restart_policy(hosts, policy):
     engine = start_user_containers(hosts, web={"RestartPolicy": {"Name": policy}})
     hosts.stages([RestartEngine("a", "why")], [make_gate("a")])
     assert is_running(engine, "web")
@@ -154,7 +154,7 @@ NOT_RESTARTED_ERROR = (
 )
 
 
-def test_gate_fails_with_engine_error_when_container_cannot_restart(hosts):
+def test_health_check_fails_and_quotes_docker_error_when_container_cannot_restart(hosts):
     start_unrestartable_container(hosts)
     assert (
         capture_error(lambda: hosts.stages([RestartEngine("a", "why")], [make_gate("a")]), DeadlineExceeded)
@@ -170,7 +170,7 @@ def test_stale_endpoint_start_error_suggests_repair():
 
 
 @pytest.mark.parametrize("behind", [True, False])
-def test_container_start_failure_is_deferred_when_rollback_is_impossible(hosts, behind):
+def test_container_start_failure_is_collected_instead_of_raised_if_rollback_is_impossible(hosts, behind):
     start_unrestartable_container(hosts)
     world = hosts.world()
     hosts.world = lambda: world
@@ -183,14 +183,14 @@ def set_unit_state(hosts, name, pid, restarts, state="active"):
     (hosts[name].root / "shown").write_text(text)
 
 
-def test_gate_waits_for_crashed_engine_to_stay_up(hosts):
+def test_health_check_waits_to_see_that_docker_stays_up_after_a_crash(hosts):
     set_unit_state(hosts, "a", 8, 1)
     hosts.do(make_gate("a"))
     assert hosts.clock.now - hosts.clock.started >= STEADY_SECONDS
 
 
 @pytest.mark.parametrize("state", ["activating", "active"])
-def test_gate_fails_on_crash_looping_engine(hosts, state):
+def test_health_check_fails_when_docker_is_crash_looping(hosts, state):
     pause = hosts.clock.pause
 
     def die(seconds):
@@ -207,7 +207,7 @@ def test_gate_fails_on_crash_looping_engine(hosts, state):
     )
 
 
-def test_gate_probes_host_pairs_only_on_request_and_raises_failure(hosts):
+def test_health_check_runs_connectivity_proof_only_on_request_and_propagates_its_failure(hosts):
     asked = []
 
     def red(names):

@@ -9,7 +9,7 @@ from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.remote.apply.window import ConcurrencyWindow
 
 
-def test_window_grows_with_fast_hosts_and_shrinks_with_slow_hosts():
+def test_concurrency_limit_rises_when_hosts_finish_quickly_and_falls_when_they_are_slow():
     clock, widths = FakeClock(), []
     window = ConcurrencyWindow(clock, 5)
     for seconds in (1, 1, 1, 4, 9, 9, 9, 9):
@@ -19,7 +19,7 @@ def test_window_grows_with_fast_hosts_and_shrinks_with_slow_hosts():
     assert widths == [4, 5, 5, 5, 4, 3, 2, 2]
 
 
-def test_slow_failure_does_not_shrink_window():
+def test_slow_operation_that_fails_does_not_lower_concurrency_limit():
     clock = FakeClock()
     window = ConcurrencyWindow(clock, 5)
 
@@ -32,7 +32,7 @@ def test_slow_failure_does_not_shrink_window():
     assert window.width == 4
 
 
-def test_concurrent_host_count_equals_window_width():
+def test_number_of_hosts_processed_at_once_equals_concurrency_limit():
     window, together, inside = ConcurrencyWindow(FakeClock(), 3), threading.Barrier(3, timeout=20), set()
 
     def work(host):

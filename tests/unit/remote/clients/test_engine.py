@@ -37,7 +37,7 @@ class EngineResponder:
         ("1.30", ["POST /probe/kill", "POST /probe/wait?condition=removed"]),
     ],
 )
-def test_end_container_uses_forced_delete_before_api_1_30(version, asked):
+def test_killing_container_uses_forced_delete_on_docker_api_older_than_1_30(version, asked):
     """Before 17.06, an engine can't be asked to wait until a container is gone."""
     engine = EngineResponder(version)
     EngineApi(FakeHttpServer(engine), HOST).end_container("probe")

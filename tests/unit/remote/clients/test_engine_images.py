@@ -284,7 +284,9 @@ def test_archive_architecture_is_read_from_config_or_elf_header(tmp_path, files,
     assert list_archive_architectures("busybox:1.36", write_archive(tmp_path / "x.tar", files)) == found
 
 
-def test_containerd_archive_provides_each_pulled_architecture(engine, server, tmp_path):
+def test_multi_arch_image_archive_from_containerd_offers_only_architectures_it_contains(
+    engine, server, tmp_path
+):
     with tarfile.open(write_oci_layout(tmp_path / "x.tar", "amd64", "arm64", "s390x").path) as full_archive:
         files = {member.name: full_archive.extractfile(member).read() for member in full_archive}
     s390x_digest = hashlib.sha256(gzip.compress(make_layers("s390x")[0], mtime=0)).hexdigest().encode()

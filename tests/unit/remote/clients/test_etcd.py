@@ -176,7 +176,7 @@ def test_etcd_members_can_be_added_and_removed(server, store):
     assert caught.value.message == f"etcd on host1: removing server d4: {reason}"
 
 
-def test_swap_succeeds_only_with_expected_previous_value(store):
+def test_compare_and_swap_succeeds_only_with_expected_previous_value(store):
     store.put("overweave/proven/net", b"1")
     assert not store.swap("overweave/proven/net", b"0", b"2")
     assert not store.swap("overweave/proven/net", None, b"2")
@@ -189,7 +189,7 @@ def test_swap_succeeds_only_with_expected_previous_value(store):
     assert store.swap("overweave/proven/net", None, b"3")
 
 
-def test_swap_supports_empty_previous_value(store):
+def test_compare_and_swap_accepts_empty_string_as_previous_value(store):
     store.put("overweave/empty", b"")
     assert not store.swap("overweave/none", b"", b"1")
     assert store.swap("overweave/empty", b"", b"1")
@@ -232,7 +232,7 @@ def test_malformed_response_raises_store_error(store, server):
         store.tree("docker/")
 
 
-def test_client_meets_etcd_contract_and_dumps_index_and_ttl(store, server):
+def test_etcd_client_passes_shared_interface_tests_and_key_dump_includes_index_and_ttl(store, server):
     etcds.assert_etcd_contract(store)
     found = store.dump("docker/nodes/")
     assert found["index"] == server.handler.index

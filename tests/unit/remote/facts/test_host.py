@@ -75,14 +75,14 @@ def test_host_facts_are_gathered_in_single_round_trip():
 
 
 @pytest.mark.parametrize(("version", "searched"), [("20.10.24", True), ("28.5.2", False)])
-def test_only_old_dockerd_binary_is_searched_for_store_support(version, searched):
+def test_dockerd_binary_is_scanned_for_consul_and_etcd_support_only_on_old_versions(version, searched):
     engine = CAPTURED | {"info": CAPTURED["info"] | {"ServerVersion": version}}
     reader = CannedReader(QUERY_OUTPUTS | {"--cluster-store=consul": ""}, engine)
     found = gather_host(reader).engine
     assert (reader.round_trips, found.speaks_consul, found.speaks_etcd) == (1 + searched, False, searched)
 
 
-def test_host_without_docker_has_absent_unit_and_engine():
+def test_host_without_docker_reports_both_docker_service_and_dockerd_as_missing():
     outputs = QUERY_OUTPUTS | {
         "systemctl cat": (1, ""),
         "dockerd --version": (127, ""),

@@ -32,7 +32,7 @@ LISTED_CONTAINER = {
 """A container as Docker 20.10.5 lists it, shortened."""
 
 
-def test_attachment_is_parsed_with_endpoint_address_and_mac():
+def test_container_network_attachment_is_parsed_with_endpoint_id_ip_and_mac():
     assert attachments.parse_attachments([LISTED_CONTAINER]) == (
         Attachment(
             "web", True, 1795289121, "27da", "overweave", "f27c", "10.211.0.5", "02:42:0a:d3:00:05", False
@@ -40,7 +40,7 @@ def test_attachment_is_parsed_with_endpoint_address_and_mac():
     )
 
 
-def test_attachment_records_stopped_state_and_fixed_address():
+def test_network_attachment_shows_that_container_is_stopped_and_has_static_ip():
     network = {"IPAMConfig": {"IPv4Address": "10.211.0.9"}, "NetworkID": "27da", "EndpointID": ""}
     (attachment,) = attachments.parse_attachments(
         [LISTED_CONTAINER | {"State": "exited", "NetworkSettings": {"Networks": {"n": network}}}]

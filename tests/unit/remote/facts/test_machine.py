@@ -119,7 +119,7 @@ CONTAINERD_STUB = """\
 
 
 @pytest.mark.parametrize("quoted", ['"{}"', "'{}'"], ids=["containerd 1", "containerd 2"])
-def test_image_disk_is_containerd_root_with_containerd_store(tmp_path, quoted):
+def test_free_space_for_images_is_measured_at_containerd_root_when_it_stores_the_images(tmp_path, quoted):
     """The engine's own data root does not hold these images."""
     (tmp_path / "containerd").write_text(CONTAINERD_STUB.format(root=shlex.quote(quoted.format(tmp_path))))
     (tmp_path / "containerd").chmod(0o755)
@@ -225,7 +225,7 @@ RULES = "*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -j DROP\nCOMMIT\n"
          "there are more than 1.4 MB of rules"),
     ],
 )  # fmt: skip
-def test_firewall_query_reports_tool_tables_and_read_problems(told, tool, tables, problem):
+def test_firewall_inspection_returns_iptables_variant_tables_and_any_read_error(told, tool, tables, problem):
     found = firewall.question.parse(answer_queries(firewall.question.queries, told))
     assert (found.tool, [(t.tool, t.name) for t in found.tables], found.problem) == (tool, tables, problem)
 

@@ -58,7 +58,7 @@ def make_peer_packet(text, peer="10.96.3.12"):
          ["udp dport 4789 ip daddr != { 10.1.0.0/16, 10.2.0.5 } counter packets 0 bytes 0 reject"]),
     ],
 )  # fmt: skip
-def test_captured_rulesets_name_rules_that_drop_packet(name, sent, found):
+def test_rules_that_drop_a_packet_are_identified_in_real_ufw_and_firewalld_rulesets(name, sent, found):
     assert evaluate_packet(load_captured_firewall(name).tables, make_peer_packet(sent)) == found
 
 
@@ -68,7 +68,7 @@ def test_ufw_filter_table_is_read_through_iptables_not_nft():
     assert {t.tool for t in tables if t.name == "filter" and t.family == "ip"} == {Tool.IPTABLES_NFT}
 
 
-def test_mixed_firewall_includes_nft_and_both_iptables_variants():
+def test_nftables_iptables_nft_and_iptables_legacy_rules_on_same_host_are_all_read():
     firewall = load_captured_firewall("mixed")
     assert (firewall.tool, firewall.problem) == (Tool.IPTABLES_NFT, "")
     assert {t.tool for t in firewall.tables} == set(Tool)

@@ -72,7 +72,7 @@ def make_table(**chains):
         ({"stray": "drop"}, "passes"),
     ],
 )  # fmt: skip
-def test_verdict_follows_jumps_returns_policies_and_uncertain_rules(chains, found):
+def test_packet_simulation_honours_jump_return_chain_policy_and_rules_that_may_match(chains, found):
     assert evaluate_packet([make_table(**chains)], make_packet("udp 4789")) == found
 
 
@@ -86,7 +86,7 @@ def test_outgoing_packet_uses_output_hook_not_input():
     ]
 
 
-def test_drops_of_all_tables_are_ordered_by_hook_and_priority():
+def test_dropping_rules_from_all_tables_are_listed_in_netfilter_hook_and_priority_order():
     tables = [
         Table(Tool.NFT, "ip", name, {"c": make_chain("c", f"always:{act}", hook=hook, priority=priority)})
         for name, act, hook, priority in [
@@ -101,7 +101,7 @@ def test_drops_of_all_tables_are_ordered_by_hook_and_priority():
     ]
 
 
-def test_drop_reports_visited_chains():
+def test_result_for_dropped_packet_lists_the_chains_it_traversed():
     filter_table = make_table(input="jump>a never:jump>b jump>c drop", a="", b="", c="jump>a")
     (found,) = find_packet_drops([filter_table], make_packet("udp 4789"))
     assert found.path == ("input", "a", "c")

@@ -97,7 +97,7 @@ def test_verdict_follows_jumps_rule_order_and_direction(rules, sent, found):
     )
 
 
-def test_policy_and_raw_table_drop_but_nat_table_is_ignored():
+def test_drops_by_chain_policy_or_raw_table_are_detected_but_nat_table_is_ignored():
     assert evaluate_rules("", "udp 4789", policies=":INPUT DROP [0:0]\n") == DROPS
     assert (
         evaluate_rules(

@@ -160,7 +160,7 @@ def test_verdict_respects_chain_family_hook_type_and_policy(text, sent, found):
     assert evaluate_ruleset(text, sent) == found
 
 
-def test_dropping_rule_is_reported_as_listed_or_by_handle():
+def test_dropping_rule_is_quoted_from_nft_text_output_or_else_named_by_its_handle():
     listing = (
         "table inet t { # handle 1\n\tchain c { # handle 1\n\t\tudp dport 4789 drop # handle 0\n\t}\n}\n"
     )

@@ -116,7 +116,9 @@ def find_manager_and_remedy(tables, texts, *, peers=("10.96.3.12",)):
         ),
     ],
 )
-def test_remedy_allows_dropped_packets_with_managing_firewall_tool(name, texts, peers, who, command):
+def test_suggested_allow_command_uses_the_firewall_tool_that_owns_the_dropping_rule(
+    name, texts, peers, who, command
+):
     note = "" if who in ("ufw", "firewalld") else NOT_PERSISTENT_COMMENT
     assert find_manager_and_remedy(load_captured_firewall(name).tables, texts, peers=peers) == (
         who,
@@ -124,7 +126,7 @@ def test_remedy_allows_dropped_packets_with_managing_firewall_tool(name, texts, 
     )
 
 
-def test_ufw_remedy_is_inserted_before_user_deny_rule():
+def test_suggested_ufw_allow_rule_is_inserted_before_users_deny_rule():
     rules = "-A INPUT -j ufw-user-input\n-A ufw-user-input -p udp -m udp --dport 4789 -j DROP"
     chains = ":INPUT ACCEPT [0:0]\n:ufw-user-input - [0:0]"
     tables = parse_iptables(f"*filter\n{chains}\n{rules}\nCOMMIT\n", Tool.IPTABLES_NFT)
@@ -165,7 +167,7 @@ def test_remedy_advises_removing_custom_firewalld_deny_rule(version, chain, rule
     )
 
 
-def test_remedy_opens_port_in_dropping_firewalld_policy():
+def test_suggested_command_adds_port_to_the_firewalld_policy_that_drops_it():
     assert find_remedy_with_extra_rule("2.3", "-A IN_allow-host-ipv6 -j DROP") == (
         "firewalld",
         format_firewalld_commands("--policy=allow-host-ipv6 --add-port=4789/udp"),
@@ -210,7 +212,7 @@ def test_remedy_for_tunnel_traffic_allows_whole_interface(name, sent, command):
     assert suggest_remedy(load_captured_firewall(name).tables, sent) == command
 
 
-def test_overweave_guard_table_is_not_reported_as_dropping():
+def test_overweaves_own_nftables_table_is_never_reported_as_blocking_traffic():
     (table,) = parse_iptables(DROP_ALL_RULESET, Tool.NFT, "inet")
     assert any(find_packet_drops([table], make_packet("udp 4789")))
     assert not any(find_packet_drops([replace(table, name="overweave")], make_packet("udp 4789")))
@@ -238,7 +240,7 @@ def run_save_command(command, file, text):
     return file.read_text()
 
 
-def test_iptables_remedy_is_persisted_only_in_matching_table(tmp_path):
+def test_suggested_iptables_command_saves_rule_only_in_matching_table_of_rules_file(tmp_path):
     file, nat = tmp_path / "rules.v4", "*nat\n:INPUT ACCEPT [0:0]\nCOMMIT\n"
     command = suggest_remedy(
         parse_iptables(DROP_ALL_RULESET, Tool.IPTABLES_NFT),
@@ -256,7 +258,7 @@ def test_iptables_remedy_is_persisted_only_in_matching_table(tmp_path):
     "text",
     ["table inet filter {\r\n\tchain input {\r\n}}", "add table inet filter\nadd chain inet filter input"],
 )
-def test_nft_remedy_is_persisted_on_separate_line(tmp_path, text):
+def test_suggested_nft_command_appends_rule_to_nftables_conf_on_its_own_line(tmp_path, text):
     file = tmp_path / "nftables.conf"
     command = suggest_remedy(
         load_captured_firewall("mixed").tables, make_packet("tcp 23"), f"= nft {file}\n{text}"
@@ -265,14 +267,14 @@ def test_nft_remedy_is_persisted_on_separate_line(tmp_path, text):
     assert run_save_command(command, file, text).splitlines()[-2:] == [text.splitlines()[-1], rule]
 
 
-def test_remedy_is_not_persisted_when_saved_file_lacks_chain():
+def test_suggested_rule_is_marked_temporary_when_nftables_conf_lacks_the_chain():
     saved = "= nft /etc/nftables.conf\ntable inet other {\nchain input {\ntable ip filter {\nchain input {\n"
     assert suggest_remedy(load_captured_firewall("mixed").tables, make_packet("tcp 23"), saved).endswith(
         f"accept{NOT_PERSISTENT_COMMENT}"
     )
 
 
-def test_joined_remedies_put_comment_after_last_command():
+def test_chaining_suggested_commands_moves_shell_comment_to_end_of_line():
     assert (
         join_remedies([f"a{NOT_PERSISTENT_COMMENT}", "b", "see `c`"])
         == f"see `c`; then: a && b{NOT_PERSISTENT_COMMENT}"
@@ -289,7 +291,7 @@ def test_joined_remedies_put_comment_after_last_command():
         ("firewalld", ""),
     ],
 )
-def test_port_restriction_gives_command_for_ufw_but_not_firewalld(name, command):
+def test_command_to_restrict_port_to_fleet_addresses_is_offered_for_ufw_not_firewalld(name, command):
     assert format_restrict_command(load_captured_firewall(name), [("udp", 4789)], ["10.0.0.0/30"]) == command
 
 

@@ -48,7 +48,7 @@ def decode_event(data):
         (CAPTURED, 4),
     ],
 )
-def test_leave_event_uses_engine_clock_and_ipv4_mapped_vtep(answer, time):
+def test_serf_leave_event_carries_dockers_lamport_time_and_ipv4_mapped_host_address(answer, time):
     """No engine takes the IPv4-mapped form of the VTEP for its own address."""
     streams = [ScriptedStream(answer[:-1], answer[-1:]), ScriptedStream(b""), ScriptedStream(b"")]
     announce_departed_endpoints(iter(streams).__next__, [DEPARTED_ENDPOINT])
@@ -70,13 +70,13 @@ def test_leave_event_uses_engine_clock_and_ipv4_mapped_vtep(answer, time):
         (b"\x04" + pack({"EventLTime": -1}), "has no clock of events"),
     ],
 )
-def test_serf_state_without_event_clock_raises_gossip_error(state, why):
+def test_serf_reply_without_valid_lamport_time_raises_gossip_error(state, why):
     with pytest.raises(GossipError) as caught:
         announce_departed_endpoints(lambda: ScriptedStream(make_push_pull_reply(state)), [DEPARTED_ENDPOINT])
     assert caught.value.message == f"the gossip answer {why}"
 
 
-def test_leave_is_announced_for_endpoint_and_on_demand_entry():
+def test_leave_event_is_sent_for_both_real_endpoint_id_and_dockers_placeholder_id():
     streams = [ScriptedStream(make_push_pull_reply(SERF_STATE)), ScriptedStream(b""), ScriptedStream(b"")]
     opened = iter(streams)
     announce_departed_endpoints(lambda: next(opened), [DEPARTED_ENDPOINT])

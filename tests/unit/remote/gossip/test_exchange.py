@@ -34,7 +34,7 @@ class ScriptedStream:
         self.closed = True
 
 
-def test_exchange_pulls_and_pushes_members_and_closes_stream():
+def test_gossip_push_pull_receives_and_sends_member_lists_and_closes_connection():
     a, b = (Memberlist(n, IPv4Address(f"10.0.0.{i}")) for i, n in enumerate("ab", 1))
     stream = GossipStream(a, piece=7)
     assert exchange_members(stream) == a.members()
@@ -43,7 +43,7 @@ def test_exchange_pulls_and_pushes_members_and_closes_stream():
     assert a.seen() == ["b"]
 
 
-def test_read_only_exchange_pushes_no_members():
+def test_reading_gossip_member_list_sends_no_members_to_docker():
     stream = ScriptedStream(encode_push_pull(()))
     assert exchange_members(stream) == ()
     assert (stream.sent, stream.timeout, stream.closed) == (encode_push_pull(()), PUSH_PULL_SECONDS, True)

@@ -61,13 +61,13 @@ def make_views(**seen):
         "strangers don't count", "order of the fleet",
     ],
 )  # fmt: skip
-def test_views_yield_partitions_and_unseen_peers(views, groups, missing):
+def test_gossip_partitions_and_missing_peers_are_derived_from_each_hosts_member_list(views, groups, missing):
     assert find_gossip_partitions(views) == groups
     if missing is not None:
         assert find_unseen_peers(views) == missing
 
 
-def test_remedy_sends_self_reported_records_of_unseen_peers():
+def test_gossip_repair_sends_each_host_its_missing_peers_as_they_describe_themselves():
     views = make_views(a="b", b="a", c="")
     member_c = views["c"].members[0]
     assert plan_member_pushes(views) == {
@@ -77,13 +77,13 @@ def test_remedy_sends_self_reported_records_of_unseen_peers():
     }
 
 
-def test_remedy_revives_dead_member_with_higher_incarnation():
+def test_gossip_repair_overrides_dead_member_by_alive_entry_with_higher_incarnation():
     assert plan_member_pushes(make_views(a="!b", b="a")) == {
         "a": (GossipMember("b", make_address("b"), 7946, 5, ALIVE),)
     }
 
 
-def test_remedy_omits_member_missing_from_own_view():
+def test_gossip_repair_does_not_announce_host_that_is_absent_from_its_own_member_list():
     views = {
         "a": GossipView(make_address("a"), ()),
         "b": GossipView(make_address("b"), (GossipMember("b", make_address("b"), 1, 1, ALIVE),)),

@@ -39,7 +39,7 @@ def test_missing_extra_key_files_are_skipped(connect, tmp_path):
     assert connection.connect_kwargs["key_filename"] == [str(tmp_path / "first"), str(existing_key)]
 
 
-def test_inline_ssh_config_resolves_only_explicit_jump_hosts(connect):
+def test_ssh_config_used_as_inventory_resolves_named_jump_host_but_adds_no_other_jump(connect):
     text = "Host first\n  HostName 192.0.2.1\n  User jump\nHost *\n  ProxyJump other\n"
     last = connect(jump="first", ssh_config=text).gateway
     assert (last.host, last.user) == ("192.0.2.1", "jump")

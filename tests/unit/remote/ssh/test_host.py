@@ -168,7 +168,7 @@ def test_command_exiting_before_reading_stdin_reports_output(any_host):
         any_host.do(change_script("echo the disk is full; exit 1", stdin=bytes(8 << 20)))
 
 
-def test_write_to_exited_engine_relay_reports_missing_programs(ssh, bare):
+def test_writing_to_remote_docker_socket_reports_that_host_lacks_perl_and_docker_cli(ssh, bare):
     server = Sshd(programs=bare)
     with (
         closing_servers(server),
@@ -183,7 +183,7 @@ def test_write_to_exited_engine_relay_reports_missing_programs(ssh, bare):
 PRINT_PARENT_PID = change_script("echo $PPID")
 
 
-def test_failed_change_skips_rest_of_batch_but_not_next_batch(any_host, tmp_path):
+def test_failed_command_skips_rest_of_its_batch_while_next_batch_still_runs(any_host, tmp_path):
     with pytest.raises(CommandFailed, match="exit code 3"):
         list(any_host.do_all([change_script("exit 3"), change_script(': > "$1"', str(tmp_path / "late"))]))
     results = any_host.do_all([change_script("cat", stdin=text) for text in (b"a", b"b")])
@@ -191,7 +191,7 @@ def test_failed_change_skips_rest_of_batch_but_not_next_batch(any_host, tmp_path
     assert not (tmp_path / "late").exists()
 
 
-def test_changes_are_pipelined_and_unread_results_are_discarded(ssh, tmp_path):
+def test_batched_commands_run_without_awaiting_caller_and_unread_output_is_discarded(ssh, tmp_path):
     server = Sshd()
     with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         results = host.do_all([change_script('echo old; : > "$1"', str(tmp_path / name)) for name in "ab"])
@@ -243,7 +243,7 @@ def test_port_relay_falls_back_to_bash_without_perl(ssh, echo, bare):
             host.stream(*closed.getsockname())
 
 
-def test_port_access_without_forwarding_or_relay_fails_with_remedy(ssh, echo, bare):
+def test_reaching_remote_port_without_ssh_forwarding_perl_or_bash_fails_with_hint(ssh, echo, bare):
     server = Sshd(forwards=False, programs=bare)
     with closing_servers(server), open_host(ssh(server, known=[server])) as host:
         store = ConsulHttp(lambda: host.stream("127.0.0.1", echo), "Consul on host1")

@@ -64,7 +64,7 @@ def test_revoked_host_key_is_refused_even_when_known(tmp_path, hosts, accept):
     assert caught.value.exit_code == 3
 
 
-def test_new_host_key_is_appended_on_own_line_after_marker_lines(tmp_path):
+def test_new_host_key_is_saved_to_known_hosts_that_ends_in_unterminated_ca_line(tmp_path):
     server, file = Sshd(), tmp_path / "known_hosts"
     file.write_text(f"@revoked other {PUBLIC_KEY}\n@cert-authority * {PUBLIC_KEY}")
     with closing_servers(server):

@@ -44,7 +44,7 @@ def read_all(stream, size=7):
 
 
 @given(st.binary(max_size=300), st.binary(max_size=300), st.integers(1, 50))
-def test_output_after_marker_arrives_intact_in_any_chunk_size(noise, answer, step):
+def test_login_banner_is_skipped_and_command_output_arrives_intact_in_any_chunk_size(noise, answer, step):
     mark = make_mark()
     data = noise + f"{mark}\n".encode() + answer
     channel = FakeChannel(*(data[i : i + step] for i in range(0, len(data), step)))
@@ -55,7 +55,7 @@ def test_output_after_marker_arrives_intact_in_any_chunk_size(noise, answer, ste
 
 
 @pytest.mark.parametrize("said", [b"", b"This account is currently not available.\n", b"overweave-12\\\n"])
-def test_missing_marker_raises_with_shell_output(said):
+def test_shell_exiting_before_start_of_output_marker_raises_error_quoting_its_output(said):
     with pytest.raises(ConnectionProblem) as caught:
         NoiseSkippingStream(FakeChannel(*filter(None, [said])), "m\\\\", make_noise_error).recv(10)
     assert str(caught.value) == f"odd: {said!r}"
@@ -76,7 +76,7 @@ def test_stream_reports_eof_only_after_buffer_is_drained():
     assert stream.eof_received
 
 
-def test_stream_after_marker_is_readable_through_makefile():
+def test_output_following_login_banner_can_be_read_as_a_file_object():
     stream = NoiseSkippingStream(FakeChannel(b"noise\nm\nHTTP/1.1 200 OK\r\nrest"), "m", make_noise_error)
     with SizeLimitedStream(stream).makefile("rb") as file:
         assert file.readline() == b"HTTP/1.1 200 OK\r\n"

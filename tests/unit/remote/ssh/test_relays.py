@@ -19,7 +19,7 @@ from overweave.remote.ssh.relays import (
 
 @pytest.mark.parametrize("sudo", [(), ("sudo", "-k", "-S", "-p", "", "--")])
 @pytest.mark.parametrize("perl", [True, False])
-def test_engine_dial_uses_perl_relay_or_falls_back_to_docker_cli(sudo, perl):
+def test_remote_docker_socket_is_reached_through_perl_or_else_docker_dial_stdio(sudo, perl):
     perl_command = (
         *sudo,
         PERL,

@@ -57,7 +57,7 @@ def test_connection_hops_follow_openssh_config_rules(home, text, expected):
     assert list_hops(make_connection(text)) == expected
 
 
-def test_inventory_user_and_port_override_ssh_config_and_affect_match(home):
+def test_inventory_user_and_port_override_ssh_config_and_user_selects_match_blocks(home):
     (home / "config").write_text("Match user ops\n Port 2222\nHost *\n User other\n Port 22")
     assert list_hops(make_connection("", user="ops")) == ["ops@web1:2222"]
     assert list_hops(make_connection("", user="ops", port=23)) == ["ops@web1:23"]

@@ -64,7 +64,7 @@ def test_any_received_data_resets_silence_timer(ends):
             continue
 
 
-def test_silence_limit_on_reads_does_not_apply_before_login(ends):
+def test_inactivity_timeout_on_reads_does_not_apply_before_ssh_login(ends):
     watched, _ = ends
     for _ in range(2 * round(LIMIT / LOOK)):
         with pytest.raises(TimeoutError):
@@ -77,7 +77,7 @@ def test_send_times_out_when_peer_reads_nothing(ends):
         send_for_ever(watched)
 
 
-def test_silence_error_has_errno_and_text_for_paramiko():
+def test_inactivity_timeout_error_has_errno_and_message_arguments_that_paramiko_expects():
     number, text = Silence("no answer").args
     assert f"{text} ({number:d})" == f"no answer ({number})"
 

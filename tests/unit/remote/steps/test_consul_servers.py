@@ -156,7 +156,7 @@ def capture_error(call, kind=OverweaveError):
     return str(caught.value)
 
 
-def test_await_agent_requires_server_to_vote_and_catch_up(fleet):
+def test_waiting_for_consul_server_succeeds_only_once_it_is_a_caught_up_raft_voter(fleet):
     fleet.quorum.written = {"a": 120, "b": 120}
     wait = AwaitAgent("b", "why", ("a",), votes=True)
     fleet.do(wait)
@@ -173,7 +173,7 @@ def test_await_agent_requires_server_to_vote_and_catch_up(fleet):
     )
 
 
-def test_awaiting_client_agent_times_out_while_agent_is_server(fleet):
+def test_waiting_for_consul_agent_to_become_client_times_out_while_it_is_still_a_server(fleet):
     fleet.do(AwaitAgent("c", "why", ("a",)))
     message = capture_error(lambda: fleet.do(AwaitAgent("b", "why", ("a",))), DeadlineExceeded)
     assert message.startswith("b: after 30 s its agent is still a server\n")
@@ -185,7 +185,7 @@ def test_agent_with_stale_catalog_id_is_reregistered(fleet):
     assert fleet.quorum.anew == [("b", "id-b")]
 
 
-def test_await_agent_fails_immediately_on_crash_loop(fleet):
+def test_waiting_for_consul_agent_fails_immediately_if_it_is_crash_looping(fleet):
     fleet.quorum.gone.add("b")
     inspected = {"Name": "/consul", "Id": "1", "RestartCount": 3}
     fleet.hosts["b"].engine.container = lambda name: inspected
@@ -218,7 +218,7 @@ def test_retiring_server_unknown_to_raft_only_deletes_raft_data(fleet):
     assert fleet.volume("c") == ["node-id"]
 
 
-def test_retire_times_out_and_keeps_data_when_no_server_responds(fleet):
+def test_removing_consul_server_times_out_and_keeps_its_data_when_no_server_responds(fleet):
     fleet.quorum.gone |= {"a", "b"}
     assert capture_error(
         lambda: fleet.do(RetireServer("b", "why", "id-b", "b", ("a",))), DeadlineExceeded
@@ -234,7 +234,7 @@ def test_remove_peer_drops_server_from_quorum_idempotently(fleet):
         assert (fleet.quorum.votes, fleet.quorum.left) == ({"a": True}, {"b"})
 
 
-def test_forget_quorum_deletes_raft_data_and_tolerates_missing_volume(fleet):
+def test_resetting_consul_server_deletes_its_raft_data_and_tolerates_missing_volume(fleet):
     fleet.do(ForgetQuorum("b", "why"))
     assert fleet.volume("b") == ["node-id"]
     (fleet.hosts["c"].root / "volume").rename(fleet.hosts["c"].root / "gone")

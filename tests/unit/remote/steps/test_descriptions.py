@@ -399,7 +399,9 @@ STEPS = [
 
 
 @pytest.mark.parametrize(("step", "text", "restarts", "destructive"), STEPS)
-def test_each_step_has_expected_description_restarts_and_destructive_flag(step, text, restarts, destructive):
+def test_each_plan_step_states_what_it_does_what_it_restarts_and_if_it_is_destructive(
+    step, text, restarts, destructive
+):
     assert str(step) == text or text is None
     assert (step.restarts, step.destructive) == (restarts, destructive)
 

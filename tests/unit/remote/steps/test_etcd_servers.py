@@ -56,7 +56,7 @@ REMOVE = RemoveMember("host1", "why", "b2", "host2", "10.0.0.2:2380")
 
 
 @pytest.mark.parametrize("how", [{}, {"refuses": 3}, {"loses": True}], ids=["at once", "later", "unheard"])
-def test_member_change_applies_once_despite_refusals_or_lost_reply(how):
+def test_etcd_member_is_added_or_removed_exactly_once_despite_errors_or_lost_reply(how):
     assert list(run_step(ADD, FlakyEtcd(**how)).urls.values())[2:] == ["https://10.0.0.3:2380"]
     assert list(run_step(REMOVE, FlakyEtcd(**how)).urls) == ["a1"]
 

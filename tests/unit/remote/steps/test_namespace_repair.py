@@ -132,7 +132,7 @@ def test_vxlan_removal_refuses_device_with_address_or_bridge(kernel, answers):
     assert kernel.calls() == []
 
 
-def test_docker_namespace_is_removed_with_bridged_vxlan_device(kernel):
+def test_leftover_overlay_namespace_is_deleted_even_if_its_vxlan_device_is_in_a_bridge(kernel):
     (kernel.folder / "1-a").touch()
     kernel.says(detail=LEFTOVER_LINK.replace("state DOWN", "master br0 state DOWN"))
     make_vxlan_removal(f"{DOCKER_NETNS_FOLDER}/1-a", with_namespace=True).run(make_context(kernel))
@@ -141,7 +141,7 @@ def test_docker_namespace_is_removed_with_bridged_vxlan_device(kernel):
 
 
 @pytest.mark.parametrize("why", ["container", "no-nsenter", "no-veth"])
-def test_occupied_or_uninspectable_namespace_is_kept(kernel, why):
+def test_network_namespace_is_not_deleted_if_it_has_containers_or_cannot_be_inspected(kernel, why):
     (kernel.folder / "1-a").touch()
     if why == "container":
         kernel.says(veth="8: veth0@if7: <UP>\n")

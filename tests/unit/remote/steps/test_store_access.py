@@ -20,7 +20,7 @@ def hosts(tmp_path):
     return FakeFleet(tmp_path)
 
 
-def test_grant_access_admits_agent_and_engine_tokens_and_sets_gossip_key(hosts):
+def test_consul_acl_setup_authorizes_agent_and_docker_tokens_and_sets_gossip_key(hosts):
     for _ in range(2):
         hosts.do(GrantAccess("a", "why", FLEET_CREDENTIALS))
     assert hosts.store.admits(FLEET_CREDENTIALS.agent)
@@ -28,7 +28,7 @@ def test_grant_access_admits_agent_and_engine_tokens_and_sets_gossip_key(hosts):
     assert hosts.store.key == FLEET_CREDENTIALS.gossip
 
 
-def test_grant_access_times_out_on_unknown_management_token(hosts):
+def test_consul_acl_setup_times_out_when_consul_does_not_know_management_token(hosts):
     other = Credentials(
         FLEET_CREDENTIALS.gossip, FLEET_CREDENTIALS.agent, FLEET_CREDENTIALS.engine, Secret("another")
     )
@@ -39,6 +39,6 @@ def test_grant_access_times_out_on_unknown_management_token(hosts):
     assert not hosts.store.admits(FLEET_CREDENTIALS.agent)
 
 
-def test_engine_acl_covers_docker_keys_and_agent_acl_has_no_key_rules(hosts):
+def test_consul_acl_gives_docker_access_to_its_kv_prefix_and_agents_no_kv_access(hosts):
     assert "docker/" in ENGINE_RULES
     assert "key" not in AGENT_RULES

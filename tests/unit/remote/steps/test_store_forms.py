@@ -140,7 +140,7 @@ def test_remove_service_deletes_unit_and_data_idempotently(place):
     assert f"stop {UNIT}" in place.log
 
 
-def test_move_to_service_copies_store_data_and_keeps_original(place):
+def test_switching_consul_from_container_to_systemd_copies_its_data_and_keeps_original(place):
     write_store_data(place.volume)
     (place.data / "old").mkdir(parents=True)
     place.do(MoveStore("h", "why", "service"))
@@ -153,7 +153,7 @@ def test_move_to_service_copies_store_data_and_keeps_original(place):
     assert (place.volume / "raft/raft.db").read_text() == "all of it"
 
 
-def test_move_to_container_copies_store_data_and_keeps_original(place):
+def test_switching_consul_from_systemd_to_container_copies_its_data_and_keeps_original(place):
     write_store_data(place.data)
     place.volume.mkdir()
     (place.volume / "old").touch()
@@ -164,7 +164,7 @@ def test_move_to_container_copies_store_data_and_keeps_original(place):
 
 
 @pytest.mark.parametrize("to", ["service", "container"])
-def test_store_move_without_volume_fails_and_keeps_data(place, to):
+def test_switching_consul_between_container_and_systemd_fails_safely_without_data_volume(place, to):
     """Nothing else on the host may be touched either."""
     (place.host.root / "bin/docker").write_text("#!/bin/sh\n")
     write_store_data(place.data)
@@ -173,7 +173,7 @@ def test_store_move_without_volume_fails_and_keeps_data(place, to):
     assert (place.data / "raft/raft.db").exists()
 
 
-def test_quorum_recovery_and_reset_use_service_data_folder(place):
+def test_raft_recovery_and_reset_use_host_data_folder_when_consul_runs_under_systemd(place):
     write_store_data(place.data)
     place.do(RecoverQuorum("h", "why", "id", "10.0.0.1:8300", "service"))
     assert '"address": "10.0.0.1:8300"' in (place.data / "raft/peers.json").read_text()

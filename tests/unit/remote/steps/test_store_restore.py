@@ -35,7 +35,7 @@ def save_marked_snapshot(store):
     return store.save()
 
 
-def test_restore_replaces_data_without_waiting_for_registered_engines(hosts):
+def test_snapshot_restore_replaces_data_and_does_not_wait_if_docker_hosts_are_registered(hosts):
     older = FakeStore()
     older.hold(NODES + NODE, "s1")
     hosts.store.put("t/later", b"2")
@@ -44,14 +44,14 @@ def test_restore_replaces_data_without_waiting_for_registered_engines(hosts):
     assert hosts.clock.pauses == []
 
 
-def test_restore_registers_recreated_server_under_current_id(hosts):
+def test_snapshot_restore_replaces_outdated_consul_node_id_in_catalog_with_current_id(hosts):
     older = FakeStore()
     older.register_anew("h", "another-id", "127.0.0.1")
     hosts.do(make_restore_step(save_marked_snapshot(older)))
     assert [node.id for node in facts.fetch_catalog_nodes(hosts.store)] == [FakeStore.ID]
 
 
-def test_restore_stops_waiting_for_unregistered_engine(hosts):
+def test_snapshot_restore_finishes_after_timeout_if_docker_host_never_registers_again(hosts):
     # A key that no session holds is one that the snapshot has brought, not the engine.
     hosts.store.put(NODES + NODE, b"")
     hosts.do(make_restore_step(save_marked_snapshot(hosts.store), a=NODE))
@@ -116,7 +116,7 @@ def make_restore_keys_step(keys=BACKUP_KEYS, **engines):
     return RestoreKeys("a", "why", "of yesterday", keys, engines)
 
 
-def test_key_restore_writes_only_differences_in_dependency_order(hosts):
+def test_restoring_kv_backup_writes_only_changed_keys_in_dependency_order(hosts):
     hosts.store = RecordingStore()
     for key, value in (
         (f"{NETWORKS_PREFIX}later", b"1"),
@@ -141,14 +141,14 @@ def test_key_restore_writes_only_differences_in_dependency_order(hosts):
     assert hosts.clock.pauses == []
 
 
-def test_key_restore_retries_after_concurrent_engine_writes(hosts):
+def test_restoring_kv_backup_retries_keys_that_docker_changed_concurrently(hosts):
     hosts.store = RecordingStore((MASK_KEY, b"1"), (f"{NETWORKS_PREFIX}n", b"2"))
     hosts.do(make_restore_keys_step())
     assert hosts.store.tree("docker/") == BACKUP_KEYS
     assert ("a", "2 keys have changed in the meantime: try again") in hosts.said
 
 
-def test_key_restore_fails_when_engines_keep_writing(hosts):
+def test_restoring_kv_backup_fails_when_docker_keeps_overwriting_keys(hosts):
     hosts.store = RecordingStore(*((MASK_KEY, b"%d" % n) for n in range(100)))
     assert capture_error(lambda: hosts.do(make_restore_keys_step({MASK_KEY: b"mask"})), StoreError) == (
         "a: the store still differs from the backup after 5 tries: engines keep writing to it\n"
@@ -156,13 +156,13 @@ def test_key_restore_fails_when_engines_keep_writing(hosts):
     )
 
 
-def test_key_restore_warns_about_unregistered_engine(hosts):
+def test_restoring_kv_backup_warns_when_docker_host_does_not_register_in_store_again(hosts):
     hosts.do(make_restore_keys_step(a=NODE))
     assert sum(hosts.clock.pauses) == pytest.approx(REGISTERED_SECONDS)
     assert ("a", f"warning: the engine is not registered after {REGISTERED_SECONDS:g} s") in hosts.said
 
 
-def test_key_restore_succeeds_in_last_round(hosts):
+def test_restoring_kv_backup_succeeds_when_only_last_allowed_attempt_has_no_conflict(hosts):
     hosts.store = RecordingStore(*((MASK_KEY, b"%d" % n) for n in range(MAX_RESTORE_ROUNDS - 1)))
     hosts.do(make_restore_keys_step({MASK_KEY: b"mask"}))
     assert hosts.store.tree("docker/") == {MASK_KEY: b"mask"}

@@ -115,7 +115,7 @@ def test_join_is_not_attempted_when_token_source_is_no_manager(hosts):
     assert "joining the swarm" not in hosts.engine("b").calls
 
 
-def test_join_continuing_after_engine_timeout_is_awaited(hosts):
+def test_swarm_join_that_times_out_in_docker_but_completes_in_background_succeeds(hosts):
     hosts.begin()
     hosts.engine("b").joins_late = 5
     hosts.do(hosts.join("b"))
@@ -329,7 +329,7 @@ def test_remove_node_fails_for_manager(hosts):
     )
 
 
-def test_swarm_takeover_demotes_other_managers(hosts):
+def test_force_new_cluster_demotes_all_other_managers(hosts):
     hosts.begin()
     hosts.do(hosts.join("b", manager=True), hosts.join("c"))
     hosts.engine("b").swarm.lose(hosts.member("b").node)
@@ -357,7 +357,7 @@ class LeaderlessEngine(FakeEngine):
         return super().nodes()
 
 
-def test_swarm_takeover_times_out_without_leader(tmp_path):
+def test_force_new_cluster_times_out_if_node_never_becomes_leader(tmp_path):
     hosts = SwarmHosts(tmp_path, LeaderlessEngine)
     hosts.begin()
     assert capture_error_text(lambda: hosts.do(TakeOverSwarm("a", "why", "10.0.0.1")), DeadlineExceeded) == (
@@ -366,7 +366,7 @@ def test_swarm_takeover_times_out_without_leader(tmp_path):
     )
 
 
-def test_swarm_takeover_refuses_engine_outside_swarm(hosts):
+def test_force_new_cluster_is_refused_on_host_that_has_left_the_swarm(hosts):
     hosts.begin()
     hosts.do(LeaveSwarm("a", "why"))
     assert capture_error_text(lambda: hosts.do(TakeOverSwarm("a", "why", "10.0.0.1")), EngineError) == (
@@ -376,7 +376,7 @@ def test_swarm_takeover_refuses_engine_outside_swarm(hosts):
     assert not hosts.member("a").there
 
 
-def test_swarm_takeover_fails_on_worker(hosts):
+def test_force_new_cluster_fails_on_worker_node(hosts):
     hosts.begin()
     hosts.do(hosts.join("b"))
     message = capture_error_text(lambda: hosts.do(TakeOverSwarm("b", "why", "10.0.0.2")), EngineError)
@@ -510,7 +510,7 @@ def locked(hosts):
     return hosts
 
 
-def test_unlock_reads_key_from_other_manager_and_restarts_boot_unit(locked):
+def test_swarm_unlock_fetches_key_from_other_manager_and_reruns_boot_recovery_service(locked):
     assert (locked.member("b").state, locked.member("b").there) == ("locked", True)
     locked.do(UnlockSwarm("b", "why", "a"))
     assert locked.member("b").manager

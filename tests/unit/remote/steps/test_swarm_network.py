@@ -54,19 +54,19 @@ class LossyGossip:
         return sorted(self.restarted)
 
 
-def test_no_anchor_restarts_when_gossip_loses_nothing():
+def test_no_helper_container_is_restarted_when_all_hosts_already_know_all_their_names():
     assert LossyGossip().spread() == []
 
 
-def test_anchor_missed_by_gossip_restarts_until_known():
+def test_helper_container_unknown_to_another_host_is_restarted_until_gossip_spreads_it():
     assert LossyGossip(b=1, d=2).spread() == ["anchor-b", "anchor-d", "anchor-d"]
 
 
-def test_anchor_restarts_stop_without_error_at_round_limit():
+def test_restarting_helper_container_to_spread_its_name_stops_quietly_at_retry_limit():
     assert LossyGossip(b=99).spread() == ["anchor-b"] * MAX_REJOIN_ROUNDS
 
 
-def test_no_anchor_restarts_for_engine_missing_most_anchors():
+def test_helper_containers_are_not_restarted_for_a_host_that_lacks_most_of_their_names():
     assert LossyGossip(b=1, c=1, d=1).spread() == []
 
 
@@ -74,7 +74,7 @@ def test_no_anchor_restarts_for_engine_missing_most_anchors():
     ("heard", "joined", "waited"),
     [(0, 30, 0), (30, 0, 0), (12, 30, 12), (45, 30, 45), (99, 99, FULL_SYNC_SECONDS)],
 )
-def test_await_gossip_waits_while_hanging_join_is_unknown_to_peer(heard, joined, waited):
+def test_deployment_waits_until_slow_node_joins_ingress_network_or_all_peers_know_it(heard, joined, waited):
     """Host a has ``heard`` of b, and b has ``joined`` the ingress network, after so many seconds."""
     clock = FakeClock()
     started = clock.monotonic()

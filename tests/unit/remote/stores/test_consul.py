@@ -32,7 +32,7 @@ def get_spec_digest(container):
     return container["Labels"][SPEC_LABEL]
 
 
-def test_consul_container_spec_matches_expected_fields():
+def test_consul_container_has_host_network_read_only_config_and_minimal_capabilities():
     found = make_store_container()
     assert found == {
         "Image": "consul:1.8.7",
@@ -61,14 +61,14 @@ def test_consul_container_spec_matches_expected_fields():
     }
 
 
-def test_spec_digest_is_stable_across_releases():
+def test_config_hash_of_consul_container_is_stable_across_releases():
     assert get_spec_digest(make_store_container()) == "d579ef2a548601aa"
 
 
 THREE_SERVERS = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 
 
-def test_single_server_config_matches_expected_settings():
+def test_single_consul_server_bootstraps_alone_with_mutual_tls_and_default_deny_acl():
     assert build_config_dict() == {
         "server": True,
         "bootstrap_expect": 1,
@@ -138,7 +138,7 @@ def test_required_and_exposed_consul_ports_depend_on_server_count():
     assert not three_servers["tcp", 8300].everywhere
 
 
-def test_spec_digest_changes_only_when_settings_change():
+def test_config_hash_of_consul_container_changes_only_when_settings_change():
     others = [
         make_store_container(replace(STORE, image="consul:1.9")),
         make_store_container(replace(STORE, port=8500)),
@@ -153,7 +153,7 @@ def test_spec_digest_changes_only_when_settings_change():
     )
 
 
-def test_adding_fourth_server_keeps_spec_digest():
+def test_adding_fourth_consul_server_keeps_config_hash_of_existing_containers():
     three = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
     assert render_config(servers=three) != render_config(servers=(*three, "10.0.0.14"))
     assert get_spec_digest(make_store_container(servers=three)) == get_spec_digest(
@@ -168,7 +168,7 @@ def test_engine_store_url_uses_consul_scheme():
     assert format_store_url("10.0.0.11", 9501) == "consul://10.0.0.11:9501"
 
 
-def test_config_for_tokenless_engines_exposes_http_and_allows_by_default():
+def test_consul_exposes_http_and_allows_by_default_while_docker_hosts_lack_acl_token():
     open_ = json.loads(
         consul.render_config(STORE, address="10.0.0.11", servers=("10.0.0.11",), server=True, strangers=True)
     )

@@ -35,7 +35,7 @@ def test_user_options_are_merged_but_cannot_disable_v2_api():
     assert (settings["heartbeat-interval"], settings["enable-v2"]) == (200, True)
 
 
-def test_container_spec_depends_on_own_address_not_server_list():
+def test_etcd_container_definition_changes_with_own_ip_but_not_with_cluster_members():
     three_servers = etcd.build_container_spec(STORE, etcd.render_config(STORE, name="host1", servers=SERVERS))
     single_server = etcd.build_container_spec(
         STORE, etcd.render_config(STORE, name="host1", servers={"host1": "10.0.0.1"})

@@ -70,7 +70,7 @@ class BackupMetadata:
 
     @property
     def kind(self) -> str:
-        """The kind of store, as people write it."""
+        """The display name of the store that was backed up: "etcd" or "Consul"."""
         return "etcd" if self.etcd else Store().title
 
     @property
@@ -106,6 +106,8 @@ class Backup:
 
 
 def summarize_stored_networks(records: Records) -> tuple[BackedUpNetwork, ...]:
+    """Return the name, subnets, VNIs and endpoint count of each network in the store, for a backup's
+    metadata."""
     counts = Counter(endpoint.network for endpoint in records.endpoints)
     return tuple(
         BackedUpNetwork(
@@ -139,6 +141,8 @@ def build_etcd_backup(
 
 
 def _build_metadata(records: Records, index: int, **fields: Any) -> BackupMetadata:
+    """Build a backup's metadata from the engines and networks in the store, its revision ``index``, and the
+    other ``fields``."""
     return BackupMetadata(
         index=index,
         # The folder of the nodes is itself a key, without a colon.

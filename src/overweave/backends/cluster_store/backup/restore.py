@@ -31,8 +31,8 @@ from .save import apply_after_backup
 class RestoreResult:
     """The result of restoring the store from a backup.
 
-    ``before`` is the backup from before the restore, None if the store did not answer. ``repair`` is what
-    was repaired after the restore, and ``matrix`` the proof.
+    ``before`` is the backup from before the restore, None if the store did not answer. ``repair`` is what was
+    repaired afterwards, and ``matrix`` has the connectivity test's result for each pair of hosts.
     """
 
     plan: Plan
@@ -43,7 +43,7 @@ class RestoreResult:
 
     @property
     def is_healthy(self) -> bool:
-        """Whether the proof passed, and doctor finds the fleet healthy after the repair."""
+        """Whether the connectivity test passed, and `doctor` finds the hosts healthy after the repair."""
         return not self.matrix.failed and self.repair.after.healthy
 
 
@@ -54,6 +54,8 @@ def prepare_store_restore(
     Changes nothing.
 
     Raises `Refused`, or `FleetError` with several refusals, for everything that prevents the restore.
+
+    ``force`` allows losing unused networks, and restoring a backup from other hosts.
     """
     if session.fleet.store.external:
         raise Refused(
@@ -79,8 +81,8 @@ def restore_backup(
     save_backup: Callable[[Backup], Path],
     show_repair_plan: Callable[[Checkup, Plan], None],
 ) -> RestoreResult:
-    """Carry out a restore, repair what has joined or left since the backup as far as nothing has to stop for
-    it, and prove the overlay.
+    """Apply a restore plan, repair the records of containers that joined or left since the backup, and test
+    connectivity. Repairs that would stop something are not made.
 
     ``save_backup`` saves a backup of the current store and returns its path. ``show_repair_plan`` is passed
     on to doctor's repair.
@@ -102,6 +104,7 @@ def restore_backup(
 
 
 def _refuse_disruptive_repairs(plan: Plan) -> bool:
+    """Raise `UsageError` instead of confirming repairs that would briefly stop something."""
     raise UsageError(
         "some repairs would briefly stop something, and are left undone", hint="run `fab repair` for them"
     )

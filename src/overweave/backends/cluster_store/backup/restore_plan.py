@@ -95,6 +95,7 @@ def _select_keys_to_restore(backup: Backup) -> dict[str, bytes]:
 
 
 def _check_engines_ready(live: Live) -> Iterator[Finding]:
+    """Yield an error for each host whose Docker engine is stopped or has no cluster store."""
     for name, host in live.facts.hosts.items():
         if not host.running:
             seen, fix = "the engine is not running", "start it: `systemctl start docker`"
@@ -108,6 +109,7 @@ def _check_engines_ready(live: Live) -> Iterator[Finding]:
 
 
 def _check_consul_version(metadata: BackupMetadata, running_version: str) -> Iterator[Finding]:
+    """Yield an error if the backup is from a newer Consul than the running one."""
     current, wanted = _parse_minor_version(running_version), _parse_minor_version(metadata.consul)
     if current and wanted and wanted > current:
         yield error(
@@ -159,6 +161,7 @@ def _check_used_networks_kept(live: Live, metadata: BackupMetadata) -> Iterator[
 
 
 def _check_vni_conflicts(live: Live, metadata: BackupMetadata) -> Iterator[Finding]:
+    """Yield an error for each VXLAN id in use on a host that contradicts the backup's assignment."""
     owners = {vni: network for network in metadata.networks for vni in network.vnis}
     for host, live_host in live.hosts.items():
         for name, namespace in live_host.docker.items():
@@ -204,7 +207,8 @@ def _check_idle_networks_kept(live: Live, metadata: BackupMetadata) -> Iterator[
 
 
 def _check_backup_engines(live: Live, metadata: BackupMetadata) -> Iterator[Finding]:
-    """Report the backup's engines that are not on these hosts, as an error if that is true of all."""
+    """Report Docker engines that the backup lists and the fleet lacks: an error if all are missing, or else a
+    note."""
     fleet_engines = {f"{address}:{ENGINE_PORT}" for address in (*live.vteps.values(), *live.chosen.values())}
     foreign_engines = [engine for engine in metadata.engines if engine not in fleet_engines]
     if metadata.engines and len(foreign_engines) == len(metadata.engines):

@@ -52,6 +52,7 @@ def take_store_backup(session: Session) -> Backup:
     store = make_consul_client(session)
 
     def try_consistent_backup() -> Backup | None:
+        """Take a Consul snapshot with its metadata, or return None if the networks changed meanwhile."""
         # The description must list exactly the networks that are in the snapshot.
         before = store_records.parse_records(store.tree(store_records.ROOT_PREFIX))
         snapshot = store.save()

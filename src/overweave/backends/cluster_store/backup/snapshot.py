@@ -54,6 +54,7 @@ def read_snapshot(snapshot_data: bytes, prefix: str) -> SnapshotContents:
 
 
 def _read_records(file: BinaryIO) -> Iterator[tuple[int, Any]]:
+    """Yield the type and the decoded msgpack value of each entry in a Consul snapshot's state file."""
     with tarfile.open(mode="r:", fileobj=open_decompressed(file)) as tar:
         state = tar.extractfile(tar.getmember(STATE))
         assert state is not None

@@ -114,8 +114,8 @@ def check_address_reservations(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def _is_address_reserved(holds: Callable[[str], bool], address: str) -> bool:
-    """Return whether a pool has reserved an address. An address that the pool rejects as invalid counts as
-    reserved."""
+    """Return whether an address is allocated according to ``holds``, an address pool's lookup. An address
+    that the pool rejects as invalid counts as allocated."""
     try:
         return holds(address)
     except ValueError:

@@ -72,8 +72,9 @@ def check_gossip_answers(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_outdated_peer_entries(live: Live, places: Places) -> list[Fault]:
-    """Report engines that still expect an address on the host where it was before. These findings are only
-    informational: `forwarding.check_forwarding_entries` reports the error if traffic is broken.
+    """Report Docker engines that still map a container address to the host where it used to be. These
+    findings are only informational: `forwarding.check_forwarding_entries` reports the error if traffic is
+    broken.
 
     An engine that gets an ARP request for an address without a neighbour entry asks the gossip, and files the
     answer under the endpoint id "dummy". Two containers on one host are enough, since the engine has no

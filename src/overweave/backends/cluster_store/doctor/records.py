@@ -16,8 +16,8 @@ from overweave.remote.facts.store import records as store_records
 
 
 def gather_store_records(session: Session, live: Live) -> Live:
-    """Return the live state with the store's records added, and with what the engines report about containers
-    whose endpoints look stale."""
+    """Return the hosts' observed state, ``live``, extended by Docker's network data from the store, and by an
+    inspection of the containers whose endpoints look stale."""
     if live.facts.led_store is None:
         return live
     live = replace(
@@ -53,5 +53,6 @@ def check_value_sizes(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_unreadable_values(live: Live, places: Places) -> Iterator[Fault]:
+    """Warn about up to ten keys in the store whose values could not be parsed."""
     for key in live.records.unreadable[:10] if live.records else ():
         yield Fault(warning("store.values", f"the store's value of {key} can't be read, and was not checked"))

@@ -17,6 +17,7 @@ from overweave.remote.steps import abbreviate_names
 
 
 def check_store_leader(live: Live, places: Places) -> Iterator[Fault]:
+    """Report an error if Consul or etcd does not run, or has no leader."""
     store_facts = live.facts.store
     if live.facts.led_store:
         return

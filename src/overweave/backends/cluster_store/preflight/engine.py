@@ -32,6 +32,8 @@ def check_store_support(facts: FleetFacts) -> list[Finding]:
 
 
 def _check_host_store_support(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
+    """Yield an error if a host's Docker is missing, too new for a cluster store, built without it, or in
+    swarm mode."""
     store, engine = facts.fleet.store, host.engine
     offer = facts.docker_offers.get(host.name)
     if offer and offer.version and parse_docker_version(offer.version) >= FIRST_WITHOUT_A_STORE:
@@ -103,6 +105,8 @@ def check_engine_configs(facts: FleetFacts) -> list[Finding]:
 
 
 def _check_config_conflicts(host: HostFacts) -> Iterator[Finding]:
+    """Yield an error for each setting in a host's daemon.json or docker.service that would defeat the cluster
+    flags or a restart."""
     unit, settings = host.unit, host.daemon_json.settings
     if isinstance(unit, Absent):
         return
@@ -157,6 +161,7 @@ def parse_exec_start_flags(unit: DockerUnit) -> set[str]:
 
 
 def _split_words(text: str) -> list[str]:
+    """Split text as a shell would, or at whitespace if its quoting is broken."""
     try:
         return shlex.split(text)
     except ValueError:

@@ -41,6 +41,8 @@ def list_store_ports(facts: FleetFacts) -> tuple[RequiredPort, ...]:
 
 
 def _list_store_listeners(fleet: Fleet, versions_by_host: Mapping[str, str]) -> tuple[Listener, ...]:
+    """Return the ports at which etcd or Consul will listen. ``versions_by_host`` has the installed Consul
+    versions."""
     if fleet.store.is_etcd:
         return etcd.list_listeners(fleet.store, len(fleet.servers))
     versions = (
@@ -65,14 +67,16 @@ def check_foreign_store(facts: FleetFacts) -> list[Finding]:
 
 
 def _may_run_our_store(host: HostFacts) -> bool:
+    """Return whether Overweave's Consul or etcd runs on the host, or that can't be ruled out because Docker
+    is down."""
     store = store_agent.find_agent(host)
     # While the engine is down, nobody can say whose store it is.
     return (store is not None and store.running) or not host.running
 
 
 def _make_foreign_store_error(fleet: Fleet, ports_by_host: Mapping[str, Collection[Port]]) -> Finding:
-    """Build one finding for all hosts and ports. It advises leaving that store running, because stopping it
-    would end a company's service discovery."""
+    """Build one error for all hosts where somebody else's Consul or etcd holds the store's ports. It advises
+    leaving that running, because stopping it would end a company's service discovery."""
     taken = format_name_list(
         [str(port) for port in sorted({port for ports in ports_by_host.values() for port in ports})]
     )

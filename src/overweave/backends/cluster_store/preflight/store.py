@@ -54,8 +54,8 @@ def check_ssh_forwarding(facts: FleetFacts) -> list[Finding]:
 
 
 def check_no_foreign_engines(facts: FleetFacts, nodes: frozenset[str]) -> list[Finding]:
-    """Return an error, for a teardown, if engines that were not named use the store. ``nodes`` are the
-    fleet's own, as a deployment would choose them now."""
+    """Return an error, before a teardown, if Docker engines outside the given hosts use the store. ``nodes``
+    has the ``address:port`` that a deployment would now choose for each of the fleet's own engines."""
     # An engine is registered with the address that it advertised at the time.
     advertised_nodes = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
     foreign = sorted(facts.store.nodes - nodes - advertised_nodes) if facts.store else []
@@ -135,6 +135,8 @@ def check_store_kind(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _make_name_taken_error(name: str, container: str, *, has_several_hosts: bool) -> Finding:
+    """Build the error that somebody else's container on the host ``name`` has the name that the store's
+    needs."""
     message = f"a container named {container} exists that Overweave did not make"
     fix = f"rename it with `docker rename {container} other`"
     fix += "" if has_several_hosts else ", or choose another store host"
@@ -198,12 +200,14 @@ def _check_consul_installed(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _check_minimum_version(facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error for each host whose installed Consul is too old."""
     for name, version in facts.programs.items():
         if refused := check_store_version(facts.fleet.store.kind, version):
             yield error("store.version", refused.message, host=name, fix=refused.hint)
 
 
 def _check_version_skew(facts: FleetFacts) -> Iterator[Finding]:
+    """Warn if hosts have different minor versions of Consul, or yield an error if those are too far apart."""
     by_version = group_by_key((version, name) for name, version in facts.programs.items() if version)
     versions = sorted(by_version, key=_parse_version)
     if len({_parse_version(version)[:2] for version in versions}) < 2:

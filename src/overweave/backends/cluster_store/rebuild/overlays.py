@@ -65,7 +65,8 @@ def reconstruct_overlay(inputs: RebuildInputs, network_id: str) -> RebuiltOverla
 def _group_segments_by_subnet(
     inputs: RebuildInputs, network_id: str
 ) -> Iterable[list[tuple[OverlaySubnet, str]]]:
-    """Return, for each subnet of a network, the pairs of segment and reporting host."""
+    """Return, for each subnet of a network, each host's view of it (VNI and gateway) with that host's
+    name."""
     host_segments = (
         (s, host)
         for host, remembered in inputs.hosts.items()
@@ -106,8 +107,8 @@ RESTORE_BACKUP_HINT = "`fab store-restore FILE` puts a backup of the store back"
 
 
 def check_all_engines_named(inputs: RebuildInputs) -> list[Refused]:
-    """Return a refusal if engines of unnamed hosts take part in the overlay: their containers would be
-    missing."""
+    """Return a refusal if the gossip has running engines outside the hosts given to this command: the rebuilt
+    store would lack their containers."""
     fleet_addresses = {host.advertised for host in inputs.facts.hosts.values()}
     alive = {
         str(member.address) for view in inputs.facts.views.values() for member in view.members if member.alive
@@ -149,6 +150,8 @@ def check_overlay_conflicts(inputs: RebuildInputs, overlay: RebuiltOverlay) -> I
 
 
 def _parse_recorded_pools(value: bytes | None) -> set[IPv4Network]:
+    """Return the subnets in Docker's IPAM configuration from the store; none if it is missing. Raises
+    `ValueError`."""
     try:
         return keys.parse_ipam_pools(value) if value else set()
     except ValueError as e:
@@ -174,6 +177,7 @@ def _check_record_matches(overlay: RebuiltOverlay, network: NetworkRecord) -> It
 
 
 def _check_name_and_vni_clashes(overlay: RebuiltOverlay, network: NetworkRecord) -> Iterator[Refused]:
+    """Yield refusals if another ``network`` in the store has the name or a VNI of the overlay to rebuild."""
     remove_hint = (
         f"run `docker network rm {network.id[:12]}` on one host if no container uses it, {RERUN_HINT}"
     )

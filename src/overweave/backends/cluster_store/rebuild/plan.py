@@ -31,11 +31,12 @@ NO_RECORD_REASON = "containers use it, and the store has no record of it"
 def plan_missing_records(
     facts: FleetFacts, hosts: Mapping[str, LocalOverlayState], tree: Mapping[str, bytes]
 ) -> tuple[Plan, list[Refused]]:
-    """Return the plan that writes the missing records of overlays in use, and the refusals; at least one of
-    the two is empty.
+    """Plan writing the store keys that are missing for overlays in use. ``tree`` has the store's current
+    keys.
 
-    The plan overwrites only counts, and lists, which get longer. It removes an endpoint's record only if its
-    container has a new endpoint.
+    Return the plan, and the reasons to refuse it; at least one of the two is empty. The plan overwrites only
+    counts, and lists, which get longer. It removes an endpoint's key only if its container has a new
+    endpoint.
     """
     inputs = RebuildInputs(facts, hosts, tree, store_records.parse_records(tree))
     refused = check_all_engines_named(inputs)
@@ -143,6 +144,8 @@ def _plan_network_records(inputs: RebuildInputs, overlay: RebuiltOverlay) -> Ite
 def _describe_overlay_writes(
     overlay: RebuiltOverlay, missing: list[OverlayConnection], replaced: list[EndpointRecord], *, is_new: bool
 ) -> str:
+    """Describe for the plan which of an overlay's store entries are written and removed. ``is_new`` means
+    that the network's own entry is missing too."""
     vnis = ", ".join(f"{segment.subnet} with VNI {segment.vni}" for segment in overlay.segments)
     containers = abbreviate_names(f"{attachment} ({attachment.address})" for attachment in missing)
     count = f"{len(missing)} endpoint{'s' if len(missing) != 1 else ''}"
@@ -165,6 +168,7 @@ def _describe_overlay_writes(
 def _encode_endpoint_record(
     inputs: RebuildInputs, overlay: RebuiltOverlay, attachment: OverlayConnection
 ) -> bytes:
+    """Return the value that Docker keeps in the store for a container's endpoint on the overlay."""
     subnet = next(s.subnet for s in overlay.segments if IPv4Address(attachment.address) in s.subnet)
     return keys.encode_endpoint_record(attachment, subnet, inputs.facts.hosts[attachment.host].advertised)
 

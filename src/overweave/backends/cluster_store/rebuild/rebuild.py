@@ -88,11 +88,16 @@ def plan_start_and_rebuild(facts: FleetFacts, hosts: Mapping[str, LocalOverlaySt
 def write_lost_records(
     session: Session, context: StepContext, confirm: Callable[[Plan], bool]
 ) -> RebuildResult:
-    """Write missing records until none are left. ``confirm`` is that of `converge`."""
+    """Write the network and endpoint entries that the store has lost, planning again until none is missing.
+
+    ``confirm`` gets each plan first, may raise to stop, and returns whether it asked a person (see
+    `converge`).
+    """
     plan, facts = gather_and_plan_rebuild(session)
     done = Done()
 
     def plan_again() -> Plan:
+        """Gather fresh facts, and return the plan for the entries that the store still lacks."""
         nonlocal facts
         plan, facts = gather_and_plan_rebuild(session)
         return plan

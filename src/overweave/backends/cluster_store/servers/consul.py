@@ -62,6 +62,7 @@ def place_servers_on(fleet: Fleet, servers: Sequence[str]) -> Fleet:
 def list_servers_after_change(
     fleet: Fleet, cluster: StoreCluster, change: ServerSetChange
 ) -> tuple[str, ...]:
+    """Return the hosts that will run a store server once the change is applied."""
     current_hosts = {server.host for server in cluster.servers}
     return tuple(n for n in fleet.names if n in (current_hosts | {*change.add}) - {*change.remove})
 
@@ -147,8 +148,8 @@ def plan_store_steps_by_host(facts: FleetFacts) -> dict[str, list[Step]]:
 
 
 def make_registration_gate(facts: FleetFacts, hosts: Sequence[str], title: str) -> Stage:
-    """Build a stage that waits until the engines are registered again; if they aren't, the changes to these
-    hosts are undone."""
+    """Build a plan stage that waits until these hosts' Docker engines are listed in the store again; if they
+    aren't, the hosts are rolled back."""
     advertise, _ = choose_advertise_addresses(facts)
     nodes = {name: advertise[name].node for name in hosts}
     why = "its engine needs its agent" if len(hosts) == 1 else "their engines need their agents"
@@ -156,7 +157,8 @@ def make_registration_gate(facts: FleetFacts, hosts: Sequence[str], title: str) 
 
 
 def make_gated_stages(facts: FleetFacts, name: str, *steps: Step) -> list[Stage]:
-    """Return a guarded stage with one server's steps, followed by its registration gate."""
+    """Return two plan stages for the host ``name``: its steps, and a check that rolls them back unless its
+    Docker engine registers in the store again."""
     return [
         Stage(f"server {name}", steps, guarded=True),
         make_registration_gate(facts, (name,), f"gate of {name}"),
@@ -166,6 +168,8 @@ def make_gated_stages(facts: FleetFacts, name: str, *steps: Step) -> list[Stage]
 def _plan_server_addition(
     facts: FleetFacts, cluster: StoreCluster, name: str, steps: Sequence[Step], staying: Sequence[str]
 ) -> list[Stage]:
+    """Plan making the host ``name`` a Consul server with its deployment ``steps``, and waiting until it
+    votes. ``staying`` are the hosts whose running servers remain."""
     server = cluster.of(name)
     if not steps and server is not None and server.voter and server.alive:
         return []
@@ -177,6 +181,8 @@ def _plan_server_addition(
 def _plan_server_removal(
     facts: FleetFacts, cluster: StoreCluster, name: str, steps: Sequence[Step], staying: Sequence[str]
 ) -> list[Stage]:
+    """Plan turning the Consul server on the host ``name`` into a plain agent with its deployment ``steps``.
+    ``staying`` are the hosts whose running servers remain."""
     server = cluster.of(name)
     if server is None and not steps:
         return []
@@ -220,6 +226,7 @@ def check_has_leader(cluster: StoreCluster, recovery_hint: str = CONSUL_RECOVERY
 
 
 def _check_servers_in_fleet(cluster: StoreCluster, change: ServerSetChange) -> Iterator[Finding]:
+    """Yield an error for each store server outside the given hosts, except the one being removed as dead."""
     for server in cluster.servers:
         if not server.host and server != change.gone:
             state = "alive" if server.alive else "not alive"
@@ -234,6 +241,8 @@ def _check_servers_in_fleet(cluster: StoreCluster, change: ServerSetChange) -> I
 
 
 def _check_changed_hosts_ready(facts: FleetFacts, change: ServerSetChange) -> Iterator[Finding]:
+    """Yield an error for each host that gains or loses a server while its Docker is down or not on the
+    overlay."""
     for name in (*change.add, *change.remove):
         host = facts.hosts[name]
         if not host.running:

@@ -46,6 +46,8 @@ def summarize_servers(
     is an address with its port."""
 
     def make_server(member: etcd_facts.EtcdMember, answer: ServerState | str) -> Server:
+        """Build an etcd member's status. It is alive only if its ``answer`` is a healthy state, and not an
+        error text."""
         host = facts.host_at(member.address.rpartition(":")[0])
         alive = isinstance(answer, ServerState) and answer.healthy
         return Server(host, member.id, member.name, member.address, member.address == leader, True, alive)
@@ -77,7 +79,8 @@ def check_member_change(fleet: Fleet, cluster: StoreCluster, change: ServerSetCh
 
 
 def choose_coordinator_host(cluster: StoreCluster, change: ServerSetChange) -> str:
-    """Return the host whose server makes the change: the leader's, if it stays."""
+    """Return the host through whose etcd server members are added and removed: the leader's if it stays, or
+    else another running one."""
     staying = [s.host for s in cluster.servers if s.host and s.alive and s.host not in change.remove]
     return cluster.leading if cluster.leading in staying else next(iter(staying), "")
 
@@ -128,6 +131,7 @@ def plan_member_change(facts: FleetFacts, cluster: StoreCluster, change: ServerS
 
 
 def _make_remove_member_stage(coordinator: str, why: str, server: Server) -> Stage:
+    """Return the plan stage in which the host ``coordinator`` removes a server from etcd's member list."""
     step = RemoveMember(coordinator, why, server.id, server.name, server.address)
     return Stage(f"list without {server.host or server.name}", (step,))
 

@@ -19,9 +19,10 @@ def make_change(
     replace_by: str | None = None,
     gone: Collection[str] = (),
 ) -> Planned:
-    """Plan a change of the store's servers from the keyword arguments of 0.1.0.
+    """Plan adding, removing or replacing store servers, for runbooks written against Overweave 0.1.0.
 
-    ``add`` holds names with commas between them. "" stands for the best host, and None for no host.
+    ``add`` holds host names with commas between them. In ``add`` and ``replace_by``, "" lets Overweave choose
+    the host, and None means no host. ``gone`` has the names and addresses of a dead host.
     """
     return plan_change(
         session, wanted, build_request(add=add, remove=remove, replace_by=replace_by, gone=gone)

@@ -79,6 +79,7 @@ class StoreCluster:
         return next((server for server in self.servers if server.host == host), None)
 
     def is_alive(self, host: str) -> bool:
+        """Return whether this host has a store server that is alive."""
         return (server := self.of(host)) is not None and server.alive
 
 
@@ -104,6 +105,8 @@ def summarize_servers(
     by_id = {member.id: member for member in all_members if member.id}
 
     def make_server(peer: RaftPeer) -> Server:
+        """Build a Raft peer's status from Consul's gossip and, for a host of the fleet, its agent's own
+        answer."""
         host = facts.host_at(peer.address.rpartition(":")[0])
         agent = agents.get(host)
         member = by_id.get(peer.id)

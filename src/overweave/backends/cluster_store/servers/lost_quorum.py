@@ -89,6 +89,8 @@ def plan_recovery(facts: FleetFacts, cluster: StoreCluster, host: str) -> Plan:
 
 
 def _check_quorum_lost(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
+    """Yield an error if no recovery is needed, because the store has a leader or enough servers to elect
+    one."""
     if cluster.leader:
         yield error(
             "recover.leader",
@@ -132,6 +134,8 @@ def _check_surviving_server(fleet: Fleet, cluster: StoreCluster, host: str) -> I
 
 
 def _check_servers_outside_fleet(fleet: Fleet, cluster: StoreCluster) -> Iterator[Finding]:
+    """Report each store server outside the given hosts: an error if it is alive, or else a warning never to
+    restart it."""
     data = f"volume {consul.VOLUME}" if fleet.store.runs_as_container else f"folder {consul.DATA}"
     for server in cluster.servers:
         if server.alive and not server.host:

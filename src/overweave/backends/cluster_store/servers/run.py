@@ -120,6 +120,8 @@ def gather_servers(session: Session, at: str = "") -> tuple[FleetFacts, StoreClu
 
 
 def _gather_etcd(session: Session, facts: FleetFacts) -> StoreCluster:
+    """Return the etcd servers as the first host that knows a leader sees them; an empty cluster if no host
+    does."""
     for name in _list_running_agent_hosts(facts):
         set_store_host(session, name)
         with contextlib.suppress(StoreError):
@@ -132,6 +134,7 @@ def _gather_etcd(session: Session, facts: FleetFacts) -> StoreCluster:
 
 
 def _list_running_agent_hosts(facts: FleetFacts) -> list[str]:
+    """Return the hosts on which a server or client agent of the store runs."""
     return [n for n in facts.fleet.names if (part := store_agent.find_agent(facts.hosts[n])) and part.running]
 
 
@@ -169,6 +172,7 @@ def plan_change(session: Session, wanted: Fleet, request: ServerChangeRequest) -
 
 
 def _list_requested_new_hosts(request: ServerChangeRequest) -> tuple[str, ...]:
+    """Return the hosts that the request names for new store servers."""
     if isinstance(request, AddServers):
         return request.hosts
     return (request.by,) if isinstance(request, ReplaceServer) and request.by else ()
@@ -177,7 +181,11 @@ def _list_requested_new_hosts(request: ServerChangeRequest) -> tuple[str, ...]:
 def choose_hosts_to_add(
     facts: FleetFacts, cluster: StoreCluster, wanted: Fleet, request: ServerChangeRequest, dead: Server | None
 ) -> tuple[str, ...]:
-    """Return the hosts that get a server: those named, or else the best one if the request needs one."""
+    """Return the hosts that get a new store server: the hosts that the request names, or else the best
+    candidate if a server is needed.
+
+    ``wanted`` is the fleet in the inventory; ``dead`` is the dead server being removed, if any.
+    """
     if named := _list_requested_new_hosts(request):
         return named
     removed = ""
@@ -239,17 +247,19 @@ def make_recovery(session: Session, wanted: Fleet, host: str) -> Planned:
 def carry_out(
     session: Session, planned: Planned, keep: Callable[[Backup], Path] | None = None
 ) -> tuple[Done, StoreState]:
-    """Apply the plan, and return what was done with the store's new state. ``keep``, if given, saves a backup
-    first."""
+    """Apply a planned change of the store's servers, and return the result with the store's new state.
+
+    If ``keep`` is given, a backup is taken first and passed to it for saving.
+    """
     done, _ = backup_save.apply_after_backup(session, planned.plan, keep)
     return done, status.gather_store_state(session)
 
 
 def find_dead_server(facts: FleetFacts, cluster: StoreCluster, names: Collection[str]) -> Server | None:
-    """Find the server of a dead host by any of its names and addresses.
+    """Find the store server of a dead host by any of the host's names and addresses.
 
-    Returns None if raft no longer counts it, and only lists on the hosts still name it: autopilot removes a
-    failed server by itself. Raises `Refused` if the server is alive, or unknown.
+    Returns None if the server is out of raft already, but still in the hosts' lists of servers: Consul's
+    autopilot removes a failed server by itself. Raises `Refused` if the server is alive, or unknown.
     """
     for server in cluster.servers:
         if server.host or not {server.name, server.ip} & {*names}:

@@ -106,12 +106,15 @@ def plan_upgrade(facts: FleetFacts, cluster: StoreCluster, image: str) -> Plan:
 
 
 def _drop_image_steps(steps: Sequence[Step]) -> list[Step]:
+    """Return ``steps`` without the steps that bring a Docker image to a host."""
     return [step for step in steps if not isinstance(step, ProvideImage)]
 
 
 def _plan_old_image_removal(facts: FleetFacts, old: str, image: str) -> Iterator[Step]:
-    """Yield steps that remove the old images that a deployment brought: `fab destroy-overlay` knows only the
-    last one."""
+    """Yield steps that remove the store images of earlier deployments, except the new ``image``.
+
+    They must go now, because `fab destroy-overlay` knows only the latest image.
+    """
     for name, host in facts.hosts.items():
         for old_image in list_unused_store_images(host, old):
             if old_image != normalise_image_name(image):
@@ -169,6 +172,7 @@ def _check_engines_running(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _check_undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Iterator[Finding]:
+    """Yield an error for each host whose store settings differ from the inventory."""
     fleet = place_servers_on(facts.fleet, [server.host for server in cluster.servers])
     for name, steps in plan_store_steps_by_host(facts.with_fleet(fleet)).items():
         if any(isinstance(step, FILE_STEP_TYPES) for step in steps):
@@ -182,7 +186,10 @@ def _check_undeployed_changes(facts: FleetFacts, cluster: StoreCluster) -> Itera
 
 
 def _check_tag(cluster: StoreCluster, image: str) -> Iterator[Finding]:
-    """Judges the version by the image's tag before anything is uploaded; the image itself is asked later."""
+    """Yield an error if the image's tag names a Consul version that the cluster can't upgrade to.
+
+    This runs before any upload; the version inside the image is checked later.
+    """
     if (version := get_version_from_tag(image)) and (why := check_consul_upgrade(cluster.versions, version)):
         yield error("upgrade.version", why.message, fix=why.hint)
 

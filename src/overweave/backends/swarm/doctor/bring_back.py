@@ -23,10 +23,11 @@ from .swarm import CHECK_BY_STRAY_KIND
 def plan_stray_rejoin(
     session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Iterable[Step]
 ) -> Plan:
-    """Plan the return of the first stray host to its swarm; only one, since each changes what a majority is.
+    """Plan the rejoining of the first host that has lost its swarm node or has a duplicate; one host only,
+    since each changes the quorum.
 
-    The plan is empty if there is none, or while a lower layer cuts hosts off. No host joins twice in one
-    repair.
+    The plan is empty if there is no such host, or while network faults cut hosts off. ``done`` has the steps
+    run so far, so that no host joins twice in one repair.
     """
     findings = [fault.finding for fault in faults]
     if any(Outage.PATH in get_caused_outages(finding) for finding in findings):
@@ -43,15 +44,17 @@ def plan_stray_rejoin(
 
 
 def _remove_leftover_vxlans(host: str, faults: Sequence[Fault]) -> Stage:
-    """Return the stage that removes the host's leftover VXLAN devices.
+    """Plan the removal of the VXLAN devices that a dead engine has left on the host.
 
-    While a dead engine's VXLAN device has the overlay's VNI, the host's new anchor can't start.
+    While such a device holds the overlay's VNI, no new container can start on the overlay there.
     """
     steps = (step for fault in faults for step in fault.remedies if isinstance(step, RemoveVxlan))
     return Stage("left devices", tuple(step for step in steps if step.host == host))
 
 
 def _plan_host_rejoin(session: Session, facts: FleetFacts, stray: StrayHost) -> Plan:
+    """Plan one host's return to the swarm. A clone leaves first, and joins without its containers'
+    attachments."""
     name = stray.host
     if stray.kind is not StrayKind.CLONE:
         return plan_rejoin(facts, name, _build_rejoin_record(session, facts, stray), why=stray.seen)

@@ -27,6 +27,7 @@ def gather_swarm_records(session: Session, live: Live) -> Live:
     know."""
 
     def gather_host_records(name: str) -> EngineOverlayState:
+        """Ask one host's engine for its overlay endpoints and gossip peers."""
         host = live.facts.hosts[name]
         return swarm_records.gather_engine_overlay_state(
             session.hosts[name].engine, host.engine, host.advertised

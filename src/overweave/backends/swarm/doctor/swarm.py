@@ -151,8 +151,10 @@ def check_nodes(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_stray_hosts(live: Live, places: Places) -> Iterator[Fault]:
-    """Yield a fault for each host that has lost its node, or has two. Preflight's checks report the other
-    kinds."""
+    """Yield a fault for each host that has lost its swarm node, or is listed as two nodes.
+
+    Clones and unfinished rejoins are reported by the preflight checks.
+    """
     for stray in find_stray_hosts(live.facts):
         if stray.kind in ADVICE_BY_STRAY_KIND:
             matters, fix = ADVICE_BY_STRAY_KIND[stray.kind]

@@ -113,6 +113,7 @@ def check_network_name(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _report_inactive_member(host: HostFacts) -> Finding:
+    """Return the error for a host whose swarm state is not active, such as locked or pending."""
     member = host.member
     message = f"the engine is in a swarm that is {to_safe_line(member.state, 40)}"
     message += f": {to_safe_line(member.error, 200)}" if member.error and member.state != LOCKED else ""

@@ -103,6 +103,8 @@ def check_node_addresses(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _check_addresses_usable(facts: FleetFacts, host: HostFacts) -> Iterator[Finding]:
+    """Yield an error if the swarm knows the host by a loopback address, or by an address that it does not
+    have."""
     for address in filter(None, dict.fromkeys((normalize_ip(host.member.address), host.advertised))):
         if ip_address(address).is_loopback:
             message = f"its swarm was initialized at {address}, where no other host reaches it"
@@ -117,8 +119,11 @@ def _check_addresses_usable(facts: FleetFacts, host: HostFacts) -> Iterator[Find
 
 
 def _check_address_families(facts: FleetFacts) -> Iterator[Finding]:
-    """Hosts whose containers reach no others because of the family of an address: a VXLAN device has FDB
-    entries of one family only, and old engines make it for IPv4."""
+    """Yield errors for hosts whose VXLAN address has another IP version than the swarm's, or is IPv6 on a
+    Docker before 25.
+
+    A VXLAN device has FDB entries of one family only, and old engines create it for IPv4.
+    """
     vteps = {name: a.address for name, a in choose_advertise_addresses(facts)[0].items()}
     if not any(map(is_ipv6, vteps.values())):
         return
@@ -151,7 +156,8 @@ def _check_address_families(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _format_family_change_hint(facts: FleetFacts, name: str, address: str) -> str:
-    """How a host gets an address of the other family than that of ``address``."""
+    """Return advice on switching a host's swarm address from the IP version of ``address`` to the other
+    version."""
     host, node, named = (
         facts.hosts[name],
         facts.node(name),
@@ -173,16 +179,18 @@ def _format_family_change_hint(facts: FleetFacts, name: str, address: str) -> st
 
 
 def _owns_address(host: HostFacts, address: str) -> bool:
-    """Whether an address leads to a host, as far as anybody can tell: a public one may belong to its NAT, and
-    one in the encrypted tunnel comes back with that."""
+    """Return whether the address belongs to the host: on an interface, presumably on its NAT, or on its
+    WireGuard tunnel, even while that is down."""
     if host.tunnel.settings and str(host.tunnel.settings.address.ip) == address:
         return True
     return host.interfaces.find_by_address(address) is not None or host.is_behind(address)
 
 
 def _format_rejoin_hint(facts: FleetFacts, name: str, address: str) -> str:
-    """How a host rejoins its swarm with another address. A manager can't change its own: it has to become a
-    worker first, and if it is the only manager, nobody can make it one."""
+    """Return advice on making a host rejoin its swarm with a new address in place of ``address``.
+
+    A manager has to be demoted for that, so the only manager first needs its old address back.
+    """
     host = facts.hosts[name]
     command = f"`fab replace-address {name}`"
     if (

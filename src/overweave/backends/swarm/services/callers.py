@@ -28,11 +28,12 @@ each of the service's addresses. It returns a line for each connection: NAME ADD
 
 @dataclass
 class _CallerReport(StagedReport):
-    """The answers that a host's caller has received, one line for each connection."""
+    """The replies that one host's test program got from the test services, one line for each connection."""
 
     lines: list[str] = field(default_factory=list)
 
     def read_result(self, words: list[str]) -> None:
+        """Keep a service's reply, from one split line of the test program's output."""
         if words[0] == "answer":
             self.lines.append(" ".join(words[1:]))
 
@@ -41,15 +42,17 @@ class _CallerReport(StagedReport):
 def run_agent_callers(
     session: Session, nodes: Mapping[str, str], anchors: Mapping[str, str], replicas: Mapping[str, list[str]]
 ) -> Iterator[ServiceCaller]:
-    """Run the agent in each host's anchor, and yield a function that calls services from there.
+    """Start a test program in the network namespace of each host's idle anchor container, and yield a
+    function that calls services from there.
 
-    ``nodes``: hosts by the id of their node. ``anchors`` and ``replicas`` are containers, by host. The
-    replicas answer for the length of the block. Raises if one can't.
+    ``nodes`` maps node ids to hosts; ``anchors`` and ``replicas`` map hosts to containers. Until the block
+    ends, the program also answers calls in the replicas' namespaces. Raises if it can't.
     """
     token = secrets.token_hex(8)
     programs: dict[str, AgentProgram[_CallerReport]] = {}
 
     def await_stage(host: str, stage: str) -> None:
+        """Wait until a host's test program reports the state ``stage``; raise if it fails or times out."""
         if not wait_for_stage(programs[host], stage, STAGE_TIMEOUT_SECONDS, session.clock, session.cancel):
             why = programs[host].report.failed or "they broke off, as when a container ends"
             raise OverweaveError(
@@ -57,6 +60,7 @@ def run_agent_callers(
             )
 
     def start_agent(node: str) -> None:
+        """Start the test program on the host with this node id, and wait until it is ready."""
         host = nodes[node]
         reader = session.hosts[host]
         names = (anchors[host], *replicas[host])
@@ -76,6 +80,8 @@ def run_agent_callers(
         await_stage(host, READY)
 
     def call_services(host: str, services: Mapping[str, int]) -> list[str]:
+        """Connect from a host to each named service the given number of times, and return a line for each
+        connection."""
         programs[host].send_lines([*(f"call {name} {times}" for name, times in services.items()), "go"])
         await_stage(host, BYE)
         return programs[host].report.lines
@@ -90,13 +96,18 @@ def run_agent_callers(
 
 @contextlib.contextmanager
 def run_busybox_callers(session: Session, anchors: Mapping[str, str]) -> Iterator[ServiceCaller]:
-    """Run a busybox in the network namespace of each host's anchor, and yield a function that calls services
-    from there."""
+    """Run a busybox container on the overlay on each host, and yield a function that calls services from
+    there.
+
+    ``anchors`` names, by host, the container whose network namespace it shares.
+    """
     writers = {host: session.hosts[host] for host in anchors}
     modes = {host: f"container:{name}" for host, name in anchors.items()}
     images = dict.fromkeys(anchors, session.fleet.images.busybox)
 
     def call_services(host: str, services: Mapping[str, int]) -> list[str]:
+        """Connect from a host to each named service the given number of times, and return a line for each
+        connection."""
         arguments = (
             PORT,
             ANSWER_SECONDS,

@@ -39,7 +39,11 @@ CHECK_OVERLAY_HINT = (
 
 @frozen
 class PublishedHostPort:
-    """A TCP port of a host. ``target`` is the task's port, 0 for the routing mesh, which keeps the number."""
+    """A TCP port that a service publishes on a host.
+
+    ``target`` is the container port behind it; 0 for a port of the routing mesh, which is forwarded under the
+    same number.
+    """
 
     port: int
     target: int = 0
@@ -102,8 +106,8 @@ def _find_dropped_calls(
     interface: str,
     ports: Mapping[str, Collection[PublishedHostPort]],
 ) -> Iterator[tuple[PacketDrop, Packet]]:
-    """Yield the drops, with their packets, of the host's calls to published ports and of the calls to its
-    own."""
+    """Yield each rule of the host's firewall that drops a connection to a published service port, inbound or
+    outbound, with the packet."""
     local_address = ip_address(site.addresses[host])
     for peer in (name for name in site.addresses if name != host):
         peer_address = ip_address(site.address(peer, caller=host))

@@ -31,10 +31,10 @@ ClientNamespaces = Mapping[str, Mapping[str, Netns | str]]
 def provide_clients(
     session: Session, site: SwarmSite, networks: Mapping[str, str]
 ) -> Iterator[ClientNamespaces]:
-    """Yield a client namespace for each network on each host, running temporary services where one is
-    missing.
+    """Yield, for each network and host, a container's network namespace from which to call services.
 
-    ``networks`` are names by id. Raises `EngineError` if the manager refuses a service.
+    Hosts without such a container get a replica of a temporary service. ``networks`` maps ids to names.
+    Raises `EngineError` if the manager refuses a service.
     """
     clients = {id_: _find_existing_clients(session, site, id_, name) for id_, name in networks.items()}
     lacking = {
@@ -67,10 +67,14 @@ def provide_clients(
 def _find_existing_clients(
     session: Session, site: SwarmSite, network_id: str, network: str
 ) -> dict[str, Netns | str]:
-    """Return, by host, the namespace of a running container on the network, or why the host can't get a
-    client; "" if it needs one and can get one."""
+    """Return, by host, the network namespace of a running container on the network.
+
+    A host without such a container gets a string: why the swarm can't start one there, or "" if it can.
+    """
 
     def find_namespace(host: str) -> Netns | str:
+        """Return the namespace of the host's oldest running container on the network; else why none can
+        start, or "" if one can."""
         # The oldest first: it is the least likely to end meanwhile.
         for container in reversed(site.facts.hosts[host].containers):
             is_usable = (
@@ -96,6 +100,7 @@ def _await_started_clients(
     task_by_host: dict[str, services.ServiceTask] = {}
 
     def have_tasks_settled() -> bool:
+        """Return whether each host's task has either started or failed."""
         nonlocal task_by_host
         tasks = services.inspect_service(session.hosts[site.manager].engine, service).tasks
         task_by_host = {site.nodes.get(task.node, ""): task for task in tasks}
@@ -107,6 +112,7 @@ def _await_started_clients(
         )
 
     def find_client(host: str) -> Netns | str:
+        """Return the network namespace of the temporary task on this host, or why there is none."""
         task = task_by_host.get(host)
         if task and task.waits:
             return (

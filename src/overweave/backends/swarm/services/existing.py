@@ -43,7 +43,8 @@ GOSSIP_SECONDS = 1.0
 def prove_user_services(
     session: Session, names: Sequence[str], page: HttpPage | None = None
 ) -> UserServicesProof:
-    """Prove the services with these names, or all. ``page`` is fetched through the routing mesh.
+    """Test from every host that the named swarm services are reachable; all services if ``names`` is empty.
+    ``page`` is also fetched through the routing mesh.
 
     Raises `UsageError` for an unknown service or port, and `Refused` without a swarm or without services.
     """
@@ -95,6 +96,8 @@ def resolve_service_ids(names: Sequence[str], id_by_name: Mapping[str, str]) -> 
 def _prove_service(
     session: Session, site: SwarmSite, service_id: str, name: str, namespaces: ClientNamespaces
 ) -> UserServiceResult:
+    """Test one service's DNS names, addresses and published ports from every host, trying again once after a
+    failure."""
     session.progress("", f"calling {name} from every host")
     for probes_per_task in PROBES_PER_TASK:
         if probes_per_task != PROBES_PER_TASK[0]:
@@ -125,6 +128,11 @@ def _prove_service(
 def _list_service_problems(
     site: SwarmSite, service: SwarmService, watched: Collection[str], *, has_paths: bool
 ) -> Iterator[Verdict]:
+    """Yield verdicts on the service as a whole, such as tasks that don't run or could not be tested.
+
+    ``watched`` names the tasks whose packets were observed; ``has_paths`` says whether there was any address
+    or port to test.
+    """
     inspect_hint = f"see `docker service ps --no-trunc {service.name}` on {site.manager}"
     wanted_tasks = max(service.replicas, len(service.tasks))
     if len(service.running) < wanted_tasks:
@@ -154,6 +162,7 @@ def _list_service_problems(
 
 
 def _find_mesh_port(service: SwarmService, page: HttpPage) -> ServicePort | None:
+    """Return the service's routing mesh TCP port with the page's port number, or None."""
     return next(
         (p for p in service.ports if p.mesh and (p.protocol, p.published) == ("tcp", page.port)), None
     )
@@ -162,6 +171,8 @@ def _find_mesh_port(service: SwarmService, page: HttpPage) -> ServicePort | None
 def _add_large_page_check(
     session: Session, site: SwarmSite, proven: UserServiceResult, page: HttpPage
 ) -> UserServiceResult:
+    """Fetch ``page`` through the routing mesh from every host to reveal MTU problems, and return the
+    service's result with this check added."""
     service = proven.placed.service
     port = _find_mesh_port(service, page)
     if port is None or not service.running:
@@ -176,6 +187,8 @@ def _add_large_page_check(
 
 
 def _add_failure_causes(session: Session, site: SwarmSite, proof: UserServicesProof) -> UserServicesProof:
+    """Return the test results with likely causes of their failures added: firewall rules, missing IPVS or a
+    wrong MTU."""
     failed_paths = [
         (result.placed.service, path) for result in proof.services for path in result.ways if path.red
     ]
@@ -209,6 +222,7 @@ def _add_failure_causes(session: Session, site: SwarmSite, proof: UserServicesPr
 
 
 def _list_published_ports(service: SwarmService, path: PathResult, node: str) -> Iterator[PublishedHostPort]:
+    """Yield the host ports on ``node`` that the tested ``path`` to the service uses."""
     on_overlay = service.networks or any(port.mesh for port in service.ports)
     for port in (port for port in service.ports if paths.format_port_label(port) == path.at):
         if port.mesh:
@@ -222,6 +236,7 @@ def _list_published_ports(service: SwarmService, path: PathResult, node: str) ->
 
 
 def _suggest_next_step(service: SwarmService, path: PathResult) -> str:
+    """Return troubleshooting advice for a failed service test whose cause was not found."""
     if path.at in service.networks.values():
         return f"`fab trace CONTAINER {service.name}` shows where it breaks, for a container on a red host"
     if any(NOT_LISTENING in verdict.detail for verdict in path.checks.values()):

@@ -46,18 +46,26 @@ def parse_page(value: str) -> HttpPage:
 
 
 def get_next_host(hosts: Sequence[str], host: str) -> str:
-    """Return the host after ``host``, wrapping around. Each host calls a different one, so that nobody else
-    takes turns at its balancer."""
+    """Return the host after ``host``, wrapping around.
+
+    This gives each caller its own target, so that no other caller disturbs that target's round-robin
+    balancing.
+    """
     return hosts[(hosts.index(host) + 1) % len(hosts)]
 
 
 def fetch_from_all_hosts(
     session: Session, site: SwarmSite, hosts: Sequence[str], page: HttpPage, times: int
 ) -> dict[str, Verdict]:
-    """Let each host fetch the page from the next one. ``times`` must be more than a host has tasks: only
-    answers from another host cross the wire."""
+    """Let each host fetch the page ``times`` times from the next host's published port, and return a verdict
+    for each.
+
+    ``times`` must exceed a host's number of tasks, so that some response comes from a remote task and crosses
+    the overlay.
+    """
 
     def fetch_from_host(host: str) -> Verdict:
+        """Let one host fetch the page repeatedly from the next host, stopping at the first failure."""
         target_host = get_next_host(hosts, host)
         for _ in range(times):
             verdict = _fetch_page(session, host, site.address(target_host, caller=host), page)

@@ -49,22 +49,24 @@ class ServiceProof:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The kinds of path that were tested."""
+        """The tested ways of reaching a service, such as its virtual address or a routing mesh port."""
         return (*PATH_KINDS, LARGE_ANSWER) if self.large else PATH_KINDS
 
     def verdict(self, host: str, kind: str) -> Verdict | None:
-        """Return the verdict for one kind of path from one host; None if there is none."""
+        """Return the result of reaching the test service from ``host`` in one way (``kind``), such as by
+        virtual address; None if there is no result."""
         if host in self.left_out:
             return NotChecked(detail=self.left_out[host])
         return self.large.get(host) if kind == LARGE_ANSWER else self.checks.get(host, {}).get(kind)
 
     @property
     def verdicts(self) -> dict[tuple[str, str], Verdict | None]:
+        """The result of every check, by calling host and way of reaching the service."""
         return {(host, kind): self.verdict(host, kind) for host in self.hosts for kind in self.kinds}
 
     @property
     def red(self) -> tuple[tuple[str, str], ...]:
-        """Host and path of each check that failed."""
+        """The failed checks, each as the calling host and the way of reaching the service."""
         return tuple(cell for cell, verdict in self.verdicts.items() if is_failed_verdict(verdict))
 
     @property
@@ -79,7 +81,7 @@ class ServiceProof:
 
     @property
     def causes(self) -> tuple[str, ...]:
-        """The known causes, and what to do about them."""
+        """The likely causes of the failed service checks, each with advice; empty if none failed."""
         if not self.red:
             return ()
         causes = [NO_INGRESS_HINT] if self.without_ingress else []
@@ -92,8 +94,10 @@ class ServiceProof:
 
 
 def judge_round_robin(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str]) -> Verdict:
-    """Judges a name with one address for each replica. ``answers``: by address; ``nodes``: each host by the
-    answer of its replica."""
+    """Judge a DNS round-robin service: its name must resolve, and every replica must reply.
+
+    ``answers`` has the replies, which are node ids, by resolved address. ``nodes`` maps node ids to hosts.
+    """
     if not answers:
         return Verdict(False, UNRESOLVED_NAME_TEXT)
     silent = sorted(set(nodes.values()) - {host for _, host in _find_answering_hosts(answers, nodes)})
@@ -105,8 +109,11 @@ def judge_round_robin(answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str
 def judge_virtual_address(
     answers: Mapping[str, tuple[str, ...]], nodes: Mapping[str, str], *, min_replicas: int
 ) -> Verdict:
-    """Judges a name whose single address represents all replicas. At least ``min_replicas`` of them must
-    answer."""
+    """Judge a VIP service: its name must resolve to one address, at which at least ``min_replicas`` replicas
+    reply.
+
+    ``answers`` has the replies, which are node ids, by resolved address. ``nodes`` maps node ids to hosts.
+    """
     if not answers:
         return Verdict(False, UNRESOLVED_NAME_TEXT)
     if len(answers) > 1:
@@ -130,8 +137,11 @@ def _find_answering_hosts(
 def judge_ports(
     answers: Mapping[str, str], nodes: Mapping[str, str], *, needs_local_replica: bool
 ) -> Verdict:
-    """Judges the published port of each host. ``answers``: the answer by host, "" for none; ``nodes`` as in
-    `judge_round_robin`. ``needs_local_replica``: the host's own replica must answer, otherwise any may."""
+    """Judge whether a replica replied at the published port of each host.
+
+    ``answers`` has each host's reply, a node id or "" for none; ``nodes`` maps node ids to hosts. With
+    ``needs_local_replica``, only the host's own replica counts.
+    """
     silent = sorted(host for host, answer in answers.items() if not answer)
     if silent:
         return Verdict(False, f"no answer at {', '.join(silent)}")
@@ -180,6 +190,7 @@ class UserServiceResult:
 
     @property
     def verdicts(self) -> Iterator[Verdict]:
+        """All check results of this service: its general problems, then each test from each host."""
         yield from self.problems
         for path in self.ways:
             yield from path.checks.values()
@@ -202,6 +213,7 @@ class UserServicesProof:
 
     @property
     def verdicts(self) -> list[Verdict]:
+        """The results of all checks of all services."""
         return [verdict for service in self.services for verdict in service.verdicts]
 
     @property

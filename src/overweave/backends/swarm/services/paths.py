@@ -51,7 +51,10 @@ class ProbeAttempt:
 
 @frozen
 class PlannedPath:
-    """A `PathResult` before it is tried: for each host an attempt, or why it makes none."""
+    """A planned test of one way to reach a service (``kind``) on a network or port (``at``).
+
+    ``attempts`` has what each host will try, or the reason why it is skipped.
+    """
 
     kind: str
     at: str
@@ -89,11 +92,15 @@ def format_port_label(port: ServicePort) -> str:
 def _plan_network_paths(
     placed: PlacedService, network_id: str, clients: Mapping[str, Netns | str]
 ) -> Iterator[PlannedPath]:
+    """Yield the tests of a service on one network: its DNS names, each task's address, and its virtual
+    address."""
     service = placed.service
 
     def make_path(
         kind: str, *destinations: ProbeDestination, name: str = "", expected: tuple[str, ...] = ()
     ) -> PlannedPath:
+        """Build a test in which every host probes ``destinations``, or resolves ``name`` to the ``expected``
+        addresses."""
         attempts = {
             host: ProbeAttempt(namespace, destinations, name, expected)
             if isinstance(namespace, Netns)
@@ -121,7 +128,8 @@ def _plan_network_paths(
 def _plan_port_attempt(
     placed: PlacedService, site: SwarmSite, port: ServicePort, host: str
 ) -> ProbeAttempt | str:
-    """Return a host's attempt at a published port, or the reason why it makes none."""
+    """Return the probes that ``host`` should send to a service's published port, or the reason why it is
+    skipped."""
     if port.protocol != "tcp":
         return "only TCP can be tried without sending data to the service: try it with its own client"
     nodes = {name: site.address(name, caller=host) for name in site.nodes.values()}
@@ -148,7 +156,8 @@ def _plan_port_attempt(
 
 
 def find_task_port(task: ServiceTask, port: ServicePort) -> ServicePort | None:
-    """A port of the service as the task's node publishes it."""
+    """Return the task's own binding of a service port, with the number that its node really publishes; None
+    if it has none."""
     matching = (
         task_port
         for task_port in task.ports
@@ -183,6 +192,7 @@ def judge_path(path: PlannedPath, placed: PlacedService, responses: SynResponses
     listens = path.kind in (HOST_PORT, MESH_PORT) or bool(placed.listening)
 
     def judge_destination(destination: ProbeDestination, response: SynResponse) -> Verdict:
+        """Judge whether the SYN probes to one address and port reached the expected tasks."""
         probes = response.probes[destination.target]
         return judge_probes(
             probes,
@@ -194,6 +204,7 @@ def judge_path(path: PlannedPath, placed: PlacedService, responses: SynResponses
         )
 
     def judge_attempt(attempt: ProbeAttempt | str) -> Verdict:
+        """Judge one host's name lookup or probes. A string is the reason why the host was skipped."""
         if isinstance(attempt, str):
             return NotChecked(detail=attempt)
         response = responses.by_spot[attempt.spot]
@@ -209,6 +220,7 @@ def judge_path(path: PlannedPath, placed: PlacedService, responses: SynResponses
         )
 
     def list_arrived_probes(attempt: ProbeAttempt) -> list[SynProbe]:
+        """Return the probes that reached a task and were answered, except a host's probes to itself."""
         probes = responses.by_spot[attempt.spot].probes
         # Some engines rewrite a host's calls to itself, which says nothing about real clients.
         remote = (

@@ -38,11 +38,11 @@ take turns."""
 
 @dataclass
 class ProbeServices:
-    """The two running temporary services: round robin and virtual address.
+    """The two running test services, one with DNS round robin and one with a virtual address.
 
-    ``nodes``: each host by the answer of its replica, which is the node's id. ``ports``: the port where
-    each host publishes its own replica; ``mesh``: the port where all hosts publish any replica, and
-    ``large`` the one for its large answer. ``replicas``: each host's container of each service.
+    ``nodes`` maps node ids, with which replicas reply, to hosts. ``ports`` has the port at which each host
+    publishes its own replica. ``mesh`` and ``large`` are the routing mesh ports for the short and the large
+    reply. ``replicas`` has each host's containers.
     """
 
     names: tuple[str, str]
@@ -64,9 +64,12 @@ def build_probe_spec(
     excluded_nodes: Sequence[str] = (),
     busybox: bool = False,
 ) -> dict[str, Any]:
-    """A `temporary.build_service_spec` whose replicas answer with their node's id. ``mode``: vip, published
-    by the mesh, or dnsrr, published by each host. ``mesh``: whether the swarm has the ingress network, which
-    vip needs for its ports. ``busybox``: the image's programs answer, and not `callers.run_agent_callers`."""
+    """Build the Docker API spec of a global test service whose replicas reply with their node's id.
+
+    ``mode`` is vip (published by the routing mesh) or dnsrr (published on each host). ``mesh`` says whether
+    the swarm has the ingress network, which vip needs for its ports. With ``busybox``, the image's `nc`
+    replies instead of `callers.run_agent_callers`.
+    """
     programs = {PORT: "hostname"} | ({LARGE_PORT: f"sh -c '{LARGE_ANSWER_SCRIPT}'"} if mode == "vip" else {})
     publish_mode = "ingress" if mode == "vip" else "host"
     ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": publish_mode} for port in programs]
@@ -87,9 +90,12 @@ def run_probe_services(
     excluded_nodes: Sequence[str],
     busybox: bool = False,
 ) -> Iterator[ProbeServices]:
-    """Run a service of each mode with a replica on all hosts, for the length of a block. ``manager``: the
-    host whose engine creates them; ``nodes``: hosts by the id of their node; ``excluded_nodes``: the ids of
-    all other nodes. ``mesh``, ``busybox``: see `build_probe_spec`.
+    """Run two test services, with endpoint modes dnsrr and vip and a replica on every host, until the block
+    ends.
+
+    ``manager`` is the host that creates them. ``nodes`` maps node ids to hosts, and ``excluded_nodes`` are
+    the ids of all other nodes. ``mesh``: the swarm has an ingress network. ``busybox``: the replicas reply
+    with busybox's `nc`.
 
     Raises `EngineError` if the manager refuses, and `DeadlineExceeded` if a replica does not start.
     """
@@ -119,6 +125,8 @@ def run_probe_services(
 def _await_replicas(
     engine: Engine, created: list[str], services: ProbeServices, host: str, clock: Clock
 ) -> None:
+    """Wait until the ``created`` services run on every node, and store their containers and ports in
+    ``services``."""
     state = ""
 
     def are_all_running() -> bool:
@@ -153,12 +161,17 @@ def _await_replicas(
 def check_all_paths(
     session: Session, site: SwarmSite, services: ProbeServices, call: ServiceCaller
 ) -> dict[str, dict[str, Verdict]]:
-    """Test every path from every host: names from its anchor container, ports from the host itself."""
+    """Call the test services from every host by DNS round robin, virtual address, host port and routing mesh,
+    and return the verdicts by host.
+
+    Names are tested from a container on the overlay, ports from the host itself.
+    """
     nodes, cancel = services.nodes, session.cancel
     writers = {name: session.hosts[name] for name in nodes.values()}
     times = min(2 * len(nodes), MAX_CONNECTIONS)
 
     def check_from_host(caller: str) -> dict[str, Verdict]:
+        """Call the test services from one host in all four ways, and return a verdict for each way."""
         robin, virtual = services.names
         lines = call(caller, {robin: 1, virtual: times})
         targets = {
@@ -193,6 +206,7 @@ def check_all_paths(
 
 
 def _parse_answers(lines: Sequence[str], service: str) -> dict[str, tuple[str, ...]]:
+    """Collect one service's replies by address, from lines of the form NAME ADDRESS ANSWER."""
     answers: dict[str, tuple[str, ...]] = {}
     for line in lines:
         name, _, rest = line.partition(" ")
@@ -206,6 +220,7 @@ def _call_ports(reader: Reader, targets: Mapping[str, tuple[str, int]], cancel: 
     """Connect from the host to each address and port, and return the answers; "" for none."""
 
     def read_answer(name: str) -> str:
+        """Connect to the named target's port and return its reply; "" for none."""
         address, port = targets[name]
         if not port:
             return ""

@@ -26,8 +26,8 @@ from .site import SwarmSite, build_swarm_site
 
 
 def prove_temporary_services(session: Session) -> ServiceProof:
-    """Prove services of the swarm, from every host to a replica on every host. Goes on without hosts where
-    the swarm starts nothing.
+    """Start temporary swarm services, and test that every host reaches a replica on every host. Nodes that
+    accept no tasks are skipped.
 
     Raises `UsageError` for a single host, and `Refused` if there is no swarm, no overlay network, or no
     container of Overweave on it.
@@ -74,6 +74,8 @@ def _gather_without_former_ingress(session: Session) -> FleetFacts:
 def _run_and_call_services(
     session: Session, site: SwarmSite, nodes: Mapping[str, str], network: str, *, mesh: bool
 ) -> ServiceProof:
+    """Start the test services on ``nodes``, call them from each host, and remove them. ``mesh``: the swarm
+    has an ingress network."""
     fleet, hosts = session.fleet, tuple(nodes.values())
     anchors = {
         host: name for host, name in proof_target.find_running_anchors(site.facts).items() if host in hosts
@@ -117,6 +119,8 @@ def _run_and_call_services(
 def _add_failure_causes(
     session: Session, site: SwarmSite, running: probe.ProbeServices, proof: ServiceProof
 ) -> ServiceProof:
+    """Return the test results with likely causes of their failures added: missing IPVS and blocking firewall
+    rules."""
     mesh = [PublishedHostPort(port) for port in (running.mesh, running.large) if port]
     ports = {host: [PublishedHostPort(port, probe.PORT), *mesh] for host, port in running.ports.items()}
     no_ipvs_hosts = (

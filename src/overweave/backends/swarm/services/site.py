@@ -19,10 +19,11 @@ from overweave.remote.facts.swarm.nodes import ACTIVE, READY
 
 @frozen
 class SwarmSite:
-    """The swarm in which services are proven.
+    """What a reachability test of services needs to know about the swarm: a manager, the hosts' addresses and
+    the usable nodes.
 
-    ``nodes``: the hosts whose node is ready, by its id. ``closed``: why the swarm starts nothing on a
-    host, and the remedy. ``routers``: the address by which the swarm knows a host behind one.
+    ``nodes`` maps the ids of ready nodes to hosts. ``closed`` has the reason and the fix for each host that
+    accepts no tasks. ``routers`` has the external address of each host behind NAT.
     """
 
     facts: FleetFacts
@@ -33,8 +34,11 @@ class SwarmSite:
     routers: Mapping[str, str]
 
     def address(self, host: str, *, caller: str) -> str:
-        """Return the address at which ``caller`` reaches a host's ports. Many routers don't lead a host back
-        to itself."""
+        """Return the address at which ``caller`` reaches the ports of ``host``: its external NAT address, if
+        it has one.
+
+        A host calls itself at its own address, because many routers lack hairpin NAT.
+        """
         return self.routers[host] if host in self.routers and host != caller else self.addresses[host]
 
     def adjust_mesh_verdict(self, verdict: Verdict) -> Verdict:
@@ -50,7 +54,7 @@ class SwarmSite:
 
 
 def build_swarm_site(facts: FleetFacts) -> SwarmSite:
-    """Find the manager to ask, and the hosts that can take part in a proof of services.
+    """Find the manager to ask, and the hosts that can take part in a reachability test of services.
 
     Raises `Refused` without a swarm, or without a manager to ask.
     """

@@ -41,6 +41,7 @@ def verdict_to_json(result: CheckVerdict) -> JsonObject:
 
 
 def _reach_to_json(reach: ReachMatrix) -> JsonObject:
+    """Convert the matrix of which container groups reach each other, and at which ports, to JSON."""
     return pick_attributes(
         reach,
         "groups",

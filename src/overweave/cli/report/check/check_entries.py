@@ -51,6 +51,7 @@ def _truncate_lines(sentences: Sequence[str], label: str = "") -> list[LabelledL
 
 
 def make_failure_entry(failure: Failure) -> CheckEntry:
+    """Build the report entry for a group of failed probes, with their probable cause and fix."""
     lines = _truncate_lines([result.line for result in failure.results])
     lines += [("last hop", failure.last_hop), ("fix", FIXES.get(failure.check, ""))]
     if cause := failure.cause:
@@ -82,6 +83,8 @@ def make_findings_entry(findings: Sequence[Finding]) -> CheckEntry:
 
 
 def make_accepted_entry(accepted: AcceptedProblems) -> CheckEntry:
+    """Build the report entry for the problems that one rule under `check: accept:` in the inventory
+    tolerates."""
     lines = [f"{finding.where or 'all hosts'}: {elide_middle(finding.seen)}" for finding in accepted.findings]
     lines += [result.line for result in accepted.results]
     why = accepted.rule.reason if lines else "nothing matches this entry of `check: accept:` now"
@@ -91,12 +94,17 @@ def make_accepted_entry(accepted: AcceptedProblems) -> CheckEntry:
 
 
 def make_proof_entry(network: str, problems: Sequence[str]) -> CheckEntry:
+    """Build the report entry for a failed host-to-host connectivity test."""
     lines = [*_truncate_lines(problems), ("more", "`fab validate-overlay` shows all pairs")]
     return _make_printable_entry(FAILED, f"proof between the anchors on {network}", lines)
 
 
 def list_proof_problems(proof: Matrix) -> Iterator[tuple[str, str]]:
-    """Everything that makes a proof red, each with its host. Not all of it has a cause among the findings."""
+    """Yield the host and a description for each failed pair, unencrypted sender and isolation breach of a
+    connectivity test.
+
+    The check's findings don't explain all of these.
+    """
     for pair in proof.red:
         yield pair.source, f"{pair.source} -> {pair.target} fails {', '.join(pair.failed)}"
     for host, sent in proof.traffic.items():
@@ -108,7 +116,8 @@ def list_proof_problems(proof: Matrix) -> Iterator[tuple[str, str]]:
 
 
 def list_failure_entries(verdict: CheckVerdict, limit: int) -> tuple[list[CheckEntry], int]:
-    """Return entries for the first failures and for a red proof, and the number of failures left out."""
+    """Return report entries for the first ``limit`` failures and for a failed connectivity test, and the
+    number of failures left out."""
     shown, omitted = split_at_limit(verdict.failures, limit)
     entries = [*map(make_failure_entry, shown)]
     if (proof := verdict.proof) and proof.failed:

@@ -52,9 +52,10 @@ def _add_test_case(suite: Element, name: str, entries: Sequence[CheckEntry], ski
 
 
 def _list_probe_cases(result: CheckVerdict, kind: str, not_asked: Sequence[str]) -> Iterator[JunitCase]:
-    """Yield a test case for each host, for one kind of probe.
+    """Yield a JUnit test case for each host, for one kind of probe.
 
-    A failure counts for the hosts where its fault may be. Why a host was not measured is a finding.
+    A failure counts against each host that may have caused it. Unmeasured hosts, such as the unreachable ones
+    in ``not_asked``, are skipped; the findings say why.
     """
     failures = group_by_key(
         (h, failure) for failure in result.failures if failure.results[0].kind == kind for h in failure.hosts
@@ -74,6 +75,7 @@ def _list_probe_cases(result: CheckVerdict, kind: str, not_asked: Sequence[str])
 
 
 def _list_proof_cases(result: CheckVerdict) -> Iterator[JunitCase]:
+    """Yield a JUnit test case for each host's part in the host-to-host connectivity test."""
     proof = result.proof
     problems = group_by_key(check_entries.list_proof_problems(proof)) if proof else {}
     for host in result.hosts:
@@ -86,6 +88,7 @@ def _list_proof_cases(result: CheckVerdict) -> Iterator[JunitCase]:
 
 
 def _list_finding_cases(result: CheckVerdict) -> Iterator[JunitCase]:
+    """Yield a JUnit test case for each host and one for the fleet, which fails on any error finding there."""
     errors = group_by_key((finding.host or ALL_HOSTS, finding) for finding in result.errors)
     for host in dict.fromkeys((ALL_HOSTS, *result.hosts, *errors)):
         yield host, [check_entries.make_findings_entry([finding]) for finding in errors.get(host, ())], ""

@@ -31,10 +31,10 @@ METRICS = {f"overweave_{name}": f"{METRIC_HELP[name]}." for name in SHARED_WITH_
 def format_check_metrics(
     result: CheckVerdict | None, network: str, ended_at: datetime, *, reason: str = "", message: str = ""
 ) -> str:
-    """Return the metrics file of a check.
+    """Return the result of `fab check` as a Prometheus text file.
 
-    ``result`` is None if the run reached no verdict. As in a proof's metrics, ``reason`` and ``message`` say
-    why the run is incomplete.
+    ``result`` is None if the run reached no verdict. ``reason`` (one word, a label) and ``message`` (a
+    comment) say why the run is incomplete.
     """
     samples: list[Sample] = [
         ("healthy", {}, bool(result and result.healthy)),
@@ -50,6 +50,8 @@ def format_check_metrics(
 
 
 def _list_verdict_samples(result: CheckVerdict, *, complete: bool) -> Iterator[Sample]:
+    """Yield the Prometheus samples for a check's probes and findings. ``complete`` is false if some hosts
+    were not checked."""
     yield "containers", {}, result.probed.containers
     for kind in KINDS:
         for state in (PASSED, FAILED, ACCEPTED):

@@ -19,7 +19,8 @@ MAX_SECTION_ENTRIES = 50
 
 
 def render_check_page(result: CheckVerdict, proof: Matrix, ended_at: datetime) -> str:
-    """Return the HTML page of a check. ``proof`` lists all hosts, and has no pairs if it could not run."""
+    """Return the HTML report of `fab check`. ``proof`` is its connectivity test, which lists all hosts but no
+    pairs if it could not run."""
     findings, omitted = split_at_limit(text.group_same_findings(result.findings), MAX_SECTION_ENTRIES)
     sections = {
         "Failures": check_entries.list_failure_entries(result, MAX_SECTION_ENTRIES),
@@ -48,6 +49,7 @@ def render_check_page(result: CheckVerdict, proof: Matrix, ended_at: datetime) -
 
 
 def _reach_to_page_data(reach: ReachMatrix) -> dict[str, object]:
+    """Convert the matrix of which container groups reach each other to data for the HTML page's script."""
     rows = check_reach.build_cell_table(reach)
     return {
         "title": check_reach.TITLE,

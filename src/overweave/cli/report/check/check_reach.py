@@ -24,7 +24,8 @@ MAX_GROUPS, MAX_PORTS, MAX_NAME_LENGTH, COLUMN_GAP = 30, 3, 40, 2
 
 
 def describe_cell(cell: ReachCell | None) -> tuple[str, str]:
-    """Return the text and the state of a matrix cell."""
+    """Return the text and the state (open, closed or failed) that show at which ports one container group
+    reaches another."""
     if cell is None:
         return "", ""
     if cell.failed:
@@ -47,13 +48,15 @@ def build_legend(cells: Iterable[str]) -> list[str]:
 
 
 def format_group_title(group: ReachGroup) -> str:
+    """Return a container group's name with its number of containers, as a row label."""
     return to_safe_line(group.name, MAX_NAME_LENGTH) + (
         f" ({len(group.containers)})" if group.containers else ""
     )
 
 
 def select_worst_groups(reach: ReachMatrix) -> list[ReachGroup]:
-    """Return the groups to show, starting with those that have the most failed cells."""
+    """Return the container groups to show in the reachability matrix, those with the most policy violations
+    first."""
     failure_counts = Counter(
         name for cell in reach.cells if cell.failed for name in (cell.source, cell.target)
     )
@@ -61,14 +64,15 @@ def select_worst_groups(reach: ReachMatrix) -> list[ReachGroup]:
 
 
 def build_cell_table(reach: ReachMatrix) -> dict[ReachGroup, dict[ReachGroup, tuple[str, str]]]:
-    """Return the text and the state of each shown cell, by row and column."""
+    """Return the text and the state of each shown cell of the reachability matrix, by source group and target
+    group."""
     cells, shown = {(cell.source, cell.target): cell for cell in reach.cells}, select_worst_groups(reach)
     groups = [group for group in reach.groups if group in shown]
     return {a: {b: describe_cell(cells.get((a.name, b.name))) for b in groups} for a in groups}
 
 
 def render_reach_matrix(reach: ReachMatrix, width: int) -> Iterator[Text]:
-    """Yield the lines of the matrix, fitted to ``width``.
+    """Yield the lines of the table that shows which container groups reach each other, fitted to ``width``.
 
     If the names don't fit, numbers replace them, first for the columns and then for the rows. As a last
     resort, columns are left out.

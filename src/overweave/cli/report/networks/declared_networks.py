@@ -61,6 +61,7 @@ def networks_plan_to_json(reconciliation: Reconciliation) -> JsonObject:
 
 
 def applied_networks_to_json(reconciliation: Reconciliation, proofs: Mapping[str, Matrix]) -> JsonObject:
+    """Return the JSON report of `fab apply-networks`. ``proofs`` has each network's connectivity test."""
     # Without a proof it is neither true nor false: nothing was proven now.
     green = all(matrix.green for matrix in proofs.values()) if proofs else None
     result = {"kind": "networks", "changed": bool(reconciliation.plan), "green": green}

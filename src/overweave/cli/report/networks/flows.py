@@ -73,6 +73,8 @@ def _render_flow_table(
 
 
 def flows_to_json(result: NetworkFlows, suggestion: str | None, *, all_asked: bool = True) -> JsonObject:
+    """Return the JSON report of observed connections. ``suggestion`` is a suggested policy; ``all_asked`` is
+    false if a host was unreachable."""
     return build_json_report(
         "flows",
         result,
@@ -90,6 +92,7 @@ def _flow_to_json(flow: Flow) -> JsonObject:
 
 @to_json_value.register
 def _party_to_json(party: FlowParty) -> JsonObject:
+    """Convert the client or the server of a connection to JSON."""
     return pick_attributes(party, "kind name host address")
 
 
@@ -106,6 +109,8 @@ def format_suggested_policy(result: NetworkFlows, not_asked: Mapping[str, str]) 
 
 
 def _format_policy_header(result: NetworkFlows, not_asked: Mapping[str, str]) -> Iterator[str]:
+    """Yield the YAML comments above a suggested policy, which say what it may miss. ``not_asked`` has the
+    reason for each unreachable host."""
     yield f"# Allows just what connection tracking remembered on {result.network}:"
     yield f"# {CONNTRACK_SCOPE}."
     if result.seconds:

@@ -46,6 +46,7 @@ class NetworksReport:
         yield apply_hanging_indent(self._render_parts(replace_unencodable, options.max_width))
 
     def _render_parts(self, sanitise: Callable[[str], str], width: int) -> Iterator[RenderableType]:
+        """Yield the networks' table or trees, then the hosts' problems, the notes and the faults."""
         result = self.result
         if self.tree:
             yield from (HostTreeRenderer(tree, result.names, sanitise).tree() for tree in result.trees or ())
@@ -119,6 +120,7 @@ def _fit_column_widths(columns: Sequence[Sequence[str]], available_width: int) -
 
 
 def _render_list_entry(name: str, driver: str, scope: str, *other_cells: str) -> tuple[Text, Text]:
+    """Render one network as two lines, for terminals too narrow for the table."""
     values = (
         f"{title}: {'; '.join(cell.splitlines())}"
         for title, cell in zip(COLUMNS[3:], other_cells, strict=True)
@@ -128,7 +130,8 @@ def _render_list_entry(name: str, driver: str, scope: str, *other_cells: str) ->
 
 
 def _format_value_by_host(row: NetworkRow, format_value: Callable[[NetworkPresence], str]) -> str:
-    """Return the value once if all hosts that have one agree, or else each value with its hosts."""
+    """Format one attribute of a network, such as its subnets: once if all hosts agree, or else each value
+    with its hosts."""
     by_value = group_by_key(
         (text, name) for name, presence in row.hosts.items() if (text := format_value(presence))
     )

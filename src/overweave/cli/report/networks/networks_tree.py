@@ -156,6 +156,7 @@ class HostTreeRenderer:
 
 
 def _format_members(members: Sequence[SandboxMember]) -> str:
+    """List the containers in a network sandbox, each with its pid."""
     return ", ".join(f"{member.name} (pid {member.pid})" for member in members)
 
 

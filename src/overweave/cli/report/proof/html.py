@@ -37,7 +37,8 @@ MAX_FULL_GRID_HOSTS, WORST_HOSTS_SHOWN = 100, 40
 
 
 def render_proof_page(result: Matrix, ended_at: datetime, check: Mapping[str, Any] | None = None) -> str:
-    """Return the self-contained HTML page of a proof. ``check`` is the extra data from `check_page`."""
+    """Return a connectivity test's results as a self-contained HTML page. ``check`` adds the results of `fab
+    check` to it."""
     style, code = (
         read_page_asset("proof.css"),
         "".join(read_page_asset(f"proof-{part}.js") for part in SCRIPT_PARTS),
@@ -130,8 +131,8 @@ def _compute_fleet_totals(result: Matrix, trouble: TroubleCounts) -> dict[str, A
 
 
 def _compact_pair(result: Matrix, pair: PairResult, host_indexes: Mapping[str, int]) -> list[Any]:
-    """Return a pair as a list: source, target, cell, failed checks, overlay verdicts and underlay
-    verdicts."""
+    """Return a host pair's results as a compact list: source index, target index, overall state, failed
+    checks, overlay verdicts and underlay verdicts."""
     return [
         host_indexes[pair.source],
         host_indexes[pair.target],
@@ -143,6 +144,7 @@ def _compact_pair(result: Matrix, pair: PairResult, host_indexes: Mapping[str, i
 
 
 def _compact_verdicts(verdicts: Mapping[str, Verdict]) -> dict[str, list[Any]]:
+    """Encode each check's verdict as a short list for the page: passed, detail, milliseconds and loss."""
     return {
         check: [
             int(verdict.ok),
@@ -155,6 +157,7 @@ def _compact_verdicts(verdicts: Mapping[str, Verdict]) -> dict[str, list[Any]]:
 
 
 def _cause_to_page_data(cause: Cause, host_indexes: Mapping[str, int]) -> dict[str, Any]:
+    """Convert a diagnosed cause of failures to data for the page's script, with hosts as indexes."""
     return {
         "where": to_safe_line(cause.place),
         "seen": to_safe_line(cause.seen),

@@ -24,7 +24,8 @@ NO_PYTHON = "could not be made: a host has no Python"
 
 
 def format_proof_junit(result: Matrix, ended_at: datetime) -> str:
-    """Return the JUnit XML document of a proof."""
+    """Return a connectivity test's results as JUnit XML, with a suite for each check and a case for each host
+    pair."""
     root = create_testsuites_root(result.network, result.seconds)
     for check in result.checks:
         suite = _add_suite_with_properties(root, result, "overlay", check, ended_at)
@@ -67,9 +68,10 @@ def format_proof_junit(result: Matrix, ended_at: datetime) -> str:
 def format_not_run_junit(
     network: str, run_kind: str, ended_at: datetime, reason: str, message: str, *, skipped: bool
 ) -> str:
-    """Return the JUnit XML for a proof or check (``run_kind``) that did not run.
+    """Return the JUnit XML for a test run that never happened; ``run_kind`` is "proof" (the connectivity
+    test) or "check".
 
-    The document has one test, which fails unless ``skipped`` is set.
+    The document has one test, named ``reason``, which fails unless ``skipped`` is set.
     """
     root = create_testsuites_root(network, 0)
     suite = _add_suite_with_properties(root, Matrix(network, (), (), {}), run_kind, run_kind, ended_at)
@@ -113,6 +115,8 @@ def add_test_suite(root: Element, name: str, package: Iterable[str], ended_at: d
 def _add_suite_with_properties(
     root: Element, result: Matrix, plane: str, check: str, ended_at: datetime
 ) -> Element:
+    """Add a JUnit suite for one check on one network layer (``plane``, such as overlay), with the run's
+    details as properties."""
     suite = add_test_suite(
         root, plane if plane == check else f"{plane} {check}", (result.network, plane, check), ended_at
     )
@@ -123,6 +127,8 @@ def _add_suite_with_properties(
 
 
 def _build_suite_properties(result: Matrix, plane: str, check: str) -> Mapping[str, str]:
+    """Return a JUnit suite's properties: network, layer, check, number of hosts, VNIs and diagnosed
+    causes."""
     properties = {
         "network": result.network,
         "plane": plane,

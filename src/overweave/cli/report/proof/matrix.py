@@ -74,10 +74,10 @@ MARKS: Mapping[PairState, tuple[str, str, str]] = {
 
 
 def matrix(result: Matrix, width: int = DEFAULT_WIDTH, not_asked: Sequence[str] = ()) -> RenderableType:
-    """Render a proof as a grid of source hosts (rows) and target hosts (columns), then what the grid can't
-    show.
+    """Render a connectivity test as a grid of source hosts (rows) and target hosts (columns), followed by
+    failures, causes and statistics.
 
-    ``not_asked`` are the hosts that the proof continued without.
+    ``not_asked`` are the unreachable hosts that the test skipped.
     """
     trouble = TroubleCounts(result)
     return apply_hanging_indent(
@@ -122,7 +122,8 @@ def shorten_names(hosts: Sequence[str]) -> dict[str, str]:
 
 
 def _render_word_grid(result: Matrix, width: int) -> list[RenderableType]:
-    """Render the grid with words in its cells, or return [] if that is too wide."""
+    """Render the host-to-host grid with a status word in each cell, or return [] if that exceeds
+    ``width``."""
     if len(result.hosts) * 6 > width:
         return []
     names = list(shorten_names(result.hosts).values())
@@ -142,6 +143,7 @@ def _render_word_grid(result: Matrix, width: int) -> list[RenderableType]:
 
 
 def _render_word_cell(result: Matrix, source: str, target: str) -> Text:
+    """Render one host pair's grid cell as a status word with a detail, such as "ok 0.31 ms"."""
     if source == target:
         return Text("-", style="dim")
     cell, pair = result.cell(source, target), result.pair(source, target)
@@ -201,6 +203,7 @@ def _render_compact_grid(result: Matrix, trouble: TroubleCounts, width: int) -> 
 
 
 def _render_headline(result: Matrix, not_asked: Sequence[str]) -> Text:
+    """Render the line that says how many host pairs passed. ``not_asked`` are the unreachable hosts."""
     if result.alone:
         return Text(result.summary, style=WARNING_STYLE)
     asked = [pair for pair in result.pairs if pair.wanted]
@@ -220,6 +223,7 @@ def _render_headline(result: Matrix, not_asked: Sequence[str]) -> Text:
 
 
 def _render_cell_counts(count: Counter[PairState]) -> Iterator[Text]:
+    """Yield a line with the number of host pairs in each state, unless all are ok."""
     if set(count) - {PairState.OK}:
         yield Text(
             "cells: "
@@ -279,6 +283,8 @@ def _format_failure_reasons(failed: Sequence[str], verdicts: Mapping[str, Verdic
 
 
 def _render_underlay_only_failures(result: Matrix) -> Iterator[Text]:
+    """Yield a warning about host pairs whose host-to-host checks fail although their containers' checks
+    pass."""
     affected = [pair for pair in result.pairs if pair.green and pair.underlay_failed]
     if affected:
         checks = sorted({result.check_title(check) for pair in affected for check in pair.underlay_failed})
@@ -324,6 +330,7 @@ def _render_no_python_warning(result: Matrix) -> Iterator[Text]:
 
 
 def _render_isolation(result: Matrix) -> Iterator[Text]:
+    """Yield the results of the probes that network isolation should have blocked."""
     broken = [probe for probe in result.isolation if probe.reached]
     for tried in broken[:MAX_SHOWN]:
         yield Text.assemble(
@@ -338,6 +345,7 @@ def _render_isolation(result: Matrix) -> Iterator[Text]:
 
 
 def _render_cleartext_counts(result: Matrix) -> Iterator[Text]:
+    """Yield how many packets left the hosts unencrypted and encrypted, naming the hosts at fault."""
     if not result.traffic:
         return
     shown, omitted = split_at_limit([(host, sent) for host, sent in result.traffic.items() if sent.wrong])
@@ -374,6 +382,7 @@ def _render_egress(result: Matrix) -> Iterator[Text]:
 
 
 def _render_vxlan_evidence(result: Matrix) -> Iterator[Text]:
+    """Yield the VNIs and packet counters which show that the test's traffic went through VXLAN."""
     if result.evidence:
         vnis = sorted({str(e.vni) for e in result.evidence.values()})
         sent = sum(e.sent for e in result.evidence.values())

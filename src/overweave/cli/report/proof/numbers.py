@@ -40,8 +40,8 @@ def get_packet_loss(pair: PairResult) -> float | None:
 
 
 def get_cell_label(cell: PairState) -> str:
-    """Return the name of a kind of cell for people. The enum's value is read by programs and must not
-    change."""
+    """Return the display name of a host pair's test state. It may differ from the enum's value, which
+    programs read and which must not change."""
     return "asymmetric" if cell is PairState.ONE_WAY else cell.value
 
 
@@ -54,10 +54,10 @@ def find_slowest_pair(result: Matrix) -> PairResult | None:
 
 
 class TroubleCounts:
-    """Counts of a proof's failed and slow pairs, used to rank its hosts.
+    """Counts of the failed and slow host pairs in a connectivity test, used to rank the hosts.
 
-    ``kinds`` counts the cells of each kind. ``red`` and ``slow`` count each host's pairs in both directions;
-    an unmeasured pair is red. ``worst`` lists the hosts that have such pairs, worst first.
+    ``kinds`` counts the pairs in each state. ``red`` (failed or unmeasured) and ``slow`` count each host's
+    pairs in both directions. ``worst`` lists the hosts that have such pairs, worst first.
     """
 
     def __init__(self, result: Matrix) -> None:

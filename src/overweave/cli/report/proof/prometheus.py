@@ -34,7 +34,7 @@ Sample = tuple[str, Mapping[str, str], float]
 
 
 def format_proof_metrics(result: Matrix, ended_at: datetime, *, reason: str = "", message: str = "") -> str:
-    """Return the metrics file of a proof.
+    """Return a connectivity test's results as a Prometheus text file.
 
     ``reason`` is one word for why some or all hosts were not tested. The longer ``message`` is only a
     comment: as a label, it would begin a new series on each run.
@@ -61,6 +61,7 @@ def format_textfile(help_texts: Mapping[str, str], samples: Iterable[Sample], me
 
 
 def _list_proof_samples(result: Matrix, ended_at: datetime, reason: str) -> Iterator[Sample]:
+    """Yield the Prometheus samples of a connectivity test. A ``reason`` marks the test as incomplete."""
     network = {"network": result.network}
     for pair in result.pairs:
         pair_labels = network | {"source": pair.source, "target": pair.target}

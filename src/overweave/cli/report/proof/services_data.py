@@ -16,9 +16,9 @@ from overweave.overlay.proof.matrix import Verdict
 
 
 def service_proof_to_json(result: ServiceProof) -> JsonObject:
-    """Return the JSON report of a proof with test services.
+    """Return the JSON report of a reachability test with temporary swarm services.
 
-    The key ``checks`` has the result for each host and path, or null if that was not tested.
+    The key ``checks`` has the result for each host and way of reaching them, or null if that was not tested.
     """
 
     def host_checks_to_json(verdicts: Mapping[str, Verdict]) -> JsonObject:
@@ -35,9 +35,9 @@ def service_proof_to_json(result: ServiceProof) -> JsonObject:
 
 
 def existing_services_to_json(result: UserServicesProof) -> JsonObject:
-    """Return the JSON report of a proof of the user's own services.
+    """Return the JSON report of a reachability test of the user's own swarm services.
 
-    ``passed``, ``red`` and ``not_checked`` are numbers of checks.
+    The keys ``passed``, ``red`` (failed) and ``not_checked`` are numbers of checks.
     """
     names = "green passed red not_checked seconds hosts services causes without_ipvs"
     by_name = {proven.placed.service.name: _service_to_json(proven) for proven in result.services}

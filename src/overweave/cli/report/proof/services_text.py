@@ -26,8 +26,8 @@ SMALL_CALLS_NOTE = (
 
 
 def render_service_proof(result: ServiceProof) -> RenderableType:
-    """Render a row for each host and a column for each path, then the details and causes of what is not
-    green."""
+    """Render a reachability test of swarm services: a row for each host and a column for each way of reaching
+    them, then failures and their causes."""
     table = create_plain_table("from", *result.kinds)
     for host in result.hosts:
         table.add_row(
@@ -51,8 +51,8 @@ def render_service_proof(result: ServiceProof) -> RenderableType:
 
 
 def render_existing_services(result: UserServicesProof) -> RenderableType:
-    """Render a table for each of the user's services. It has a row per path, which fits any number of
-    hosts."""
+    """Render a table of test results for each of the user's swarm services. Its rows are the ways of reaching
+    the service, so it fits any number of hosts."""
     parts = [part for service in result.services for part in _render_service(service)]
     counts = f"{result.passed} checks green, {result.red} red, {result.not_checked} not checked"
     parts.append(_render_summary(result, counts))
@@ -92,7 +92,8 @@ def _render_service(proven: UserServiceResult) -> Iterator[RenderableType]:
 
 
 def _render_failure_details(paths: Iterable[PathResult]) -> Iterator[Text]:
-    """Yield one line for each result that is not green, with all hosts and paths that had it."""
+    """Yield one line for each distinct failed or skipped result, naming the hosts and the tests that had
+    it."""
     alike: dict[tuple[Verdict, str], list[str]] = {}
     for path in paths:
         for verdict in dict.fromkeys(

@@ -23,7 +23,8 @@ def describe_forbidden_packet(forbidden: ForbiddenPacket) -> str:
 
 
 def format_policy_verdict(result: Trace) -> str:
-    """Return the trace's verdict if the policy decides it, or else ""."""
+    """Return a packet trace's one-sentence conclusion if the access policy explains its outcome, or else an
+    empty string."""
     if hole := next((forbidden for forbidden in result.forbidden if not forbidden.dropped), None):
         return f"{_describe_packet(hole)} arrives although the policy forbids it: run `fab doctor`"
     ping, port = result.there and result.there.forbidden, result.port
@@ -41,6 +42,8 @@ def format_policy_verdict(result: Trace) -> str:
 
 
 def _suggest_allowed_port(ping: ForbiddenPacket) -> str:
+    """For a ping that the policy drops, return a clause that suggests tracing an allowed port instead, if
+    there is one."""
     if not ping.allowed:
         return ", and all else in this direction"
     protocol, _, ports = ping.allowed[0].partition("/")

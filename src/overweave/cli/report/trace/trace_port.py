@@ -64,6 +64,8 @@ def format_port_verdict(check: PortCheck, *, pinged: bool = True) -> str:
 
 
 def _describe_listener(check: PortCheck) -> str:
+    """Say whether a program in the target container listens at the traced port, or where it listens
+    instead."""
     if check.listens:
         return "a program listens"
     if check.bound:

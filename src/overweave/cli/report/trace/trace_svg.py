@@ -102,8 +102,8 @@ def render_trace_svg(result: Trace) -> str:
 
 
 def _split_into_columns(path: TracedPath) -> tuple[list[Hop], list[Hop], Hop | None]:
-    """Return the hops down the left, those up the right, and the hop below both where a single-host path
-    turns."""
+    """Split a path for its U-shaped drawing into the left column's hops, the right column's, and the hop at
+    the bottom; that is None if the path crosses hosts."""
     first_host = path.hops[0].space.host
     if any(hop.space.host != first_host for hop in path.hops):
         split_index = next(n for n, hop in enumerate(path.hops) if hop.space.host != first_host)
@@ -128,7 +128,8 @@ def _compute_column_height(hops: list[Hop]) -> float:
 
 
 def _place_hops(hops: list[Hop], x: float, column_height: float) -> list[PlacedHop]:
-    """Places the hops from the top down. The last namespace, next to the other column, is at the bottom."""
+    """Give the hops of one column their coordinates, from the top down, spreading their namespaces over
+    ``column_height``."""
     nodes: list[PlacedHop] = []
     y: float = TOP_MARGIN + TITLE_HEIGHT
     groups = _group_by_namespace(hops)
@@ -143,6 +144,8 @@ def _place_hops(hops: list[Hop], x: float, column_height: float) -> list[PlacedH
 
 
 def _draw_namespaces(nodes: list[PlacedHop], turning_hop: Hop | None) -> Iterator[str]:
+    """Yield a box around the hops of each network namespace. ``turning_hop`` is the hop that joins the two
+    columns on a single host."""
     right = max(node.x for node in nodes)
     for (space, x), group in groupby(nodes, key=lambda node: (node.hop.space, node.x)):
         members = list(group)
@@ -193,7 +196,8 @@ def _draw_path_line(nodes: list[PlacedHop], broken: Hop | None) -> Iterator[str]
 
 
 def _find_connection_point(node: PlacedHop, nodes: list[PlacedHop]) -> tuple[float, float]:
-    """Return where the line meets a node: on the side towards the other column."""
+    """Return the coordinates at which the packet's line meets a hop's box, on the side that faces the other
+    column."""
     y = node.y + NODE_HEIGHT / 2
     if node.x == min(n.x for n in nodes):
         return node.x + NODE_WIDTH - 18, y
@@ -277,6 +281,8 @@ def _list_footer_paragraphs(result: Trace) -> Iterator[tuple[str, str]]:
 
 
 def _list_no_path_lines(result: Trace) -> Iterator[tuple[str, str]]:
+    """Yield the CSS class and text of the lines shown if the containers have no path: the fix, and their
+    networks."""
     if result.stopped is not None:
         yield from (("soft", line) for line in wrap(f"fix: {result.stopped.fix}", 120))
         yield from (("soft", f"{container}: {networks}") for container, networks in result.stopped.networks)

@@ -25,7 +25,7 @@ LABEL_WIDTH = 9
 
 @frozen
 class Glyphs:
-    """The characters that the picture is made of."""
+    """The box-drawing characters and status marks for drawing a trace on a terminal, in Unicode or ASCII."""
 
     ok: str
     broken: str
@@ -134,6 +134,7 @@ def _render_broken_hops(result: Trace) -> Iterator[Text]:
 
 
 def _render_other_problems(hops: Iterable[Hop]) -> Iterator[Text]:
+    """Yield a line labelled "also" for each distinct problem of these hops."""
     problems = dict.fromkeys(f"{hop.where}: {problem.seen}" for hop in hops for problem in hop.problems)
     return (_render_labelled_line("also", line) for line in problems)
 
@@ -185,6 +186,7 @@ def format_trace_verdict(result: Trace) -> str:
 
 
 def describe_service_calls(calls: ServiceCalls) -> str:
+    """Describe the result of test connections to a swarm service, and the client address that it saw."""
     sees = f"; the service sees the client as {', '.join(calls.seen_as)}" if calls.seen_as else ""
     return f"{calls.address}, TCP {calls.port}: {calls.verdict.detail}{sees}"
 
@@ -194,12 +196,14 @@ def describe_ping(path: TracedPath) -> str:
 
 
 def describe_echo(echo: EchoResult | None) -> str:
+    """Describe how the small and the full-size pings of a trace were answered."""
     if echo is None:
         return "not sent"
     if echo.problem:
         return f"not sent: {echo.problem}"
 
     def format_reasons(errno: object) -> str:
+        """Format the send error and any rejections as a suffix that explains lost pings."""
         unsent = [f"could not be sent ({errno})"] if errno else []
         return "".join(f"; {line}" for line in (*unsent, *echo.refusals))
 
@@ -221,6 +225,7 @@ def describe_capture(hop: Hop) -> str:
         return "on the wire: nothing"
 
     def format_offset(after: float | None) -> str:
+        """Format when a packet was captured, in relative milliseconds; None means that it was not seen."""
         return "NOT seen" if after is None else f"{after:+.3f} ms"
 
     outer = f"; in UDP {seen.outer}" if seen.outer else ""
@@ -247,6 +252,8 @@ def _draw_path(path: TracedPath, glyphs: Glyphs, width: int) -> Iterator[Text]:
 def _draw_border(
     space: NamespaceRef | None, glyphs: Glyphs, width: int, *, top: bool, is_crossed: bool
 ) -> Text:
+    """Draw the top or bottom edge of a namespace's box. ``is_crossed``: the packet's line passes through
+    it."""
     left, right = tuple(glyphs.corners)[:2] if top else tuple(glyphs.corners)[2:]
     text = Text(left + glyphs.flat + (glyphs.through if is_crossed else glyphs.flat) + glyphs.flat)
     if space is not None:
@@ -258,6 +265,8 @@ def _draw_border(
 
 
 def _draw_hop(hop: Hop, glyphs: Glyphs, width: int, connector: str) -> Iterator[Text]:
+    """Yield one hop's lines inside its box. ``connector`` is the character that continues the path to the
+    next hop."""
     inner_width = width - 4
     mark = (glyphs.ok, "green") if hop.ok else (glyphs.broken, "bold red")
     title = Text.assemble(mark, " ", (hop.kind.label, ""), " ", (hop.name, "bold"))

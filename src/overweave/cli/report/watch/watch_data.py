@@ -10,7 +10,8 @@ from overweave.overlay.watch.board import Event, EventLevel, FleetView, WatchedH
 
 
 def event_to_json(event: Event) -> JsonObject:
-    """Return the JSON report of a change on a host, or of a change of the verdict."""
+    """Return the JSON report of one event of `fab watch`: a change on a host, or in the fleet's overall
+    health."""
     if event.host:
         return build_json_report("watch-change", **_change_to_json(event))
     healthy = event.level is EventLevel.NOTICE
@@ -20,6 +21,7 @@ def event_to_json(event: Event) -> JsonObject:
 
 
 def view_to_json(view: FleetView) -> JsonObject:
+    """Return the JSON report of `fab watch --once`: overall health, each host's state, and past changes."""
     return build_json_report(
         "watch",
         view,

@@ -30,10 +30,11 @@ MIN_STATE_WIDTH = len("  FAILED egress")
 
 
 class WatchCell(Enum):
-    """A kind of matrix cell, with its character, its word and its style.
+    """The state of one host's probes to another in the grid of `fab watch`, with its character, word and
+    style.
 
-    Only results of the last round are green or red: in a large fleet, a host probes only a few others in each
-    round.
+    Only the latest round's results count as OK or FAILS, older ones as WAS_OK or WAS_RED: in a large fleet, a
+    host probes only a few others in each round.
     """
 
     OK = "o", "ok", GOOD_STYLE
@@ -49,9 +50,9 @@ WORD_WIDTH = max(len(cell.value[1]) for cell in WatchCell)
 
 
 def render_watch_matrix(view: FleetView, width: int, height: int) -> list[Text]:
-    """Render the matrix in at most ``height`` lines, or in none if there is no room for a host.
+    """Render the grid of host-to-host probe results in at most ``height`` lines, or in none if no host fits.
 
-    The last column may be too wide. The other columns stay in place when a cell changes.
+    The last column may exceed ``width``. The other columns stay in place when a result changes.
     """
     names = [to_safe_line(row.name, MAX_NAME_LENGTH) for row in view.rows]
     widths = [
@@ -68,6 +69,7 @@ def render_watch_matrix(view: FleetView, width: int, height: int) -> list[Text]:
 
 
 def _compute_row_cells(row: WatchedHost, targets: Sequence[str]) -> Iterator[WatchCell]:
+    """Yield the state of this host's probes to each target host."""
     peers = {peer: (probed_at, ok) for peer, probed_at, ok in row.state.peers} if row.state else {}
     for target in targets:
         probed_at, ok = peers.get(target, (0, True))
@@ -93,11 +95,16 @@ def _render_host_state(row: WatchedHost) -> Text:
 
 
 def _format_failure_kind(result: Result) -> str:
-    """Return the probe's kind, or the check's name for the monitor's own checks, whose kinds say little."""
+    """Return a short label for a failed probe: its category, such as egress.
+
+    The monitor's own checks are labelled by name, because their categories say little.
+    """
     return result.kind if result.kind in KINDS else to_safe_line(result.check, MAX_NAME_LENGTH)
 
 
 def _render_word_row(row: WatchedHost, view: FleetView, *, details: bool) -> Iterator[Text]:
+    """Yield a host's grid row with a status word for each peer. ``details`` adds its container count and who
+    measured it."""
     yield Text(to_safe_line(row.name, MAX_NAME_LENGTH), "bold")
     yield from (
         Text(*cell.value[1:]) for cell in _compute_row_cells(row, [other.name for other in view.rows])
@@ -116,6 +123,8 @@ def _pad_to_columns(texts: Sequence[Text], column_widths: Sequence[int]) -> Text
 
 
 def _render_compact_matrix(view: FleetView, width: int, height: int) -> Iterator[Text]:
+    """Render the grid with one character for each host pair, keeping the least healthy hosts if not all
+    fit."""
     numbers = {row.name: number for number, row in enumerate(view.rows, 1)}
     digits = len(str(len(numbers)))
     margin = (
@@ -168,6 +177,7 @@ def _rank_hosts_worst_first(view: FleetView) -> list[str]:
 
 
 def _render_omitted_note(rows: Sequence[WatchedHost], columns: int) -> Text:
+    """Render the line that counts the grid's rows and columns that did not fit on the screen."""
     counts = Counter(NOT_HEALTHY if row.why else _render_host_state(row).plain for row in rows)
     states = ", ".join(f"{count} {word}" for word, count in sorted(counts.items()))
     parts = ([f"{format_count(len(rows), 'row')} ({states})"] if rows else []) + (

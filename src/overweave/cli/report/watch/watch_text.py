@@ -98,7 +98,8 @@ def _list_failure_entries(view: FleetView) -> Iterator[LabelledText]:
 
 
 def _fit_entries(entries: Sequence[LabelledText], wrapped: list[Text], width: int, height: int) -> list[Text]:
-    """Return the lines of as many complete entries as fit, and a line that counts the rest."""
+    """Return the lines of as many failure entries as fit in ``height``, and a line that counts the rest.
+    ``wrapped`` has the entries' already wrapped lines."""
     if len(wrapped) <= height and len(entries) <= height:
         return wrapped
     lines: list[Text] = []
@@ -114,6 +115,7 @@ def _fit_entries(entries: Sequence[LabelledText], wrapped: list[Text], width: in
 
 
 def _event_to_entry(event: Event, view: FleetView) -> LabelledText:
+    """Split an event into a styled label, with its time and host, and the rest of its text."""
     event_time, today = datetime.fromtimestamp(event.time), datetime.fromtimestamp(view.time).date()
     clock = f"{event_time:%H:%M:%S}" if event_time.date() == today else f"{event_time:%b %d %H:%M:%S}"
     column = min(max(len(FLEET_LABEL), *(len(row.name) for row in view.rows)), MAX_NAME_LENGTH)

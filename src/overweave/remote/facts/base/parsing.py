@@ -55,8 +55,10 @@ def translate_parse_errors(
 
 
 def require_text(value: object) -> str:
-    """Return a string as one printable line, or raise `ValueError` for another type. Only an attacker would
-    put control characters into a name."""
+    """Return a string as one printable line, or raise `ValueError` for another type.
+
+    Control characters need not survive, because only an attacker would put them into a name.
+    """
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no text")
     return to_safe_line(value, MAX_TEXT_LENGTH)
@@ -138,7 +140,7 @@ def parse_sha256sums(listing: str, paths: Iterable[str]) -> dict[str, str]:
 
 
 def parse_root_only_key(output: str) -> Secret | None:
-    """Parse a key that follows the mode and the owner of its file. Return None if the key is damaged, or if
-    others than root can read it."""
+    """Parse a key file's mode and owner ID, followed by its content of 64 hex digits. Return None if the key
+    is damaged, or if others than root can read it."""
     match = re.fullmatch(r"600 0\n([0-9a-f]{64})", output)
     return Secret(match[1]) if match else None

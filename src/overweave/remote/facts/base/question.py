@@ -53,6 +53,7 @@ class Answers:
 
 
 def ask_all(reader: Reader, *questions: Question[Any]) -> Answers:
-    """Ask all questions in one round trip."""
+    """Run the read-only commands of all ``questions`` on one host in one round trip, and return their
+    answers."""
     results = iter(reader.ask(*(query for question in questions for query in question.queries)))
     return Answers({question: [next(results) for _ in question.queries] for question in questions})

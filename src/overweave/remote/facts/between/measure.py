@@ -48,13 +48,14 @@ def measure_host_pairs(
     routers: Mapping[str, tuple[str, int]] = MappingProxyType({}),
     segments: bool = False,
 ) -> PairFacts:
-    """Measure all directed pairs of hosts. ``addresses`` has the address that each host advertises. Packets
+    """Measure reachable ports, packet sizes, loss and round trips from every host to every other one.
+
+    ``addresses`` has the address that each host advertises, and ``listens`` the ports that it needs. Packets
     have up to ``mtu`` bytes, and VXLAN frames go to the UDP port ``vxlan``. A host that can't take part is no
     error: the result says why.
 
-    ``routers``: where the others find hosts that are behind a router, as an address and the port that
-    is forwarded, 0 for all. ``segments``: also try whether TCP passes segments as large as the hosts make
-    them.
+    ``routers`` has the outside address and the forwarded port (0 for all) of each host behind a router. With
+    ``segments``, also test whether TCP passes segments as large as the hosts make them.
     """
     token, vni = secrets.token_hex(8), LOWEST_VNI + secrets.randbelow(HIGHEST_VNI - LOWEST_VNI)
     numbers = {name: number for number, name in enumerate(addresses)}
@@ -63,10 +64,12 @@ def measure_host_pairs(
     lost: dict[str, str] = {}
 
     def are_peers(name: str, other: str) -> bool:
+        """Return whether two hosts are distinct and use the same IP version."""
         # There is no path from an IPv4 address to an IPv6 address.
         return other != name and is_ipv6(addresses[name]) == is_ipv6(addresses[other])
 
     def start_agent(name: str) -> None:
+        """Start the probe program on a host, and send it its peers and the ports to open."""
         address = addresses[name]
         arguments = numbers[name], address, mtu, vni, vxlan, mtu - get_vxlan_overhead(address)
         agents[name] = agent = AgentProgram(
@@ -93,7 +96,11 @@ def measure_host_pairs(
     def run_stage(
         names: Iterable[str], stage_name: str, begin: Callable[[str], None], width: int = MAX_PARALLEL_HOSTS
     ) -> None:
+        """Call ``begin`` for each host, ``width`` at a time, and wait until its probe program reports
+        ``stage_name``. Hosts that fail drop out of the measurement."""
+
         def run_stage_on_host(name: str) -> None:
+            """Start this stage of the measurement on one host, and raise unless it finishes in time."""
             begin(name)
             seconds = STAGE_TIMEOUT_SECONDS[stage_name] + SLACK_SECONDS_PER_HOST * len(addresses)
             if not agents[name].listen(lambda report: stage_name in report.stages, seconds, clock, cancel):
@@ -138,9 +145,10 @@ def measure_host_pairs(
 def _select_probes_to_retry(
     reports: Mapping[str, PairsAgentReport], lines: Mapping[tuple[Port, int], str]
 ) -> dict[str, list[str]]:
-    """Return, for each host, the ``lines`` of its probes that got no answer at a port that answers elsewhere.
+    """Return, by host, the commands from ``lines`` that repeat its unanswered probes of ports that did answer
+    between other hosts.
 
-    A connection has time for only two SYNs, and among thousands some lose both.
+    Such silence may be chance: a connection has time for only two SYNs, and among thousands some lose both.
     """
     results = [(name, *result) for name, report in reports.items() for result in report.probed.items()]
     answering = {port for _, (port, _), result in results if result == "ok"}
@@ -160,7 +168,8 @@ def _describe_agent_failure(agent: AgentProgram[PairsAgentReport]) -> str:
 def _choose_port_probes(
     target: PairsAgentReport, address: str, listens: tuple[PortListener, ...], segments: bool
 ) -> Iterator[tuple[Port, str]]:
-    """Yield the ports of a host to probe, each with the kind of answer that it gives."""
+    """Yield the ports to probe on the ``target`` host, each with the kind of probe that its listener answers.
+    ``segments`` asks for bulk transfers over TCP."""
     for listener in listens:
         port = listener.port
         owner = target.taken.get((port, address))

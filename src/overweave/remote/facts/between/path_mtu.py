@@ -55,6 +55,7 @@ def find_bottleneck(
     programs: dict[str, AgentProgram[_Arrivals]] = {}
 
     def start_agent(name: str) -> bool:
+        """Start the path MTU probe program on a host, and return whether it became ready."""
         arguments = numbers[name], port
         program = AgentProgram(readers[name], "path_mtu", token, arguments, _Arrivals(), seconds=LIFE_SECONDS)
         programs[name] = program
@@ -76,7 +77,10 @@ def find_bottleneck(
         deadline = clock.monotonic() + ARRIVAL_SECONDS
 
         def wait_for_arrivals(name: str) -> None:
+            """Wait until a host has received the largest packet from all senders, or the deadline passes."""
+
             def have_all_arrived(report: _Arrivals) -> bool:
+                """Return whether the largest test packet has arrived from every sender."""
                 return all(report.largest.get(sender, 0) >= sizes[-1] for sender in senders[name])
 
             # A host whose turn comes after the deadline still has its lines to be read.
@@ -113,6 +117,7 @@ def search_narrowest_path(pairs: Collection[Pair], size: int, probe: Probe) -> B
 
 
 def _search_path_mtu(pair: Pair, size: int, probe: Probe) -> int:
+    """Return the largest packet size, up to ``size``, that passes from one host to the other."""
     passing_size, failing_size = MIN_IPV4_MTU, size
     while failing_size - passing_size > 1:
         step = -((passing_size - failing_size) // SIZES_PER_ROUND)

@@ -15,12 +15,13 @@ from .report import PairsAgentReport, Port, TakenPort
 
 @frozen
 class PortListener:
-    """A port that a host needs at ``address``, "" for the one that it advertises. ``reached``: its peers must
-    reach the port, which is possible only at the advertised address.
+    """A port that a host must be able to listen on, and how to probe it.
 
-    ``owners`` are the names of processes that should have the port. ``ping``: they may get a ping of
-    memberlist. A process with encrypted gossip would log that as an error. ``heard``: probes of a UDP
-    port count, whoever has it.
+    ``address`` is "" for the host's advertised address. ``reached`` means that its peers must reach the port,
+    which is possible only at the advertised address. ``owners`` names the processes that should hold the
+    port. ``ping`` allows sending them a ping of the memberlist gossip protocol, which a process with
+    encrypted gossip would log as an error. With ``heard``, probes that arrive at a UDP port count, whichever
+    process holds it.
     """
 
     port: Port
@@ -106,8 +107,8 @@ class PairFacts:
     vxlan: int = VXLAN_PORT
 
     def with_ports_of(self, control: PairFacts) -> PairFacts:
-        """Return a copy with the port results of ``control``, a measurement between other addresses of the
-        same hosts."""
+        """Return a copy whose port probe results come from ``control``, a second measurement between the same
+        hosts' addresses for control traffic."""
         paired_ends = ((name, end, control.ends[name]) for name, end in self.ends.items())
         ends = {
             n: replace(e, taken=c.taken, lost=e.lost or c.lost, control=c.address) for n, e, c in paired_ends
@@ -126,8 +127,11 @@ def assemble_pair_facts(
     lost: Mapping[str, str],
     vxlan: int,
 ) -> PairFacts:
-    """Combine the reports of the hosts, which are numbered in the order of ``addresses``. A direction counts
-    as measured only if the programs at both ends finished."""
+    """Combine the reports of the hosts' probe programs into the measured paths between all hosts.
+
+    Reports number the hosts in the order of ``addresses``. ``lost`` says why a host dropped out: a direction
+    counts as measured only if the programs on both hosts finished. ``vxlan`` is VXLAN's UDP port.
+    """
     numbers = {name: number for number, name in enumerate(addresses)}
     ends = {}
     for name, address in addresses.items():
@@ -153,6 +157,8 @@ def _build_measured_path(
     receiver_number: int,
     overhead: int,
 ) -> MeasuredPath:
+    """Combine two hosts' probe reports into the result for one direction. Reports identify hosts by number.
+    ``overhead`` is VXLAN's, in bytes."""
     ports = {
         # A probe that arrived counts, even if its answer was lost: that belongs to the other direction.
         port: "ok" if (port, sender_number) in receiver.received or result == "stalls" else result
@@ -161,6 +167,7 @@ def _build_measured_path(
     }
 
     def collect_pings(plane: str) -> Pings | None:
+        """Return the ping statistics for a ``plane``, the underlay or VXLAN; None if it was not measured."""
         if (plane, receiver_number) not in sender.pinged or plane in receiver.failed:
             return None
         sent, milliseconds, error = sender.pinged[plane, receiver_number]

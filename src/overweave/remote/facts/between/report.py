@@ -48,10 +48,12 @@ class TakenPort:
 
 @dataclass
 class PairsAgentReport:
-    """What a host has reported so far, by port or plane, and by address or peer's number.
+    """The parsed output so far of the program that probes the other hosts from one host.
 
-    ``pinged`` has the count of small echo requests, their shortest round trip in milliseconds, and the errno
-    of one that could not be sent. ``arrived`` has the count of a peer's, and the bytes of its largest.
+    Results are keyed by port or plane (underlay or VXLAN), and by address or peer's number. ``pinged`` has
+    the count of small echo requests sent, their shortest round trip in milliseconds, and the errno of one
+    that could not be sent. ``arrived`` has the count of requests received from a peer, and the bytes of the
+    largest.
     """
 
     stages: set[str] = field(default_factory=set)

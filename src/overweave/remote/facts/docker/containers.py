@@ -99,8 +99,8 @@ def list_host_containers(engine: EngineReader, host: str) -> tuple[ListedContain
 
 
 def inspect_container(engine: EngineReader, host: str, id: str) -> ContainerFact:
-    """Inspect a container. If it uses another one's sandbox, it gets that one's endpoints. Raises
-    `EngineError`."""
+    """Inspect a container. If it shares another container's network namespace, the result has that
+    container's endpoints. Raises `EngineError`."""
     with _translate_parse_errors(f"inspecting container {id[:12]}", host):
         raw = engine.container(id)
         owner = engine.container(get_sandbox_owner(raw)) if get_sandbox_owner(raw) else raw
@@ -114,11 +114,11 @@ def get_sandbox_owner(raw: Json) -> str:
 
 
 def parse_container_details(raw: Json, owner: Json, host: str) -> ContainerFact:
-    """Read two answers to ``GET /containers/ID/json``. ``owner`` is that of the container whose sandbox it
-    uses.
+    """Parse a container from ``raw``, the answer to ``GET /containers/ID/json``.
 
-    Raises `ValueError`, `LookupError`, `TypeError` or `AttributeError` if they are not as the engine's API
-    documents them.
+    Its network settings come from ``owner``: the same answer for the container whose network namespace it
+    shares, or else ``raw`` itself. Raises `ValueError`, `LookupError`, `TypeError` or `AttributeError` if the
+    answers are not as the engine's API documents them.
     """
     settings = owner.get("NetworkSettings") or {}
     state = raw.get("State") or {}
@@ -153,6 +153,7 @@ def fetch_swarm_address(engine: EngineReader, host: str) -> str:
 
 
 def _parse_endpoint(name: str, raw: Mapping[str, Json]) -> ContainerEndpoint:
+    """Parse a container's connection to the network ``name`` from the output of `docker inspect`."""
     return ContainerEndpoint(
         network=require_text(name),
         network_id=get_text_at(raw, "NetworkID"),
@@ -179,4 +180,6 @@ def _validate_ipv4(address: str) -> str:
 
 
 def _translate_parse_errors(action: str, host: str) -> AbstractContextManager[None]:
+    """Return a context that turns errors from parsing an engine's answer into an `EngineError` that names
+    ``action``."""
     return translate_parse_errors(f"{action}: the engine's answer can't be read", host=host)

@@ -145,7 +145,11 @@ def question(*results: CommandResult) -> DockerUnit | Absent:
 
 
 def confirm_stray_threads(unit: DockerUnit | Absent, reader: Reader) -> DockerUnit | Absent:
-    """Check a second time if threads seem stray. A container that just starts or stops looks the same."""
+    """Recount, after a short delay, the dockerd threads that seem stuck in a deleted network namespace, and
+    return ``unit`` with the lower count.
+
+    One count is not enough, because a container that is just starting or stopping looks the same.
+    """
     if isinstance(unit, Absent) or not unit.stray_threads:
         return unit
     (second_result,) = reader.ask(DELAYED_NAMESPACES_QUERY)
@@ -153,7 +157,8 @@ def confirm_stray_threads(unit: DockerUnit | Absent, reader: Reader) -> DockerUn
 
 
 def count_stray_threads(namespaces: str) -> int:
-    """Count the threads in a namespace that is neither the host's nor one that Docker still uses."""
+    """Count dockerd's threads in a network namespace that is neither the host's nor one that Docker still
+    uses, from the output of `NAMESPACES_SCRIPT`."""
     threads, _, used = namespaces.partition("\n\n")
     host_namespace, *thread_namespaces = threads.split("\n")
     return sum(

@@ -132,10 +132,12 @@ class IpamPool:
 
 @frozen
 class NetworkFact:
-    """A network as one engine shows it. ``options`` are those of the driver. ``internal``: it has no egress.
-    Only swarm networks can be ``attachable``, so that plain containers may join them, or ``ingress``.
-    ``instance``, of an ingress network: this is what the engine has itself, and not the swarm's record, which
-    a manager lists instead if there is one."""
+    """A Docker network as one engine shows it.
+
+    ``options`` are the driver's. An ``internal`` network has no egress. Only swarm networks can be
+    ``attachable``, so that plain containers may join them, or ``ingress``. ``instance`` marks the engine's
+    local copy of an ingress network; a manager lists the swarm-wide object instead, if there is one.
+    """
 
     id: str
     name: str
@@ -152,12 +154,14 @@ class NetworkFact:
 
     @property
     def routed(self) -> str:
-        """The address range of the routed network of which this bridge is a slice; empty for any other
-        network."""
+        """The whole address range of the multi-host routed network for which this is the host's bridge; empty
+        for any other network."""
         return self.labels.get(ROUTED_LABEL, "") if self.driver == "bridge" else ""
 
     @property
     def spans_hosts(self) -> bool:
+        """Whether the network connects several hosts, as an overlay or as bridges with routes between
+        them."""
         return self.driver == "overlay" or bool(self.routed)
 
     @property
@@ -191,8 +195,11 @@ DAEMON_JSON = define_question(query_file('cat "$1"', "/etc/docker/daemon.json"))
 
 @frozen
 class Dockerd:
-    """The engine's program. ``version`` is "" while it runs, because the engine itself reports it. ``stores``
-    are the kinds of cluster stores that it is known to support: see `add_supported_stores`."""
+    """Facts about the installed dockerd binary.
+
+    ``version`` is "" while the engine runs, because its API reports it then. ``stores`` are the cluster
+    stores (Consul, etcd) that it is known to support: see `add_supported_stores`.
+    """
 
     version: str
     stores: frozenset[str]
@@ -273,8 +280,8 @@ def fetch_engine_facts(engine: EngineReader) -> Engine:
 
 
 def add_supported_stores(engine: Engine | Absent, reader: Reader) -> Engine | Absent:
-    """Return the engine's facts with the cluster stores that it was built with: Debian 12 builds 20.10
-    without Consul.
+    """Return the engine's facts with the cluster stores (Consul, etcd) that its binary supports. The version
+    does not tell: Debian 12 builds 20.10 without Consul.
 
     Searching the 90 MB binary costs as much as all other facts together, so only old engines that don't
     already use Consul are searched.
@@ -321,8 +328,8 @@ def parse_images(listed: object) -> dict[str, str]:
 
 
 def resolve_image_name(reference: str, id_: str, images: dict[str, str]) -> str:
-    """Return the name of a container's image. An engine shows the ID, or its beginning, if the container was
-    created with that."""
+    """Return the name of a container's image. If ``reference`` is the image's ID or a prefix of it, as for a
+    container created by image ID, look the name up in ``images`` (IDs by name)."""
     is_id = id_.removeprefix("sha256:").startswith(reference.removeprefix("sha256:"))
     if not id_ or not is_id or normalise_image_name(reference) in images:
         return reference

@@ -35,6 +35,8 @@ class EngineCrash:
 
 
 def parse_engine_crash(output: str) -> EngineCrash:
+    """Parse the panic or fatal log line, and whether the engine is in a crash loop, from the output of
+    engine-death.sh."""
     kind, _, line = output.strip().partition("\n")
     if logged := FATAL_LOG_PATTERN.search(line):
         line = ": ".join(filter(None, logged.groups())).replace('\\"', '"')
@@ -50,6 +52,7 @@ def await_engine(get_engine: Callable[[], Engine], reader: Reader, *, active: bo
     """
 
     def read_crash_log() -> EngineCrash:
+        """Search the host's journal for a crash of the Docker engine."""
         return parse_engine_crash(reader.ask(CRASH_LOG_QUERY)[0].stdout)
 
     if not active:
@@ -71,6 +74,7 @@ def await_engine(get_engine: Callable[[], Engine], reader: Reader, *, active: bo
 
 
 def _make_crashed_engine_facts(crash: EngineCrash) -> Engine:
+    """Return the facts of an engine that is down, with its fatal log line as the reason."""
     return Engine(running=False, reason=f"it died with `{crash.line}`", last_words=crash.line)
 
 
@@ -79,6 +83,7 @@ def _start_with_done_event(work: Callable[[], object]) -> threading.Event:
     done = threading.Event()
 
     def run_and_signal() -> None:
+        """Run the work, and set the event when it ends, even by an error."""
         try:
             work()
         finally:

@@ -43,6 +43,8 @@ NO_PROXY = EngineProxy()
 
 
 def parse_engine_proxy(result: CommandResult) -> EngineProxy:
+    """Parse HTTP_PROXY and NO_PROXY from the environment of docker.service, dropping any user and
+    password."""
     try:
         words = shlex.split(parse_properties(result.stdout).get("Environment", ""))
     except ValueError:

@@ -135,7 +135,8 @@ def gather_networks(reader: Reader, *, devices: bool) -> HostNetworks:
 def _parse_engine_listing(
     result: CommandResult, subject: str, problems: list[str], parse: Callable[[], T]
 ) -> T | None:
-    """Parse an engine's listing. On failure, append the reason to ``problems`` and return None."""
+    """Return ``parse()`` if the command that listed the engine's ``subject`` (networks or containers)
+    succeeded. If the command or the parser fails, append the reason to ``problems`` and return None."""
     if result.ok:
         try:
             return parse()

@@ -47,6 +47,7 @@ def question(came_from: CommandResult, resolver_files: CommandResult, connected:
 
 
 def _parse_remote_ipv4_addresses(texts: Iterable[str]) -> Iterable[IPv4Address]:
+    """Yield the valid IPv4 addresses in ``texts``, except loopback, multicast and unspecified ones."""
     for text in texts:
         try:
             parsed = ip_address(text.strip().partition("%")[0])

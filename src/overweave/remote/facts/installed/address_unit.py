@@ -33,5 +33,6 @@ class AddressUnit:
 
 @define_question(query("test", "-e", ENABLED_LINK), *build_file_queries(FILES))
 def question(enabled: CommandResult, *files: CommandResult) -> AddressUnit:
-    """Read the address unit's files, and whether it is enabled."""
+    """Read the files of the systemd unit that makes Docker wait for the host's address, and whether it is
+    enabled."""
     return AddressUnit(collect_existing_files(FILES, files), enabled.ok)

@@ -87,8 +87,11 @@ class BgpFacts:
 
     @property
     def is_foreign(self) -> bool:
-        """Whether BGP is left to a routing daemon that Overweave did not set up. A daemon installed after
-        ours does not end our sessions."""
+        """Whether BGP is left to a routing daemon that Overweave did not set up.
+
+        False while Overweave's own BIRD is set up, so that a daemon installed later does not end our
+        sessions.
+        """
         return bool(self.daemon) and not self.there
 
     @property
@@ -156,6 +159,7 @@ def question(addresses: Sequence[str]) -> Question[BgpFacts]:
 
 
 def _parse_next_hops(text: str) -> dict[str, NextHop]:
+    """Parse the output of `ip route get` into the interface and gateway for each destination."""
     lines = re.findall(r"^(\S+) .*?(?: via (?:inet6 )?([0-9a-f.:]+))? dev (\S+) ", text, re.MULTILINE)
     return {
         to: NextHop(name, via) for to, via, name in lines if INTERFACE_NAME.fullmatch(name) and name != "lo"

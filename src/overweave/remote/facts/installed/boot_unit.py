@@ -35,10 +35,10 @@ def collect_existing_files(paths: Sequence[str], results: Sequence[CommandResult
 
 @frozen
 class BootUnit:
-    """The state of Overweave's boot unit on a host.
+    """The state of overweave-boot.service, which starts the containers that Docker gave up on after a reboot.
 
-    ``files`` has the text of each file that exists, by path. ``failed``: the unit's last run gave up.
-    ``running``: it is still at work.
+    ``files`` has the text of each of its files that exists, by path. ``failed`` means that its last run gave
+    up, and ``running`` that it is still at work.
     """
 
     files: Mapping[str, str] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class BootUnit:
 
 @define_question(query("systemctl", "show", UNIT, "-p", STATE_PROPERTIES), *build_file_queries(FILES))
 def question(unit_state: CommandResult, *files: CommandResult) -> BootUnit:
-    """Read the boot unit's files and its state in systemd."""
+    """Read the files and the systemd state of overweave-boot.service."""
     state = parse_unit_state(unit_state.stdout)
     return BootUnit(
         collect_existing_files(FILES, files),

@@ -57,6 +57,7 @@ class Credentials:
 
 
 def generate_credentials() -> Credentials:
+    """Generate a random gossip key and random ACL tokens for Consul."""
     key = b64encode(secrets.token_bytes(32)).decode()
     return Credentials(Secret(key), _generate_token(), _generate_token(), _generate_token())
 
@@ -78,11 +79,10 @@ def resolve_credentials(
 
 
 def render_secrets_file(credentials: Credentials, *, server: bool) -> Secret:
-    """Return the text of Consul's `SECRETS` file for a host. A server creates the management token in the
-    store when it leads.
+    """Return the text of Consul's `SECRETS` file, with the gossip key and the agent's ACL token.
 
-    The token has its name from before Consul 1.11, which newer versions also accept
-    (agent/config/deprecated.go).
+    A ``server`` also gets the management token, which it creates in the store when it leads. That setting is
+    called "master", as before Consul 1.11, which newer versions also accept (agent/config/deprecated.go).
     """
     tokens = {"agent": credentials.agent.reveal()}
     if server and credentials.management:
@@ -97,7 +97,7 @@ def render_operator_token_file(credentials: Credentials) -> Secret | None:
 
 
 def render_engine_env_file(credentials: Credentials | None, certificate: str = "") -> Secret:
-    """Return the text of `ENGINE_ENV_FILE`.
+    """Return the text of the environment file that passes the Consul ACL token to docker.service.
 
     ``credentials`` is None if the store has no tokens. ``certificate`` is the fingerprint of the certificate
     that the engine presents to the store.
@@ -124,7 +124,8 @@ def parse_credentials(file: str, environment: str) -> Credentials | None:
 
 
 def parse_engine_token(environment: str) -> Secret | None:
-    """Return the engine's token from lines of ``name=value``."""
+    """Return the Consul ACL token from the engine's environment, given as lines of ``name=value``; None
+    without one."""
     value = _get_env_value(environment, TOKEN_VARIABLE)
     return Secret(value) if value else None
 
@@ -140,6 +141,7 @@ def _get_env_value(environment: str, variable: str) -> str:
 
 
 def _generate_token() -> Secret:
+    """Generate a random Consul ACL token."""
     # Consul accepts only a UUID.
     return Secret(str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)))
 

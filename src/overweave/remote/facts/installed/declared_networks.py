@@ -21,11 +21,12 @@ SHIM_UNIT_PREFIX = "overweave-shim-"
 
 @frozen
 class DeclaredState:
-    """A host's records for the inventory's networks: the connected containers, and the shim units.
+    """The state that a host keeps for the networks that the inventory declares.
 
-    ``connected`` has, for each network, the ids of the containers that were connected, by container name.
-    ``text`` is the text of that file. ``shims`` has the text of each shim's unit by the network's name, and
-    ``run`` the networks whose shims run.
+    ``connected`` has, for each network, the IDs of the containers that Overweave attached, by container name;
+    ``text`` is the file that lists them. A shim is the interface through which the host reaches its own
+    macvlan or ipvlan containers. ``shims`` has the text of each shim's systemd unit by network name, and
+    ``run`` the networks whose unit is active.
     """
 
     connected: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -51,9 +52,10 @@ class DeclaredState:
     ),
 )
 def question(recorded: CommandResult, units: CommandResult, active: CommandResult) -> DeclaredState:
-    """Read a host's record of connected containers, and its shim units.
+    """Read which containers Overweave has attached to networks on a host, and the systemd units of the host's
+    own macvlan or ipvlan interfaces (shims).
 
-    If the record of connected containers can't be read, it counts as empty.
+    An unreadable list of containers counts as empty.
     """
     shims = {}
     for part in units.stdout.split("\0")[1:]:
@@ -68,20 +70,25 @@ def question(recorded: CommandResult, units: CommandResult, active: CommandResul
 
 
 def make_shim_unit_name(network: str) -> str:
+    """Return the name of the systemd unit that gives the host its own interface (shim) on a macvlan or ipvlan
+    network."""
     return f"{SHIM_UNIT_PREFIX}{network}.service"
 
 
 def parse_shim_network_name(unit: str) -> str:
+    """Return NETWORK from a unit name of the form overweave-shim-NETWORK.service."""
     return unit.removeprefix(SHIM_UNIT_PREFIX).removesuffix(".service")
 
 
 def render_connected_record(connected: Mapping[str, Mapping[str, str]]) -> str:
-    """Return the text of the record of connected containers; empty if no container was connected."""
+    """Return the JSON file that lists, by network, the containers that Overweave has attached; empty if there
+    are none."""
     by_network = {network: dict(containers) for network, containers in connected.items() if containers}
     return json.dumps(by_network, indent=1, sort_keys=True) + "\n" if by_network else ""
 
 
 def _parse_connected_record(text: str) -> dict[str, dict[str, str]]:
+    """Parse connected.json into container IDs by network and container name; empty if it is damaged."""
     try:
         raw = json.loads(text) if text else {}
         return {str(network): require_text_map(containers) for network, containers in raw.items()}

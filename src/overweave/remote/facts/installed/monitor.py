@@ -38,6 +38,7 @@ class MonitorFacts(ServiceFacts):
 
 
 def _parse_options(text: str) -> Monitor | None:
+    """Parse the monitor's options.json (address, ports, metrics folder); None if it is missing or invalid."""
     try:
         raw = load_json_text(text)
         address, port, textfile, peer_port = (raw[k] for k in OPTION_KEYS)
@@ -52,6 +53,8 @@ def _parse_options(text: str) -> Monitor | None:
 
 
 def _parse_settings(text: str) -> ProbeSettings | None:
+    """Parse the probe settings in the monitor's config.json; None if they are invalid or don't list their own
+    host."""
     try:
         settings = ProbeSettings.decode(load_json_text(text)[0])
     except (ValueError, TypeError, LookupError):

@@ -81,7 +81,7 @@ class Openings:
         return self.text()
 
     def text(self) -> str:
-        """Serialize the record as JSON, in a stable order."""
+        """Serialize the allowed ports, peers and rule locations as JSON, in a stable order."""
         return json.dumps(
             {
                 "places": sorted((*place.words, traffic) for place, traffic in self.places),
@@ -94,7 +94,8 @@ class Openings:
 
 @define_question(query_file('head -c 1048576 "$1"', RECORD))
 def question(result: CommandResult) -> Openings:
-    """Read a host's record of firewall openings. The result is empty if the record is missing or invalid."""
+    """Read the file that lists the traffic that Overweave has allowed in a host's firewall. The result is
+    empty if the file is missing or invalid."""
     try:
         raw = json.loads(result.stdout)
         recorded = Openings(
@@ -115,5 +116,5 @@ def question(result: CommandResult) -> Openings:
 
 @define_question(query_script('sh "$1" check 2> /dev/null || echo "$1"', SCRIPT))
 def missing_rules_question(result: CommandResult) -> tuple[str, ...]:
-    """List the firewall locations in which some of the recorded rules are missing."""
+    """List the parts of a host's firewall that have lost rules which Overweave added."""
     return tuple(dict.fromkeys(to_safe_line(line, 100) for line in result.stdout.splitlines()[:8]))

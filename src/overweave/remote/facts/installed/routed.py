@@ -44,13 +44,14 @@ BGP_FOLDER = f"{STATE_FOLDER}/bgp"
 
 @frozen
 class RoutedFacts(ServiceFacts):
-    """The state of the routed network and its agent on one host.
+    """The state of the routed network (one bridge per host, with routes between them) and its agent on one
+    host.
 
     ``config`` is None if its file is missing or damaged. ``gaps`` says what the kernel lacks. ``unheard``
-    says, by the number of a peer's slice, why the agent does not hear it. ``policy`` has the rules that it
-    enforces, and with ``gate_enabled`` the engine does not start without them. ``bgp`` is only asked for if
-    the inventory or the settings have BGP, or a host ``has_bgp_files``. ``errors`` are those that the agent
-    has now, or had when it ended.
+    says why the agent receives nothing from a peer, by the number of the peer's subnet. ``policy`` has the
+    access rules that it enforces, and with ``gate_enabled`` the engine does not start without them. ``bgp``
+    is gathered only if the inventory or the settings have BGP, or a host ``has_bgp_files``. ``errors`` are
+    the agent's current errors, or its last ones if it has ended.
     """
 
     config: RoutedConfig | None = None
@@ -70,6 +71,7 @@ class RoutedFacts(ServiceFacts):
 
     @property
     def has_vxlan(self) -> bool:
+        """Whether the routed network is configured to carry packets between hosts in VXLAN."""
         return self.config is not None and self.config.mode == VXLAN
 
     def belongs_to_network(self, network: str) -> bool:
@@ -79,6 +81,7 @@ class RoutedFacts(ServiceFacts):
 
 
 def parse_config_or_none(text: str) -> RoutedConfig | None:
+    """Parse the routed network agent's config.json; None if it is empty or invalid."""
     try:
         return parse_routed_config(text)
     except ValueError:
@@ -96,17 +99,21 @@ def parse_policy_or_closed(text: str) -> tuple[Rule, ...]:
 
 
 def digest_policy(text: str) -> str:
-    """Return what tells policies apart in plans and audit logs: the start of their file's SHA-256."""
+    """Return the first 12 hex digits of a policy file's SHA-256, which identify the policy in plans and audit
+    logs."""
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
 def _parse_revision(text: str, policy: str) -> int:
+    """Return the number in the policy's revision file; 0 if the file is malformed or its digest does not
+    match the text ``policy``."""
     match = re.fullmatch(rf"([0-9]{{1,9}}) {digest_policy(policy)}\n", text)
     return int(match[1]) if match else 0
 
 
 def _parse_unheard_peers(state_json: str) -> dict[int, str]:
-    """Return why the agent receives nothing from a peer, by the number of the peer's slice."""
+    """Parse from the agent's state.json why it receives nothing from some peer hosts, keyed by the number of
+    each peer's subnet."""
     try:
         return {
             int(slice_number): to_safe_line(reason, 100)

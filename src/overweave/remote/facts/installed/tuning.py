@@ -40,6 +40,8 @@ def list_installed_tunings(reader: Reader) -> tuple[str, ...]:
 
 
 def gather_link_settings(reader: Reader, interface: str) -> LinkSettings:
+    """Read an interface's driver, disabled offloads and transmit queue length, and the host's tuning
+    units."""
     link = query("ip", "-json", "link", "show", "dev", interface)
     return parse_link_settings(
         interface, reader.ask(query_script(_ETHTOOL_SCRIPT, interface), link, _EXISTING_UNITS_QUERY)
@@ -47,6 +49,8 @@ def gather_link_settings(reader: Reader, interface: str) -> LinkSettings:
 
 
 def parse_link_settings(interface: str, results: Sequence[CommandResult]) -> LinkSettings:
+    """Parse an interface's throughput settings from the results of ethtool, `ip link` and the search for
+    tuning units."""
     ethtool, link, existing_units = results
     driver = re.search(r"^driver: (.*)$", ethtool.stdout, re.MULTILINE)
     disabled_features = (
@@ -70,4 +74,5 @@ def _parse_tx_queue_length(link: CommandResult) -> int | None:
 
 
 def _parse_installed_tunings(existing_units: CommandResult) -> tuple[str, ...]:
+    """Return the kinds of tuning (offloads, GRO, queue length) whose systemd unit file is in the output."""
     return tuple(kind for kind, file in FILES.items() if file in existing_units.stdout.splitlines())

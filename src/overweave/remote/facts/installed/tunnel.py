@@ -138,7 +138,8 @@ class TunnelPeer:
 
 @frozen
 class RunningTunnel:
-    """The interface as it runs. Its address and its MTU are in `Interfaces`."""
+    """The public key, listening port and peers of the running WireGuard interface. Its address and MTU are in
+    `Interfaces`."""
 
     key: str
     port: int
@@ -220,7 +221,7 @@ class TunnelFacts:
         return sum(p.key in keys and self.has_session(p) for p in self.running.peers) if self.running else 0
 
     def find_peer_for(self, address: str) -> TunnelPeer | None:
-        """Return the peer that gets the packets for an address, or None."""
+        """Return the WireGuard peer whose allowed IPs include ``address``, or None."""
         peers = self.running.peers if self.running and normalize_ipv4(address) else ()
         return next((p for p in peers if any(IPv4Address(address) in network for network in p.allowed)), None)
 
@@ -241,7 +242,8 @@ class TunnelFacts:
     *build_file_queries((PEERS, ROUTES, CLOSED_PORTS_FILE, *FILES)),
 )
 def question(*results: CommandResult) -> TunnelFacts:
-    """Read the files, unit, routes, guard and live WireGuard state of a host's tunnel."""
+    """Read a host's WireGuard tunnel: its files, unit, routes and current peers, and the state of the rules
+    that keep traffic inside it."""
     tools, running, unit, unguarded, detour, relay, now, packages, peers, routes, closed, *files = results
     state = parse_unit_state(unit.stdout)
     return TunnelFacts(
@@ -263,6 +265,8 @@ def question(*results: CommandResult) -> TunnelFacts:
 
 
 def _parse_tools(text: str) -> WireGuardSupport:
+    """Parse which of wg, wireguard-go, nft, the kernel module and the tun device a host has, and its kernel
+    release."""
     words = parse_key_values(text)
     return WireGuardSupport(
         "wg" in words,
@@ -287,6 +291,7 @@ def _parse_wg_dump(text: str) -> RunningTunnel | None:
 
 
 def _parse_peer(columns: Sequence[str]) -> TunnelPeer:
+    """Parse one peer's row of ``wg show dump``, without the column of the preshared key."""
     key, endpoint, allowed, handshake, received, sent, keepalive = columns
     return TunnelPeer(
         key,

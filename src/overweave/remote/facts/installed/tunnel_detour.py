@@ -50,7 +50,8 @@ class TunnelBypass:
 
     @property
     def blocking_rule(self) -> IpRule | None:
-        """The conflicting rule if the tunnel's rules can't be placed before it, otherwise None."""
+        """The ``ip rule`` entry that diverts packets from the tunnel, if its priority leaves no room for the
+        tunnel's rules before it; otherwise None."""
         return self.rules[0] if self.rules and self.rules[-1].priority <= MIN_RULE_PRIORITY else None
 
     def __str__(self) -> str:

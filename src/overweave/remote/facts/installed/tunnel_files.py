@@ -65,7 +65,8 @@ class PeerEntry:
 
     @property
     def advertised(self) -> tuple[str, ...]:
-        """The address by which the overlay knows each of ``allowed``."""
+        """The addresses that the overlay uses for the hosts reached through this WireGuard peer: ``kept`` if
+        set, else their tunnel addresses."""
         return self.kept or self.allowed
 
     def text(self) -> str:
@@ -86,6 +87,7 @@ class PeerEntry:
 
 
 def parse_peer_entries(text: str) -> tuple[PeerEntry, ...]:
+    """Parse the [Peer] sections of WireGuard's peers.conf."""
     entries = []
     for section in text.split("# ")[1:]:
         host, *lines = section.splitlines() or [""]
@@ -105,10 +107,11 @@ def _parse_allowed_ips(text: str) -> tuple[str, ...]:
 
 @frozen
 class RoutesConfig:
-    """The text of routes.conf: which packets go through the tunnel although their addresses are not in it.
+    """The contents of routes.conf, which selects packets to send through the WireGuard tunnel although they
+    are not addressed to a tunnel address.
 
-    ``ports`` are as in ``udp/4789``; without any, no packet does. ``only`` has the addresses to which they go
-    that way, if not to all other hosts.
+    ``ports`` are as in ``udp/4789``; without any, no packet is selected. ``only`` limits the destination
+    addresses, and is empty for all other hosts.
     """
 
     ports: tuple[str, ...] = ()
@@ -125,5 +128,6 @@ class RoutesConfig:
 
 
 def parse_routes(text: str) -> RoutesConfig:
+    """Parse routes.conf, which lists the ports and destinations that are routed into the tunnel."""
     values = {key: tuple(value.replace("'", "").split()) for key, value in parse_properties(text).items()}
     return RoutesConfig(values.get("ports", ()), values.get("only", ()))

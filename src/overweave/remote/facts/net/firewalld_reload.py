@@ -35,7 +35,8 @@ class FirewalldReloadFacts:
 
 @define_question(query_file(_SCRIPT, "/etc/firewalld"))
 def question(result: CommandResult) -> FirewalldReloadFacts:
-    """Read whether firewalld has direct rules, and whether its package has the backported fix."""
+    """Read whether firewalld has direct rules, and whether its RHEL package has the backported fix that keeps
+    Docker's rules at a reload."""
     package = re.search(
         r"^firewalld-(\d{1,9})\.(\d{1,9})\.(\d{1,9})-(\d{1,9})\S*\.el([89])", result.stdout, re.M
     )

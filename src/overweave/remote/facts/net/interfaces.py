@@ -88,8 +88,8 @@ class Interfaces:
         )
 
     def is_on_link(self, address: str) -> bool:
-        """Return whether an IPv4 address is in one of the host's own subnets, Docker's aside. The external
-        address of the host's router is not."""
+        """Return whether an IPv4 address is in the subnet of one of the host's interfaces, ignoring Docker's.
+        That is false, for example, for the outside address of its NAT router."""
         subnets = (a.network for i in self.all if not i.is_dockers for a in i.addresses)
         return bool(normalize_ipv4(address)) and any(IPv4Address(address) in subnet for subnet in subnets)
 

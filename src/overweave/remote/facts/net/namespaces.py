@@ -130,8 +130,8 @@ class Namespace:
 
     @property
     def bridged(self) -> bool:
-        """Whether every container's veth pair is on a bridge. A container whose pair is not reaches nobody,
-        and the kernel asks nobody for its neighbours."""
+        """Whether every veth device in the namespace is attached to a bridge. A container with a detached
+        veth is cut off, and triggers no neighbour lookups."""
         return all(link.master for link in self.links if link.kind == "veth")
 
     def knows(self, address: str) -> bool:
@@ -162,10 +162,12 @@ class Namespace:
 
     @cached_property
     def _mac_by_address(self) -> dict[str, str]:
+        """The neighbour table as a map from IP address to MAC."""
         return {n.address: n.mac for n in self.neighbours if n.mac}
 
     @cached_property
     def _vtep_by_mac(self) -> dict[str, str]:
+        """The remote host address (VTEP) for each MAC in the forwarding database."""
         return {f.mac: f.vtep for f in self.forwarding if f.vtep}
 
     def only(self, device: str) -> Namespace:
@@ -190,7 +192,8 @@ class Namespace:
 
 @frozen
 class NamespaceQuery:
-    """A query for namespaces, and the mark that separates the parts of its answer."""
+    """A command that inspects network namespaces, and the random delimiter (``mark``) between the parts of
+    its output."""
 
     query: Query
     mark: str
@@ -302,18 +305,24 @@ def parse_epoch(name: str) -> int:
 
 
 def find_newest_namespace(namespaces: Mapping[str, Namespace], network_id: str) -> Namespace | None:
-    """Return the overlay's namespace with the highest epoch. An engine that is killed may leave a namespace,
-    and gives the next a higher epoch."""
+    """Return an overlay's current network namespace, whose name has the highest numeric prefix; None if it
+    has none.
+
+    There can be several: an engine that is killed may leave a namespace behind, and gives the next a higher
+    number.
+    """
     candidates = (namespace for name, namespace in namespaces.items() if belongs_to_overlay(name, network_id))
     return max(candidates, key=lambda namespace: parse_epoch(namespace.name), default=None)
 
 
 def _parse_name_and_inode(part: str) -> tuple[str, int]:
+    """Parse a namespace's header line, NAME INODE. A malformed inode reads as 0."""
     name, _, inode = part.strip().rpartition(" ")
     return to_safe_line(name, 200), int(inode) if inode.isascii() and inode.isdigit() else 0
 
 
 def _parse_json_objects(part: str) -> list[dict[str, Any]]:
+    """Return the objects in a JSON list; none if the text is malformed."""
     try:
         value = json.loads(part.strip() or "[]")
     except (ValueError, RecursionError):
@@ -347,6 +356,8 @@ def _parse_link(raw: Mapping[str, Any]) -> Link:
 
 
 def _parse_addresses(addr_info: object, family: str) -> Iterable[str]:
+    """Yield a link's addresses of one family in CIDR form, from iproute2's JSON. Of IPv6, only global
+    addresses count."""
     for raw in addr_info if isinstance(addr_info, list) else ():
         if not isinstance(raw, dict) or raw.get("family") != family:
             continue
@@ -355,20 +366,24 @@ def _parse_addresses(addr_info: object, family: str) -> Iterable[str]:
 
 
 def _get_mapping(raw: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+    """Return the JSON object at ``key``; empty if it is missing or of another type."""
     value = raw.get(key)
     return value if isinstance(value, dict) else {}
 
 
 def _get_list(raw: Mapping[str, Any], key: str) -> list[Any]:
+    """Return the list at ``key``; empty if it is missing or of another type."""
     value = raw.get(key)
     return value if isinstance(value, list) else []
 
 
 def _get_text(raw: Mapping[str, Any], key: str) -> str:
+    """Return the string at ``key`` as one printable line; empty if it is missing or of another type."""
     value = raw.get(key)
     return to_safe_line(value, 100) if isinstance(value, str) else ""
 
 
 def _get_int(raw: Mapping[str, Any], key: str) -> int:
+    """Return the integer at ``key``; 0 if it is missing or of another type."""
     value = raw.get(key)
     return value if isinstance(value, int) and not isinstance(value, bool) else 0

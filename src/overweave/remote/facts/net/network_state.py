@@ -110,7 +110,8 @@ def diff_network_state(
 
 
 def _normalize_line(line: str, with_subnet: bool) -> str:
-    """Remove host-specific values from a line, so that it can be compared across hosts."""
+    """Remove host-specific values from a line, so that it can be compared across hosts. ``with_subnet`` keeps
+    the subnet of an address or route."""
     # nft lists a set in the order of its hashes.
     normalized = NFT_SET.sub(
         lambda match: str(sorted({*match[1].split(", ")})), HOST_SPECIFIC_VALUE.sub("", line)

@@ -30,7 +30,11 @@ class PeerDbEntry:
 
 
 def parse_peer_table(journal: str) -> dict[tuple[str, str], tuple[PeerDbEntry, ...]]:
-    """Return the last logged peer entries by address and MAC. A set of one entry may be empty by now."""
+    """Return the entries of libnetwork's peer database that the engine last logged, by container address and
+    MAC.
+
+    A lone entry may be gone by now, because removing the last one is not logged.
+    """
     table = {}
     for line in journal.splitlines():
         if (key := _PEER_SET_KEY.search(line, 0, MAX_LINE_LENGTH)) and normalize_ipv4(key[1]):

@@ -205,7 +205,8 @@ def parse_lookup(answer: str) -> RouteLookupResult:
 
 
 class RouteLookups:
-    """The lookups of some flows. Their ``questions`` can share a round trip with others."""
+    """The ``ip route get`` queries that check whether a host routes traffic as expected. Its ``questions``
+    can share a round trip with other queries."""
 
     def __init__(self, flows: Sequence[ExpectedRoute]) -> None:
         self._asked = [(flow, build_route_lookups(flow, flow.addresses)) for flow in flows if flow.addresses]
@@ -258,6 +259,7 @@ class RouteLookups:
 
 
 def _is_expected_route(flow: ExpectedRoute, lookup: RouteLookupResult) -> bool:
+    """Return whether the kernel chose the expected interface and, for VXLAN, the expected source address."""
     # Only the peers' kernels mind the source, and only that of VXLAN.
     any_source = flow.traffic is not Traffic.VXLAN
     return lookup.interface == flow.interface and (any_source or lookup.source == flow.source)
@@ -277,6 +279,11 @@ def _group_unexpected_routes(
     matched: Mapping[str, RouteLookupResult],
     direct: Mapping[str, RouteLookupResult],
 ) -> Iterator[UnexpectedRoute]:
+    """Yield one `UnexpectedRoute` for each group of destinations that are misrouted in the same way.
+
+    By address, ``taken`` has the kernel's choice, ``matched`` the table entry behind it, and ``direct`` the
+    route through the expected interface.
+    """
     addresses_by_route: dict[tuple[RouteLookupResult, str, RouteLookupResult | None], list[str]] = {}
     for address, lookup in taken.items():
         prefix = matched.get(address, lookup).prefix

@@ -46,7 +46,8 @@ class AddressMask:
 
 
 def parse_mask(value: bytes) -> AddressMask:
-    """Decode an address mask from its value in the store. Raises `ValueError` if the value is not a mask."""
+    """Decode libnetwork's bitmap of assigned addresses from its value in the cluster store. Raises
+    `ValueError` if it is malformed."""
     try:
         raw = json.loads(value)
         data = base64.b64decode(raw["sequence"], validate=True)
@@ -63,7 +64,7 @@ def parse_mask(value: bytes) -> AddressMask:
 
 
 def encode_mask(mask: AddressMask) -> bytes:
-    """Encode a mask as the bytes that an engine would write to the store."""
+    """Encode a bitmap of assigned addresses as the bytes that Docker would write to the cluster store."""
     data = HEAD.pack(mask.bits, mask.free) + b"".join(RUN.pack(*run) for run in mask.runs)
     return json.dumps({"id": mask.id, "sequence": base64.b64encode(data).decode()}).encode()
 
@@ -82,6 +83,8 @@ def mark_assigned(mask: AddressMask, offsets: Iterable[int]) -> AddressMask:
     free, run_start = mask.free, 0
 
     def append_run(word: int, count: int) -> None:
+        """Append ``count`` copies of a 32-bit word to the run-length encoding, merging them into an equal
+        last run."""
         if count and runs and runs[-1][0] == word:
             runs[-1] = (word, runs[-1][1] + count)
         elif count:

@@ -93,8 +93,8 @@ class ConsulAgentInfo:
 
 @frozen
 class ConsulSession:
-    """A session. ``engine`` is the engine that it registers, as ``address:port``, "" if it holds no key.
-    ``node`` is the agent that created it."""
+    """A Consul session. ``engine`` is the Docker engine whose registration key it holds, as ``address:port``,
+    or "" for none. ``node`` is the agent that created it."""
 
     id: str
     engine: str
@@ -104,7 +104,7 @@ class ConsulSession:
 
 @frozen
 class CatalogNode:
-    """A node of the catalog."""
+    """A node in Consul's catalog."""
 
     id: str
     name: str
@@ -125,6 +125,7 @@ def fetch_agent_info(store: ClusterStore) -> ConsulAgentInfo:
 
 
 def fetch_members(store: ClusterStore) -> tuple[ConsulMember, ...]:
+    """List the Consul agents in the gossip pool, with their states."""
     with _translate_store_errors("a member"):
         return tuple(map(_parse_member, store.members()))
 
@@ -148,6 +149,7 @@ def fetch_catalog_nodes(store: ClusterStore) -> tuple[CatalogNode, ...]:
 
 
 def fetch_sessions(store: ClusterStore) -> tuple[ConsulSession, ...]:
+    """List Consul's sessions, each with the Docker engine whose registration key it holds."""
     engines = {
         id_: to_safe_line(key.removeprefix(NODES_PREFIX), 100)
         for key, id_ in store.holders(NODES_PREFIX).items()

@@ -57,6 +57,7 @@ def fetch_members(store: EtcdStore) -> tuple[EtcdMember, ...]:
 
 
 def gather_server_state(store: EtcdStore) -> ServerState:
+    """Ask one etcd server for its raft role, leader, health, version, term and index."""
     with _translate_store_errors("what a server says of itself"):
         raw = store.server()
         state = require_text(raw["state"])

@@ -22,8 +22,8 @@ MAX_DUMP_BYTES = 64 << 20
 
 @frozen
 class StoredKey:
-    """A key. ``created`` and ``modified`` are indices of the store. The key expires in ``ttl`` seconds, or
-    never if that is None."""
+    """The value and metadata of one etcd key. ``created`` and ``modified`` are etcd indices. The key expires
+    in ``ttl`` seconds, or never if that is None."""
 
     value: str
     created: int
@@ -58,7 +58,8 @@ def encode_key_dump(keys: KeyDump) -> bytes:
 
 
 def decode_key_dump(data: bytes) -> KeyDump:
-    """Read the bytes from `encode_key_dump`. Raises `UsageError` for any others."""
+    """Parse the etcd keys in a backup's JSON file, as `encode_key_dump` writes it. Raises `UsageError` if it
+    is malformed."""
     with translate_parse_errors("the keys in the backup make no sense", error=UsageError):
         document = json.loads(data)
         entries = {
@@ -76,6 +77,8 @@ def _walk_leaf_keys(node: Any) -> Iterator[tuple[str, StoredKey]]:
 
 
 def _parse_stored_key(raw: Any, created_field: str, modified_field: str) -> StoredKey:
+    """Parse a key's value, TTL and two indices. The indices' field names are passed in, because etcd's API
+    and backups differ in them."""
     value, ttl = raw.get("value", ""), raw.get("ttl")
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no value")
@@ -88,6 +91,7 @@ def _parse_stored_key(raw: Any, created_field: str, modified_field: str) -> Stor
 
 
 def _validate_key(key: object) -> str:
+    """Return ``key`` if it is a non-empty string without a slash at either end, or raise `ValueError`."""
     if not isinstance(key, str) or not key or key != key.strip("/"):
         raise ValueError(f"{key!r:.80} is no key")
     return key

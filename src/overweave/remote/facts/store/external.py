@@ -37,7 +37,11 @@ class ExternalStoreFacts:
 
 
 def gather_external_store(reader: Reader, store: ClusterStore, store_config: Store) -> ExternalStoreFacts:
-    """Ask ``store`` from the host of ``reader``. Raises only errors of the connection to that host."""
+    """Check an externally run Consul from one host: reachability, leader, version, read access, and the
+    engine's proxy settings.
+
+    Raises only errors of the connection to that host.
+    """
     try:
         reader.stream(store_config.external, store_config.port).close()
     except ConnectionProblem as e:

@@ -46,10 +46,12 @@ class RebuiltOverlay:
 
 
 def format_network_key(network_id: str) -> str:
+    """Return the cluster store key of libnetwork's definition of a network."""
     return f"{NETWORKS_PREFIX}{network_id}/"
 
 
 def format_overlay_key(network_id: str) -> str:
+    """Return the cluster store key of the overlay driver's data for a network."""
     return f"{OVERLAYS_PREFIX}{network_id}/"
 
 
@@ -62,10 +64,12 @@ def format_endpoint_key(network_id: str, endpoint_id: str) -> str:
 
 
 def format_address_mask_key(subnet: IPv4Network) -> str:
+    """Return the cluster store key of a subnet's bitmap of assigned addresses."""
     return f"{SUBNETS_PREFIX}{subnet}/"
 
 
 def encode_network_record(wanted: RebuiltOverlay) -> bytes:
+    """Encode an overlay's definition as the JSON that libnetwork keeps in the cluster store."""
     generic: dict[str, Any] = {
         "com.docker.network.enable_ipv6": False,
         "com.docker.network.generic": dict(wanted.options),
@@ -109,6 +113,7 @@ def encode_network_record(wanted: RebuiltOverlay) -> bytes:
 
 
 def _encode_ipam_data(segment: OverlaySubnet) -> str:
+    """Encode a subnet and its gateway as libnetwork's IPAMData JSON."""
     gateway = f"{segment.gateway}/{segment.subnet.prefixlen}"
     return _to_compact_json({"AddressSpace": ADDRESS_SPACE, "Gateway": gateway, "Pool": str(segment.subnet)})
 
@@ -167,6 +172,7 @@ def encode_endpoint_record(joined: OverlayConnection, subnet: IPv4Network, locat
 
 
 def encode_endpoint_count(endpoints: int) -> bytes:
+    """Encode a network's number of endpoints as libnetwork stores it."""
     return _to_json_bytes({"Count": endpoints})
 
 
@@ -231,6 +237,7 @@ def derive_driver_options(
 
 
 def _make_empty_mask(id_: str, bits: int) -> AddressMask:
+    """Return an allocation bitmap in which all ``bits`` entries are free."""
     return AddressMask(id_, bits, bits, ((0, -(-bits // WORD_BITS)),))
 
 

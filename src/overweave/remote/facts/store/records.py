@@ -71,7 +71,8 @@ class NetworkRecord:
 
 @frozen
 class PoolRecord:
-    """The addresses of a subnet that all engines together have assigned. ``key`` is the one in the store."""
+    """A subnet with the bitmap of the addresses that the engines have assigned in it. ``key`` is the bitmap's
+    key in the cluster store."""
 
     key: str
     subnet: IPv4Network
@@ -105,7 +106,8 @@ class Records:
 
 
 def parse_records(tree: Mapping[str, bytes]) -> Records:
-    """Read all keys under `ROOT_PREFIX`."""
+    """Parse Docker's keys and values from the cluster store into engines, overlays, endpoints and address
+    pools. Malformed values are listed as unreadable."""
     unreadable: list[str] = []
 
     def parse_values_under(parse: Callable[[list[str], Any], T], prefix: str, depth: int) -> Iterator[T]:
@@ -176,6 +178,8 @@ def _parse_overlay_record(key_parts: list[str], raw: Any) -> tuple[str, tuple[Su
 
 
 def _parse_endpoint_record(key_parts: list[str], raw: Any) -> EndpointRecord:
+    """Parse an endpoint's JSON from the cluster store. ``key_parts`` are the network ID and the endpoint
+    ID."""
     interface = raw["ep_iface"]
     return EndpointRecord(
         id=require_text(key_parts[1]),
@@ -188,6 +192,8 @@ def _parse_endpoint_record(key_parts: list[str], raw: Any) -> EndpointRecord:
 
 
 def _parse_pool_records(tree: Mapping[str, bytes], unreadable: list[str]) -> Iterator[PoolRecord]:
+    """Yield each subnet's bitmap of assigned addresses, and append the keys of malformed ones to
+    ``unreadable``."""
     for key, value in tree.items():
         subnet = key.removeprefix(SUBNETS_PREFIX).strip("/")
         if not key.startswith(SUBNETS_PREFIX) or not subnet or not value:

@@ -97,7 +97,8 @@ def open_decompressed(file: BinaryIO) -> Any:
 
 
 class _BoundedReader:
-    """Limits what tarfile reads. A header may claim any size, and packed zeros may unpack without end."""
+    """A gzip file wrapper that limits the size of each read and of the unpacked data, because a tar header
+    may claim any size, and packed zeros may unpack without end."""
 
     def __init__(self, file: gzip.GzipFile) -> None:
         self._file = file
@@ -118,5 +119,6 @@ class _BoundedReader:
         return self._file.tell()
 
     def _check_size_limit(self, offset: int) -> None:
+        """Raise `ValueError` if an offset in the unpacked data is beyond `MAX_UNPACKED_BYTES`."""
         if offset > MAX_UNPACKED_BYTES:
             raise ValueError("it unpacks to too much")

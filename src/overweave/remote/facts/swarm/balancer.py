@@ -51,6 +51,8 @@ def question(network_id: str, address: str) -> Question[Balancer]:
 
 
 def parse_balancer(address: str, mangle_rules: str, ipvs_table: str, forwarding: str) -> Balancer:
+    """Parse a virtual address's firewall mark and active IPVS targets from the mangle table and
+    /proc/net/ip_vs. ``forwarding`` is the value of ip_forward."""
     marks = re.findall(r" -d ([0-9.]{7,15})/32 -j MARK --set-xmark 0x([0-9a-f]{1,8})", mangle_rules)
     mark = int(dict(marks).get(address, "0"), 16)
     targets, has_our_mark = set(), False

@@ -39,8 +39,12 @@ class ServiceSummary:
 
 @frozen
 class ContainerAttachment:
-    """A plain container on a network, as the managers list it. They also keep those of a node that is down,
-    and the network can't be removed before that node is. All fields but the last are ids."""
+    """A standalone container's attachment to a swarm network, as the managers list it. All fields but
+    ``address`` are IDs.
+
+    Managers also keep the attachments of a node that is down, so the network can't be removed before that
+    node is.
+    """
 
     container: str
     node: str
@@ -78,7 +82,8 @@ def parse_contents(
     volumes: Iterable[Json],
     attachment_tasks: Iterable[Json],
 ) -> SwarmContents:
-    """Read a manager's answers. ``attachment_tasks`` are the tasks of plain containers."""
+    """Parse a swarm manager's API lists of services, secrets, configs and volumes. ``attachment_tasks`` stand
+    for the standalone containers on the swarm's networks."""
     user_services = [service for raw in services if (service := _parse_user_service(raw))]
     return SwarmContents(
         tuple(sorted(user_services, key=lambda service: service.name)),
@@ -90,6 +95,7 @@ def parse_contents(
 
 
 def _list_sorted_names(items: Iterable[Json]) -> tuple[str, ...]:
+    """Return the sorted names of swarm secrets or configs, with the ID for any that has no name."""
     return tuple(sorted(require_text(get_nested(item, "Spec", "Name") or item["ID"]) for item in items))
 
 
@@ -116,6 +122,8 @@ def _parse_user_service(raw: Json) -> ServiceSummary | None:
 
 
 def _parse_attachment_task(raw: Json) -> list[ContainerAttachment]:
+    """Return a standalone container's network attachments from its swarm task; none if the task has
+    finished."""
     if get_nested(raw, "Status", "State") in FINISHED_TASK_STATES:
         return []
     spec = raw.get("Spec") or {}

@@ -47,7 +47,7 @@ class IpamPool:
 
 @frozen
 class StoreOverlay:
-    """A network of the store, with all settings that its successor must have."""
+    """An overlay network of the cluster store, with all settings needed to create it again in the swarm."""
 
     id: str
     name: str
@@ -88,12 +88,11 @@ class ConnectedContainer:
 
 @frozen
 class MigrationRecord:
-    """The state of a host before its move.
+    """A host's state as saved before its migration from a cluster store to a swarm.
 
-    - ``networks`` has all networks of the store by name.
-    - ``containers`` has those of this host that were on one of them, or ran.
-    - ``drop_in`` is the text with the engine's flags.
-    - ``managers`` are the hosts that are to manage the swarm.
+    ``networks`` has all networks of the store by name. ``containers`` has this host's containers that were
+    running or on one of those networks. ``drop_in`` is the systemd drop-in with the engine's flags.
+    ``managers`` are the hosts that are to manage the swarm.
     """
 
     networks: Mapping[str, StoreOverlay]
@@ -114,8 +113,9 @@ class MigrationRecord:
 
 @frozen
 class MigrationFacts:
-    """The present state of one host in a migration. ``note`` is its saved record, if a migration has begun.
-    ``networks`` are those of the store, if its engine has one."""
+    """The present state of one host in a migration from a cluster store to a swarm. ``note`` is the state
+    that it saved at the start, if the migration has begun. ``networks`` are the store's, if its engine still
+    uses one."""
 
     note: MigrationRecord | None = None
     networks: tuple[StoreOverlay, ...] = ()
@@ -123,9 +123,10 @@ class MigrationFacts:
 
 
 def gather_migration(reader: Reader, host: HostFacts) -> MigrationFacts:
-    """Gather a host's migration record, the store's overlays, and the users' containers.
+    """Gather what a host must keep when it migrates to a swarm: the cluster store's overlays, the users'
+    containers, and any state saved by an unfinished migration.
 
-    Raises `EngineError` if an answer makes no sense, and `Refused` if its record can't be read.
+    Raises `EngineError` if an answer makes no sense, and `Refused` if the saved state can't be read.
     """
     (result,) = reader.ask(RECORD_QUERY)
     record = _parse_migration_record(result.stdout, host.name)
@@ -169,8 +170,10 @@ def extract_endpoint_settings(endpoint: Mapping[str, Any], container_id: str) ->
 
 
 def parse_network(raw: Json) -> StoreOverlay:
-    """Read the answer to ``GET /networks/NAME``. If the engine chose the subnet itself, its gateway has a
-    mask (20.10)."""
+    """Parse an overlay's settings from the answer to ``GET /networks/NAME``.
+
+    The gateway is stripped of its prefix length, which Docker 20.10 adds if it chose the subnet itself.
+    """
     ipam = raw.get("IPAM") or {}
     return StoreOverlay(
         id=require_text(raw["Id"]),
@@ -194,7 +197,8 @@ def parse_network(raw: Json) -> StoreOverlay:
 
 
 def parse_container(raw: Json, networks: Iterable[str]) -> ConnectedContainer:
-    """Read the answer to ``GET /containers/NAME/json``."""
+    """Parse a container from the answer to ``GET /containers/NAME/json``, keeping only its connections to
+    ``networks``."""
     id_, names = require_text(raw["Id"]), set(networks)
     settings = raw.get("HostConfig") or {}
     endpoints = get_nested(raw, "NetworkSettings", "Networks") or {}
@@ -222,16 +226,20 @@ def _require_raw_text(value: Json) -> str:
 
 
 def _parse_saved_overlay(saved: Json) -> StoreOverlay:
+    """Rebuild an overlay's settings from the JSON file that was saved before the migration."""
     pools = tuple(IpamPool(**pool | {"reserved": tuple(pool["reserved"])}) for pool in saved["pools"])
     return StoreOverlay(**saved | {"pools": pools})
 
 
 def _parse_saved_container(saved: Json) -> ConnectedContainer:
+    """Rebuild a container's connections from the JSON file that was saved before the migration."""
     connections = {name: NetworkConnection(**connection) for name, connection in saved["seats"].items()}
     return ConnectedContainer(**saved | {"seats": connections})
 
 
 def _parse_migration_record(content: str, host: str) -> MigrationRecord | None:
+    """Parse the state that a host saved before migrating to a swarm; None for empty ``content``. Raises
+    `Refused` if it is damaged."""
     if not content:
         return None
     hint = "it has the networks, aliases and flags of before: put a copy of it back"

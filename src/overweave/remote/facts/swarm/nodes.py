@@ -139,7 +139,8 @@ class SwarmFacts:
 
 
 def parse_membership(info: Mapping[str, Json]) -> SwarmMembership:
-    """Read the answer to ``GET /info``. Engines before 1.12 have no swarm in it."""
+    """Parse an engine's swarm state, role and known managers from the answer to ``GET /info``. Engines before
+    1.12 report none, and count as inactive."""
     swarm = info.get("Swarm") or {}
     cluster = swarm.get("Cluster") or {}
     return SwarmMembership(
@@ -178,6 +179,7 @@ def gather_nodes(engine: EngineReader) -> SwarmFacts:
 
 
 def _parse_cluster(raw: Json) -> Cluster:
+    """Parse the swarm-wide settings (CA, autolock, address pools) from the answer to ``GET /swarm``."""
     spec = raw.get("Spec") or {}
     external_cas = list(require_list(get_nested(spec, "CAConfig", "ExternalCAs")))
     return Cluster(

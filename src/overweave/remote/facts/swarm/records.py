@@ -72,6 +72,8 @@ def fetch_gossiped_names(engine: EngineReader, network: str) -> frozenset[str]:
 
 
 def _parse_balancer_endpoints(answer: Json, network_id: str, locator: str) -> list[EndpointRecord]:
+    """Return the load balancer endpoints of an inspected network. ``locator`` is the address that their
+    engine advertises."""
     return [
         EndpointRecord(
             endpoint.id, endpoint.name, network_id, endpoint.address.partition("/")[0], endpoint.mac, locator
@@ -82,9 +84,11 @@ def _parse_balancer_endpoints(answer: Json, network_id: str, locator: str) -> li
 
 
 def records(facts: FleetFacts, endpoints: tuple[EndpointRecord, ...] = ()) -> Records | None:
-    """Describe a swarm in the form of a store's records, or return None if no manager lists the nodes.
+    """Return a swarm's ready nodes and overlays as `Records`, the structure that also describes a cluster
+    store's contents; None without a known leader.
 
-    ``endpoints`` are only those without a container, because each engine lists those of its containers.
+    ``endpoints`` are only those without a container, because each engine lists its containers' endpoints
+    itself.
     """
     if facts.swarm is None or not facts.swarm.leader:
         return None
@@ -99,11 +103,13 @@ def records(facts: FleetFacts, endpoints: tuple[EndpointRecord, ...] = ()) -> Re
 
 
 def _is_user_overlay(network: NetworkFact) -> bool:
+    """Return whether a network is a swarm overlay other than the ingress network."""
     # The ingress network has endpoints of its own, which belong to no container.
     return network.driver == "overlay" and network.scope == "swarm" and not network.is_ingress
 
 
 def _to_network_record(network: NetworkFact) -> NetworkRecord:
+    """Reduce a swarm overlay to its ID, its name, and its IPv4 subnets with their VNIs."""
     vnis = network.options.get(VNIS_OPTION, "").split(",")
     subnets = []
     # IPv6 subnets have no VNI (libnetwork's overlay driver).

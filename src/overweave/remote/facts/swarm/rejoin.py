@@ -49,8 +49,8 @@ class RejoinRecord:
 
 
 def read_rejoin_record(reader: Reader) -> RejoinRecord:
-    """Read the record that a host saved before it left its swarm. Raises `Refused` if the record can't be
-    read."""
+    """Read the node settings and container connections that a host saved before it left its swarm. Raises
+    `Refused` if the file can't be read."""
     (result,) = reader.ask(query_file('cat "$1"', REJOIN_FILE))
     hint = "remove it, run `fab deploy-overlay`, and connect the host's containers again by hand"
     with translate_parse_errors(
@@ -75,7 +75,7 @@ def read_rejoin_record(reader: Reader) -> RejoinRecord:
 
 def gather_connections(reader: Reader, engine: Engine) -> EndpointConfigs:
     """Return the endpoint settings of the users' running containers on the swarm's networks. Stopped
-    containers find the networks again by name."""
+    containers are skipped, because they find the networks again by name."""
     networks = {network.name for network in engine.networks if network.scope == "swarm"}
     user_containers = (
         c for c in engine.containers if (c.running or c.paused) and not MANAGED_LABELS & c.labels.keys()

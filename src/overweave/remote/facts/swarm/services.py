@@ -26,10 +26,10 @@ PARSE_ERROR_CONTEXT = ("the swarm's services make no sense", "`docker service ls
 
 @frozen
 class ServicePort:
-    """A port that a service publishes.
+    """A port that a swarm service publishes.
 
-    With ``mesh`` all nodes publish it, otherwise only those with a task. ``published`` is 0 if each node
-    chooses the number.
+    With ``mesh`` all nodes publish it through the routing mesh, otherwise only nodes with a task do.
+    ``published`` is 0 if each node chooses the number.
     """
 
     protocol: str

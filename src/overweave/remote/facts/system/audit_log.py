@@ -42,9 +42,10 @@ true
 
 @frozen
 class AuditEntry:
-    """One line of a log. ``about`` is the step. ``seconds`` is None if the line has none.
+    """One line of a host's audit log: the beginning, a step or the end of an Overweave run.
 
-    `parse_audit_log` adds an `END` to a run without one. Its ``outcome`` is `BROKEN_OFF`.
+    ``about`` describes the step. ``seconds`` is the duration, None if the line has none. For a run that never
+    ended, `parse_audit_log` adds an `END` entry whose ``outcome`` is `BROKEN_OFF`.
     """
 
     host: str
@@ -91,7 +92,8 @@ def read_audit_log(reader: Reader, run: str = "") -> AuditLog:
 
 
 def parse_audit_log(host: str, result: CommandResult) -> AuditLog:
-    """Parse a log's entries in the order of the file, and add an end for each run that has none."""
+    """Parse a host's audit log in the order of the file, and append a `BROKEN_OFF` end entry for each run
+    that never finished."""
     text = result.stdout
     # Bytes that are no text were replaced by longer characters, so this is at least the size that was sent.
     cut = len(text.encode(errors="replace")) >= TAIL_BYTES
@@ -166,6 +168,7 @@ def _get_text_field(raw: Mapping[str, Any], key: str) -> str:
 
 
 def _parse_seconds(value: object) -> float | None:
+    """Return a JSON duration as a float; None unless it is a finite number."""
     if not isinstance(value, int | float) or isinstance(value, bool):
         return None
     try:

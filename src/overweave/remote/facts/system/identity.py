@@ -10,6 +10,8 @@ from overweave.remote.facts.base.question import define_question
 
 @frozen
 class Identity:
+    """A host's hostname and the content of its /etc/machine-id."""
+
     hostname: str
     machine_id: str
 

@@ -133,6 +133,8 @@ def parse_link_errors(output: str, kinds: Mapping[str, str]) -> dict[str, str]:
 
 
 def parse_kernel(results: Sequence[CommandResult]) -> Kernel:
+    """Parse a kernel's features from the results of four queries: the link creation test, sysctls, NICs and
+    the ESP test."""
     links, settings, nics, encryption = (result.stdout for result in results)
     values = parse_key_values(settings, ":")
     forward = parse_uint(values.get(IP_FORWARD_SYSCTL, ""))

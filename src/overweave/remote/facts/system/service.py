@@ -38,8 +38,8 @@ class ServiceFacts:
 
 
 def build_service_queries(unit_file: str, key_file: str, files: Sequence[str]) -> tuple[Query, ...]:
-    """Build the queries for a service's file digests, unit state and key. A host without the service starts
-    no process for them."""
+    """Build the queries for a service's file digests, systemd state and secret key file. They start no
+    process on a host without the service."""
     return (
         query_file('echo there; shift; sha256sum "$@" 2> /dev/null', dirname(key_file), *files),
         build_unit_state_query(unit_file),

@@ -77,7 +77,7 @@ SUBNETS = b'{"subnets":[{"SubnetIP":"10.9.0.0/16","GwIP":"10.9.0.1/16","Vni":257
 FRONT_NETWORK = BackedUpNetwork(OTHER_NETWORK_ID, "front", ("10.9.0.0/16",), (256,), 2)
 
 
-def test_up_to_date_backup_has_no_findings():
+def test_up_to_date_backup_passes_all_restore_precondition_checks():
     assert collect_findings(Overlay(), make_metadata(), "1.8.7") == []
 
 
@@ -218,7 +218,7 @@ def test_restore_of_backup_from_other_hosts_needs_force():
     assert "restore.strangers" in FORCIBLE_CHECKS
 
 
-def test_departed_engine_in_backup_is_only_informational():
+def test_backup_naming_a_host_that_is_no_longer_in_the_fleet_gives_only_a_note():
     engines = (*make_metadata().engines, "192.0.2.1:2376")
     (note,) = collect_findings(Overlay(), make_metadata(engines=engines))
     assert (note.severity, note.seen, note.fix) == (
@@ -284,7 +284,7 @@ def test_restore_refuses_engine_without_cluster_store():
     )
 
 
-def test_sample_backup_contains_sample_overlay_network():
+def test_backup_fixture_lists_the_same_network_id_as_the_overlay_fixture():
     assert [network.id for network in make_metadata().networks] == [NETWORK]
 
 

@@ -66,7 +66,7 @@ REINSTALL_HINT = (
         ),
     ],
 )
-def test_engine_upgraded_past_cluster_store_gets_recovery_instructions(upgraded, fix):
+def test_docker_upgraded_to_version_without_cluster_store_gets_recovery_instructions(upgraded, fix):
     """The engine is still given the flags for its store, and does not start."""
     site = make_deployed_site()
     for name in upgraded:

@@ -54,7 +54,7 @@ def test_consul_binary_is_required_only_on_hosts_running_service():
         ),
     ],
 )
-def test_consul_version_skew_warns_or_fails_by_distance(versions, severity, seen):
+def test_small_consul_version_gap_between_hosts_warns_and_large_gap_is_error(versions, severity, seen):
     its = [(f.severity, f.seen) for f in check_installed_consul(versions)]
     assert its == ([(severity, seen)] if severity else [])
 

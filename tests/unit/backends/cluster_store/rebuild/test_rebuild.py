@@ -77,7 +77,7 @@ def make_tree_without(*parts):
     }
 
 
-def test_rebuild_of_empty_store_writes_reservations_first_and_network_last():
+def test_rebuild_of_empty_store_reserves_vni_and_ips_before_writing_the_network_key():
     plan, why = make_plan()
     assert why == []
     assert [stage.title for stage in plan.stages] == ["what is given out", "networks"]
@@ -161,7 +161,7 @@ def test_rebuild_fills_in_unassigned_vni():
     )
 
 
-def test_network_is_internal_if_single_homed_containers_have_no_egress():
+def test_rebuild_marks_network_internal_if_containers_only_on_it_have_no_egress():
     def network(**changes):
         known = make_remembered_hosts()
         known = {

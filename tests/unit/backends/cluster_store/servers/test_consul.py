@@ -49,7 +49,7 @@ def test_quorum_is_majority_of_voters():
     assert health.leading == "host1"
 
 
-def test_add_server_promotes_agent_and_only_updates_config_on_other_hosts():
+def test_add_server_turns_consul_client_into_server_without_restarting_other_hosts():
     config = "change /etc/overweave/consul.json (the store's settings have changed)"
     assert list_plan_lines(make_site(), ServerSetChange(add=("host4",))) == [
         "-- server host4",
@@ -276,7 +276,7 @@ def test_add_server_refuses_foreign_container_named_consul():
     ]
 
 
-def test_add_server_refuses_store_drift_on_other_host():
+def test_add_server_is_refused_if_consul_on_another_host_differs_from_inventory():
     fleet_site = make_site()
     fleet_site.boxes["host2"].containers[consul.CONTAINER][1] = False
     assert collect_refusals(fleet_site, ServerSetChange(add=("host4",))) == [

@@ -85,7 +85,7 @@ def list_initial_clusters(result_plan, host):
     ]
 
 
-def test_replace_registers_new_member_first_and_removes_old_after_engines():
+def test_replacement_adds_new_etcd_member_then_restarts_engines_then_removes_old_member():
     result_plan = make_plan(make_site(), ServerSetChange(add=("host4",), remove=("host2",)))
     add_stages = ["files of server host4", "list with host4", "server host4", "gate of server host4"]
     remove_stages = ["list without host2", "server host2", "lists of servers"]

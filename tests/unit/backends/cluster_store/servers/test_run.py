@@ -163,5 +163,5 @@ def test_replace_server_is_refused_without_spare_host():
         ({"gone": {"host5"}, "replace_by": "host4"}, ReplaceServer(dead={"host5"}, by="host4")),
     ],
 )
-def test_runbook_arguments_of_0_1_0_convert_to_requests(arguments, request_):
+def test_legacy_keyword_arguments_convert_to_add_remove_or_replace_server_requests(arguments, request_):
     assert former.build_request(**arguments) == request_

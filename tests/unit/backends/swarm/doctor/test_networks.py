@@ -50,7 +50,7 @@ def test_only_engines_with_leftover_ingress_are_restarted():
 
 
 @pytest.mark.parametrize("labels", [None, {"team": "a"}])
-def test_current_ingress_network_is_no_fault(labels):
+def test_ingress_network_that_swarm_still_uses_is_not_reported_as_leftover(labels):
     assert (
         find_ingress_faults(
             (parse_network(LISTED | {"Id": "new", "Labels": labels}),), (NEW_ON_A_WORKER,), ()

@@ -140,7 +140,7 @@ def test_subnet_usage_counts_load_balancers_and_services(overlay, count, told):
     assert find_subnet_usage_findings(overlay, count) == told
 
 
-def test_subnet_usage_covers_unselected_nodes_and_ingress(overlay):
+def test_subnet_usage_includes_swarm_nodes_outside_host_list_and_the_ingress_network(overlay):
     overlay.site.shared["overweave"][2] = ["10.211.0.0/28"]
     tasks = frozenset(f"10.240.0.{number}" for number in range(10, 210))
     assigned = {

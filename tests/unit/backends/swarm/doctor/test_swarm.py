@@ -86,7 +86,7 @@ NO_LEADER_IMPACT_AND_FIX = (
 )
 
 
-def test_lost_manager_quorum_is_leader_error(overlay):
+def test_lost_manager_quorum_is_reported_as_missing_swarm_leader_error(overlay):
     for name in ("host1", "host2"):
         overlay.site.boxes[name].running = False
         overlay.attachments[int(name[-1])] = None
@@ -361,7 +361,7 @@ def test_load_balancer_endpoints_are_not_stale(overlay):
     assert overlay.told() == []
 
 
-def test_duplicate_address_in_swarm_is_fixed_without_store_reservation(overlay):
+def test_duplicate_container_ip_in_swarm_is_repaired_by_just_reconnecting_one_container(overlay):
     overlay.attachments[3] = (make_swarm_attachment(3, address=address(2), mac=mac(3)),)
     overlay.spaces = {
         n: {SWARM_NAMESPACE: replace(make_swarm_namespace(n), neighbours=(), forwarding=())}
@@ -379,7 +379,7 @@ def test_duplicate_address_in_swarm_is_fixed_without_store_reservation(overlay):
     assert (step.host, step.container, step.keep) == ("host3", "app-host3", None)
 
 
-def test_container_without_address_is_not_gateway_conflict(overlay):
+def test_container_without_ip_is_not_reported_as_using_the_gateway_address(overlay):
     """Engines don't tell a swarm's gateways: nobody knows whose address that is."""
     overlay.attachments[1] = (
         make_swarm_attachment(1),
@@ -448,7 +448,7 @@ def test_broken_boot_unit_is_reported_only_on_deployed_swarm_host(overlay, chang
     assert overlay.told() == [], "it is none of a deployment's hosts"
 
 
-def test_gate_after_swarm_engine_restart_has_no_store_checks(overlay):
+def test_health_check_after_swarm_engine_restart_skips_cluster_store_checks(overlay):
     overlay.site.boxes["host3"].stray_threads = 1
     (fault,) = overlay.faults()
     assert fault.finding.check == "engines.threads"

@@ -243,14 +243,14 @@ def test_locked_pending_or_failed_swarm_state_is_error_with_fix(member, seen, fi
 @pytest.mark.parametrize(
     ("address", "remote"), [("10.0.0.2", "10.0.0.2:2377"), ("fd00::2", "[fd00::2]:2377")]
 )
-def test_leaderless_selected_managers_get_election_hint(address, remote):
+def test_error_for_leaderless_swarm_hints_at_election_if_its_managers_are_in_host_list(address, remote):
     member = {"state": "active", "node": "n", "address": address, "remotes": (remote,)}
     ((check, *_, fix),) = list_check_errors(check_membership, make_swarm_site(host2={"member": member}))
     assert check == "swarm.leader"
     assert fix.startswith("its managers may be electing one")
 
 
-def test_worker_selected_without_any_manager_is_error():
+def test_host_list_with_swarm_workers_but_none_of_their_managers_is_an_error():
     its = {"state": "active", "node": "n"}
     more = {"remotes": ("10.0.0.99:2377", "10.0.0.98:2377")}
     seen = "no host can join the swarm of {}: none of the hosts given is a manager that has a leader"
@@ -277,7 +277,7 @@ def test_leaderless_swarm_blocks_joining():
     assert finding.seen.startswith("no host can join the swarm of host1, host2, host3: ")
 
 
-def test_stopped_selected_manager_gives_no_membership_error():
+def test_manager_with_stopped_engine_causes_no_swarm_membership_error():
     made = make_deployed_site(inventory_of(2, **SWARM))
     made.boxes["host1"].running = False
     assert made.facts().swarm is None

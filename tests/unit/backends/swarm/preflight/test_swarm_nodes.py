@@ -154,7 +154,7 @@ def test_worker_with_changed_address_is_error():
     ]
 
 
-def test_changed_address_of_redundant_manager_suggests_replace_address():
+def test_changed_ip_of_one_of_several_managers_suggests_the_replace_address_command():
     made = make_deployed_site(inventory_of(3, **SWARM))
     ((*_, fix),) = run_check(check_node_addresses, made, with_changed_address(made, "host2", "10.0.0.99"))
     assert fix == REPLACE_ADDRESS_HINT

@@ -57,7 +57,7 @@ def test_virtual_ip_must_be_unique_and_reach_all_replicas(answers, verdict):
     assert judge_virtual_address(answers, NODES, min_replicas=3) == verdict
 
 
-def test_virtual_ip_passes_with_minimum_replica_count():
+def test_virtual_ip_check_passes_once_the_required_number_of_replicas_answer():
     assert judge_virtual_address({"10.0.0.9": ("n1", "n3")}, NODES, min_replicas=2) == Verdict(
         True, "2 replicas answer at 10.0.0.9"
     )
@@ -73,7 +73,7 @@ def test_virtual_ip_passes_with_minimum_replica_count():
         ({"a": "", "b": "n2"}, False, Verdict(False, "no answer at a")),
     ],
 )
-def test_host_port_needs_local_replica_and_mesh_port_accepts_any(heard, own, verdict):
+def test_host_mode_port_must_reach_local_replica_but_routing_mesh_port_may_reach_any(heard, own, verdict):
     assert judge_ports(heard, NODES, needs_local_replica=own) == verdict
 
 
@@ -82,7 +82,7 @@ def make_service_proof(**red):
     return ServiceProof("blue", ("a", "b"), {"a": checks, "b": checks}, red.get("without", ()))
 
 
-def test_failed_or_missing_service_check_is_red_and_failure_has_cause():
+def test_service_report_fails_on_failed_or_missing_check_and_names_cause_of_failures():
     assert (make_service_proof().green, make_service_proof().causes) == (True, ())
     assert not ServiceProof("blue", ("a",), {"a": {ROUND_ROBIN: OK}}).green, "what was not asked is not green"
     failed_proof = make_service_proof(kinds=(VIRTUAL_ADDRESS, MESH_PORT), without=("b",))

@@ -31,7 +31,7 @@ def test_manager_selection_skips_unreachable_manager():
     assert require_manager(overlay.live().facts)[0] == "host2"
 
 
-def test_service_proof_refuses_single_host():
+def test_service_connectivity_proof_is_refused_with_only_one_host():
     with pytest.raises(UsageError, match="a proof needs two hosts, and host1 is the only one here"):
         services_run.prove_temporary_services(
             sessions.FakeSessionFleet(2, backend="swarm", store={}).begin().session("host1")
@@ -39,7 +39,7 @@ def test_service_proof_refuses_single_host():
 
 
 @pytest.mark.parametrize(("address", "red"), [("10.0.0.1", True), ("fd00::1", False)])
-def test_silent_routing_mesh_is_red_only_over_ipv4(address, red):
+def test_unanswered_routing_mesh_port_counts_as_failure_over_ipv4_but_not_ipv6(address, red):
     site = SwarmSite(FleetFacts(Fleet(()), {}), "a", {"a": address}, {}, {}, {})
     verdict = site.adjust_mesh_verdict(Verdict(False, "no answer"))
     assert (verdict.ok, is_failed_verdict(verdict)) == (False, red)

@@ -38,14 +38,14 @@ def test_balancer_fails_unless_all_probes_succeed_and_cover_all_tasks(probes, de
     assert judge_probes(probes, WEB, {"a", "b"}) == Verdict(False, detail)
 
 
-def test_reply_counts_only_if_expected_task_saw_probe():
+def test_syn_probe_passes_only_if_it_was_captured_at_the_expected_replica():
     assert judge_probes([A, B], WEB, {"a", "b"}).ok
     assert judge_probes([SynProbe(CLOSED, task="a")], WEB, {"a"}, only_task="a", listens=False).ok
     assert not judge_probes([B], WEB, {"a", "b"}, only_task="a", must_reach_all=False).ok
     assert isinstance(judge_probes([A, SynProbe(OPEN)], WEB, {"a"}), NotChecked)
 
 
-def test_ipv6_reply_unseen_by_any_task_counts_as_not_checked():
+def test_answered_ipv6_probe_that_reached_no_replica_counts_as_not_checked():
     assert isinstance(judge_probes([SynProbe(OPEN, "fd00::1")], WEB, {"a", "b"}), NotChecked)
     for probe in (SynProbe(), SynProbe(CLOSED, "fd00::1"), SynProbe(OPEN, "fd00::1", task="b")):
         assert is_failed_verdict(judge_probes([probe], WEB, {"a", "b"}, only_task="a"))
@@ -56,7 +56,7 @@ def test_dns_name_fails_with_missing_or_stale_addresses():
     assert not judge_name((), ()).ok
 
 
-def test_worst_verdict_ranks_red_over_not_checked_over_green():
+def test_combined_result_prefers_failed_over_not_checked_over_passed():
     verdicts = {"a": Verdict(True, ""), "b": NotChecked(detail="why")}
     assert combine_verdicts(verdicts) == NotChecked(detail="at b: why")
     assert combine_verdicts(verdicts | {"c": Verdict(False, "no")}) == Verdict(False, "at c: no")

@@ -130,7 +130,7 @@ def test_failure_is_explained_in_text_junit_and_metrics():
         (make_fleet_proof(3, lambda a, b: a == "host2" and {"red": ("mtu",)}), "host2 -> host1 fails mtu"),
     ],
 )
-def test_failed_proof_gives_reason_even_without_finding(proof, reason):
+def test_reports_explain_failed_connectivity_proof_even_if_diagnosis_found_nothing(proof, reason):
     verdict = make_healthy_verdict(proof=proof)
     assert reason in render_verdict_text(verdict)
     assert render_verdict_text(verdict).endswith("\nNOT healthy: the proof is red\n")
@@ -148,7 +148,7 @@ def test_fix_hints_use_invoked_program_name():
         )
 
 
-def test_unreachable_host_passes_no_junit_case():
+def test_junit_cases_of_unreachable_host_are_failed_or_skipped_never_passed():
     silent = error("host.silent", "it was not asked", host="host4")
     verdict = make_healthy_verdict(hosts=(*make_healthy_verdict().hosts, "host4"), findings=(silent,))
     assert list(find_junit_outcomes(verdict, "failure", ["host4"])) == [
@@ -165,7 +165,7 @@ def test_unreachable_host_passes_no_junit_case():
     ] * 5
 
 
-def test_check_metrics_do_not_conflict_with_monitor_or_proof_metrics():
+def test_check_metric_definitions_do_not_conflict_with_other_prometheus_exports():
     check_families = parse_metric_families(
         check_metrics.format_check_metrics(make_broken_verdict(), "shop", REPORT_TIME, reason="unreachable")
     )
@@ -208,7 +208,7 @@ def test_reports_stay_small_when_1000_hosts_fail():
     assert len(check_junit.render_check_junit(large, "shop", REPORT_TIME)) < 2000 * len(large.hosts)
 
 
-def test_metrics_include_probe_from_every_failure():
+def test_metrics_keep_rare_failure_when_another_failure_has_many_failed_probes():
     (failure,) = make_broken_verdict().failures
     many = tuple(failure.results[0]._replace(source=f"web{number}") for number in range(100))
     last = replace(failure, results=(failure.results[0]._replace(source="db"),))

@@ -86,7 +86,7 @@ def test_narrow_terminal_replaces_group_names_with_numbers():
     assert "policy" not in render_verdict_text(make_healthy_verdict())
 
 
-def test_policy_hole_fails_in_every_format_and_blames_enforcing_host():
+def test_forbidden_traffic_getting_through_fails_all_reports_and_names_enforcing_host():
     red = make_policy_verdict(
         make_probe_result(FORBIDDEN, HOST, DB, 9, "a hole"),
         make_probe_result(FORBIDDEN, ANCHOR, DB, 5432, "a hole"),
@@ -103,7 +103,7 @@ def test_policy_hole_fails_in_every_format_and_blames_enforcing_host():
     assert cell in check_data.verdict_to_json(red)["policy"]["pairs"]
 
 
-def test_host_named_in_rule_gets_separate_group():
+def test_host_named_in_policy_rule_gets_own_row_in_reachability_matrix():
     found = make_policy_verdict(make_probe_result(ALLOWED, Endpoint("host2", "host2"), DB, 22)).probed
     matrix = build_reach_matrix(found.results, found.endpoints, ["host2"])
     assert [group.name for group in matrix.groups if not group.containers] == ["host host2", "other hosts"]
@@ -130,7 +130,7 @@ def test_hostile_labels_are_escaped(word):
     )
 
 
-def test_group_absent_from_neighbour_hosts_is_still_probed():
+def test_container_group_running_only_on_unsampled_hosts_still_gets_a_probe_target():
     settings = ProbeSettings("h0", tuple(Host(f"h{n}") for n in range(50)))
     groups = {host.name: {WEB.terms: WEB} for host in settings.hosts}
     for name in ("h40", "h45"):

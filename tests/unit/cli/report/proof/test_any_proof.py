@@ -74,7 +74,7 @@ PROOF = st.builds(
 
 @given(PROOF, st.integers(20, 200))
 @settings(max_examples=200)
-def test_every_report_format_is_well_formed_for_arbitrary_proof(proof, width):
+def test_every_report_format_is_well_formed_for_arbitrary_connectivity_results(proof, width):
     file = io.StringIO()
     SafeConsole(file=file, width=width).print(matrix_text.matrix(proof, width))
     file.getvalue().encode()

@@ -22,7 +22,7 @@ def test_text_report_shows_egress_counts_and_causes():
     assert "\negress was not measured on host4: no Python\n" in file.getvalue()
 
 
-def test_json_report_lists_failed_egress_and_is_not_green():
+def test_json_report_lists_failed_egress_probe_and_marks_whole_run_as_failed():
     proof = round_trip_proof_json(make_egress_proof())
     VALIDATOR.validate(proof)
     assert proof["green"] is False
@@ -43,7 +43,7 @@ def test_junit_report_has_egress_case_per_host():
     ]
 
 
-def test_metrics_include_only_passed_and_failed_egress():
+def test_metrics_omit_egress_probes_that_were_unmeasured_or_allowed_to_fail():
     found = collect_proof_metrics(make_egress_proof())
     assert [get_metric_value(found, "egress_ok", source=f"host{n}", target="db:5432") for n in (1, 2)] == [
         0,

@@ -42,7 +42,7 @@ class ParsedPage(HTMLParser):
             self.raw[-1] += data
 
 
-def test_page_embeds_pairs_and_causes_as_json():
+def test_page_embeds_host_pair_results_and_failure_causes_as_json():
     page = ParsedPage(render_proof_page(make_two_fault_proof(25), REPORT_TIME))
     embedded = json.loads(page.raw[1])
     assert embedded["at"] == "2026-03-14 09:26:53 UTC"

@@ -104,7 +104,7 @@ def test_failed_check_becomes_junit_failure_with_detail():
     assert properties["cause-1"].startswith("host7: no VXLAN frame gets in or out")
 
 
-def test_unmeasured_pairs_are_failures():
+def test_host_pair_without_results_is_reported_as_junit_failure():
     result = make_fleet_proof(3)
     found = collect_failure_messages(render_and_validate_junit(replace(result, pairs=result.pairs[1:])))
     assert len(found) == 7
@@ -112,7 +112,7 @@ def test_unmeasured_pairs_are_failures():
     assert {name for _, name in found} == {"host1 -> host2"}
 
 
-def test_checks_omitted_in_large_fleet_are_skipped():
+def test_checks_not_run_on_every_pair_of_large_fleet_are_marked_as_skipped():
     root = render_and_validate_junit(make_fleet_proof(50))
     skipped = {suite.get("name"): suite.get("skipped") for suite in root if suite.get("skipped") != "0"}
     assert skipped == {"overlay tcp": "1950", "overlay mtu": "1950"}
@@ -120,7 +120,7 @@ def test_checks_omitted_in_large_fleet_are_skipped():
     assert root.get("tests") == str(2450 * 12)
 
 
-def test_checks_needing_missing_interpreter_are_skipped_with_reason():
+def test_checks_are_marked_skipped_with_reason_when_host_has_no_python():
     root = render_and_validate_junit(make_proof_without_perl())
     skipped = {suite.get("name"): suite.get("skipped") for suite in root if suite.get("skipped") != "0"}
     assert skipped == {"overlay udp": "6", "overlay connect": "6"}
@@ -155,5 +155,5 @@ def test_dots_in_network_name_become_underscores_in_package():
     )
 
 
-def test_empty_proof_has_no_junit_cases():
+def test_connectivity_result_without_hosts_has_no_junit_cases():
     assert render_and_validate_junit(Matrix("n", (), (), {})).get("tests") == "0"

@@ -74,7 +74,7 @@ def test_grid_fits_terminal_width(count, width):
         assert max(map(len, lines), default=0) <= width
 
 
-def test_skipped_host_is_reported_beside_green_pairs():
+def test_summary_names_skipped_host_even_when_all_tested_host_pairs_pass():
     result = replace(make_fleet_proof(2), hosts=("host1", "host2", "host3"))
     output = render_matrix(result, not_asked=("host3",))
     assert "2 of 2 directed pairs green on " in output
@@ -132,7 +132,7 @@ def test_cell_shows_word_in_wide_grid_and_symbol_in_narrow_grid(there, back, cel
     assert f"{mark} {get_cell_label(cell)}" in lines[5]
 
 
-def test_unmeasured_pairs_are_counted_as_not_measured():
+def test_summary_counts_host_pairs_without_results_as_not_measured():
     result = Matrix("n", ("a", "b"), (make_pair("host1", "host2"),), {})
     assert "cells: 2 not measured\n" in render_matrix(result)
 
@@ -144,7 +144,7 @@ def test_round_trip_and_loss_lines_name_worst_pair():
     assert "\nloss: under 1% host1 -> host2\n" in output
 
 
-def test_checks_skipped_for_missing_interpreter_are_listed():
+def test_report_lists_checks_skipped_because_host_has_no_python():
     assert (
         "\nnot checked: udp, connect, isolation, and the underlay of these hosts: "
         "there is no Python on host2\n"
@@ -195,7 +195,7 @@ def test_underlay_failure_is_reported_even_if_overlay_passes():
     assert ("\nthe underlay fails and the overlay passes on 1 pair (icmp), as on host1 -> host2\n") in output
 
 
-def test_causes_differing_only_by_host_are_merged():
+def test_same_failure_cause_on_several_hosts_is_printed_once():
     causes = [Cause("r", f"host{n}", "it is odd", "mend it", ("moby#1",)) for n in (1, 2)]
     output = render_matrix(
         make_fleet_proof(3, causes=(*causes, Cause("r", "host3", "it is odd", "mend host3")))
@@ -206,7 +206,7 @@ def test_causes_differing_only_by_host_are_merged():
     assert "\n… and 5 more causes; all are in --json\n" in render_matrix(make_fleet_proof(3, causes=many))
 
 
-def test_isolation_line_shows_breach_or_blocked_probe_count():
+def test_report_shows_network_isolation_breach_or_else_number_of_blocked_probes():
     tried = (IsolationResult("host1", "10.0.0.9", ""), IsolationResult("host2", "10.0.0.9", "HTTP 200"))
     assert "\nNOT ISOLATED host2 reaches 10.0.0.9: HTTP 200\n" in render_matrix(
         make_fleet_proof(3, isolation=tried)
@@ -225,7 +225,7 @@ def test_encrypted_overlay_shows_clear_and_encrypted_packet_counts():
     assert "\nNOT ENCRYPTED host2: no encrypted packet left it: nothing is proven\n" in output
 
 
-def test_headline_names_checks_and_probed_containers():
+def test_summary_line_says_which_checks_ran_and_between_which_containers():
     result = make_fleet_proof(3, checks=OVERLAY_CHECKS[:2], between="containers of users", seconds=0)
     assert "\n6 of 6 directed pairs green on overweave (dns, icmp), between containers of users\n" in (
         render_matrix(result)

@@ -43,7 +43,7 @@ def get_metric_value(found, name, **labels):
     return found[f"overweave_{name}", frozenset(({"network": "overweave"} | labels).items())]
 
 
-def test_green_proof_exports_pair_and_summary_series():
+def test_passed_connectivity_proof_exports_per_host_pair_and_summary_metrics():
     found = collect_proof_metrics(make_fleet_proof(3))
     assert Counter(name for name, _ in found) == {
         "overweave_check_ok": 6 * 12,
@@ -79,7 +79,7 @@ def test_packets_of_an_encrypted_overlay_are_counted():
     assert get_metric_value(found, "proof_green") == 0
 
 
-def test_wanted_check_without_verdict_has_series_and_omitted_check_has_none():
+def test_exported_series_cover_only_requested_checks_including_those_without_result():
     red = PairResult("host1", "host2", {}, wanted=("dns",))
     found = collect_proof_metrics(
         replace(make_fleet_proof(2), pairs=(red, make_pair("host2", "host1", wanted=("icmp",))))
@@ -100,7 +100,7 @@ def test_nan_and_infinity_are_not_exported():
     assert {name for name, _ in found} & {"overweave_round_trip_seconds", "overweave_loss_ratio"} == set()
 
 
-def test_duplicate_pair_exports_worse_result():
+def test_host_pair_measured_twice_exports_only_the_worse_result():
     both = (make_pair("host1", "host2"), make_pair("host1", "host2", red=("dns",)))
     for pairs in (both, both[::-1]):
         found = collect_proof_metrics(replace(make_fleet_proof(2), pairs=pairs))
@@ -120,7 +120,7 @@ def test_quotes_and_backslashes_in_labels_survive_round_trip():
     }
 
 
-def test_empty_proof_exports_only_summary_metrics():
+def test_connectivity_result_without_hosts_exports_only_summary_metrics():
     assert {name for name, _ in collect_proof_metrics(Matrix("overweave", (), (), {}))} == {
         "overweave_proof_green",
         "overweave_proof_seconds",

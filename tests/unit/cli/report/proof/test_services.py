@@ -33,7 +33,7 @@ def test_text_report_shows_table_failures_and_cause(capsys):
     assert [line.rstrip() for line in capsys.readouterr().out.splitlines()] == EXPECTED_TEXT.splitlines()
 
 
-def test_unchecked_path_shows_reason_and_is_not_green(capsys):
+def test_skipped_service_check_shows_reason_and_counts_as_neither_passed_nor_failed(capsys):
     checks = dict(make_service_proof().checks["a"]) | {MESH_PORT: NotChecked(detail="only IPv4")}
     result = replace(make_service_proof(), checks={"a": checks, "b": checks})
     text.console().print(services_text.render_service_proof(result))

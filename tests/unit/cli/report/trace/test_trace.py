@@ -187,7 +187,7 @@ def test_ping_summary_describes_replies_and_send_errors(echo, said):
     assert trace_text.describe_echo(echo).startswith(said)
 
 
-def test_pathless_trace_shows_reason_and_networks_of_both_containers():
+def test_trace_between_containers_without_shared_network_shows_reason_and_their_networks():
     assert render_trace_text(make_pathless_trace(), width=10_000) == (
         "web on host1 -> db on host2\n"
         "no path  db uses the network of host2 itself (--network host): it has no sandbox, no eth0 and no "
@@ -295,14 +295,14 @@ def test_hostile_names_are_escaped_in_svg_and_text():
     assert "\x1b" not in render_trace_text(hostile_trace)
 
 
-def test_svg_of_pathless_trace_shows_explanation():
+def test_svg_shows_explanation_when_containers_share_no_network():
     _, root = render_trace_svg(make_pathless_trace())
     texts = list_svg_texts(root)
     assert any(line.startswith("fix: reach it at an address of host2") for line in texts)
     assert "web on host1: overweave (10.211.0.1)" in texts
 
 
-def test_incomplete_endpoint_renders_in_every_format():
+def test_trace_with_missing_container_network_details_renders_as_svg_text_and_json():
     endpoint = ContainerEndpoint("overweave", "x", "", "10.211.0.1", 0, "", "")
     first = make_trace_end(1, make_side(1, overlay=None, own=None, sandboxes={}), endpoints=(endpoint,))
     partial_trace = Trace(

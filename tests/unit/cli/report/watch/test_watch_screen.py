@@ -46,7 +46,7 @@ def render_screen(view, width=80, height=24, back=0):
     return [line.plain.rstrip() for line in watch_text.render_watch_screen(view, width, height, back)]
 
 
-def test_small_fleet_screen_spells_out_cell_states():
+def test_screen_for_few_hosts_shows_host_pair_results_as_words_instead_of_symbols():
     assert render_screen(make_watch_view(3, broken=[2], lost=[3]), height=20) == [
         "NOT healthy: 3 probes failed on 2 of 3 hosts; no result from host3",
         "",
@@ -139,7 +139,7 @@ def test_egress_failures_and_closed_ports_are_listed_outside_matrix():
     ]
 
 
-def test_older_changes_have_a_date_and_can_be_scrolled_to():
+def test_event_history_scrolls_back_and_shows_date_for_events_before_today():
     events = [Event(NOW - hours * 3600, "host1", EventLevel.NOTICE, "healthy") for hours in range(40, 0, -1)]
     lines = render_screen(replace(make_watch_view(3), events=events), back=11)
     assert lines[7:10] == [
@@ -156,7 +156,7 @@ def test_report_lists_all_failures_and_ends_with_verdict():
     assert lines[-1] == "NOT healthy: 600 probes failed on 300 of 300 hosts"
 
 
-def test_event_lines_and_json_report_have_expected_fields():
+def test_watch_text_and_json_output_include_time_host_and_health():
     view = make_watch_view(3, broken=[2], lost=[3])
     *_, change, verdict = view.events
     assert watch_text.render_event_line(change).plain.endswith(

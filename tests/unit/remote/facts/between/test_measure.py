@@ -11,7 +11,7 @@ from overweave.remote.facts.between.measure import measure_host_pairs
 
 
 @given(st.lists(st.binary()))
-def test_measurement_survives_arbitrary_agent_output(chunks):
+def test_host_to_host_measurement_does_not_crash_on_arbitrary_probe_program_output(chunks):
     host = ScriptedStreamHost(*chunks)
     found = measure_host_pairs(
         {"host1": host},

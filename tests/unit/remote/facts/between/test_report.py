@@ -18,7 +18,7 @@ def parse_report_lines(*lines):
     return parsed
 
 
-def test_report_parses_complete_measurement_output():
+def test_port_and_ping_results_are_parsed_from_output_of_host_to_host_probe():
     parsed = parse_report_lines(
         "listening tcp 7946 10.0.0.1",
         "taken udp 7946 10.0.0.1 EADDRINUSE dockerd 1214",
@@ -43,7 +43,7 @@ def test_report_parses_complete_measurement_output():
     )
 
 
-def test_taken_port_without_owner_has_empty_process_name():
+def test_port_in_use_by_unidentified_process_is_parsed_with_empty_process_name():
     assert parse_report_lines("taken udp 7946 10.0.0.1 EADDRINUSE - 0").taken[UDP, "10.0.0.1"].process == ""
 
 

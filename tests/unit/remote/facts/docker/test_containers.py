@@ -54,7 +54,7 @@ def inspect_raw(raw, **others):
     return inspect_container(CannedEngine(container={"id": raw} | others), "host1", "id")
 
 
-def test_captured_container_is_parsed_with_overlay_endpoint():
+def test_recorded_docker_inspect_output_is_parsed_including_overlay_endpoint():
     found = inspect_raw(RAW)
     assert (found.host, found.name, found.mode, found.running) == ("host1", "web", "overweave", True)
     assert found.sandbox == f"/proc/{RAW['State']['Pid']}/ns/net"
@@ -79,7 +79,7 @@ def test_stopped_container_has_no_pid():
     assert (found.running, found.pid) == (False, 0)
 
 
-def test_sidecar_inherits_endpoints_of_shared_sandbox():
+def test_container_sharing_another_containers_network_reports_that_containers_endpoints():
     sidecar = patch_container(Name="/sidecar", HostConfig__NetworkMode="container:abc", NetworkSettings={})
     found = inspect_raw(sidecar, abc=RAW)
     assert (found.name, found.shares) == ("sidecar", "web")

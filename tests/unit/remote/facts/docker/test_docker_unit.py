@@ -91,7 +91,7 @@ def test_unit_is_parsed_despite_deleted_drop_in():
         ("", ""),
     ],
 )
-def test_missing_or_masked_unit_is_absent(shown, files):
+def test_missing_or_masked_docker_service_is_reported_as_absent(shown, files):
     assert parse_unit_facts(files, shown=shown) == Absent("systemd has no unit docker.service")
 
 
@@ -193,7 +193,9 @@ OVERWEAVE_DROP_IN_LISTING = format_drop_in(
         ),
     ],
 )
-def test_unit_facts_give_base_exec_start_and_overriding_drop_in(cat, exec_start, overridden_by):
+def test_exec_start_is_read_ignoring_our_drop_in_and_any_file_overriding_ours_is_named(
+    cat, exec_start, overridden_by
+):
     found = parse_unit_facts(cat)
     assert (found.exec_start, found.overridden_by) == (exec_start, overridden_by)
 
@@ -211,7 +213,9 @@ USER_DROP_IN = "[Service]\nExecStart=\nExecStart=/usr/bin/dockerd --debug\n"
         ([FORMER_DROP_IN, DROP_IN], "override.conf", False),
     ],
 )
-def test_override_conf_overrides_only_legacy_drop_in(ours, users, overridden):
+def test_users_override_conf_takes_precedence_over_our_old_drop_in_but_not_current_one(
+    ours, users, overridden
+):
     users = f"{DROP_IN_FOLDER}/{users}"
     texts = dict.fromkeys(ours, OVERWEAVE_DROP_IN) | {users: USER_DROP_IN}
     found = parse_unit_facts(
@@ -248,7 +252,7 @@ def test_empty_exec_start_resets_earlier_values(values, line):
         ("net:[1]\nnet:[2]\nnet:[2]\n\n", 2),
     ],
 )
-def test_threads_in_deleted_namespace_are_counted(text, count):
+def test_dockerd_threads_stuck_in_deleted_network_namespaces_are_counted(text, count):
     assert docker_unit.count_stray_threads(text) == count
 
 

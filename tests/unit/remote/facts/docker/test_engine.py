@@ -66,7 +66,7 @@ def test_containerd_and_loop_storage_are_detected_from_driver_status(status, in_
     assert (found.in_containerd, found.on_loop) == (in_containerd, on_loop)
 
 
-def test_captured_engine_yields_containers_images_volumes_and_networks():
+def test_recorded_docker_api_responses_parse_into_containers_images_volumes_and_networks():
     found = gather_engine(CannedEngine(CAPTURED), make_dockerd_facts(version=""))
     assert (found.running, found.version, found.reason) == (True, "20.10.5+dfsg1", "")
     assert (found.speaks_consul, found.swarm) == (True, False)
@@ -89,7 +89,7 @@ def test_captured_engine_yields_containers_images_volumes_and_networks():
     assert found.container("nope") is None
 
 
-def test_stopped_engine_reports_reason_and_version():
+def test_stopped_docker_is_reported_with_connection_error_and_installed_version():
     found = gather_engine(CannedEngine(None), make_dockerd_facts(stores=""))
     assert (found.running, found.version, found.speaks_consul) == (False, "20.10.5+dfsg1", False)
     assert found.reason == "reading the engine's state: the engine does not answer"

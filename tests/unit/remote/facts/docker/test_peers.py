@@ -18,7 +18,7 @@ def make_results(*outputs):
     return [CommandResult(query, 0, text, "") for query, text in zip(question.queries, outputs, strict=True)]
 
 
-def test_peers_query_separates_ssh_client_resolvers_and_connections():
+def test_addresses_host_talks_to_are_parsed_as_ssh_client_dns_servers_and_other_peers():
     assert question.parse(
         make_results("172.18.0.5", "nameserver 10.0.0.2\n", "10.0.0.7\n127.0.0.1\nnonsense\n")
     ) == Peers(IPv4Address("172.18.0.5"), (IPv4Address("10.0.0.2"),), (IPv4Address("10.0.0.7"),))
@@ -43,7 +43,7 @@ def test_ssh_client_address_is_found_in_ancestor_process_environment():
 
 
 @pytest.mark.parametrize("block", [*PRIVATE_BLOCKS, *SHARED_BLOCKS], ids=str)
-def test_connections_query_keeps_peers_of_every_non_public_block(block):
+def test_open_connection_list_keeps_remote_ips_of_all_private_ranges_and_omits_public(block):
     peers = [str(block[1]), str(block[-2])]
     sockets = "".join(f"tcp ESTAB 0 0 192.0.2.1:22 {peer}:5000\n" for peer in (*peers, "198.51.100.1"))
     script = question.queries[2].words[2].replace("/proc/net/nf_conntrack", os.devnull)

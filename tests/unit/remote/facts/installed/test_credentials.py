@@ -27,7 +27,7 @@ def parse_outputs(*texts):
     )
 
 
-def test_credential_files_and_running_engine_token_are_parsed():
+def test_credential_files_and_consul_token_of_running_dockerd_are_parsed():
     operator = render_operator_token_file(FULL_CREDENTIALS)
     files = {
         SECRETS: FILE,
@@ -54,5 +54,5 @@ def test_empty_output_yields_no_credentials():
     assert HostCredentials().known is None
 
 
-def test_all_credential_queries_are_marked_private():
+def test_all_commands_that_read_credentials_flag_their_output_as_secret():
     assert all(query.private for query in question.queries)

@@ -33,7 +33,7 @@ def read_back(credentials, *, server):
     )
 
 
-def test_credential_files_have_expected_content():
+def test_consul_gossip_key_and_acl_tokens_are_rendered_into_their_respective_files():
     assert json.loads(render_secrets_file(FULL_CREDENTIALS, server=True).reveal()) == {
         "encrypt": "Z29zc2lw",
         "acl": {"tokens": {"agent": "of-agents", "master": "of-all"}},

@@ -18,7 +18,7 @@ def parse_declared_state(*texts):
     return question.parse([CommandResult(query("x"), 0, text, "") for text in texts])
 
 
-def test_connected_containers_record_round_trips():
+def test_state_file_listing_containers_connected_to_each_network_round_trips():
     text = render_connected_record({"lan": {"web": "id2", "app": "id1"}, "empty": {}})
     assert text == '{\n "lan": {\n  "app": "id1",\n  "web": "id2"\n }\n}\n'
     assert parse_declared_state(text, "", "").connected == {"lan": {"app": "id1", "web": "id2"}}
@@ -26,11 +26,11 @@ def test_connected_containers_record_round_trips():
 
 
 @pytest.mark.parametrize("text", ["{", "[]", '{"lan": 1}', '{"lan": {"a": []}}', "[" * 100_000])
-def test_malformed_record_lists_no_connected_containers(text):
+def test_malformed_state_file_is_read_as_no_connected_containers(text):
     assert parse_declared_state(text, "", "").connected == {}
 
 
-def test_shims_are_read_from_their_units(tmp_path):
+def test_host_side_macvlan_interfaces_are_discovered_from_their_systemd_unit_files(tmp_path):
     """A real shell runs the query, in a temporary folder that replaces systemd's."""
     (tmp_path / "overweave-shim-lan.service").write_text("[Unit]\nDescription=x\n")
     (tmp_path / "overweave-shim-b.c.service").write_text("two\n")

@@ -63,7 +63,7 @@ def test_host_without_wireguard_interface_has_no_running_tunnel(tmp_path):
     assert question.parse(answer_queries(question.queries, {})) == TunnelFacts()
 
 
-def test_tunnel_query_parses_files_unit_state_and_packages():
+def test_wireguard_config_files_service_state_and_installed_packages_are_parsed():
     outputs = {
         "systemctl show": "UnitFileState=enabled\nActiveState=active\n",
         f"sh {CONFIG}": "port=51820\n",

@@ -150,7 +150,7 @@ def test_endpoint_interface_is_found_by_mac_or_address():
     assert sandbox.interface("", "") is None
 
 
-def test_links_only_query_runs_single_command_and_still_parses(tmp_path):
+def test_listing_only_interfaces_of_a_namespace_needs_just_one_ip_command(tmp_path):
     """With hundreds of namespaces, it pays to run one program in each instead of four."""
     links = json.dumps([{"ifname": "lo", "addr_info": [{"family": "inet", "local": "127.0.0.1"}]}])
     for program in ("ip", "bridge"):

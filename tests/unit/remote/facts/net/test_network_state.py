@@ -34,11 +34,11 @@ def make_state(n, mtu=1450, route="default via 172.18.0.1 dev eth1", forwarding=
     return parse_state_lines(STATE_TEMPLATE.format(n=n, mtu=mtu, route=route, forwarding=forwarding, nft=nft))
 
 
-def test_comparison_ignores_addresses_interface_names_and_counters():
+def test_diff_of_network_namespaces_ignores_addresses_interface_names_and_counters():
     assert list(diff_network_state(make_state(1), [make_state(2), make_state(3)])) == []
 
 
-def test_comparison_lists_each_extra_or_missing_line():
+def test_diff_of_network_namespaces_lists_extra_or_missing_links_routes_sysctls_and_rules():
     assert list(diff_network_state(make_state(1, 1300, "", 0, NFT_DROP_TABLE), [make_state(2)])) == [
         (
             "only",
@@ -50,7 +50,7 @@ def test_comparison_lists_each_extra_or_missing_line():
     ]
 
 
-def test_comparison_ignores_lines_that_vary_among_references():
+def test_diff_ignores_settings_that_also_differ_among_the_baseline_namespaces():
     assert (
         list(
             diff_network_state(

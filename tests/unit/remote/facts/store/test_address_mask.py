@@ -30,14 +30,14 @@ def get_taken_bits(mask):
     return {n for n in range(mask.bits) if mask.is_assigned(n)}
 
 
-def test_captured_address_mask_round_trips():
+def test_ip_allocation_bitmap_recorded_from_docker_decodes_and_encodes_unchanged():
     mask = parse_mask(CAPTURED)
     assert (mask.bits, mask.free) == (65536, 65528)
     assert get_taken_bits(mask) == {0, 1, 2, 3, 4, 5, 6, 65535}
     assert json.loads(encode_mask(mask)) == json.loads(CAPTURED)
 
 
-def test_reserving_addresses_sets_exactly_requested_bits():
+def test_reserving_ips_sets_exactly_their_bits_in_allocation_bitmap():
     rng = random.Random(4)
     mask = AddressMask("x", 2048, 2046, ((1 << 31, 1), (0, 62), (1, 1)))
     wanted = get_taken_bits(mask)
@@ -52,7 +52,7 @@ def test_reserving_addresses_sets_exactly_requested_bits():
         assert parse_mask(encode_mask(mask)) == mask
 
 
-def test_adjacent_full_mask_blocks_merge_into_single_run():
+def test_run_length_encoding_of_ip_bitmap_merges_adjacent_fully_allocated_blocks():
     mask = AddressMask("x", 128, 96, ((0xFFFFFFFF, 1), (0, 3)))
     assert mark_assigned(mask, range(32, 64)).runs == ((0xFFFFFFFF, 2), (0, 2))
 
@@ -79,7 +79,7 @@ def make_mask_record(bits, free, *runs):
         b"[" * 100_000,
     ],
 )
-def test_malformed_mask_raises_value_error(value):
+def test_malformed_ip_allocation_bitmap_raises_value_error(value):
     with pytest.raises((ValueError, struct.error)) as caught:
         parse_mask(value)
     assert caught.type is not struct.error

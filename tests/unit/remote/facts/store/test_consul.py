@@ -28,13 +28,13 @@ def test_go_durations_are_parsed_to_seconds(told, seconds):
     assert facts.parse_go_duration(told) == (None if seconds is None else pytest.approx(seconds))
 
 
-def test_consul_session_maps_to_engine_by_held_key():
+def test_consul_session_is_attributed_to_docker_host_whose_node_key_it_locks():
     store = FakeStore()
     store.hold("docker/nodes/10.0.0.1:2376", "s1")
     assert facts.fetch_sessions(store) == (ConsulSession("s1", "10.0.0.1:2376", "h", "10s"),)
 
 
-def test_live_agent_with_different_catalog_id_is_stale():
+def test_alive_consul_agent_whose_node_id_differs_from_catalog_is_detected():
     def member(name, id_, state="alive"):
         return ConsulMember(name, "10.0.0.1", state, True, id_, "1.15.4")
 

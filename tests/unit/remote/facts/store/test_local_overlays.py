@@ -44,7 +44,7 @@ def test_endpoint_is_parsed_with_aliases_and_fixed_address():
     assert str(web) == "web on host1"
 
 
-def test_anchors_are_marked_managed_and_unnamed_containers_anonymous():
+def test_own_helper_containers_are_flagged_as_ours_and_unnamed_containers_as_anonymous():
     assert {container.container for container in parse_captured_endpoints("host3") if container.ours} == {
         "overweave-anchor-overweave-host3"
     }
@@ -97,7 +97,7 @@ def test_subnet_gateway_and_vni_come_from_newest_namespace():
     "links",
     [(), (BRIDGE,), (VXLAN,), (replace(VXLAN, port=8472), BRIDGE), (replace(VXLAN, vni=0), BRIDGE)],
 )
-def test_incomplete_or_foreign_namespace_yields_no_segments(links):
+def test_namespace_without_both_bridge_and_docker_vxlan_device_yields_no_overlay_subnets(links):
     spaces = {"1-ff28f29359": Namespace("1-ff28f29359", 1, links, (), (), ())}
     assert list(local_overlays.list_overlay_subnets(spaces, NETWORK)) == []
 
@@ -140,7 +140,7 @@ LISTED_WEB = {"Names": ["/web"], "State": "running", "NetworkSettings": WEB["Net
 FACTS = make_deployed_site().facts().hosts["host1"]
 
 
-def test_gather_returns_overlay_segments_and_skips_removed_containers():
+def test_reading_hosts_overlays_returns_subnets_and_skips_containers_removed_meanwhile():
     host = CannedHost(
         *HOST_LINKS, *OVERLAY_LINKS, containers=[(LISTED_WEB, WEB), (LISTED_WEB | {"Names": ["/gone"]}, None)]
     )
@@ -153,7 +153,7 @@ def test_gather_returns_overlay_segments_and_skips_removed_containers():
     )
 
 
-def test_stopped_or_swarm_engine_yields_no_overlay_state():
+def test_no_cluster_store_overlays_are_read_from_docker_that_is_stopped_or_in_a_swarm():
     for changes in ({"running": False}, {"member": SwarmMembership("active")}):
         facts = replace(FACTS, engine=replace(FACTS.engine, **changes))
         assert local_overlays.gather_local_overlays(None, facts) == LocalOverlayState()

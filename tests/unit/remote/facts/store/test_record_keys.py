@@ -47,7 +47,7 @@ def normalize_record(key, value):
     return raw
 
 
-def test_rebuilt_keys_match_captured_keys():
+def test_store_entries_rebuilt_from_host_state_match_those_that_real_docker_wrote():
     captured = {
         key: value
         for key, value in load_captured_keys().items()
@@ -58,7 +58,7 @@ def test_rebuilt_keys_match_captured_keys():
     }
 
 
-def test_rebuilt_keys_parse_to_original_endpoints_and_networks():
+def test_store_entries_rebuilt_from_host_state_parse_to_original_endpoints_and_networks():
     assert {*store_records.parse_records(rebuild_keys()).endpoints} == {
         *store_records.parse_records(load_captured_keys()).endpoints
     }
@@ -80,7 +80,7 @@ def test_rebuilt_network_records_keep_mtu_and_options():
     assert keys.derive_driver_options([SEGMENT], {"com.docker.network.driver.mtu": "9000"}) == {}
 
 
-def test_address_vni_and_pool_allocations_extend_idempotently():
+def test_adding_ip_vni_or_subnet_to_docker_allocation_data_keeps_others_and_is_idempotent():
     subnet = IPv4Network("10.9.0.0/28")
     one = keys.merge_address_mask(None, subnet, ["10.9.0.1"])
     two = keys.merge_address_mask(one, subnet, ["10.9.0.7"])

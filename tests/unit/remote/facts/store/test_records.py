@@ -19,7 +19,7 @@ from overweave.remote.facts.store.records import (
 )
 
 
-def test_store_records_yield_nodes_networks_endpoints_and_pools():
+def test_docker_keys_in_cluster_store_parse_into_nodes_networks_endpoints_and_ip_pools():
     found = parse_records(make_store_tree())
     assert found.unreadable == ()
     assert found.nodes == {"10.0.0.11:2376", "10.0.0.12:2376", "10.0.0.13:2376"}
@@ -42,7 +42,7 @@ def test_non_overlay_networks_and_endpoints_are_ignored():
     assert len(parse_records(raw).endpoints) == 3
 
 
-def test_endpoint_without_address_or_locator_is_still_parsed():
+def test_endpoint_without_container_ip_or_host_ip_is_still_parsed():
     raw = make_store_tree() | {f"{ENDPOINTS_PREFIX}{NETWORK}/{'9' * 64}/": b'{"name": "x", "ep_iface": {}}'}
     assert EndpointRecord("9" * 64, "x", NETWORK, "", "", "") in parse_records(raw).endpoints
 

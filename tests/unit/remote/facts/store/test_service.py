@@ -26,7 +26,7 @@ def parse_output(text):
     return question.parse([CommandResult(question.queries[0], 0, text, "")])
 
 
-def test_running_store_service_is_parsed_with_unit_and_spec():
+def test_running_consul_systemd_service_is_parsed_with_unit_file_and_config_hash():
     unit = "[Unit]\na\n\nb\n"
     assert parse_output(RUNNING_OUTPUT) == StoreService(
         "/usr/bin/consul", unit, True, True, "0123456789abcdef", True, False
@@ -51,7 +51,7 @@ def test_missing_or_inactive_store_service_parses_with_defaults(text, expected):
     assert parse_output(text) == expected
 
 
-def test_deleted_executable_marks_store_binary_as_replaced():
+def test_consul_process_running_a_deleted_executable_is_flagged_as_binary_replaced():
     assert parse_output(
         RUNNING_OUTPUT.replace("exe=/usr/bin/consul", "exe=/usr/bin/consul (deleted)")
     ).replaced

@@ -24,7 +24,7 @@ def parse_certificate_at(time, text=CERTIFICATE_PEM, data_path=""):
 @pytest.mark.parametrize(
     ("told", "address"), [("", ""), ("10.97.0.5", "10.97.0.5"), ("eth1", ""), ("\x1b[2J", "")]
 )
-def test_data_path_is_kept_only_if_valid_ip_address(told, address):
+def test_swarm_data_path_address_is_ignored_unless_it_is_a_valid_ip(told, address):
     assert parse_certificate_at(NOW, data_path=told).data_path == address
 
 

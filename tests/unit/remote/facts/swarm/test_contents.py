@@ -49,7 +49,7 @@ def test_service_networks_are_listed_even_without_running_tasks():
     assert found == SwarmContents(services, ("password",), ("page",), ("data",))
 
 
-def test_standalone_container_counts_as_attached_until_task_shutdown():
+def test_standalone_container_counts_as_on_network_until_its_attachment_task_shuts_down():
     joins = {"NetworkAttachmentSpec": {"ContainerID": "c1"}}
     found = parse_contents([], [], [], [], [make_task(**joins), make_task("shutdown", **joins)])
     assert found.joined == (ContainerAttachment("c1", "n1", NETWORK_ID),)

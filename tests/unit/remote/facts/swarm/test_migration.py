@@ -90,7 +90,7 @@ def test_migration_gathers_settings_of_overlays_and_attached_containers():
     assert (SHOP_CONNECTION.static_address, NetworkConnection("n1").static_address) == ("10.77.0.50", "")
 
 
-def test_migration_record_round_trips_with_multiline_values():
+def test_migration_state_file_round_trips_with_multiline_values():
     assert gather_from_fake_host(MIGRATION_RECORD.text()).note == MIGRATION_RECORD
     assert gather_from_fake_host(MIGRATION_RECORD.text(), running=False) == MigrationFacts(MIGRATION_RECORD)
     none = SimpleNamespace(name="h", engine=Absent("no dockerd"))
@@ -110,7 +110,7 @@ def test_migration_record_round_trips_with_multiline_values():
         MIGRATION_RECORD.text().replace('"drop_in": "', '"drop_in": 7, "x": "'),
     ],
 )
-def test_unreadable_migration_record_is_refused(text):
+def test_corrupt_migration_state_file_raises_error_asking_to_restore_it(text):
     with pytest.raises(Refused) as caught:
         gather_from_fake_host(text)
     first, hint = str(caught.value).split("\n")
@@ -124,5 +124,5 @@ def test_malformed_network_response_raises_engine_error(odd):
         gather_from_fake_host(network=odd)
 
 
-def test_migration_record_is_plain_json():
+def test_migration_state_file_is_valid_json():
     assert json.loads(MIGRATION_RECORD.text())["managers"] == ["host1", "host2"]

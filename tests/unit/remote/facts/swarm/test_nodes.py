@@ -91,7 +91,7 @@ def test_membership_error_is_sanitized_to_single_line():
 
 
 @pytest.mark.parametrize("version", CAPTURED)
-def test_captured_node_list_yields_ready_leader(version):
+def test_recorded_swarm_node_list_parses_to_one_ready_manager_that_is_leader(version):
     found = gather_nodes(CannedManager(CAPTURED[version]["nodes"]))
     (node,) = found.nodes.values()
     assert list(found.nodes) == [CAPTURED[version]["info"]["Swarm"]["NodeID"]]

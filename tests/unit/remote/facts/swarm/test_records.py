@@ -86,7 +86,7 @@ def test_only_non_ingress_swarm_overlays_are_inspected():
 @pytest.mark.parametrize(
     "engine_facts", [Absent("Docker is not installed: there is no dockerd"), make_engine_facts()]
 )
-def test_absent_or_networkless_engine_is_not_queried(engine_facts):
+def test_no_network_is_inspected_when_docker_is_missing_or_has_no_networks(engine_facts):
     reader = CannedEngine()
     assert gather_engine_overlay_state(reader, engine_facts, "") == EngineOverlayState()
     assert reader.asked == []
@@ -141,7 +141,7 @@ def deploy_swarm_site(count=2):
     return site
 
 
-def test_swarm_nodes_and_networks_convert_to_store_records():
+def test_swarm_nodes_and_networks_convert_to_same_data_model_as_cluster_store_contents():
     found = records(deploy_swarm_site().facts())
     assert found.nodes == {"10.0.0.11:", "10.0.0.12:"}
     subnet = SubnetRecord(IPv4Network("10.211.0.0/16"), "", 4097)
@@ -150,18 +150,18 @@ def test_swarm_nodes_and_networks_convert_to_store_records():
     assert (found.endpoints, found.pools, found.sizes, found.unreadable) == ((), (), {}, ())
 
 
-def test_records_include_given_load_balancer_endpoints():
+def test_collected_swarm_state_includes_load_balancer_endpoints_passed_in():
     service = EndpointRecord("e2", "n", "id of overweave", "10.211.0.4", "", "10.0.0.11")
     assert records(deploy_swarm_site().facts(), (service,)).endpoints == (service,)
 
 
-def test_records_omit_unready_node():
+def test_collected_swarm_state_omits_node_that_is_not_ready():
     site = deploy_swarm_site()
     site.boxes["host2"].running = False
     assert records(site.facts()).nodes == {"10.0.0.11:"}
 
 
-def test_records_include_network_listed_only_by_workers():
+def test_collected_swarm_state_includes_network_listed_only_by_workers():
     facts = deploy_swarm_site().facts()
     host1 = facts.hosts["host1"]
     bare = replace(host1, engine=replace(host1.engine, networks=()))
@@ -169,7 +169,7 @@ def test_records_include_network_listed_only_by_workers():
     assert list(records(replace(facts, hosts=hosts)).networks) == ["id of overweave"]
 
 
-def test_swarm_without_manager_or_leader_has_no_records():
+def test_collected_swarm_state_is_none_without_responding_manager_or_leader():
     facts = deploy_swarm_site().facts()
     assert records(replace(facts, swarm=None)) is None
     followers = {id_: replace(node, leader=False) for id_, node in facts.swarm.nodes.items()}
@@ -222,7 +222,7 @@ def test_network_without_vni_option_is_recorded_without_subnets():
 
 
 @given(st.lists(st.text(max_size=20), max_size=3), st.text(max_size=20))
-def test_swarm_records_survive_arbitrary_subnets_and_vnis(told, vnis):
+def test_collecting_swarm_state_never_raises_on_arbitrary_subnet_or_vni_strings(told, vnis):
     assert isinstance(derive_subnets(subnets=tuple(told), options={VNIS: vnis}), tuple)
 
 

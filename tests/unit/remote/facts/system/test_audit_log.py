@@ -133,7 +133,7 @@ def test_missing_audit_log_reads_as_empty(hosts):
     assert render_entries([]) == ["the audit logs of these hosts are empty"]
 
 
-def test_run_without_end_entry_is_reported_as_broken_off(hosts):
+def test_command_with_no_end_entry_in_audit_log_is_reported_as_unfinished(hosts):
     log = make_audit_writer(hosts)
     log.begin("a", "", [])
     log.end("a", audit.OK)

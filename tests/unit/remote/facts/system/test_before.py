@@ -19,11 +19,11 @@ def parse_record(text, status=0):
 
 
 @given(st.builds(Before, NAMES, NAMES, st.booleans(), st.booleans()))
-def test_predeployment_record_round_trips(before):
+def test_snapshot_of_host_state_before_deployment_round_trips(before):
     assert parse_record(before.text()) == before
 
 
-def test_predeployment_record_serializes_deterministically():
+def test_snapshot_of_host_state_before_deployment_serializes_deterministically():
     before = Before(frozenset("cab"), frozenset({"x:1"}), True)
     text = '{"networks": ["a", "b", "c"], "images": ["x:1"], "drop_in_folder": true}'
     assert before.text() == text
@@ -31,7 +31,7 @@ def test_predeployment_record_serializes_deterministically():
 
 
 @pytest.mark.parametrize("swarm", ["", ', "swarm": false', ', "swarm": 1', ', "swarm": null'])
-def test_recorded_swarm_flag_is_false_unless_explicitly_true(swarm):
+def test_host_counts_as_in_swarm_before_deployment_only_if_saved_flag_is_exactly_true(swarm):
     """Records written by releases without swarm support lack the key."""
     assert parse_record(f'{{"networks": [], "images": [], "drop_in_folder": true{swarm}}}') == Before(
         frozenset(), frozenset(), True
@@ -51,5 +51,5 @@ def test_recorded_swarm_flag_is_false_unless_explicitly_true(swarm):
         pytest.param("[" * 100_000, id="deep"),
     ],
 )
-def test_malformed_predeployment_record_parses_as_none(text):
+def test_malformed_snapshot_of_host_state_before_deployment_parses_as_none(text):
     assert parse_record(text) is None
