@@ -17,7 +17,7 @@ from overweave.cli import runbook
 
 @runbook.cluster_task(
     name="back-up-store",
-    help={"file": "the backup file to write; by default, an existing file is not replaced"},
+    help={"file": "the backup file to write; it must not exist yet"},
     positional=["file"],
 )
 def back_up_store(

@@ -8,8 +8,8 @@ What it does: the runbook runs `store-restore`, and then shows the store's statu
 Where it stops: the runbook stops if the backup lacks something that is in use, such as a network, or if the
 network test after the restore fails.
 
-How to undo: the runbook first backs up the store's current data, and prints the name of that file. Restore
-that file.
+How to undo: if the store still answers, the runbook first backs up its current data, and prints the name of
+that file. Restore that file.
 """
 
 from overweave.cli import runbook

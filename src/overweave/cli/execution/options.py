@@ -15,7 +15,7 @@ EXIT_NOT_PROVEN = 1
 """Exit code if the work was done, and its result is a failure."""
 PROOF_REPORT_HELP = {
     "json": "write the result as JSON to this file; - for stdout",
-    "junit": "write the proof as JUnit's XML to this file, for CI; - for stdout",
+    "junit": "write the proof (which tests passed or failed) as JUnit XML to this file, for CI; - for stdout",
     "prometheus": "write the proof as metrics to this file, for node_exporter's textfile collector; "
     "- for stdout",
     "html": "write the proof as a page to this file, for a browser; - for stdout",
@@ -40,9 +40,9 @@ WANTED = {
     "install-docker": (
         "install Docker with the package manager on hosts that lack it; Overweave never uninstalls it"
     ),
-    "monitor": "leave a monitor on each host, which keeps probing and serves metrics for Prometheus",
+    "monitor": "install a service on each host that keeps probing the network and serves Prometheus metrics",
     "no-monitor": "remove the hosts' monitors",
-    "open-firewall": "add the rules that the fleet needs to each host's firewall, and keep them up to date",
+    "open-firewall": "add the rules that the network needs to each host's firewall, and keep them up to date",
     "ipv6": "give containers IPv6 addresses, too; needs the routed backend",
     "mode": (
         "how a routed network carries packets between hosts: vxlan, direct or flannel (default: "
@@ -57,7 +57,12 @@ GONE = {
         "know the host by name"
     )
 }
-BATCH = {"batch": "how many engines restart at once, as in 1 or 25%, with a health gate after each batch"}
+BATCH = {
+    "batch": (
+        "how many Docker engines restart at once, as in 1 or 25%. They and their containers must work "
+        "again before the next batch starts"
+    )
+}
 HELP = {
     **FLEET,
     **WANTED,
@@ -65,13 +70,18 @@ HELP = {
     **PROOF_REPORT_HELP,
     "accept-new-host-keys": "write unknown ssh host keys to known_hosts instead of refusing them",
     "wait-lock": (
-        "how many seconds to wait if another run has locked the hosts (default: a task that changes "
-        "hosts waits 120 s for read-only runs)"
+        "how many seconds to wait if another Overweave run has locked the hosts (default: 0). If that "
+        "run is read-only, a task that changes hosts always allows it at least 120 s to finish"
     ),
     "skip-unreachable": "on a routed network, change the hosts that answer; a later run updates the others",
     "dry-run": "print the plan, and change nothing",
-    "from-step": "start at this step; a runbook that stops names the step to continue with",
-    "check": f"only checks whose name matches this regular expression: {', '.join(ALL_CHECK_NAMES)}",
+    "from-step": "resume a runbook.* task at this step; when it stops, it prints the step to resume at",
+    "check": (
+        "run only the checks whose name matches this regular expression. The names are "
+        f"{', '.join(ALL_CHECK_NAMES)}. The underlay checks run between the hosts themselves, 'vxlan' tests "
+        "that packets cross the VXLAN interface, 'isolation' that other overlays are unreachable, and "
+        "'clear' that an encrypted network sends no cleartext"
+    ),
     "exclude": "skip checks whose name matches this regular expression",
     "timeout": f"seconds that one check waits for an answer (default: {DEFAULT_CHECK_TIMEOUT:g})",
     "repeat": "how many times to run the test; every run must pass (default: 1)",

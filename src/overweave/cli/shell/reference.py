@@ -27,9 +27,13 @@ PAGE_HEADER = """\
     eval "$(overweave --print-completion-script bash)"
     overweave --print-completion-script fish | source
 
+To *prove* a network is to test it with real packets between all hosts, and that test is
+[the proof](../concepts.md#the-proof). The *store* is the Consul or etcd in which Docker up to 20.10 keeps its
+networks. [The glossary](../glossary.md) explains the other terms.
+
 ## Shared options
 
-Every task has these:
+Every task has these options:
 """
 MIN_TASKS_FOR_SHARED = 3
 """An option is explained only once if this many tasks describe it in the same words."""
@@ -60,10 +64,10 @@ def _render_page_lines(tasks: Collection) -> Iterator[str]:
     for name, help_text in OUTPUT_OPTIONS.items():
         typed = ", ".join([f"--{name}", *(f"-{letter}" for letter in SHORT_FLAGS.get(name, ()))])
         yield from _render_option_bullets([(typed, help_text)])
-    yield "\nMost tasks have these:\n"
+    yield "\nMost tasks have these options:\n"
     yield from _render_option_bullets((typed, shared[typed]) for typed in COMMON_OPTIONS)
     yield from _render_option_bullets((f"--{name}", help_text) for name, help_text in VAGRANT_OPTION.items())
-    yield "\nA task has these if it lists them:\n"
+    yield "\nA task has the following options only if its section names them:\n"
     yield from _render_option_bullets(
         option for option in sorted(shared.items()) if option[0] not in COMMON_OPTIONS
     )
@@ -98,7 +102,10 @@ def _render_task_section(name: str, doc: str, options: list[Option], shared: dic
         yield ""
     yield from _render_option_bullets(specific)
     if listed:
-        yield f"- {', '.join(f'`{option}`' for option in listed)}"
+        yield (
+            "- Also takes the following, described under [Shared options](#shared-options): "
+            f"{', '.join(f'`{option}`' for option in listed)}"
+        )
 
 
 def _render_option_bullets(options: Iterable[Option]) -> Iterator[str]:
