@@ -153,10 +153,12 @@ def find_routed_obstacle(engine: Engine) -> str:
 
 @frozen
 class HostBackendSupport:
-    """The backends that one host's engine supports.
+    """The network backends that one host's Docker engine supports.
 
-    ``cannot`` has the reason for each backend that does not work. ``uses`` is the backend in use, or "" for
-    none. ``advisories`` has the sources of known faults that harm the overlay.
+    - ``engine``: the engine's version, or "no Docker".
+    - ``cannot``: for each backend that does not work on this host, the reason.
+    - ``uses``: the backend in use; "" for none.
+    - ``advisories``: references to known faults that harm the overlay.
     """
 
     host: str
@@ -168,8 +170,11 @@ class HostBackendSupport:
 
 @frozen
 class FleetBackendSupport:
-    """The backends that each host supports. ``chosen`` is the backend that ``auto`` stands for, and ``why``
-    is the reason."""
+    """The network backends that each host supports, and the automatic choice among them.
+
+    - ``chosen``: the backend that the setting ``auto`` stands for.
+    - ``why``: the reason for that choice.
+    """
 
     hosts: tuple[HostBackendSupport, ...]
     chosen: str

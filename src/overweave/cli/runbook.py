@@ -90,8 +90,10 @@ if not TYPE_CHECKING:  # mypy would accept any name
 class Step:
     """One step of a runbook, which is a scripted operating procedure.
 
-    ``name`` is for ``--from-step``, ``does`` describes the step. ``run`` stops the runbook by raising `Exit`
-    if a test fails or something is wrong, and `OverweaveError` if it can't do its work.
+    - ``name``: the name by which ``--from-step`` selects the step.
+    - ``does``: a description of the step.
+    - ``run``: the function that performs the step. It stops the runbook by raising `Exit` if a test fails or
+      something is wrong, and `OverweaveError` if it can't do its work.
     """
 
     name: str

@@ -37,10 +37,13 @@ class Secret:
 
 @frozen
 class Command:
-    """A command line (``words``) to run as root on a host, and bytes for its standard input.
+    """A command to run as root on a host.
 
-    Secrets may travel only in ``stdin``: everybody on the host can read the words with ``ps``. ``private``:
-    the output is a secret, too, and is never logged.
+    Secrets may travel only in ``stdin``: everybody on the host can read the command line with ``ps``.
+
+    - ``words``: the program and its arguments.
+    - ``stdin``: the bytes or the secret for its standard input.
+    - ``private``: whether the output is a secret, and so is never logged.
     """
 
     words: tuple[str, ...]
@@ -68,8 +71,11 @@ class Query(Command):
     """A command that changes nothing on the host. A read-only connection (``Reader``) accepts only these.
 
     Two optional fields save processes when many queries run in one batch, without changing the answer.
-    ``needs`` is a path: if it is missing, the query would succeed and print nothing, so it can be skipped.
-    ``shared`` is the script's first line, which sets a shell variable unless that is set already.
+
+    - ``needs``: a path without which the query would succeed and print nothing, so that the query can be
+      skipped if the path is missing; "" for none.
+    - ``shared``: the script's first line, which sets a shell variable unless that is set already; "" for
+      none.
     """
 
     needs: str = ""

@@ -22,10 +22,11 @@ DEFAULT_MODES = {MACVLAN: "bridge", IPVLAN: "l2"}
 class Subnet:
     """One subnet of a network that the inventory declares, and how its addresses are divided among the hosts.
 
-    ``ranges``: the part of the subnet that each host gives to containers, by host name; without one it is the
-    whole subnet. ``reserved``: addresses that no host gives out, by name. ``shims``: each host's address for
-    the extra macvlan or ipvlan interface through which it reaches its own containers, whether that exists yet
-    or not.
+    - ``ranges``: the part of the subnet that each host gives to containers, by host name. A host without an
+      entry uses the whole subnet.
+    - ``reserved``: the addresses that no host gives out, by name.
+    - ``shims``: each host's address for the extra macvlan or ipvlan interface through which it reaches its
+      own containers, whether that interface exists yet or not.
     """
 
     subnet: IPv4Network
@@ -47,12 +48,17 @@ class WantedAttachment:
 
 @frozen
 class WantedNetwork:
-    """A network as the inventory declares it.
+    """A Docker network as the inventory declares it.
 
-    ``hosts``: the names of the hosts that have it. ``mtu`` in bytes is the underlay's for an overlay and
-    the containers' for a bridge; None lets the deployment choose. ``attachable`` matters only for a swarm's
-    overlay. ``parents``: each host's interface for the network, with the VLAN's number if there is one, as in
-    ``eth1.50``; ``mode`` is "" for the driver's default.
+    - ``hosts``: the names of the hosts that have the network.
+    - ``mtu``: the underlay's MTU for an overlay, and the containers' MTU for a bridge, in bytes; None lets
+      the deployment choose.
+    - ``attachable``: whether standalone containers may join. It matters only for a swarm's overlay.
+    - ``parents``: each host's interface for the network, with the VLAN's number if there is one, as in
+      ``eth1.50``.
+    - ``mode``: the macvlan or ipvlan mode; "" for the driver's default.
+    - ``shim``: whether each host gets an extra interface through which it reaches its own containers.
+    - ``containers``: the containers that are to be connected to the network.
     """
 
     name: str

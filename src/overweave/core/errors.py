@@ -38,11 +38,13 @@ def quote_command(description: str) -> str:
 
 
 class OverweaveError(Exception):
-    """Everything that can go wrong and that Overweave can explain.
+    """The base class of all errors that Overweave can explain.
 
-    ``message`` names the thing and the reason, ``hint`` the next step, and ``host`` the host by its inventory
-    name, if there is one. ``also`` has lines about the consequences. ``usual_hint`` is the hint for errors
-    of this class that bring none.
+    - ``message``: what failed, and why.
+    - ``hint``: the next step for the user.
+    - ``host``: the inventory name of the host concerned; "" if there is none.
+    - ``also``: further lines about the consequences.
+    - ``usual_hint``: the default hint for errors of this class.
     """
 
     exit_code = 5

@@ -54,14 +54,20 @@ class Outage(Flag):
 
 @frozen
 class Finding:
-    """One observation of a check, described by ``seen``, with its severity and its fix.
+    """One observation of a check, with its severity and its fix.
 
-    ``check`` is the name of the check, as in ``pairs.vxlan``. ``host`` is "" for the whole fleet; with
-    ``peer`` the finding is about the direction from ``host`` to ``peer``. ``matters`` says what would break,
-    with the number of the public issue if there is one; ``fix`` is the command or the change that helps.
+    The last four fields serve `overlay.layers`, which groups symptoms under their cause.
 
-    The other fields serve `overlay.layers`, which folds ``effects`` into their cause. ``others`` are further
-    hosts that it concerns. ``breaks`` and ``follows`` are None where the name of the check decides.
+    - ``check``: the name of the check, as in ``pairs.vxlan``.
+    - ``seen``: what was observed.
+    - ``matters``: what would break, with the number of the public issue if there is one.
+    - ``fix``: the command or the change that helps.
+    - ``host``: the host concerned; "" for the whole fleet.
+    - ``peer``: a second host, if the finding is about the direction from ``host`` to that host; otherwise "".
+    - ``others``: further hosts that the finding concerns.
+    - ``breaks``: the outages that this fault causes; None if the name of the check decides.
+    - ``follows``: the outages of which it can be a symptom; None if the name of the check decides.
+    - ``effects``: the findings that are grouped under this one as its symptoms.
     """
 
     check: str
@@ -107,8 +113,12 @@ def findings_to_refusals(findings: Iterable[Finding]) -> list[Refused]:
 
 @frozen
 class Preflight:
-    """The result of the read-only checks before a deployment: the findings on ``hosts``, most severe first,
-    and how many ``seconds`` the checks took."""
+    """The result of the read-only checks before a deployment.
+
+    - ``hosts``: the hosts that were checked.
+    - ``findings``: what the checks found, most severe first.
+    - ``seconds``: how long the checks took.
+    """
 
     hosts: tuple[str, ...]
     findings: tuple[Finding, ...]

@@ -10,8 +10,12 @@ OFFICIAL_IMAGE_PREFIX = "library/"
 
 @frozen
 class ImageName:
-    """A name in its parts. ``repository`` is as engines write it: without Docker Hub's own name, and without
-    the folder of its official images. ``tag`` and ``digest`` are "" if the name has none."""
+    """A container image's name, split into its parts.
+
+    - ``repository``: the repository as Docker engines write it, without Docker Hub's own name and without the
+      folder of its official images.
+    - ``tag``, ``digest``: the image's tag and digest; each is "" if the name has none.
+    """
 
     repository: str
     tag: str

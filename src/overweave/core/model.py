@@ -58,13 +58,17 @@ NO_JUMP = "none"
 
 @frozen
 class Access:
-    """How ssh logs in to a host. ``None`` leaves the choice to ~/.ssh/config and ssh's defaults.
+    """The settings with which ssh logs in to a host.
 
-    ``more_keys`` and ``more_known_hosts`` are read besides ``key`` and ``known_hosts``. ``jump``: jump hosts,
-    the nearest to us first, as ``ssh -J`` takes them, or `NO_JUMP`; ``proxy_command`` makes the connection
-    instead, as ssh's ``ProxyCommand``. ``key_learnt``: trust the host key on first use and save it in
-    ``known_hosts``, as for a machine just created on this computer; a changed key is still refused.
-    ``ssh_config``: the text of the configuration that defines the jump hosts, in place of ~/.ssh/config.
+    A setting that is None leaves the choice to ~/.ssh/config and ssh's defaults.
+
+    - ``key_learnt``: whether to trust the host key on first use and save it in ``known_hosts``, as for a
+      machine just created on this computer. A changed key is still refused.
+    - ``more_keys``, ``more_known_hosts``: further files that are read besides ``key`` and ``known_hosts``.
+    - ``jump``: the jump hosts as ``ssh -J`` takes them, the nearest to this computer first, or `NO_JUMP`.
+    - ``proxy_command``: a command that makes the connection in place of jump hosts, as ssh's
+      ``ProxyCommand``.
+    - ``ssh_config``: the text of the configuration that defines the jump hosts; "" to use ~/.ssh/config.
     """
 
     address: str
@@ -84,11 +88,12 @@ class Access:
 class Host:
     """One host of the fleet, with its ssh access and its roles.
 
-    ``advertise`` is an interface or an IP address of the host; None: the one that routes to the peers.
-
-    ``store``: the host has a server of the store; ``manager``: its engine is a manager of the swarm. Hosts in
-    the same ``zone`` fail together; "" is a zone for this host alone. ``endpoint``: the HOST:PORT at which
-    the others reach its tunnel; "": its own address.
+    - ``advertise``: the interface or IP address that the host advertises to the other hosts; None for the one
+      that routes to them.
+    - ``store``: whether the host has a server of the cluster store (Consul or etcd).
+    - ``zone``: the name of a group of hosts that fail together; "" puts the host in a zone of its own.
+    - ``manager``: whether its engine is a manager of the swarm.
+    - ``endpoint``: the HOST:PORT at which the other hosts reach its WireGuard tunnel; "" for its own address.
     """
 
     name: str
@@ -104,9 +109,10 @@ class Host:
 class Network:
     """The wanted settings of the fleet's main container network.
 
-    ``mtu`` is the underlay's, in bytes; None takes the smallest of the hosts' interfaces and paths. ``ipv6``
-    gives containers IPv6 addresses, too; None leaves that as it is. ``decided`` means that the user chose the
-    name. Otherwise, hosts whose only network is a routed one keep that network's name.
+    - ``mtu``: the underlay's MTU in bytes; None takes the smallest MTU of the hosts' interfaces and paths.
+    - ``ipv6``: whether containers get IPv6 addresses, too; None leaves that as it is.
+    - ``decided``: whether the user chose the name. If not, hosts whose only network is a routed one keep that
+      network's name.
     """
 
     name: str = "overweave"
@@ -127,10 +133,11 @@ BACKUP_PERIOD_SECONDS = {"hourly": 3600, "daily": 86400, "weekly": 7 * 86400}
 
 @frozen
 class BackupSchedule:
-    """When the servers of the cluster store (Consul or etcd) back it up into their host's ``folder``, and how
-    many backups they keep.
+    """The schedule on which the servers of the cluster store (Consul or etcd) back it up.
 
-    ``every``: 30m, 6h, daily and the like, a systemd calendar expression, or `NEVER`.
+    - ``every``: a period such as 30m, 6h or daily, a systemd calendar expression, or `NEVER`.
+    - ``keep``: how many backups each server keeps.
+    - ``folder``: the folder for the backups on each server's host.
     """
 
     every: str = "daily"
@@ -175,11 +182,14 @@ DEFAULT_STORE_PORTS = {CONSUL: 8500, ETCD: 2379}
 class Store:
     """The wanted settings of the cluster store.
 
-    ``kind`` comes from the inventory if ``decided``, otherwise from the engines. ``options`` are merged
-    into the store's configuration file. ``servers``: how many hosts have a server; None: chosen by the
-    fleet's size. ``external``: the address of a store that somebody else runs, which Overweave uses and never
-    changes; "" for our own. ``tls``: engines use HTTPS even on their own host, and not only between hosts.
-    ``run_as``: `CONTAINER`, from ``image``, or `SERVICE`, with the hosts' own program.
+    - ``kind``: Consul or etcd.
+    - ``options``: settings that are merged into the store's configuration file.
+    - ``servers``: how many hosts have a server; None chooses by the fleet's size.
+    - ``external``: the address of a store that somebody else runs, which Overweave uses and never changes; ""
+      if Overweave runs the store.
+    - ``tls``: whether engines use HTTPS even on their own host, and not only between hosts.
+    - ``run_as``: `CONTAINER` to run the store from ``image``, or `SERVICE` to run the hosts' own program.
+    - ``decided``: whether the inventory chose ``kind``. If not, it is taken from the Docker engines.
     """
 
     kind: str = CONSUL
@@ -239,9 +249,11 @@ class Store:
 class Swarm:
     """The wanted settings of the swarm backend.
 
-    ``managers``: how many engines keep the swarm's state; None: chosen by the fleet's size. ``port``:
-    VXLAN's UDP port. ``pool``: the range for networks that are created without a subnet; None: the engines'
-    default. ``autolock``: managers wait for a key when they start; None leaves it as it is.
+    - ``managers``: how many engines keep the swarm's state; None chooses by the fleet's size.
+    - ``port``: VXLAN's UDP port.
+    - ``pool``: the address range for networks that are created without a subnet; None for the engines'
+      default.
+    - ``autolock``: whether managers wait for an unlock key when they start; None leaves that as it is.
     """
 
     managers: int | None = None
@@ -258,9 +270,12 @@ class RoutedSettings:
     """The wanted settings of the routed backend, which has one bridge per host and routes between the
     bridges.
 
-    ``mode`` is one of `ROUTED_MODES`, ``port`` is VXLAN's, and ``slice`` is the prefix length of each host's
-    part of the subnet. A setting that is None keeps its value on the hosts, or is chosen automatically. The
-    hosts' routing agents authenticate each other with ``key``.
+    A setting that is None keeps its value on the hosts, or is chosen automatically.
+
+    - ``mode``: how packets travel between hosts, one of `ROUTED_MODES`.
+    - ``port``: VXLAN's UDP port.
+    - ``slice``: the prefix length of each host's part of the subnet.
+    - ``key``: the secret with which the hosts' routing agents authenticate each other.
     """
 
     mode: str | None = None
@@ -271,9 +286,14 @@ class RoutedSettings:
 
 @frozen
 class Tunnel:
-    """A WireGuard tunnel between all hosts, with the whole overlay inside. ``port``: its UDP port on each
-    host. ``subnet`` has the hosts' addresses in the tunnel; None: a range that is free on all hosts.
-    ``keeping``: hosts that the overlay knows by their own addresses, because it ran before the tunnel did."""
+    """The settings of a WireGuard tunnel between all hosts, which carries the whole overlay.
+
+    - ``port``: the tunnel's UDP port on each host.
+    - ``subnet``: the range of the hosts' addresses inside the tunnel; None chooses one that is free on all
+      hosts.
+    - ``keeping``: the hosts that the overlay knows by their own addresses and not by tunnel addresses,
+      because the overlay ran before the tunnel did.
+    """
 
     port: int = 51820
     subnet: IPv4Network | None = None
@@ -328,9 +348,9 @@ class Images:
 class Check:
     """The settings of the connectivity checks that `fab check` and the hosts' monitor services run.
 
-    ``egress`` lists outside targets that every container must reach, besides another host. ``accept`` lists
-    the failures to tolerate. ``decided`` means that an inventory set these; otherwise monitors keep their
-    current settings.
+    - ``egress``: the outside targets that every container must reach, in addition to another host.
+    - ``accept``: the failures to tolerate.
+    - ``decided``: whether an inventory gave these settings. If not, monitors keep their current ones.
     """
 
     egress: tuple[Target, ...] = ()
@@ -346,10 +366,13 @@ OWN_ADDRESS = "own"
 class Monitor:
     """The wanted settings of the service on each host that keeps checking container connectivity.
 
-    Each host serves its metrics at ``address`` and ``port``, and writes them into the folder ``textfile``
-    unless that is "". The monitors query each other at ``peer_port``, with their shared ``key``. These
-    options come from the inventory if ``decided``, otherwise from the installed monitors. If ``on`` is false,
-    the monitors are removed.
+    - ``address``, ``port``: where each host serves its metrics.
+    - ``textfile``: a folder into which the metrics are also written; "" for none.
+    - ``peer_port``: the port at which the monitors query each other.
+    - ``on``: whether monitors are wanted. If not, they are removed.
+    - ``decided``: whether these settings come from the inventory. If not, they come from the installed
+      monitors.
+    - ``key``: the shared secret with which the monitors query each other.
     """
 
     address: str = "127.0.0.1"
@@ -365,12 +388,15 @@ class Monitor:
 class Fleet:
     """The hosts that share one container network, in their given order, and all their wanted settings.
 
-    ``networks`` are further networks besides the overlay; None if the inventory has no such list. ``tunnel``:
-    None if packets are not encrypted between the hosts. ``monitor``: None if no monitor service is wanted or
-    installed. ``install_docker``: hosts without an engine get one. ``open_firewall``: the hosts' firewalls
-    get the rules that the fleet needs; None if that is not set, and no host has such rules. ``policy`` and
-    ``bgp``: None keeps what the hosts have. ``skip_unreachable``: a change may leave out hosts of the
-    network.
+    - ``networks``: further networks besides the main one; None if the inventory has no such list.
+    - ``tunnel``: the WireGuard settings; None if packets are not encrypted between the hosts.
+    - ``monitor``: the monitor service's settings; None if no monitor is wanted or installed.
+    - ``install_docker``: whether hosts without a Docker engine get one.
+    - ``open_firewall``: whether the hosts' firewalls get the rules that the fleet needs; None if that is not
+      set, and no host has such rules.
+    - ``policy``: the network policy's rules; None keeps what the hosts have.
+    - ``bgp``: the BGP settings; None keeps what the hosts have.
+    - ``skip_unreachable``: whether a change may leave out some of the network's hosts.
     """
 
     hosts: tuple[Host, ...]
@@ -475,7 +501,11 @@ class Fleet:
 
 @frozen
 class Batch:
-    """How many engines may restart at once: those of ``count`` hosts, or ``percent`` of the fleet."""
+    """The limit on how many Docker engines may restart at once. If both fields are 0, all may.
+
+    - ``count``: the limit as a number of hosts.
+    - ``percent``: the limit as a percentage of the fleet; 0 to use ``count``.
+    """
 
     count: int = 0
     percent: int = 0

@@ -12,11 +12,13 @@ from .parallel import ParallelResults
 
 @frozen
 class UnreachableHosts:
-    """The hosts that did not answer, and that a task continues without. It is false if there are none.
+    """The hosts that did not answer, and that a task continues without. An instance is false if there are
+    none.
 
-    ``hosts`` are all hosts of the task, in order; ``errors`` says why some of them don't answer.
-    ``addresses`` are those that the inventory has for them; ``store`` names those with a server of the
-    store.
+    - ``hosts``: all hosts of the task in order, including those that answered.
+    - ``errors``: for each unreachable host, why it does not answer.
+    - ``addresses``: for each unreachable host, the addresses that the inventory has for it.
+    - ``store``: the unreachable hosts that have a server of the cluster store.
     """
 
     hosts: tuple[str, ...] = ()

@@ -47,8 +47,9 @@ BeforeApply = Callable[[Plan], None]
 class MembershipChange:
     """The result of adding, removing or replacing hosts.
 
-    ``address`` is the removed host's, "" if it is unknown. ``matrix`` is the result of the connectivity test
-    afterwards: None if this very state has passed the test before, or if the network does not exist.
+    - ``address``: the removed host's address; "" if it is unknown.
+    - ``matrix``: the result of the connectivity test after the change; None if this very state has passed the
+      test before, or if the network does not exist.
     """
 
     plan: Plan

@@ -32,9 +32,11 @@ Hosts = Mapping[str, Mapping[str, Any]]
 class Inventory:
     """A parsed and validated inventory, with its fleet.
 
-    ``format`` is the name of its format, ``given`` its content, and ``groups`` has names for several hosts.
-    ``unusable`` says why some hosts can't be used, which matters only if they are chosen. Hosts in
-    ``left_out`` belong to the fleet only if somebody names them.
+    - ``format``: the name of the inventory's format.
+    - ``given``: the inventory's content.
+    - ``groups``: the hosts of each named group.
+    - ``unusable``: for each host that can't be used, the reason. It matters only if that host is chosen.
+    - ``left_out``: the hosts that belong to the fleet only if somebody names them, each with the reason.
     """
 
     fleet: Fleet | None

@@ -45,9 +45,13 @@ class PlainScalar(str):
 class RawInventory:
     """An inventory as it was parsed from its format, before validation.
 
-    ``data`` is the mapping of an inventory, and ``format`` the name of the format. The hosts of another
-    tool's list are judged one by one: ``unusable`` says why some can't be used, ``left_out`` why some don't
-    belong to the fleet.
+    The hosts of another tool's list are judged one by one, which fills ``unusable`` and ``left_out``.
+
+    - ``format``: the name of the format.
+    - ``data``: the inventory's content, as a mapping.
+    - ``groups``: the hosts of each named group.
+    - ``unusable``: for each host that can't be used, the reason.
+    - ``left_out``: for each host that does not belong to the fleet, the reason.
     """
 
     format: str

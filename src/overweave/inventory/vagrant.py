@@ -27,8 +27,9 @@ ABSENT = "not_created"
 class VagrantMachine:
     """One machine of a Vagrantfile.
 
-    ``provider`` is the name of the program that runs the machine. ``state`` is the provider's word for its
-    state, except for `RUNNING` and `ABSENT`, which are Vagrant's.
+    - ``provider``: the name of the program that runs the machine.
+    - ``state``: the provider's word for the machine's state, except for `RUNNING` and `ABSENT`, which are
+      Vagrant's words.
     """
 
     name: str

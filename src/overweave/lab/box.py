@@ -69,8 +69,13 @@ end
 
 @frozen
 class VagrantBox:
-    """A finished box. ``catalog`` is the file for ``vagrant box add``; ``inventory`` lists the container
-    images that come with it, for machines without the Internet."""
+    """A Vagrant box that has been built.
+
+    - ``suite``: the Debian release in the box.
+    - ``catalog``: the file to pass to ``vagrant box add``.
+    - ``inventory``: the file that lists the container images that come with the box, for machines without the
+      Internet.
+    """
 
     suite: str
 

@@ -56,11 +56,13 @@ umount /etc/resolv.conf /etc/hosts
 
 @frozen
 class Layer:
-    """The recipe for an overlayfs layer on top of an image.
+    """The recipe for an overlayfs layer on top of a lab host's image.
 
-    ``files`` maps a path to (mode, text), and is written first. The shell scripts ``fetch`` and ``script``
-    then run in the image in this order, and only ``fetch`` has a network. In both, `apt` is apt-get with
-    Debian's mirror.
+    In both of its scripts, `apt` is apt-get with Debian's mirror.
+
+    - ``files``: the files that are written first, as (mode, text) by path.
+    - ``fetch``: a shell script that runs next in the image, with network access.
+    - ``script``: a shell script that runs last in the image, without network access.
     """
 
     name: str

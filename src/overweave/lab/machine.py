@@ -47,8 +47,10 @@ class Machine:
     """The machine-wide kernel limits and the /run/netns mount, which the first lab changes and the last lab
     restores.
 
-    ``limits`` and ``netns`` are their paths. ``shared`` is the folder that lists all labs, whatever their
-    state folder, and the original values. It is gone after a reboot, like the changed limits.
+    - ``limits``: the folder of the kernel's sysctl files.
+    - ``netns``: the mount point for named network namespaces.
+    - ``shared``: the folder that records all labs, whatever their state folder, and the machine's original
+      values. It is gone after a reboot, like the changed limits.
     """
 
     limits: Path = Path("/proc/sys")

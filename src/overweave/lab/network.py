@@ -54,8 +54,11 @@ echo 0 > neigh/wan/proxy_delay
 
 @frozen
 class NicConfig:
-    """How a host's eth0 is configured. ``router`` has its default route, and may be outside of the subnet.
-    ``on_link`` are further ranges that need no router."""
+    """The configuration of a lab host's eth0.
+
+    - ``router``: the default gateway, which may be outside of the subnet; None for no default route.
+    - ``on_link``: further address ranges that are reached without a router.
+    """
 
     address: IPv4Interface
     mtu: int = MTU

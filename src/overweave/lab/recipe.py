@@ -113,9 +113,11 @@ ln -s ../lab-cgroups.service /etc/systemd/system/multi-user.target.wants/lab-cgr
 class Recipe:
     """The content of a lab host's image.
 
-    ``suite`` and ``packages`` are Debian's. ``customize`` is a shell script that runs in the image, and
-    ``files`` maps a path in the image to (mode, text). ``unified``: its systemd supports only version 2 of
-    control groups.
+    - ``suite``: the Debian release.
+    - ``packages``: the Debian packages to install.
+    - ``customize``: a shell script that runs in the image.
+    - ``files``: the files to write, as (mode, text) by their path in the image.
+    - ``unified``: whether the image's systemd supports only version 2 of control groups.
     """
 
     suite: str

@@ -89,10 +89,12 @@ def parse_subnet(text: str) -> IPv4Network:
 class LabSpec:
     """The saved settings of a lab of local test hosts, from which all its names and addresses are derived.
 
-    ``engines`` (Docker variants) and ``profiles`` (systems to imitate; see `get_profiles`) are assigned to
-    the hosts round-robin. ``images`` are the folders of the engines' base images in the cache, and
-    ``cgroups`` the lab's folders in this machine's control groups. ``behind_nat``: the numbers of the hosts
-    that have a NAT router of their own.
+    - ``engines``: the Docker variants, which are assigned to the hosts round-robin.
+    - ``count``: the number of hosts.
+    - ``images``: the folders of the engines' base images in the cache.
+    - ``cgroups``: the lab's folders in this machine's control groups.
+    - ``behind_nat``: the numbers of the hosts that have a NAT router of their own.
+    - ``profiles``: the systems to imitate (see `get_profiles`), which are also assigned round-robin.
     """
 
     name: str

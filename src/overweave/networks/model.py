@@ -14,10 +14,11 @@ from overweave.core.frozen import frozen
 
 @frozen
 class NetworkPresence:
-    """A network on one host. ``vnis`` come from its vxlan devices there and from its engine.
+    """A Docker network as one host sees it.
 
-    ``endpoints`` counts those on this host, None if the engine did not report it. ``listed`` is false if
-    containers are on the network but the engine does not list it.
+    - ``vnis``: the network's VXLAN IDs, according to the host's VXLAN devices and its engine.
+    - ``endpoints``: the number of endpoints on this host; None if the engine did not report it.
+    - ``listed``: false if containers are on the network but the engine does not list it.
     """
 
     id: str
@@ -32,8 +33,9 @@ class NetworkRow:
     """A row in the table of `fab networks`: one multi-host network, or the hosts' local networks with the
     same name, driver and flags.
 
-    ``driver`` and ``scope`` are "" if no engine listed the network. ``elsewhere`` names the endpoints that
-    are on none of the inspected hosts.
+    - ``driver``, ``scope``: the network's Docker driver and scope; both "" if no engine listed the network.
+    - ``hosts``: the network as each host sees it, by host name.
+    - ``elsewhere``: the names of the endpoints that are on none of the inspected hosts.
     """
 
     name: str
@@ -46,8 +48,11 @@ class NetworkRow:
 
 @frozen
 class Device:
-    """A network interface. ``peer`` is the index of its other end or of its parent; ``master`` is the bridge
-    that it is in."""
+    """A Linux network interface.
+
+    - ``peer``: the interface index of its other end, as in a veth pair, or of its parent interface.
+    - ``master``: the bridge to which it is attached, if any.
+    """
 
     name: str
     index: int
@@ -62,9 +67,10 @@ class Device:
 
 @frozen
 class VxlanDevice:
-    """An overlay's vxlan device.
+    """An overlay's VXLAN device.
 
-    ``port`` is UDP. ``peers`` counts the MACs that are forwarded to each other host's address.
+    - ``port``: VXLAN's UDP port.
+    - ``peers``: the number of MAC addresses that are forwarded to each other host, by that host's address.
     """
 
     device: Device
@@ -75,11 +81,13 @@ class VxlanDevice:
 
 @frozen
 class TreeEndpoint:
-    """The link between a sandbox and a network, with its faults in ``wrong``.
+    """The link between a sandbox (a network namespace that Docker manages) and a network.
 
-    ``holder`` is the container, or the engine's name for a sandbox of its own, "" for none. ``interface``
-    is in the sandbox, and ``port`` is the other end of its veth pair, on the host or in the overlay's
-    namespace. ``parent`` is the host's device under a macvlan or ipvlan interface.
+    - ``holder``: the sandbox's container, or the engine's name for a sandbox of its own; "" for none.
+    - ``interface``: the interface inside the sandbox.
+    - ``port``: the other end of that interface's veth pair, on the host or in the overlay's namespace.
+    - ``parent``: the host's device under a macvlan or ipvlan interface.
+    - ``wrong``: descriptions of the endpoint's faults; empty if none were found.
     """
 
     id: str
@@ -96,10 +104,11 @@ class TreeEndpoint:
 
 @frozen
 class NetworkTree:
-    """A network's devices and endpoints on one host, with its faults in ``wrong``.
+    """A network's devices and endpoints on one host.
 
-    ``namespace`` is an overlay's own, "" for other networks. ``waiting`` are stopped containers that join
-    the network when they start.
+    - ``namespace``: an overlay's own network namespace; "" for other networks.
+    - ``waiting``: the stopped containers that join the network when they start.
+    - ``wrong``: descriptions of the network's faults; empty if none were found.
     """
 
     id: str
@@ -129,11 +138,14 @@ class SandboxMember:
 
 @frozen
 class Sandbox:
-    """A network namespace with its containers and devices, and its faults in ``wrong``.
+    """A network namespace with the containers and devices in it.
 
-    ``key`` is its name in Docker's folder of namespaces. ``own``: it is the host's own network.
-    ``name_servers`` come from the containers' resolv.conf. ``waiting`` are stopped containers that will share
-    the sandbox when they start.
+    - ``key``: its name in Docker's folder of namespaces.
+    - ``own``: whether it is the host's own network.
+    - ``members``: the containers that share it.
+    - ``name_servers``: the DNS servers in the containers' resolv.conf.
+    - ``waiting``: stopped containers that will share it when they start.
+    - ``wrong``: a message for each of its faults; empty if it has none.
     """
 
     key: str
@@ -170,11 +182,14 @@ class HostTree:
 
 @frozen
 class NetworksOverview:
-    """The result of `fab networks`.
+    """The result of `fab networks`: the hosts' Docker networks and their faults.
 
-    ``hosts`` are all hosts that were asked, and ``problems`` says why some answered only in part, or not at
-    all. ``trees`` is None unless they were requested. ``wrong`` has (host, fault) pairs; without trees, only
-    the faults that show in the engines' lists. ``names`` maps addresses to host names.
+    - ``hosts``: all hosts that were asked.
+    - ``problems``: by host, why it answered only in part, or not at all.
+    - ``wrong``: (host, fault) pairs. Without ``trees``, it has only the faults that show in the engines'
+      lists.
+    - ``trees``: a detailed tree of each host's networks; None unless they were requested.
+    - ``names``: the host names, by address.
     """
 
     hosts: tuple[str, ...]

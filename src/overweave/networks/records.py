@@ -20,10 +20,11 @@ RESERVED_NAME_DRIVERS = {"bridge": "bridge", "host": "host", "none": "null"}
 
 @frozen
 class LocalEndpoint:
-    """A Docker network endpoint (``plug``) on one host, with the name of its owner (``holder``).
+    """A Docker network endpoint on one host, with its owner.
 
-    ``container`` is None if the engine itself owns the endpoint, or if nobody does. In the latter case
-    ``holder`` is "".
+    - ``plug``: the endpoint itself.
+    - ``container``: the container that owns it; None if the engine itself owns it, or if nobody does.
+    - ``holder``: the owner's name; empty if nobody owns the endpoint.
     """
 
     plug: NetworkEndpoint
@@ -33,10 +34,15 @@ class LocalEndpoint:
 
 @frozen
 class NetworkRecord:
-    """A network as one host knows it. ``space`` is an overlay's namespace.
+    """A Docker network as one host knows it.
 
-    ``attached`` are the network's endpoints on this host, ``foreign`` those elsewhere. ``without`` has a
-    fault for each running container that lacks its endpoint; ``waiting`` are stopped containers.
+    - ``fact``: the network's name, driver and settings.
+    - ``listed``: false if only containers mention the network, and the engine does not list it.
+    - ``space``: an overlay's network namespace; None if the network has none on this host.
+    - ``attached``: the network's endpoints on this host.
+    - ``foreign``: its endpoints on other hosts.
+    - ``without``: a fault message for each running container that lacks its endpoint.
+    - ``waiting``: the stopped containers of the network.
     """
 
     fact: NetworkFact

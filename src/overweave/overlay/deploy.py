@@ -39,9 +39,12 @@ from .underlay.underlay_choices import UnderlayChoices, collect_underlay_choices
 class Deployment:
     """The result of a deployment.
 
-    ``plan`` is the first plan made once all hosts have an engine, preceded by the stages that installed any.
-    It is empty if nothing had to change. ``matrix`` is None if an earlier proof of this exact state still
-    holds. ``chosen`` is what preflight chose for the underlay.
+    - ``plan``: the first plan made once all hosts have an engine, preceded by the stages that installed
+      engines. It is empty if nothing had to change.
+    - ``done``: the record of the completed steps.
+    - ``matrix``: the result of the connectivity test; None if an earlier test of this exact state still
+      holds.
+    - ``chosen``: what the preflight checks chose for the underlay (the hosts' own network).
     """
 
     plan: Plan

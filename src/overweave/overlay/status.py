@@ -27,11 +27,15 @@ from .units.monitor import describe_stopped_monitor, get_wanted_monitor
 
 @frozen
 class HostState:
-    """One row of the status table of hosts.
+    """One host's row in the table that `fab status` shows.
 
-    ``sees`` counts the other engines of the fleet that this one sees alive in the gossip. ``store`` is its
-    role in the control plane. ``tunnel`` is the state of its encrypted tunnel, empty in a fleet without one,
-    and ``tunnel_whole`` says whether that is healthy.
+    - ``engine``: the version and state of its Docker engine, as text.
+    - ``advertise``: the address that it advertises; empty if there is none.
+    - ``registered``: whether its engine takes part in the control plane.
+    - ``sees``: the number of the fleet's other engines that its engine sees alive in the gossip.
+    - ``store``: its role in the control plane.
+    - ``tunnel``: the state of its encrypted tunnel; empty in a fleet without one.
+    - ``tunnel_whole``: whether that tunnel is healthy; also true without one.
     """
 
     name: str
@@ -48,8 +52,16 @@ class HostState:
 class State:
     """The fleet summary that `fab status` shows.
 
-    ``islands`` are the partitions of a split gossip. ``down`` has a sentence for each outage, and
-    ``unlisted`` one for each cluster member that is not among the fleet's hosts.
+    - ``store``: the state of the control plane, in one line.
+    - ``islands``: the groups of hosts into which the gossip between engines is partitioned.
+    - ``networks``: a status line for each multi-host network.
+    - ``words``: the backend's wording for its control plane.
+    - ``down``: a sentence for each outage.
+    - ``unlisted``: a sentence for each cluster member that is not among the fleet's hosts.
+    - ``deployed``: whether any host has, or once had, a part in an overlay.
+    - ``led_elsewhere``: true if the control plane was not asked, because machines other than these hosts run
+      it.
+    - ``addresses``: how many IP addresses of each pool are in use.
     """
 
     hosts: tuple[HostState, ...]

@@ -78,8 +78,12 @@ that address."""
 
 @frozen
 class Run:
-    """The identity of one invocation of a `fab` task, for audit logs and locks. ``who`` is user@machine, and
-    ``sudo_user`` the original user if sudo was used, else empty."""
+    """The identity of one invocation of a `fab` task, for audit logs and locks.
+
+    - ``who``: who started the task, as user@machine.
+    - ``sudo_user``: the original user if sudo was used; otherwise empty.
+    - ``version``: the version of Overweave.
+    """
 
     id: str
     who: str
@@ -99,11 +103,14 @@ def format_timestamp(time: datetime, separator: str = "T") -> str:
 
 @frozen
 class Audit:
-    """Appends a run's start, steps and outcome to the audit log on each host in ``writers``. Entries for
-    other hosts are dropped.
+    """Appends a run's start, steps and outcome to the audit logs on the hosts.
 
-    Several threads may use it at once, each for hosts of its own. A log that can't be written stops no run:
-    ``warn`` is called once for that host. Only `Interrupted` is raised.
+    Several threads may use it at once, each for hosts of its own. A log that can't be written stops no run.
+    Only `Interrupted` is raised.
+
+    - ``writers``: by host, the writer through which its log is written. Entries for other hosts are dropped.
+    - ``run``: the invocation of a `fab` task that is being logged.
+    - ``warn``: a function that is called once for each host whose log can't be written.
     """
 
     writers: Mapping[str, Writer]

@@ -38,8 +38,8 @@ SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME)
 class CertificateSpec:
     """The names and the address that a host's certificate must have.
 
-    ``server`` is the name that Consul requires of servers, empty for a host without one. ``address`` is where
-    others reach the host.
+    - ``address``: the address at which others reach the host.
+    - ``server``: the DNS name that Consul requires of its servers; empty for a host without a server.
     """
 
     host: str
@@ -57,9 +57,12 @@ OPERATOR_CERTIFICATE = CertificateSpec("overweave", "127.0.0.1")
 
 @frozen
 class HostPemFile:
-    """The parsed PEM file of a host, with its key, its certificate and the ``trusted`` CAs.
+    """The parsed PEM file of a host, which holds its key, its certificate and the CAs that it trusts.
 
-    ``certificate`` is None if there is none, or if the key belongs to another one.
+    - ``text``: the file's content.
+    - ``certificate``: the host's certificate; None if there is none, or if the key belongs to another
+      certificate.
+    - ``trusted``: the certificates of the trusted CAs.
     """
 
     text: Secret

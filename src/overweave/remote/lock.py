@@ -83,10 +83,11 @@ class LockMode(StrEnum):
 
 @frozen
 class LockHolder:
-    """The run that holds a host's lock.
+    """The Overweave run that holds a host's lock.
 
-    ``words`` describes it for the user. ``run`` is its id, and ``host`` its name for the host; both are "" if
-    it does not report them.
+    - ``words``: a description of the run for the user.
+    - ``run``: the run's ID; "" if it does not report one.
+    - ``host``: the name by which that run knows the host; "" if it does not report one.
     """
 
     words: str
@@ -96,8 +97,12 @@ class LockHolder:
 
 @dataclass
 class FleetLock:
-    """The locks that this run holds. ``streams`` lead to the programs that hold them, and ``heard`` is when
-    each of these last answered. ``shared``: other readers may have them, too."""
+    """The locks that this Overweave run holds on the hosts.
+
+    - ``shared``: whether other runs that only read may hold the locks, too.
+    - ``streams``: by host, the stream to the remote program that holds the lock.
+    - ``heard``: by host, the monotonic time at which that program last answered.
+    """
 
     clock: Clock
     shared: bool = False

@@ -77,11 +77,14 @@ def _describe_trial_failure(trial: CommandResult) -> str:
 
 @frozen
 class DockerOffer:
-    """The Docker packages that a host's package manager can install. All fields are empty if it did not
-    answer in time.
+    """The Docker packages that a host's package manager can install.
 
-    ``problem`` says why they can't be installed. ``system``, only if no repository has Docker, has the
-    distribution's ID and the IDs of its relatives. ``version`` is "" if unknown.
+    All fields are empty if the package manager did not answer in time.
+
+    - ``problem``: the reason why the packages can't be installed, if any.
+    - ``system``: the IDs of the distribution and of related distributions; set only if no repository has
+      Docker.
+    - ``version``: the Docker version on offer; "" if unknown.
     """
 
     packages: tuple[str, ...] = ()

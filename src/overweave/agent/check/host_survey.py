@@ -27,9 +27,11 @@ MAX_COUNTED_POOL = 1024
 
 
 class MeshPort(NamedTuple):
-    """A port that a service publishes in the routing mesh.
+    """A TCP port that a swarm service publishes in the routing mesh.
 
-    ``tasks`` are addresses on the ingress network. ``is_held``: the host listens at this TCP port.
+    - ``number``: the published port number.
+    - ``tasks``: the addresses of the service's tasks on the ingress network.
+    - ``is_held``: whether the host listens at this port.
     """
 
     service: str
@@ -47,10 +49,12 @@ class PoolUse(NamedTuple):
 
 
 class HostSurvey(NamedTuple):
-    """What `check` needs to know of a host, besides its running containers.
+    """What `fab check` needs to know about a host, besides its running containers.
 
-    ``unstarted`` are containers with the engine's error. ``skipped`` are parts that the engine did not
-    answer for, each with the reason.
+    - ``mesh``: the ports that services publish in the swarm's routing mesh.
+    - ``unstarted``: the containers that a network error kept from starting, each with the engine's error.
+    - ``pools``: how much of each address pool is in use.
+    - ``skipped``: the parts of the survey for which the engine gave no answer, each with the reason.
     """
 
     mesh: tuple[MeshPort, ...] = ()

@@ -41,10 +41,12 @@ MAX_EGRESS_HOSTS = 2
 
 
 class MeasurementOutcome(NamedTuple):
-    """The result of one measurement.
+    """The result of one connectivity measurement.
 
-    ``problem`` is empty if it passed. ``probe`` is the probe that failed; it went to ``host``, if the
-    measurement chose a host. ``check`` is empty if a policy leaves nothing to measure.
+    - ``check``: the name of the check; "" if a network policy leaves nothing to measure.
+    - ``problem``: what went wrong; "" if the measurement passed.
+    - ``probe``: the probe packet that failed, if any.
+    - ``host``: the host to which that probe went; "" unless the measurement chose a host.
     """
 
     check: str

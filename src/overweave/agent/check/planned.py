@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 class PlannedMeasurement(NamedTuple):
-    """A measurement that a round will run.
+    """A connectivity measurement that a round of probes will run.
 
-    ``subject`` is the partial result that its outcome completes. ``young`` means that a container involved
-    has just started.
+    - ``subject``: the partly filled result, which the measurement's outcome completes.
+    - ``young``: whether a container involved has just started.
     """
 
     subject: Result

@@ -57,9 +57,15 @@ DEFAULT_ROUTE_TARGET = "192.0.2.1"
 class SurveyedContainer(NamedTuple):
     """A running local container, with what is needed to probe it.
 
-    ``egress``: its host routes it to the outside. ``resolvers`` are the name servers of its resolv.conf.
-    ``pinned`` are names with their addresses that somebody other than Docker has put into its /etc/hosts.
-    On a routed network, ``outward`` is the address of its default route, and ``upstream`` its --dns.
+    - ``endpoints``: its attachments to multi-host networks.
+    - ``published``: the TCP ports that it publishes on the host.
+    - ``egress``: whether the host routes its traffic to the outside.
+    - ``resolvers``: the name servers in its resolv.conf.
+    - ``pinned``: the names, with their addresses, that somebody other than Docker has put into its
+      /etc/hosts.
+    - ``outward``: the source address of its default route, for use on a routed network; "" if it has no such
+      route or the address was not needed.
+    - ``upstream``: the name servers that it was given with --dns, for use on a routed network.
     """
 
     endpoints: tuple[Endpoint, ...]
@@ -75,8 +81,9 @@ class SurveyedContainer(NamedTuple):
 class Survey(NamedTuple):
     """A snapshot of one host's containers and network state, from which probes are planned.
 
-    ``skipped`` are containers that are not probed, each with the reason. ``expected`` is None on a host
-    without a policy.
+    - ``skipped``: the containers that are not probed, each with the reason.
+    - ``host``: the host's state apart from its running containers.
+    - ``expected``: what the network policy should allow and deny; None on a host without a policy.
     """
 
     containers: tuple[SurveyedContainer, ...] = ()
@@ -94,10 +101,14 @@ class Survey(NamedTuple):
 
 
 class _NetworkInfo(NamedTuple):
-    """What a survey needs to know about a Docker network.
+    """What a survey of a host's containers needs to know about a Docker network.
 
-    ``id`` is the same on all hosts, and ``spans`` means that the network spans the fleet. ``routed_by_host``
-    and ``bypasses_host`` say how its egress leaves. ``described`` holds the engine's name and IPAM data.
+    - ``id``: an identifier of the network that is the same on all hosts.
+    - ``spans``: whether the network spans the fleet's hosts.
+    - ``routed_by_host``: whether the host routes its traffic to the outside, as for an overlay or a bridge.
+    - ``bypasses_host``: whether its traffic to the outside bypasses the host, as for macvlan or ipvlan.
+    - ``described``: the network's name and IPAM data, as the engine reports them.
+    - ``is_routed``: whether it is a network of Overweave's routed backend.
     """
 
     id: str

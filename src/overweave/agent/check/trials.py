@@ -26,9 +26,11 @@ CHECK_PAIR_LIMITS, MONITOR_PAIR_LIMITS = (1000, 256), (50, 25)
 
 
 class PolicyTrial(NamedTuple):
-    """A connection to attempt, with the verdict that the policy should give.
+    """A test connection between two containers, with the verdict that the network policy should give.
 
-    With a ``denial``, no probe to its one port may arrive. Without, one of the ``ports`` must answer.
+    - ``ports``: the server's ports to probe. If the connection is allowed, one of them must answer. If it is
+      forbidden, there is only one port, and no probe may arrive there.
+    - ``denial``: why the policy forbids the connection; None if it is allowed.
     """
 
     client: Endpoint

@@ -42,8 +42,9 @@ class SocketLike(Protocol):
 class GossipMember:
     """A Docker engine's entry in another engine's list of gossip members.
 
-    Of two entries for an engine, the higher ``incarnation`` (a version counter) wins. ``meta`` and
-    ``versions`` are sent back as they were read.
+    - ``incarnation``: the entry's version counter. Of two entries for an engine, the higher one wins.
+    - ``state``: the gossip protocol's number for the member's state, such as `ALIVE`.
+    - ``meta``, ``versions``: opaque bytes of the protocol, which are sent back as they were read.
     """
 
     name: str

@@ -16,7 +16,12 @@ USER_EVENT = 3
 
 @dataclass(frozen=True)
 class SerfEndpoint:
-    """A container on an overlay. ``network`` and ``endpoint`` are ids."""
+    """A container's attachment to an overlay, as the engines' Serf gossip describes it.
+
+    - ``vtep``: the address of the container's host, where the VXLAN tunnel ends.
+    - ``network``: the ID of the overlay network.
+    - ``endpoint``: the ID of the container's endpoint on that network.
+    """
 
     vtep: str
     network: str

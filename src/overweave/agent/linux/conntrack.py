@@ -51,8 +51,10 @@ class ConntrackTuple(NamedTuple):
 class ConntrackEntry(NamedTuple):
     """One connection that the kernel tracks.
 
-    The client is the source of ``original``. After any NAT, the server is the source of ``reply``.
-    ``tcp_state`` is the kernel's number, 3 for established.
+    - ``original``: the addresses and ports in the original direction. Its source is the client.
+    - ``reply``: the addresses and ports in the reply direction. Its source is the server, after any NAT.
+    - ``status``: the kernel's status bits, such as the one for having seen a reply.
+    - ``tcp_state``: the kernel's number for the TCP state, 3 for established.
     """
 
     original: ConntrackTuple

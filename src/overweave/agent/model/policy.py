@@ -70,10 +70,11 @@ class Ports(NamedTuple):
 
 
 class Allow(NamedTuple):
-    """A peer with which a rule allows connections.
+    """A peer with which a network policy rule allows connections.
 
-    Depending on ``kind``, the ``values`` are a selector, host names (none for all hosts), or address ranges.
-    ``ports`` are the server's; without any, all protocols are allowed.
+    - ``kind``: the type of peer, which decides what ``values`` holds.
+    - ``values``: a container selector, host names (empty for all hosts), or address ranges.
+    - ``ports``: the allowed ports on the server's side; empty allows all protocols and ports.
     """
 
     kind: str = ANYBODY

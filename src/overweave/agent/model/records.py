@@ -45,13 +45,17 @@ MAX_RECORDS, MAX_TEXT_LENGTH, MAX_FIELD_ITEMS = 100_000, 1000, 1000
 class Endpoint(NamedTuple):
     """A running container's attachment to a multi-host network.
 
-    ``id`` changes when the container restarts. ``name`` is what other containers resolve, "" for nothing.
-    ``ports`` are its listening TCP ports. ``young`` means that it or its policy is new, and the other hosts
-    may not know that yet. ``aliases`` are the short names that applications ask for. ``service`` is the swarm
-    service of a task.
+    The last three fields listed here are only for a network with a policy.
 
-    On a network with a policy, ``policy`` is the digest of its host's rules, ``terms`` are its name and
-    labels as far as these rules use them, and ``udp_ports`` are its bound UDP ports.
+    - ``id``: an identifier that changes when the container restarts.
+    - ``name``: the DNS name by which other containers find the container; "" if there is none.
+    - ``ports``: the TCP ports at which the container listens.
+    - ``young``: whether the attachment or its policy is so new that other hosts may not know of it yet.
+    - ``aliases``: the short DNS names that applications ask for.
+    - ``service``: the swarm service, if the container is one of its tasks.
+    - ``policy``: the digest of the policy rules on the container's host.
+    - ``terms``: the container's name and labels, as far as these rules use them.
+    - ``udp_ports``: the container's bound UDP ports; `UNKNOWN_PORTS` means that any may be in use.
     """
 
     id: str = ""
@@ -73,8 +77,12 @@ class Endpoint(NamedTuple):
 
 
 class Published(NamedTuple):
-    """A TCP port of a host, bound at ``address``, that should lead to a container. ``id`` is that of the
-    container's first endpoint."""
+    """A published TCP port of a host, which should lead to a container.
+
+    - ``id``: the ID of the container's first endpoint.
+    - ``address``, ``port``: where the port is bound on the host.
+    - ``inner_address``, ``inner_port``: the container's address and port to which it is mapped.
+    """
 
     id: str = ""
     host: str = ""
@@ -87,11 +95,15 @@ class Published(NamedTuple):
 
 
 class Result(NamedTuple):
-    """One measurement, from a container or from a host itself (``source`` is "").
+    """The result of one connectivity measurement, made from a container or from a host itself.
 
-    ``target`` is a container, or what the inventory lists. ``problem`` is "" if it passed. ``address`` and
-    ``port`` are where its SYN went, if that failed or was for a host, a published port or a policy.
-    ``protocol`` is "" for a SYN.
+    - ``check``: the name of the check.
+    - ``source``: the container that sent the probes; "" if the host itself did.
+    - ``target``: the probed container, or a target that the inventory lists.
+    - ``problem``: what went wrong; "" if the measurement passed.
+    - ``address``, ``port``: where the TCP SYN went. They are set only if it failed, or if it tested a host, a
+      published port or a network policy.
+    - ``protocol``: the probe's protocol; "" for a TCP SYN.
     """
 
     check: str = ""
@@ -140,8 +152,9 @@ class Hop(NamedTuple):
 class Accept(NamedTuple):
     """An inventory entry that marks a reported problem as intended, so that it does not count as a failure.
 
-    ``finding`` is the name of a check, or its part before a dot. Without ``hosts`` or ``containers`` it
-    applies to all; containers may have wildcards.
+    - ``finding``: the name of a check, or the part of that name before a dot.
+    - ``hosts``: the hosts to which the entry applies; empty for all.
+    - ``containers``: the container names to which it applies, which may have wildcards; empty for all.
     """
 
     finding: str = ""
@@ -171,9 +184,9 @@ class Accept(NamedTuple):
 class Host(NamedTuple):
     """A host of the fleet, with the addresses at which probes reach it.
 
-    ``address`` is its IPv4 address outside any tunnel, "" for none. Other hosts get an answer there at
-    ``port``, unless a firewall drops it. ``inner_address`` is the one inside the tunnel; without a tunnel,
-    the one that it advertises.
+    - ``address``: its IPv4 address outside any WireGuard tunnel; "" if it has none.
+    - ``port``: a port of ``address`` at which other hosts get an answer, unless a firewall drops the probe.
+    - ``inner_address``: its address inside the tunnel or, without a tunnel, the address that it advertises.
     """
 
     name: str = ""
@@ -206,8 +219,13 @@ class Listing(NamedTuple):
 
 
 class ProbeSettings(NamedTuple):
-    """The settings for one host's rounds of probes. ``host`` is its name, and ``hosts`` are all hosts of the
-    fleet, in the order of the ring."""
+    """The settings for one host's rounds of connectivity probes.
+
+    - ``host``: the name of this host.
+    - ``hosts``: all hosts of the fleet, ordered as a ring in which the first follows the last.
+    - ``targets``: the outside targets that containers must reach.
+    - ``accepts``: the inventory's entries that mark problems as intended.
+    """
 
     host: str = ""
     hosts: tuple[Host, ...] = ()

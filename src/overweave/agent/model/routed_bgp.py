@@ -22,8 +22,9 @@ class Router(NamedTuple):
 class Uplink(NamedTuple):
     """One host's connection to its BGP routers.
 
-    ``number`` is the index of the host's container subnet. ``interfaces`` lead to the routers. ``addresses``
-    are the host's own in the outside networks that may reach containers.
+    - ``number``: the index of the host's container subnet in the network's range.
+    - ``interfaces``: the host's interfaces that lead to the routers.
+    - ``addresses``: the host's own addresses in those outside networks that may reach containers.
     """
 
     number: int

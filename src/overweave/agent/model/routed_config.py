@@ -24,8 +24,11 @@ GUARD_TABLE, NAMES_TABLE, POLICY_TABLE = "overweave_routed", "overweave_names", 
 
 
 class RoutedMember(NamedTuple):
-    """A host of a routed network. ``number`` is the index of its container subnet (its slice) in the
-    network's range. ``address6`` is its next hop for direct IPv6 routes."""
+    """A host of a routed network.
+
+    - ``number``: the index of the host's container subnet (its slice) in the network's range.
+    - ``address6``: the next hop for direct IPv6 routes to this host; "" for none.
+    """
 
     number: int
     name: str
@@ -39,12 +42,21 @@ class RoutedMember(NamedTuple):
 
 
 class RoutedConfig(NamedTuple):
-    """One host's copy of the configuration of a routed network. Each host has a container subnet, its slice,
-    and ``number`` is the index of this host's.
+    """One host's copy of the configuration of a routed network, in which each host has its own container
+    subnet (its slice).
 
-    ``length`` is the prefix length of a slice, and ``subnet6`` is "" without IPv6. ``mtu`` is that of
-    containers. ``serial`` grows with each change of the ``members``, so the newest list can be told from that
-    of a host that was away. ``retired`` hosts were removed while they were dead, and may return.
+    - ``subnet``: the IPv4 range of the whole network.
+    - ``subnet6``: its IPv6 range; "" without IPv6.
+    - ``length``: the prefix length of each host's container subnet.
+    - ``mode``: how packets travel between hosts, such as by VXLAN or by direct routes.
+    - ``port``: VXLAN's UDP port.
+    - ``mtu``: the containers' MTU.
+    - ``serial``: a counter that grows with each change of ``members``, so that the newest list can be told
+      from that of a host that was away.
+    - ``members``: the network's hosts, including this one.
+    - ``retired``: the hosts that were removed while they were dead, and may return.
+    - ``number``: the index of this host's container subnet.
+    - ``interface``: this host's interface for direct routes; "" in other modes.
     """
 
     network: str

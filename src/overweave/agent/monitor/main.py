@@ -34,10 +34,11 @@ STATE_FILE, TEXTFILE = "state.json", "overweave-monitor.prom"
 
 
 class MonitorConfig(NamedTuple):
-    """The contents of the monitor's configuration file.
+    """The contents of the configuration file of a host's monitor service.
 
-    The monitor serves its metrics at ``address`` and ``port``, and also writes them into the folder
-    ``textfile``, if one is set. All monitors of a fleet answer each other at ``peer_port``.
+    - ``address``, ``port``: where the monitor serves its metrics.
+    - ``textfile``: a folder into which it also writes the metrics; "" for none.
+    - ``peer_port``: the port at which all monitors of a fleet answer each other.
     """
 
     settings: ProbeSettings

@@ -45,11 +45,14 @@ METRIC_HELP = {
 
 
 class MonitorState(NamedTuple):
-    """A monitor's verdict and counters after a round.
+    """A monitor's health verdict on its host, and its counters, after a round of probes.
 
-    ``why`` says why the host is not healthy, "" if it is. ``counts`` are the probes by kind and state.
-    ``closed`` counts ports that don't answer from here. ``peers`` has the time when each host was last
-    probed, and whether all passed. ``failures`` are the first results that failed or are accepted.
+    - ``why``: the reason why the host is not healthy; "" if it is healthy.
+    - ``time``, ``seconds``: when the round ended, and how long it took.
+    - ``closed``: the number of other hosts' published ports that don't answer this host.
+    - ``counts``: the number of probes of each kind in each state, as (kind, state, count).
+    - ``peers``: for each probed host, its name, when it was last probed, and whether all probes passed.
+    - ``failures``: the first results that failed, or whose failure the inventory accepts.
     """
 
     host: str

@@ -68,10 +68,11 @@ def resolve_all(name: str) -> list[str]:
 
 
 class DnsSocket:
-    """Sends queries through a connected, non-blocking UDP or TCP socket, and reads the replies.
+    """Sends DNS queries through a connected, non-blocking UDP or TCP socket, and reads the replies.
 
-    ``on_reply`` gets the ID and the bytes of each reply, over UDP at most ``max_burst`` at a time.
-    ``on_refused`` is called if the server's port is closed, or the connection ends.
+    - ``on_reply``: called with the query ID and the bytes of each reply.
+    - ``on_refused``: called if the server's port is closed, or the connection ends.
+    - ``max_burst``: the maximum number of UDP replies to read at a time.
     """
 
     def __init__(
@@ -125,11 +126,16 @@ class DnsSocket:
 
 
 class DnsLookups:
-    """A batch of name lookups over UDP, as applications make them. ``names``, ``addresses`` and ``errors``
-    have the same keys.
+    """A batch of name lookups over UDP, as applications make them.
 
-    Queries are repeated for ``seconds``, even after a negative answer: in a swarm, the name of a new
-    container arrives with the next rounds of gossip.
+    Queries are repeated even after a negative answer: in a swarm, the name of a new container arrives with
+    the next rounds of gossip.
+
+    - ``names``: the names to resolve, by query ID.
+    - ``seconds``: for how long queries are repeated.
+    - ``kind``: the DNS record type to ask for.
+    - ``addresses``: the first address found for each name, by query ID.
+    - ``errors``: the errors that the lookups met, by query ID.
     """
 
     def __init__(self, loop: EventLoop, names: dict[int, str], seconds: float, kind: int = TYPE_A) -> None:

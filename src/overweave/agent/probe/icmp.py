@@ -19,8 +19,11 @@ SMALL_PING_BYTES = 84
 
 
 class EchoSocket:
-    """Sends echo requests through a raw ICMP socket. ``on_message`` gets the sender and the bytes of each
-    ICMP message, at most ``max_burst`` at a time."""
+    """Sends echo requests (pings) through a raw ICMP socket.
+
+    - ``on_message``: called with the sender and the bytes of each ICMP message received.
+    - ``max_burst``: the maximum number of messages to read at a time; None for no limit.
+    """
 
     def __init__(
         self, raw: socket.socket, on_message: Callable[[str, bytes], object], max_burst: int | None = None

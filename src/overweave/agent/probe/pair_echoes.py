@@ -37,8 +37,13 @@ ECHO_BODY_OFFSET = 6
 
 
 class PeerEchoSeries:
-    """The echo requests sent to one peer. ``sent`` and ``round_trips`` (in seconds) cover only the small
-    requests."""
+    """The record of the small and full-size pings sent to one peer, and of their replies.
+
+    - ``sent``: the number of small pings sent.
+    - ``round_trips``: the round-trip times of the answered small pings, in seconds.
+    - ``full_passes``: whether a full-size ping was answered.
+    - ``error``: the errno name of the last socket error; "" for none.
+    """
 
     def __init__(self, address: str) -> None:
         self.address = address

@@ -147,9 +147,10 @@ class ProbeListeners:
 class PeerPortProbe:
     """A probe of one TCP or UDP port of another host.
 
-    ``mode`` says what counts as an answer: `ECHO` the message itself, `BULK` that and then `BULK_BYTES`
-    in each direction, `CONNECT` an accepted connection, `GOSSIP` any reply to a ping of memberlist.
-    ``result`` is "" until it is known.
+    - ``mode``: what counts as an answer. With `ECHO`, ``message`` must come back. With `BULK`, it must come
+      back, and then `BULK_BYTES` must pass in each direction. With `CONNECT`, the connection must be
+      accepted. With `GOSSIP`, any reply to a ping of the memberlist gossip protocol counts.
+    - ``result``: the outcome of the probe; "" until it is known.
     """
 
     def __init__(

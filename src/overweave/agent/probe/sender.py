@@ -66,13 +66,16 @@ that a policy drops."""
 
 
 class Probe(NamedTuple):
-    """One packet to send from a network namespace.
+    """One test packet to send from a network namespace: a TCP SYN, a ping, a DNS query or a UDP datagram.
 
-    A SYN to ``port``; a ping without one; a DNS query if it has a ``name``.
-
-    ``full``: as large as the route allows, and never fragmented. ``watch`` are namespaces in which its
-    arrival is noticed. ``sequence`` is that of the SYN, 0 for any. ``by_tcp`` is for a query.
-    ``by_udp``: an empty datagram in place of the SYN, over IPv4. If that is watched, no program gets it.
+    - ``port``: the port to which a SYN is sent; 0 for a ping.
+    - ``name``: a name to look up, which makes the probe a DNS query; "" for other probes.
+    - ``full``: whether the packet is as large as the route allows, and never fragmented.
+    - ``watch``: the network namespaces in which the packet's arrival is detected.
+    - ``sequence``: the SYN's sequence number; 0 for any.
+    - ``by_tcp``: whether a DNS query is sent over TCP.
+    - ``by_udp``: whether an empty UDP datagram is sent in place of the SYN, over IPv4. If its arrival is
+      watched, no program receives it.
     """
 
     namespace: str
@@ -87,11 +90,15 @@ class Probe(NamedTuple):
 
 
 class ProbeAnswer:
-    """What happened to one probe.
+    """What happened to one probe packet.
 
-    ``kind`` is `OPEN`, `CLOSED`, `REPLY`, or "" for none. ``error`` says why the probe could not be sent,
-    or why a reply has no ``addresses``. It left from the address ``source`` with ``size`` bytes, and
-    ``arrived`` in these of the watched namespaces, at these ports.
+    - ``kind``: the type of answer, `OPEN`, `CLOSED` or `REPLY`; "" if none came.
+    - ``error``: why the probe could not be sent, or why a DNS reply has no addresses.
+    - ``source``: the address from which the probe left.
+    - ``size``: the probe's size in bytes.
+    - ``addresses``: the addresses in a DNS reply.
+    - ``truncated``: whether the DNS reply is marked as truncated.
+    - ``arrived``: for each watched network namespace that the probe reached, the port at which it arrived.
     """
 
     def __init__(self) -> None:

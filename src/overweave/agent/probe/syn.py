@@ -63,10 +63,11 @@ def reserve_source_port(sockets: ExitStack, family: int, address: str = "") -> i
 
 
 class SynSocket:
-    """Sends SYNs through a raw TCP socket. ``on_answer`` gets the number of a probe, and `OPEN` or `CLOSED`.
+    """Sends SYNs through a raw TCP socket, and matches the answers to them.
 
-    An answer is matched by its sender and ports, or with ``match_by_sequence`` by the sequence number that it
-    acknowledges, which NAT does not change.
+    - ``on_answer``: called with the number of the answered probe, and `OPEN` or `CLOSED`.
+    - ``match_by_sequence``: whether to match an answer by the sequence number that it acknowledges, which NAT
+      does not change. Otherwise it is matched by its sender and ports.
     """
 
     def __init__(

@@ -52,11 +52,14 @@ class LocalState(NamedTuple):
 
 
 class _RunningContainer(NamedTuple):
-    """A running container that the agent watches.
+    """A running container that the host's routing agent watches.
 
-    ``container`` is None if it only shares another network with one of ours. ``ends`` is a pidfd, which
-    becomes readable when the process has ended, up to a second before the engine says so. It is -1 before
-    Python 3.9 and Linux 5.3.
+    - ``container``: its details on the routed network; None if it only shares another network with a
+      container that is on the routed network.
+    - ``other_names``: its encoded DNS names on other networks, by network.
+    - ``ends``: a pidfd that becomes readable when the process has ended, up to a second before the engine
+      says so; -1 before Python 3.9 and Linux 5.3.
+    - ``stop_seconds``: for how long it counts as stopping after it gets its stop signal.
     """
 
     container: RoutedContainer | None

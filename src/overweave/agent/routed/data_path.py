@@ -75,8 +75,9 @@ FIREWALLD_ZONE_CALL = (
 class Drift(NamedTuple):
     """A difference from the wanted kernel state, and the command that fixes it.
 
-    ``what`` describes the difference, and ``text`` is the command's input. If the fix is ``vital``, its
-    failure is fatal.
+    - ``what``: a description of the difference.
+    - ``text``: the command's standard input; "" for none.
+    - ``vital``: whether a failure of the command is fatal.
     """
 
     what: str

@@ -39,8 +39,9 @@ An engine tries up to three outside servers, for 4 s each.
 class DnsQuestion(NamedTuple):
     """The question of a DNS query.
 
-    ``head`` is the message up to the end of the question, ``kind`` the record type, and ``room`` the size
-    limit of a UDP answer in bytes.
+    - ``head``: the bytes of the query message up to the end of the question.
+    - ``kind``: the requested record type.
+    - ``room``: the size limit of a UDP answer, in bytes.
     """
 
     head: bytes

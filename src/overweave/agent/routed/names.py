@@ -28,12 +28,16 @@ NOT_READY_TERM = "!ready"
 class RoutedContainer(NamedTuple):
     """A container on a routed network.
 
-    The first of its ``names`` is its own. ``terms`` are for the selectors of a policy. It ``is_ready``
-    unless it is stopping, or has a health check that it does not pass.
+    Only the container's own host knows the last four fields listed here.
 
-    Only its own host knows the rest: its ``port`` of the bridge; what it has ``published`` (protocol, address
-    or "" for all, port, and the port inside); its ``networks``, in the order in which Docker searches them
-    for a name; and its ``links`` (alias, network, name).
+    - ``names``: its DNS names, beginning with the container's own name.
+    - ``terms``: its name and labels, for the selectors of a network policy.
+    - ``is_ready``: false if it is stopping, or has a health check that it does not pass.
+    - ``port``: the name of the bridge port to which it is attached.
+    - ``published``: its published ports, each as (protocol, host address or "" for all, host port, container
+      port).
+    - ``networks``: its networks, in the order in which Docker searches them for a name.
+    - ``links``: its Docker links, each as (alias, network, name of the target).
     """
 
     addresses: tuple[str, ...]
@@ -166,8 +170,12 @@ class DnsZone:
 
 
 class NameDirectory:
-    """Decides which names a container sees. ``zones`` are by network. ``local_names`` are those on this
-    host's other networks, which the engine answers."""
+    """Decides which DNS names a container sees.
+
+    - ``zones``: the DNS zone of each routed network, by network name.
+    - ``local_names``: the names on this host's other networks, by network. The Docker engine answers queries
+      for those.
+    """
 
     def __init__(self, zones: Mapping[str, DnsZone]) -> None:
         self.zones = zones

@@ -33,8 +33,11 @@ TABLE_DELETED, RETRY_SECONDS = 2, 1.0
 
 
 class PolicySnapshot(NamedTuple):
-    """The policy and the containers from which the nftables rules are built. ``digest`` is the hash of the
-    policy file, and ``containers`` is keyed by host number."""
+    """The network policy and the containers from which the nftables rules are built.
+
+    - ``digest``: the hash of the policy file.
+    - ``containers``: each host's containers, by host number (the index of the host's container subnet).
+    """
 
     digest: str
     policy: Policy

@@ -85,8 +85,14 @@ def _build_port_matches(allows: Sequence[Allow], ip: str) -> Iterator[str]:
 
 
 class _FamilyRules:
-    """A builder of a policy's nftables rules for IPv4 or for IPv6. ``whole`` is the network's range, ``own``
-    is this host's container subnet, and ``bound`` maps local addresses to bridge ports."""
+    """A builder of a network policy's nftables rules for IPv4 or for IPv6.
+
+    - ``at``: the address family, 0 for IPv4 and 1 for IPv6.
+    - ``containers``: each host's containers, by the index of the host's container subnet.
+    - ``whole``: the address range of the whole network.
+    - ``own``: this host's container subnet.
+    - ``bound``: the bridge port of each local container, by the container's address.
+    """
 
     def __init__(self, policy: Policy, at: int, containers: Mapping[int, Sequence[RoutedContainer]]) -> None:
         config = policy.config

@@ -36,8 +36,9 @@ GET_ELEMENTS = 13
 class ConnectionGroup(NamedTuple):
     """A group of connections that differ only in the client's port.
 
-    ``called`` is the address and port that the client dialled, which NAT may have changed to ``server`` and
-    ``port``. ``backwards`` means that the port numbers suggest that client and server are swapped.
+    - ``server``, ``port``: the server's address and port, after any NAT.
+    - ``called``: the address and port that the client dialled, before any NAT.
+    - ``backwards``: whether the port numbers suggest that client and server are swapped.
     """
 
     client: str

@@ -53,8 +53,9 @@ PROTOCOL_NAMES = {1: "icmp", 6: "tcp", 17: "udp", 47: "gre", 58: "icmp", 132: "s
 class AddressOwner(NamedTuple):
     """A container or swarm service that owns addresses of the network.
 
-    ``terms`` are its name and labels for policy rules; Overweave's containers and load balancers have none.
-    ``tracks`` means that conntrack in its namespace sees all its IPv4 connections.
+    - ``terms``: its name and labels, for network policy rules; empty for Overweave's containers and for load
+      balancers.
+    - ``tracks``: whether conntrack in its network namespace sees all its IPv4 connections.
     """
 
     name: str
@@ -67,9 +68,11 @@ class AddressOwner(NamedTuple):
 class FlowCount(NamedTuple):
     """The number of connections from one client to one port of a server.
 
-    ``witnesses`` is a bit mask of the ends that track the flow in their own namespace. If ``last`` is set,
-    the outside end stands for many addresses, up to ``last``. A flow with no ``connections`` only identifies
-    the sender.
+    - ``connections``: how many connections were seen; 0 if the entry only identifies the sender.
+    - ``open``: how many of them are still open.
+    - ``witnesses``: a bit mask of the sides (client, server) that track the flow in their own network
+      namespace.
+    - ``last``: the highest address, if the side outside the network stands for many addresses; otherwise "".
     """
 
     client: str

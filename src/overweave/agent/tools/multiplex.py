@@ -137,9 +137,11 @@ class Channel:
 
 
 class MultiplexLink:
-    """One end of a stream that multiplexes many connections.
+    """One end of a stream that multiplexes many connections. Any thread may use it.
 
-    ``read`` and ``write`` are a stream's ``recv`` and ``sendall``. Any thread may use a link.
+    - ``read``: the stream's ``recv`` function.
+    - ``write``: the stream's ``sendall`` function.
+    - ``channels``: the multiplexed connections, by channel number.
     """
 
     def __init__(self, read: Callable[[int], bytes], write: Callable[[bytes], object]) -> None:

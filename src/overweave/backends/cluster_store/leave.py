@@ -185,10 +185,13 @@ class StoreMembership:
 
 @frozen
 class HostTraces:
-    """The input for cleaning up after a departed host, which was at ``address`` and had these ``endpoints``.
+    """The input for cleaning up after a host that has left the fleet.
 
-    ``live`` is the observed state of the other hosts, ``via`` is one of them that runs the store, and
-    ``known`` has the store's members.
+    - ``live``: the observed state of the remaining hosts.
+    - ``name``, ``address``: the departed host's name and former address.
+    - ``known``: the members of the cluster store.
+    - ``via``: a remaining host that runs the cluster store.
+    - ``endpoints``: the records of the network endpoints that the departed host had.
     """
 
     live: Live

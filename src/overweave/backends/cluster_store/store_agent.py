@@ -12,11 +12,13 @@ from overweave.remote.stores import consul, etcd
 
 @frozen
 class StoreAgent:
-    """The server or client agent of the store on one host.
+    """The server or client agent of the cluster store on one host.
 
-    ``run_as``: a container or a service, as in `Store`. ``ours``: Overweave made it. ``made_from``: the
-    digest of its settings, "" for a service that is stopped. ``label``: its name for people. ``container``:
-    the container's name, "" for a service.
+    - ``run_as``: whether it runs as a container or as a service, with the same values as in `Store`.
+    - ``ours``: whether Overweave created it.
+    - ``made_from``: the digest of its settings; "" for a service that is stopped.
+    - ``label``: its name in messages.
+    - ``container``: its container's name; "" for a service.
     """
 
     run_as: str

@@ -31,9 +31,14 @@ NO_LEADER_PROBLEM = "the store has no leader: it accepts no writes, and no conta
 
 @frozen
 class StoreAnswers:
-    """What a store answered. ``store_at``: the host that was asked, "" if no store runs. ``engines``: the
-    nodes that must be registered, by host. ``certificates``: when each host's certificate expires, None if
-    none is valid; ``authority``: when the CA's does; ``now``: the time of the question."""
+    """The answers to the status queries that Consul and etcd have in common.
+
+    - ``store_at``: the host that was asked; "" if no store runs.
+    - ``engines``: the node name under which each host's Docker engine must be registered, by host.
+    - ``certificates``: when each host's certificate expires; None for a host without a valid one.
+    - ``authority``: when the CA's certificate expires.
+    - ``now``: the time of the queries.
+    """
 
     store_at: str
     leader: str = ""
@@ -48,7 +53,9 @@ class StoreAnswers:
 class ConsulAnswers(StoreAnswers):
     """Consul's answers to the status queries.
 
-    ``agents``: what agents say about themselves, by id; ``silent``: why others don't answer, by host.
+    - ``agents``: what each Consul agent reports about itself, by its ID.
+    - ``silent``: why an agent does not answer, by host.
+    - ``leases``: Consul's sessions, including those of the registered Docker engines.
     """
 
     peers: Sequence[RaftPeer] = ()
@@ -63,8 +70,9 @@ class ConsulAnswers(StoreAnswers):
 class EtcdAnswers(StoreAnswers):
     """The answers of etcd to the status queries.
 
-    ``servers``: all of them, each with its state or the reason why it does not answer; ``silent``: why the
-    server on ``store_at`` does not list them. ``keys``: those under `records.ROOT_PREFIX`.
+    - ``servers``: all etcd servers, each with its state or the reason why it does not answer.
+    - ``silent``: why the server that was asked (on ``store_at``) does not list the servers; "" if it does.
+    - ``keys``: the stored keys under `records.ROOT_PREFIX`.
     """
 
     servers: Sequence[tuple[etcd.EtcdMember, etcd.ServerState | str]] = ()
@@ -85,10 +93,10 @@ class EtcdRaft:
 
 @frozen
 class ServerStatus:
-    """One server in the status report.
+    """One server in the cluster store's status report.
 
-    ``state`` comes from the gossip, for etcd from the server's own answer. ``raft`` is None if the server
-    did not answer.
+    - ``state``: the server's state according to Consul's gossip or, for etcd, to the server's own answer.
+    - ``raft``: the Raft state that the server reports; None if it did not answer.
     """
 
     name: str
@@ -102,11 +110,13 @@ class ServerStatus:
 
 @frozen
 class EngineRegistration:
-    """An engine's registration in the store.
+    """A Docker engine's registration in the cluster store.
 
-    ``host`` is "" for an engine outside the fleet. ``session`` is "" if it has none, and always in etcd,
-    where ``registered`` means that the engine has its key. ``ttl`` is the session's, or the time that the key
-    has left.
+    - ``host``: the engine's host; "" for an engine outside the fleet.
+    - ``node``: the name under which the engine registers.
+    - ``session``: the ID of its Consul session; "" if it has none, and always in etcd.
+    - ``ttl``: the session's time to live or, in etcd, the time that the engine's key has left.
+    - ``registered``: whether the engine is registered. In etcd, this means that its key exists.
     """
 
     host: str
@@ -118,9 +128,10 @@ class EngineRegistration:
 
 @frozen
 class CertificateExpiry:
-    """The expiry date of a host's certificate or the CA's.
+    """The expiry date of a host's certificate or of the CA's certificate.
 
-    ``host`` is "" for the CA; ``ends`` is None if no certificate works.
+    - ``host``: the host's name; "" for the CA.
+    - ``ends``: when the certificate expires; None if no certificate works.
     """
 
     host: str
@@ -129,11 +140,15 @@ class CertificateExpiry:
 
 @frozen
 class StoreState:
-    """The report of `fab store-status`.
+    """The state of the cluster store, as `fab store-status` reports it.
 
-    ``problems`` are sentences; ``store`` is the kind as people write it. ``others`` counts sessions that do
-    not belong to an engine. ``keys`` and ``bytes`` count those under `records.ROOT_PREFIX`, and ``largest``
-    is the size of the largest value.
+    - ``store``: the store's product name, Consul or etcd.
+    - ``store_at``: the host that was asked; "" if no store runs.
+    - ``clients``: the Consul agents that are not servers.
+    - ``others``: the number of sessions that do not belong to a Docker engine.
+    - ``keys``, ``bytes``: the number of keys and of bytes stored under `records.ROOT_PREFIX`.
+    - ``largest``: the size of the largest value.
+    - ``problems``: a sentence for each problem; empty if the store is healthy.
     """
 
     store: str

@@ -58,8 +58,10 @@ def list_unnamed_members(facts: FleetFacts) -> list[RoutedMember]:
 class SliceAssignment:
     """The assignment of slices (per-host subnets of the network's range) to hosts.
 
-    ``length`` is their prefix length, and ``numbers`` maps each host to its slice's index. ``others``
-    (members left out of this run) and ``retired`` (dead members) keep their slices.
+    - ``length``: the prefix length of each slice.
+    - ``numbers``: the index of each host's slice, by host name.
+    - ``others``: the network's hosts that are left out of this run. They keep their slices.
+    - ``retired``: the hosts that were removed while they were dead. They keep their slices, too.
     """
 
     length: int

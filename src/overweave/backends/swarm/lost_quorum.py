@@ -31,8 +31,8 @@ from .gather import gather_for_swarm
 class Planned:
     """A checked plan that recovers a swarm's quorum.
 
-    ``plan`` is empty if the swarm already has a leader, as after an interrupted run. ``gone`` are the
-    addresses of managers that are treated as gone for good.
+    - ``plan``: the recovery steps; empty if the swarm already has a leader, as after an interrupted run.
+    - ``gone``: the addresses of the managers that are treated as gone for good.
     """
 
     findings: Sequence[Finding]

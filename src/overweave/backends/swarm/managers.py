@@ -136,9 +136,11 @@ def mark_managers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
 
 @frozen
 class ManagerSuccessor:
-    """The worker chosen to replace a leaving manager: its ``host`` name and ``node`` id, both "" for none.
+    """The worker chosen to replace a manager that leaves the swarm.
 
-    If a replacement is needed and there is none, ``cost`` describes the fault tolerance that the swarm loses.
+    - ``host``, ``node``: the worker's host name and swarm node ID; both "" if no worker is chosen.
+    - ``cost``: a description of the fault tolerance that the swarm loses if a replacement is needed and there
+      is none; otherwise "".
     """
 
     host: str = ""

@@ -33,7 +33,8 @@ class StrayHost:
     """A host whose swarm membership is broken, for example because it has left, is a clone or is listed
     twice.
 
-    ``seen`` describes the symptom, and ``records`` are its stale nodes, the latest first.
+    - ``seen``: a description of the symptom.
+    - ``records``: the host's stale entries in the swarm's list of nodes, the latest first.
     """
 
     host: str

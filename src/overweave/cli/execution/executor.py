@@ -32,8 +32,10 @@ from .signals import install_interrupt_handlers
 class FleetContext(Context):
     """The Invoke context of a task that runs once for all hosts, in place of Fabric's per-host connection.
 
-    ``task_name`` is the task's name on the command line, ``host_names`` the ``-H`` list as it was typed, and
-    ``remainder`` everything after ``--``, for a shell. ``own_ssh_config``: ``-S`` gave an ssh configuration.
+    - ``task_name``: the task's name on the command line.
+    - ``host_names``: the ``-H`` list as it was typed.
+    - ``remainder``: everything after ``--`` on the command line, for a shell.
+    - ``own_ssh_config``: whether the user gave an ssh configuration with ``-S``.
     """
 
     def __init__(self, config: fabric.Config, **attributes: Any) -> None:

@@ -108,8 +108,12 @@ VERBOSITY = ContextVar("LOUDNESS", default=Verbosity.PROGRESS)
 class Options:
     """A group of shared command-line options, and their values in a run.
 
-    If a task's parameter ``options`` has one of the groups below as its default, the task offers the
-    group's ``names`` as options, and gets their values here. ``task`` is its name.
+    A task offers a group's options by making the group the default of its parameter ``options``, and receives
+    their values in that parameter. The groups are defined below. Each field that is not listed here holds the
+    value of the option with its name.
+
+    - ``names``: the names of the options in the group.
+    - ``task``: the name of the running task.
     """
 
     names: tuple[str, ...] = ()

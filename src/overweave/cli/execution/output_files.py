@@ -32,8 +32,14 @@ PROOF_ONLY_OPTIONS = ("junit", "prometheus", "html")
 
 @dataclass
 class PendingReports:
-    """The files that the running task has yet to write, by option. If it never does, `ensure_reports_written`
-    fills them from the ``fleet``, and from the error or the ``note`` that says why there is no result."""
+    """The report files that the running task has yet to write.
+
+    If the task never writes them, `ensure_reports_written` fills them with the reason why there is no result.
+
+    - ``files``: the files' paths, by the name of the command-line option that asked for them.
+    - ``fleet``: the fleet that those fallback reports describe; None if it is not known.
+    - ``note``: the reason to report if the task ended without an error.
+    """
 
     files: dict[str, str]
     fleet: Fleet | None = None

@@ -63,10 +63,14 @@ def get_log_folder() -> Path:
 
 
 class RunLog:
-    """The log file of one run, which begins with the line ``head``.
+    """The log file of one run of a task.
 
-    Threads may write at the same time. If the log can't be written, the run continues, and ``warn`` is called
-    once. If the run ``may_change`` hosts, its first step makes the log `LogKind.CHANGED`.
+    Threads may write at the same time. If the log can't be written, the run continues.
+
+    - ``head``: the log's first line.
+    - ``warn``: called once if the log can't be written.
+    - ``may_change``: whether the run may change hosts. If so, its first finished step marks the log as
+      `LogKind.CHANGED`.
     """
 
     def __init__(

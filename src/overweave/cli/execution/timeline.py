@@ -8,10 +8,12 @@ from dataclasses import dataclass
 
 @dataclass
 class Span:
-    """One activity in a timeline, described by ``what``.
+    """One activity in the timeline of a run.
 
-    ``start`` and ``end`` are seconds since the start of the run. ``calls`` counts the commands and engine
-    calls that it took.
+    - ``what``: a description of the activity.
+    - ``start``, ``end``: when it began and ended, in seconds since the start of the run.
+    - ``calls``: the number of commands and Docker engine calls that it took.
+    - ``done``: whether its step has finished, so that later calls don't extend it.
     """
 
     what: str

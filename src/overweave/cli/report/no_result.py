@@ -44,9 +44,13 @@ MAX_SVG_LINES = 30
 
 @frozen
 class NoResult:
-    """A run that ended, at the time ``at``, without producing its result.
+    """A run of a task that ended without producing its result.
 
-    ``message`` is the error with its remedy. ``hosts`` is empty if the inventory could not be read.
+    - ``message``: the error with its remedy.
+    - ``at``: when the run ended.
+    - ``hosts``: the run's hosts; empty if the inventory could not be read.
+    - ``locked``: whether the run failed because a lock was held.
+    - ``missing``: the hosts that did not answer.
     """
 
     task: str

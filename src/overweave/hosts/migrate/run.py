@@ -37,9 +37,11 @@ MAX_ROUNDS = 3
 
 @frozen
 class Migration:
-    """A planned migration to the backend ``to``, `SWARM` or `CONSUL`.
+    """A planned migration of the fleet between a Consul cluster store and a swarm.
 
-    ``turns`` are its remaining parts in order, mostly one per host; none if nothing is left to do.
+    - ``to``: the target backend, `SWARM` or `CONSUL`.
+    - ``turns``: the remaining parts of the migration in order, mostly one per host; empty if nothing is left
+      to do.
     """
 
     to: str

@@ -71,8 +71,13 @@ def plan_turns_to_swarm(site: MigrationState, *, pool: str = "") -> tuple[Migrat
 
 @frozen
 class HostMove:
-    """The inputs for planning one host's migration to the swarm. ``moved``: the hosts that migrate before it.
-    ``pool``: the swarm's default address pool."""
+    """The inputs for planning one host's migration to the swarm.
+
+    - ``site``: the state of all hosts.
+    - ``name``: the name of the host to migrate.
+    - ``moved``: the hosts that migrate before this one.
+    - ``pool``: the swarm's default address pool.
+    """
 
     site: MigrationState
     name: str

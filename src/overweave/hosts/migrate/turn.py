@@ -24,8 +24,10 @@ class MigrationTurn:
     """One part of a migration between cluster store and swarm: the plan that migrates one host, or a plan for
     all hosts.
 
-    ``host`` is "" in the latter case. ``stops``: the users' containers that stop meanwhile. ``proves``: the
-    hosts that must pass a connectivity test afterwards; none while only one host is on the target backend.
+    - ``host``: the host that migrates; "" if the plan is for all hosts.
+    - ``stops``: the users' containers that stop while the plan runs.
+    - ``proves``: the hosts that must pass a connectivity test afterwards; empty while only one host is on the
+      target backend.
     """
 
     host: str
@@ -38,7 +40,8 @@ class MigrationTurn:
 class MigrationState:
     """The state of all hosts during a migration between a Consul cluster store and a swarm.
 
-    ``facts`` are gathered as if all hosts still used Consul; ``state`` is each host's progress.
+    - ``facts``: the facts about the hosts, gathered as if they all still used Consul.
+    - ``state``: each host's progress in the migration, by host name.
     """
 
     facts: FleetFacts

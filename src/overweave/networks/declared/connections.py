@@ -23,10 +23,12 @@ Connection = tuple[str, str, str]
 
 @dataclass
 class ConnectionChanges:
-    """The planned changes to the container connections of one host.
+    """The planned steps that connect one host's containers to networks, or disconnect them.
 
-    ``ours`` has the ids of the containers that are connected because an inventory lists them, by network and
-    name. ``waiting`` are listed containers that don't exist yet.
+    - ``ours``: the IDs of the containers that are connected because an inventory lists them, by network and
+      then by container name.
+    - ``waiting``: the containers that the inventory lists but that don't exist yet.
+    - ``refused``: the errors that prevent the changes.
     """
 
     connect: list[ConnectContainer] = field(default_factory=list)

@@ -42,10 +42,15 @@ class NetworkDrift:
 
 
 class NetworkChanges:
-    """The planned creations and removals of networks, with the drift and refusals found.
+    """The planned creations and removals of Docker networks.
 
-    ``remove`` is keyed by network id, because all hosts show an overlay and only one removes it.
-    ``disconnect`` has the containers that Overweave connected to those networks.
+    - ``on_hosts``: each host's existing networks and containers.
+    - ``remove``: the removal steps. They are keyed by network ID, because all hosts show an overlay and only
+      one removes it.
+    - ``disconnect``: the steps that disconnect the containers which Overweave connected to the networks being
+      removed.
+    - ``drift``: the differences found between existing networks and the inventory.
+    - ``refused``: the errors that prevent the changes.
     """
 
     def __init__(self, facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]) -> None:

@@ -45,8 +45,8 @@ class ParentInterface:
 class ParentFacts:
     """A host's interfaces, and its support for macvlan and ipvlan networks.
 
-    ``lacks`` are the kinds of links that the kernel can't create, with its error. ``machine`` is the kind
-    of virtual machine that the host is, "" if none is known.
+    - ``lacks``: for each kind of link that the kernel can't create, the kernel's error.
+    - ``machine``: the kind of virtual machine that the host is; "" if none is known.
     """
 
     interfaces: Mapping[str, ParentInterface] = field(default_factory=dict)

@@ -26,10 +26,12 @@ from .subnets import assign_subnets
 
 @frozen
 class Reconciliation:
-    """The plan that makes the hosts' networks match the inventory, with the differences found (``drift``).
+    """The plan that makes the hosts' networks match the inventory.
 
-    ``refused`` is what prevents the plan. ``waiting`` are containers that the inventory lists but that don't
-    exist yet. ``harmed`` are the hosts whose engines need a restart afterwards, since they leave an overlay.
+    - ``drift``: the differences found between existing networks and the inventory.
+    - ``refused``: the errors that prevent the plan from running.
+    - ``waiting``: the containers that the inventory lists but that don't exist yet.
+    - ``harmed``: the hosts whose engines need a restart afterwards, since they leave an overlay.
     """
 
     plan: Plan

@@ -29,8 +29,9 @@ FRAMES_DROPPED_RULE = "frames-dropped"
 class HostTarget:
     """A host address that test containers on a macvlan or ipvlan network try to reach.
 
-    ``on_link`` says that it is in the network's subnet, and ``shim`` that it belongs to the extra interface
-    through which the host reaches its own containers.
+    - ``on_link``: whether the address is in the network's subnet.
+    - ``shim``: whether the address belongs to the extra interface through which the host reaches its own
+      containers.
     """
 
     host: str

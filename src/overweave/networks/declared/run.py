@@ -34,8 +34,12 @@ from .prove_macvlan import prove_macvlan_network
 
 @frozen
 class ObservedNetworks:
-    """The hosts' state before networks are changed: general facts, Docker networks and containers
-    (``hosts``), and interfaces for macvlan and ipvlan (``parents``)."""
+    """The hosts' state before their networks are changed.
+
+    - ``facts``: the general facts about the hosts.
+    - ``hosts``: each host's Docker networks and containers.
+    - ``parents``: each host's interfaces for macvlan and ipvlan networks.
+    """
 
     facts: FleetFacts
     hosts: Mapping[str, HostNetworks]
@@ -44,8 +48,11 @@ class ObservedNetworks:
 
 @frozen
 class ApplyNetworksOutcome:
-    """The result of `fab apply-networks`. ``first`` is the initial plan, and ``proofs`` has the connectivity
-    test results of the changed networks, by name."""
+    """The result of `fab apply-networks`, which makes the hosts' networks match the inventory.
+
+    - ``first``: the initial plan.
+    - ``proofs``: the connectivity test result of each changed network, by network name.
+    """
 
     first: Reconciliation
     done: Done

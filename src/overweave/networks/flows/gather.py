@@ -37,11 +37,12 @@ POLL_SECONDS = 5
 
 
 class HostFlowReport(NamedTuple):
-    """One host's tracked connections, counted by client, server and port, and the containers and services
-    that own the addresses.
+    """One host's report of its tracked connections, from `agent.tools.flows.read_host_flows`.
 
-    ``dropped`` are those that the network policy blocked. ``left_out`` counts the flows beyond the report's
-    size limit. See `agent.tools.flows.read_host_flows`.
+    - ``owners``: the containers and services that own the addresses.
+    - ``flows``: the connections, counted by client, server and port.
+    - ``dropped``: the connections that the network policy blocked, counted in the same way.
+    - ``left_out``: the number of flows omitted because of the report's size limit.
     """
 
     owners: list[AddressOwner]

@@ -25,10 +25,13 @@ An `UNKNOWN` address is of the network: its container has gone, or its host was 
 class FlowParty:
     """The client or the server of observed connections: a container, a service, a host or an outside address.
 
-    ``name`` is the address if nothing else is known, or a range of many outside addresses, of which
-    ``address`` is one. ``host`` is where a container runs, and ``terms`` are its name and labels for policy
-    selectors. ``by_name`` has the rule directions (ingress, egress) in which a policy's ``host:`` matches
-    this address of a host.
+    - ``name``: its name, or its address if nothing else is known, or a range if it stands for many outside
+      addresses.
+    - ``address``: its address or, for a range, one of the addresses.
+    - ``host``: for a container, the host on which it runs.
+    - ``terms``: its name and labels, for the selectors of a network policy.
+    - ``by_name``: for a host's address, the rule directions (ingress, egress) in which a policy's ``host:``
+      matches this address.
     """
 
     kind: str
@@ -47,8 +50,10 @@ class FlowParty:
 class Flow:
     """The connections from one client to one port of a server.
 
-    ``connections`` counts all that the kernels remember, whether ``open`` or not. ``port`` is 0 for a
-    protocol without ports. ``denial`` says why a policy forbids the flow.
+    - ``port``: the server's port; 0 for a protocol without ports.
+    - ``connections``: the number of connections that the kernels remember, whether open or not.
+    - ``open``: how many of them are still open.
+    - ``denial``: why a network policy forbids the flow; None if it is allowed, or was not judged.
     """
 
     client: FlowParty
@@ -88,10 +93,12 @@ class Flow:
 
 @frozen
 class NetworkFlows:
-    """The connections observed on a network: those that pass, and those that the policy dropped.
+    """The connections observed on a network.
 
-    ``seconds`` is how long they were watched. ``unread`` says, by host, why its report is missing or
-    incomplete.
+    - ``flows``: the connections that pass.
+    - ``dropped``: the connections that the network policy dropped.
+    - ``unread``: for each host whose report is missing or incomplete, the reason.
+    - ``seconds``: how long the connections were watched.
     """
 
     network: str

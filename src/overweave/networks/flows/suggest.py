@@ -28,8 +28,12 @@ SelectorKeys = tuple[tuple[str, str], ...]
 
 @frozen
 class AllowEntry:
-    """An entry of a suggested rule's ``allow`` list. Without a ``peer`` it allows anybody, and without
-    ``ports`` every protocol."""
+    """An entry in the ``allow`` list of a suggested network policy rule.
+
+    - ``peer``: the selector of the allowed peer; None allows anybody.
+    - ``ports``: the allowed ports; empty allows every protocol and port.
+    - ``remark``: a comment for the reader.
+    """
 
     peer: SelectorKeys | None
     ports: tuple[str, ...] = ()
@@ -38,8 +42,12 @@ class AllowEntry:
 
 @frozen
 class SuggestedRule:
-    """An ingress or egress policy rule that is proposed from observed traffic, for the containers that
-    ``selector`` matches. ``remark`` is a comment for the reader."""
+    """A network policy rule that is proposed from observed traffic.
+
+    - ``direction``: ingress or egress.
+    - ``selector``: the selector of the containers to which the rule applies.
+    - ``remark``: a comment for the reader.
+    """
 
     direction: str
     selector: SelectorKeys

@@ -32,8 +32,12 @@ RESTART_WAIT_SECONDS = 30
 
 @frozen
 class PortForward:
-    """An active forward from ``address`` and ``port`` on this machine to a container's port. ``replicas``
-    counts the containers that have the requested name."""
+    """An active forward from a port on this machine to a container's port.
+
+    - ``address``, ``port``: where this machine listens.
+    - ``host``: the host on which the container runs.
+    - ``replicas``: the number of containers that have the requested name.
+    """
 
     address: str
     port: int
@@ -63,8 +67,9 @@ def listen_on_loopback(port: int) -> socket.socket:
 class Forwarder:
     """Passes local connections to a container, and follows the container across restarts.
 
-    ``announce`` is called whenever connections start to lead to another container, and ``warn`` for each
-    problem.
+    - ``listener``: the local socket on which connections are accepted.
+    - ``announce``: called whenever connections start to lead to another container.
+    - ``warn``: called with a message for each problem.
     """
 
     def __init__(

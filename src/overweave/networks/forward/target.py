@@ -26,8 +26,11 @@ socket."""
 
 @frozen
 class ForwardTarget:
-    """The container name and TCP port to forward to. ``host`` is "" for any host. ``project`` is the Compose
-    project or the swarm service, None for any."""
+    """The container name and TCP port to forward local connections to.
+
+    - ``host``: the host on which the container must run; "" for any.
+    - ``project``: the Compose project or swarm service to which it must belong; None for any.
+    """
 
     name: str
     port: int

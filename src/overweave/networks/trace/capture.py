@@ -29,10 +29,13 @@ _PACKET_LINE_PATTERN = re.compile(
 
 @frozen
 class CapturedPacket:
-    """A ping request or reply that was captured on the interface ``index`` of a network namespace.
+    """A ping request or reply that was captured on an interface.
 
-    ``seconds`` is the time by the host's clock. ``length`` is that of the inner packet in bytes. ``outer``
-    describes the VXLAN packet around it, "" for none.
+    - ``space``: the interface's network namespace.
+    - ``index``: the interface's index in that namespace.
+    - ``seconds``: the time of the capture, by the host's clock.
+    - ``length``: the length of the inner packet in bytes.
+    - ``outer``: a description of the VXLAN packet around it; empty if there is none.
     """
 
     space: NamespaceRef

@@ -35,10 +35,10 @@ ICMP_ERROR_MESSAGES = {
 
 @frozen
 class EchoCount:
-    """The numbers of sent and answered echo requests of one size.
+    """The numbers of sent and answered echo requests (pings) of one size.
 
-    ``milliseconds`` is the shortest round trip. ``errno`` names the error if a request could not be
-    sent.
+    - ``milliseconds``: the shortest round-trip time; None if none was measured.
+    - ``errno``: the name of the error if a request could not be sent; otherwise empty.
     """
 
     sent: int
@@ -49,8 +49,14 @@ class EchoCount:
 
 @frozen
 class EchoResult:
-    """Echo requests in one direction, and their replies. ``full`` are those of ``size`` bytes, which must not
-    be fragmented. ``refusals`` say who refused them and why, ``problem`` why nothing was sent."""
+    """The result of sending small and full-size echo requests (pings) in one direction.
+
+    - ``small``: the counts of the small requests and their replies.
+    - ``full``: the same counts for the full-size requests, which must not be fragmented.
+    - ``size``: the size of a full-size request in bytes.
+    - ``refusals``: messages that say who refused requests, and why.
+    - ``problem``: the reason if nothing was sent; otherwise empty.
+    """
 
     small: EchoCount
     full: EchoCount

@@ -43,10 +43,14 @@ class RouteTo:
 class PathHost:
     """The network state of a host on a traced packet's path.
 
-    ``own`` is the host's own namespace, and ``overlay`` the traced network's, None if it has none. ``vtep``
-    is the address that the engine advertises, else the one that ssh uses. ``routes`` are by destination
-    address; ``listens`` are UDP ports with an open socket. ``below`` are the routes of WireGuard's encrypted
-    packets.
+    - ``own``: the host's own network namespace.
+    - ``overlay``: the traced network's namespace; None if it has none.
+    - ``sandboxes``: the namespaces of the traced containers, by container ID.
+    - ``vtep``: the host's VXLAN address: the one that the engine advertises, or else the one that ssh uses.
+    - ``routes``: the host's routes, by destination address.
+    - ``listens``: the UDP ports with an open socket.
+    - ``below``: the routes that WireGuard's encrypted packets take.
+    - ``uses_store``: whether the engine has a cluster store (Consul or etcd).
     """
 
     host: str

@@ -112,8 +112,10 @@ class Replica:
 class ResolvedAlias:
     """A network alias, with the containers that have it.
 
-    ``backends`` have the name on a network of the client; the trace follows the first. ``resolved`` are
-    the addresses that the client's DNS gives for it, None if it could not be asked.
+    - ``backends``: the containers that have the alias on one of the client container's networks. The trace
+      follows the first.
+    - ``resolved``: the addresses that the client's DNS gives for the alias; None if the DNS could not be
+      asked.
     """
 
     name: str

@@ -49,8 +49,12 @@ class TracedNetwork:
 
 @frozen
 class NamespaceRef:
-    """A network namespace. ``name`` is for people. ``path`` leads to it on the host, "" for the host's own.
-    ``inode`` identifies it, 0 if it is not known."""
+    """A reference to a network namespace on a host.
+
+    - ``name``: the name that is shown to users.
+    - ``path``: the namespace's file on the host; empty for the host's own namespace.
+    - ``inode``: the inode number that identifies the namespace; 0 if unknown.
+    """
 
     host: str
     name: str
@@ -84,10 +88,14 @@ class Sighting:
 class Hop:
     """One step on a packet's path, such as an interface, a bridge or a table entry.
 
-    ``what`` explains in a few words what such a hop does. ``shows`` are its addresses and its state.
-
-    ``index`` is the link's, 0 for a hop without one. ``mtu`` is in bytes, 0 for none. ``overhead`` are the
-    bytes around a packet there. ``tunnel``: the link wraps its packets, so the path below it sets its MTU.
+    - ``space``: the network namespace that the hop is in.
+    - ``what``: a few words that explain what such a hop does.
+    - ``shows``: the hop's addresses and state, as text.
+    - ``index``: the index of its interface; 0 for a hop without one.
+    - ``mtu``: its MTU in bytes; 0 if it has none.
+    - ``overhead``: the bytes of encapsulation around a packet at this hop.
+    - ``seen``: what a packet capture saw here; None without a capture.
+    - ``tunnel``: whether the interface encapsulates its packets, so that the path below it sets its MTU.
     """
 
     kind: HopKind
@@ -132,10 +140,13 @@ class SelectingRule:
 
 @frozen
 class ForbiddenPacket:
-    """A test ``packet``, such as icmp or tcp/5432, that a trace sent and the network policy forbids.
+    """A test packet that a trace sent although the network policy forbids it.
 
-    ``dropped`` says whether it was really blocked. The ``rules`` limit the target's ingress or the source's
-    egress, as ``direction`` says. ``allowed`` are the ports that the source may connect to.
+    - ``packet``: the kind of packet, such as icmp or tcp/5432.
+    - ``direction``: whether the policy limits the target's ingress or the source's egress.
+    - ``rules``: the policy rules that set this limit.
+    - ``allowed``: the ports that the source may connect to.
+    - ``dropped``: whether the packet was really blocked.
     """
 
     source: str
@@ -149,8 +160,13 @@ class ForbiddenPacket:
 
 @frozen
 class TracedPath:
-    """The hops in one direction. ``source`` and ``target`` are containers, written as ``NAME on HOST``.
-    ``echo`` is None if no echo request was sent."""
+    """The hops that a packet passes from one container to another, in one direction.
+
+    - ``source``, ``target``: the containers, written as ``NAME on HOST``.
+    - ``address``: the target's IP address.
+    - ``echo``: the result of pinging the target; None if no echo request was sent.
+    - ``forbidden``: set if the network policy forbids these pings.
+    """
 
     source: str
     target: str
@@ -197,13 +213,18 @@ class ServiceCalls:
 
 @frozen
 class Trace:
-    """The result of `fab trace`: the paths ``there`` and ``back`` between two containers.
+    """The result of `fab trace`: the paths between two containers, in both directions.
 
-    If there is no path, both are None, and ``stopped`` says why. ``notes`` are remarks, not faults.
-    ``captured``: packets were captured on the forward path. ``calls`` is set if the target is a swarm
-    service, ``alias`` if it was named by a network alias, and ``port`` if a port was probed. ``cause``: the
-    fault of a lower layer that cuts the two hosts apart. ``uses_store``: one of their engines has a cluster
-    store.
+    - ``there``, ``back``: the forward and the return path; both None if there is no path.
+    - ``stopped``: the reason if there is no path.
+    - ``notes``: remarks that are not faults.
+    - ``captured``: whether packets were captured on the forward path.
+    - ``calls``: the result of connection attempts, if the target is a swarm service.
+    - ``alias``: the network alias, if the target was named by one.
+    - ``port``: the result of the port probe, if a port was probed.
+    - ``cause``: the fault of a lower layer that cuts the two hosts apart, if one was found.
+    - ``uses_store``: whether either host's engine has a cluster store (Consul or etcd).
+    - ``forbidden_port``: the port probe's packet, if the network policy forbids it.
     """
 
     source: str

@@ -25,11 +25,17 @@ CpuTicks = tuple[tuple[int, int], ...]
 
 @dataclass
 class BenchAgentReport:
-    """What a host has reported so far, by the number of the measurement.
+    """The parsed output so far of the benchmark program on one host.
 
-    ``received`` has bytes and microseconds of each stream. ``trips`` counts round trips by microseconds.
-    ``rates`` has the number of lost trips, and the microseconds of the measurement. ``failed`` has the names
-    of errnos; number 0 is the program itself.
+    All mappings are keyed by the number of the measurement.
+
+    - ``port``: the port on which the program listens; 0 until it is ready.
+    - ``done``: the numbers of the finished measurements.
+    - ``failed``: the errno name of each failure. Number 0 stands for the program itself.
+    - ``received``: for each stream, the bytes received and the duration in microseconds.
+    - ``trips``: the number of round trips, by their duration in microseconds.
+    - ``rates``: the number of lost round trips, and the measurement's duration in microseconds.
+    - ``cpu``: the busy and the total time of the processors.
     """
 
     port: int = 0

@@ -30,8 +30,10 @@ ETHTOOL_FEATURES_SCRIPT = 'command -v ethtool >/dev/null && ethtool -k "$1"'
 class BenchEnd:
     """The addresses and the interface with which one host takes part in a benchmark.
 
-    ``outer`` is the host's own address, and ``inner`` that of its container on the overlay. ``pid`` is a
-    process in that container's network namespace.
+    - ``outer``: the host's own address.
+    - ``inner``: the address of its container on the overlay.
+    - ``pid``: a process in that container's network namespace.
+    - ``device``: the interface by which the host's packets leave.
     """
 
     outer: str

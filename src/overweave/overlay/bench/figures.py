@@ -43,8 +43,14 @@ class Throughput:
 
 @frozen
 class RoundTripStats:
-    """Latency statistics of sequential requests and replies over ``seconds``. ``p50``, ``p90``, ``p99`` and
-    ``longest`` are in milliseconds. ``lost`` counts requests without an answer."""
+    """Latency statistics of sequential requests and replies.
+
+    - ``count``: the number of round trips.
+    - ``lost``: the number of requests without an answer.
+    - ``seconds``: the duration of the measurement.
+    - ``p50``, ``p90``, ``p99``: percentiles of the round-trip time, in milliseconds.
+    - ``longest``: the longest round-trip time, in milliseconds.
+    """
 
     count: int
     lost: int
@@ -61,8 +67,14 @@ class RoundTripStats:
 
 @frozen
 class PlaneResults:
-    """A host pair's throughput (``flows``) and latency (``trips``), by kind of measurement, on either the
-    hosts' own network or the overlay. ``missing`` says why a measurement has no result."""
+    """The benchmark results of a pair of hosts, on either the hosts' own network or the overlay.
+
+    All fields are keyed by the kind of measurement.
+
+    - ``flows``: the throughput results.
+    - ``trips``: the latency results.
+    - ``missing``: the reason why a measurement has no result.
+    """
 
     flows: Mapping[str, Throughput] = field(default_factory=dict)
     trips: Mapping[str, RoundTripStats] = field(default_factory=dict)
@@ -99,9 +111,13 @@ class MeasuredPair:
 
 @frozen
 class EgressDevice:
-    """The interface by which a host's packets leave. ``inner_mtu`` is that of a container. ``features`` come
-    from ``ethtool -k``, None without it. ``tunnel`` says where WireGuard runs, "" without a tunnel.
-    ``overhead``: the bytes that VXLAN adds to a packet."""
+    """The interface by which a host's packets leave.
+
+    - ``inner_mtu``: the MTU of a container.
+    - ``features``: the interface's features as ``ethtool -k`` shows them; None without ethtool.
+    - ``tunnel``: where WireGuard runs, in the kernel or in user space; empty without a tunnel.
+    - ``overhead``: the bytes that VXLAN adds to a packet.
+    """
 
     interface: str
     mtu: int
@@ -123,10 +139,15 @@ class SpeedLimit:
 
 @frozen
 class Benchmark:
-    """The result of `fab bench-overlay`.
+    """The result of `fab bench-overlay`: throughput and latency between pairs of hosts.
 
-    ``seconds`` and ``streams`` are those of each measurement. ``took`` is the whole time in seconds.
-    ``left_out`` are pairs that were skipped on purpose.
+    - ``devices``: by host, the interface by which its packets leave.
+    - ``seconds``: the duration of each measurement.
+    - ``streams``: the number of TCP streams in each measurement of parallel streams.
+    - ``left_out``: the pairs that were skipped on purpose.
+    - ``took``: the duration of the whole benchmark in seconds.
+    - ``limits``: what keeps the overlay from being faster.
+    - ``advice``: suggestions for making it faster.
     """
 
     network: str

@@ -51,7 +51,10 @@ MAX_OUTPUT_BYTES = 32 << 20
 class BenchOptions:
     """The options of a benchmark.
 
-    ``seconds`` is how long each measurement takes. ``port`` is for the underlay, 0 for any free one.
+    - ``seconds``: the duration of each measurement.
+    - ``streams``: the number of TCP streams in each measurement of parallel streams.
+    - ``port``: the port to use on the underlay (the hosts' own network); 0 for any free one.
+    - ``all_pairs``: whether to measure every pair of hosts, even in a large fleet.
     """
 
     seconds: float = 1.0

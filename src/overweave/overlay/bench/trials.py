@@ -18,8 +18,14 @@ GAIN_RATIO, LOSS_RATIO = 1.1, 0.95
 
 @frozen
 class RateComparison:
-    """One benchmark rate between two hosts, measured repeatedly with an interface setting ``off`` and ``on``.
-    ``figure`` is one of `RATE_MEASURES`. A failed measurement counts as 0."""
+    """One benchmark rate between two hosts, measured repeatedly with and without an interface setting.
+
+    A failed measurement counts as 0.
+
+    - ``figure``: which rate was measured, one of `RATE_MEASURES`.
+    - ``off``: the rates without the setting.
+    - ``on``: the rates with the setting.
+    """
 
     pair: Pair
     figure: str
@@ -48,9 +54,11 @@ class RateComparison:
 
 @frozen
 class Trial:
-    """The result of trying one kind of interface setting.
+    """The result of trying whether one kind of interface setting makes the network faster.
 
-    ``commands`` were tried, by host. ``error`` is what a host printed that refused its command.
+    - ``commands``: the command that was tried, by host.
+    - ``comparisons``: the benchmark rates with and without the setting.
+    - ``error``: the output of a host that refused its command; empty if none did.
     """
 
     kind: str

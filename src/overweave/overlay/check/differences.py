@@ -23,8 +23,11 @@ MAX_REFERENCES, MAX_DIFFERENCES = 2, 8
 
 @frozen
 class ComparedNamespace:
-    """A network namespace whose state is compared with others to explain a failure. ``pattern`` is a glob for
-    its path, empty for the host's own namespace; ``title`` names it in reports."""
+    """A network namespace whose state is compared with others to explain a failure.
+
+    - ``pattern``: a glob for its path; empty for the host's own namespace.
+    - ``title``: its name in reports.
+    """
 
     host: str
     pattern: str
@@ -33,9 +36,12 @@ class ComparedNamespace:
 
 @frozen
 class NamespaceComparison:
-    """A suspect namespace, ``own``, and the working ``others`` to compare it with.
+    """A suspect network namespace, and the working ones to compare it with.
 
-    With a ``word``, only lines that contain it count. With ``same_subnets``, subnets must also match.
+    - ``own``: the suspect namespace.
+    - ``others``: the working namespaces.
+    - ``word``: the text that a line of the differences must contain to count; empty to count all lines.
+    - ``same_subnets``: whether the subnets must also match.
     """
 
     own: ComparedNamespace

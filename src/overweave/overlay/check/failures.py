@@ -44,8 +44,9 @@ POLICY_HOLE_CHECKS = "routed.path", "routed.agent", "policy.differs"
 class FailureSubject:
     """The container or host that a group of failed probes is blamed on.
 
-    ``direction`` says whether the probes go from it, to it, or both. An empty ``container`` means all
-    containers of the host, and an empty ``network`` all networks.
+    - ``direction``: whether the probes go from it, to it, or both.
+    - ``container``: the blamed container; empty for all containers of the host.
+    - ``network``: the affected network; empty for all networks.
     """
 
     direction: str
@@ -61,11 +62,13 @@ class FailureSubject:
 
 @frozen
 class Failure:
-    """Probes of one check that failed together.
+    """A group of probes of one check that failed together.
 
-    ``subject`` is what they share and no passed probe has; it is None for failures between two hosts.
-    ``cause`` is the finding that probably explains them. ``last_hop`` says how far the first probe got, and
-    ``differences`` how its ends differ from working ones.
+    - ``subject``: the container or host that these probes share and no passed probe has; None for failures
+      between two hosts.
+    - ``cause``: the finding that probably explains the failures; None if there is none.
+    - ``last_hop``: how far the first probe got.
+    - ``differences``: how the first probe's source and target differ from working ones.
     """
 
     check: str

@@ -22,8 +22,13 @@ class ReachGroup:
 
 @frozen
 class ReachCell:
-    """The TCP ports that were probed from one group to another. Allowed ones are ``open`` or ``blocked``, and
-    forbidden ones ``closed`` or ``holes``."""
+    """The TCP ports that were probed from one group of containers to another, to test the network policy.
+
+    - ``open``: allowed ports that could be reached, as intended.
+    - ``closed``: forbidden ports that could not be reached, as intended.
+    - ``holes``: ports that could be reached although they are forbidden.
+    - ``blocked``: ports that could not be reached although they are allowed.
+    """
 
     source: str
     target: str

@@ -56,8 +56,12 @@ class AcceptedProblems:
 class CheckVerdict:
     """The result of `fab check`.
 
-    ``hosts`` are all of the fleet, also those that did not answer. ``proof`` is None if it could not run;
-    a finding then says why. ``reach`` is None without a policy.
+    - ``hosts``: all hosts of the fleet, including those that did not answer.
+    - ``probed``: the results of the final round of container probes.
+    - ``accepted``: the findings and failed probes that the inventory tolerates.
+    - ``proof``: the result of the connectivity test between all hosts. None if it could not run; a finding
+      then says why.
+    - ``reach``: the table of which groups of containers reach each other; None without a network policy.
     """
 
     hosts: tuple[str, ...]

@@ -18,12 +18,13 @@ less."""
 
 @frozen
 class Fault:
-    """A finding of doctor, with the steps that repair it.
+    """A finding of `fab doctor`, with the steps that repair it.
 
-    ``remedies`` is empty if a fix needs more knowledge than the checks have.
+    The finding's ``seen`` text must not change while the fault lasts, because `key` identifies the fault by
+    it.
 
-    The finding's ``seen`` must not change while the fault lasts, because `key` identifies the fault by it.
-    ``moment``: for how many seconds it may look wrong without being wrong.
+    - ``remedies``: the repair steps; empty if a fix needs more knowledge than the checks have.
+    - ``moment``: the grace period in seconds, for which the state may look wrong without being wrong.
     """
 
     finding: Finding
@@ -52,8 +53,12 @@ def fold_fault_effects(
 
 @frozen
 class Checkup:
-    """The result of `fab doctor`: the faults on ``hosts``, the most severe first, and how many ``seconds`` it
-    took."""
+    """The result of `fab doctor`.
+
+    - ``hosts``: the hosts that were examined.
+    - ``faults``: the faults found on them, the most severe first.
+    - ``seconds``: how long the examination took.
+    """
 
     hosts: tuple[str, ...]
     faults: tuple[Fault, ...]

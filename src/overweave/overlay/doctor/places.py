@@ -32,10 +32,12 @@ class ContainerPlace:
 class Places:
     """The locations of all containers and endpoints of the overlays.
 
-    ``live`` are the running containers, by endpoint. ``stale`` are endpoints that no engine has any more;
-    ``unseen`` those of engines that could not be asked, by the engine's address; ``starting`` those that an
-    engine has but does not list yet. ``asked`` are the addresses of engines that listed their containers,
-    ``others`` those of all other known engines.
+    - ``live``: the running containers, by endpoint ID.
+    - ``stale``: recorded endpoints that no engine has any more.
+    - ``unseen``: the endpoints of engines that could not be asked, by the engine's address.
+    - ``starting``: endpoints that an engine has but does not list yet.
+    - ``asked``: the addresses of the engines that listed their containers.
+    - ``others``: the addresses of all other known engines.
     """
 
     live: Mapping[str, ContainerPlace]

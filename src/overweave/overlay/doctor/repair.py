@@ -48,9 +48,12 @@ declined."""
 class RepairOutcome:
     """The result of `fab repair`.
 
-    What was wrong ``before`` and ``after``, and what was done in between: ``plan`` has the stages of all
-    rounds. ``refused``: somebody said no to the rest, or nobody could be asked. ``failed``: any other error
-    that ended the repair; ``after`` is then what was seen last.
+    - ``before``: the faults before the repair.
+    - ``plan``: the stages of all rounds of the repair.
+    - ``done``: the record of the completed steps.
+    - ``after``: the faults after the repair. If ``failed`` is set, these are the faults that were seen last.
+    - ``refused``: set if the user declined the remaining steps, or if nobody could be asked.
+    - ``failed``: any other error that ended the repair; None if there was none.
     """
 
     before: Checkup
@@ -152,11 +155,17 @@ def _to_overweave_error(error: OverweaveError | KeyboardInterrupt) -> OverweaveE
 
 @dataclass
 class _RepairState:
-    """The state of a running `fab repair`: the current faults (``now``) and the remaining plan (``left``).
+    """The state of a running `fab repair`.
 
-    ``failed`` is the first error of a harmless plan; later steps may still fix its cause. ``tried`` are the
-    harmless steps applied since the last disruptive plan: repeating them would not help. ``shown`` and
-    ``agreed`` are the disruptive plan that the user has seen, and confirmed.
+    - ``examine``: a function that returns the current faults and the plan that fixes them.
+    - ``act``, ``show``, ``ask``: functions that apply a plan, display it, and ask the user to confirm it.
+    - ``now``: the current faults.
+    - ``left``: the remaining plan.
+    - ``failed``: the first error of a harmless plan, if any. Later steps may still fix its cause.
+    - ``refused``: set if the user declined a plan, or if nobody could be asked.
+    - ``tried``: the harmless steps applied since the last disruptive plan. Repeating them would not help.
+    - ``shown``: the disruptive plan that the user has seen, if any.
+    - ``agreed``: the disruptive plan that the user has confirmed, if any.
     """
 
     examine: Examine

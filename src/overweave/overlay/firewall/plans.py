@@ -28,10 +28,11 @@ OPEN_STAGE, CLOSE_STAGE = "firewall", "unneeded rules"
 
 @frozen
 class FirewallGap:
-    """The rules that a host's firewall lacks, and the ``step`` that adds them.
+    """The rules that a host's firewall lacks.
 
-    ``drops`` says that needed packets are certainly dropped now, and ``beyond`` that some will still be
-    dropped after the step.
+    - ``step``: the step that adds the rules.
+    - ``drops``: whether needed packets are certainly dropped now.
+    - ``beyond``: whether some needed packets will still be dropped after the step.
     """
 
     step: ChangeFirewall

@@ -12,8 +12,11 @@ ENGINE_PORT = 2376
 
 @frozen
 class Advertise:
-    """The address that a host advertises. ``setting`` is the interface if the inventory names one, else the
-    address. ``why`` is the reason for the choice."""
+    """The address that a host advertises to the other hosts, with its interface.
+
+    - ``setting``: the value to configure: the interface if the inventory names one, or else the address.
+    - ``why``: the reason why this address was chosen.
+    """
 
     interface: str
     address: str

@@ -8,12 +8,15 @@ from overweave.remote.facts.between.report import Port
 
 @frozen
 class RequiredPort:
-    """A port that all other hosts have to reach.
+    """A port that a host needs, and that normally all other hosts have to reach.
 
-    It is needed on every host if ``everywhere``, else on those with the store or a manager. ``owners`` names
-    the processes that may hold it. ``matters`` says what breaks without it; if it is not ``vital``, nothing
-    does yet. ``local`` means that the program also listens on loopback. ``reached`` is False if only the host
-    itself uses the port.
+    - ``owners``: the names of the processes that may hold the port.
+    - ``matters``: a text that says what breaks without the port.
+    - ``everywhere``: true if every host needs it; false if only hosts with the cluster store or a swarm
+      manager do.
+    - ``vital``: false if nothing breaks yet without it.
+    - ``local``: whether the program also listens on loopback.
+    - ``reached``: false if only the host itself uses the port.
     """
 
     port: Port

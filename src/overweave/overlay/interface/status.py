@@ -14,8 +14,10 @@ from .lookup import backend_of
 class Membership:
     """A host's state in the control plane.
 
-    ``sees`` is how many other engines the host sees alive. ``role`` describes its part in the control plane,
-    and ``down`` what is wrong with that part, "" for nothing.
+    - ``registered``: whether the host's engine takes part in the control plane.
+    - ``sees``: the number of other engines that the host sees alive.
+    - ``role``: a description of the host's part in the control plane.
+    - ``down``: what is wrong with that part; empty if nothing is.
     """
 
     registered: bool
@@ -26,10 +28,13 @@ class Membership:
 
 @frozen
 class Words:
-    """The terms that `fab status` uses for a backend's control plane.
+    """The wording that `fab status` uses for a backend's control plane.
 
-    ``member``: a host that runs a part of the control plane. ``runs_it``: what such a host does, after
-    "none of these hosts". ``label`` precedes the summary. ``gossip``: the report has a line on it.
+    - ``noun``: the word for the control plane, such as "store".
+    - ``member``: the term for a host that runs a part of the control plane.
+    - ``runs_it``: what such a host does, as a phrase that follows "none of these hosts".
+    - ``label``: the text that precedes the control plane's summary.
+    - ``gossip``: whether the report has a line on the gossip between the engines.
     """
 
     noun: str = "control plane"

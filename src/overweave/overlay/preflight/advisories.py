@@ -26,9 +26,10 @@ MAX_VERSION = (sys.maxsize,)
 class Advisory:
     """A known fault or change of behaviour in some Docker versions.
 
-    Each range in ``versions`` gives the first affected version and the first unaffected one. The advisory
-    applies only if all conditions in ``where`` hold: those of `CONDITIONS`, or the backend's. ``seen`` is the
-    text that follows "Docker 1.2.3" in the finding.
+    - ``versions``: the affected ranges, each as the first affected version and the first unaffected one.
+    - ``where``: the names of the conditions that must all hold for the advisory to apply. They come from
+      `CONDITIONS` or from the backend.
+    - ``seen``: the text that follows "Docker 1.2.3" in the finding.
     """
 
     versions: tuple[tuple[Version, Version], ...]

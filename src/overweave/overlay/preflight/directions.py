@@ -16,10 +16,11 @@ MAX_NAMED_HOSTS = 5
 
 @frozen
 class DirectionGroup:
-    """A set of failing (source, target) directions that share one cause.
+    """A set of failing (source, target) directions between hosts that share one cause.
 
-    ``host`` is the host that they have in common, and ``peer`` is set for a single direction. ``one_way``
-    marks a single direction whose reverse works.
+    - ``host``: the host that the directions have in common.
+    - ``peer``: the other host if the group is a single direction; otherwise empty.
+    - ``one_way``: whether the group is a single direction whose reverse works.
     """
 
     directions: tuple[Direction, ...]

@@ -18,11 +18,16 @@ FIRST_WITH_NFTABLES = (29,)
 
 @frozen
 class SwarmBlockingSetting:
-    """An engine setting that prevents swarm mode.
+    """A Docker engine setting that prevents swarm mode.
 
-    ``key`` is its name in daemon.json and as a flag, with the values ``on`` and ``off``. ``flag`` matches a
-    flag that turns it on, and ``runs`` says whether a running engine has it. ``reloads`` is true if a reload
-    of the engine applies a change in daemon.json.
+    - ``key``: its name in daemon.json and as a command-line flag.
+    - ``title``: its name in messages.
+    - ``seen``: the text that reports it, such as "live-restore is on".
+    - ``on``: the value that turns it on.
+    - ``off``: the value that turns it off, as JSON text.
+    - ``flag``: a pattern that matches a flag that turns it on.
+    - ``runs``: a function that returns whether a running engine has the setting.
+    - ``reloads``: whether a reload of the engine applies a change in daemon.json.
     """
 
     key: str

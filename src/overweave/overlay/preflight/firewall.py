@@ -88,9 +88,13 @@ def find_flows_dropped_by_rules(facts: FleetFacts) -> frozenset[tuple[str, str, 
 
 @frozen
 class _RuleDrops:
-    """The needed packets that one rule of a host drops, or may drop.
+    """The needed packets that one firewall rule of a host drops, or may drop.
 
-    ``packets`` maps each to the host at its other end. ``own`` is this host's address.
+    - ``dropped``: the table, chain and rule that drop them.
+    - ``packets``: each packet, mapped to the host at its other end.
+    - ``certain``: false if the packets may also pass.
+    - ``outgoing``: whether this host sends the packets, rather than receives them.
+    - ``own``: this host's address.
     """
 
     host: str

@@ -32,7 +32,12 @@ from overweave.remote.steps import abbreviate_names
 
 @frozen
 class _DroppedPacket:
-    """A packet from or to ``peer`` that a rule of ``host`` drops."""
+    """A packet between two hosts that a firewall rule drops.
+
+    - ``host``: the host that has the rule.
+    - ``peer``: the other host, which the packet comes from or goes to.
+    - ``dropped``: the table, chain and rule that drop it.
+    """
 
     host: str
     peer: str

@@ -26,8 +26,8 @@ _LISTENING_SOCKETS_SCRIPT = 'grep -h " 0A " "/proc/$1/net/tcp" "/proc/$1/net/tcp
 class PlacedService:
     """A swarm service with the containers of its running tasks.
 
-    ``containers`` are by the name of the task, without those on nodes outside the fleet. ``listening`` are
-    the TCP ports that all of them have open.
+    - ``containers``: the containers, by task name. Those on nodes outside the fleet are left out.
+    - ``listening``: the TCP ports that all of these containers have open.
     """
 
     service: SwarmService

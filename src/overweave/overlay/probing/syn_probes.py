@@ -46,10 +46,12 @@ class SynRequest:
 
 @frozen
 class SynProbe:
-    """The result of one SYN probe.
+    """The result of probing a port with one TCP SYN packet.
 
-    ``answer`` is `OPEN`, `CLOSED` or "" for none. ``task`` is the one where it arrived, "" if none saw it.
-    It was sent from the address ``source``, and arrived from ``seen_as``.
+    - ``answer``: `OPEN` or `CLOSED`; empty if there was no answer.
+    - ``source``: the address from which the packet was sent.
+    - ``task``: the swarm task at which it arrived; empty if no task saw it.
+    - ``seen_as``: the source address that it had on arrival.
     """
 
     answer: str = ""

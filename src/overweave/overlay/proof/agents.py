@@ -56,8 +56,9 @@ _RESULT_PATTERNS = {
 class AgentReport(StagedReport):
     """The parsed output of the program that runs the connectivity checks on one host.
 
-    ``ports`` are the TCP and the UDP port on which it listens. ``results`` are keyed by the first word of
-    their line and the peer's number.
+    - ``ports``: the TCP and the UDP port on which the program listens; both 0 until it is ready.
+    - ``results``: the text of each result, keyed by the first word of its output line (the check) and the
+      peer's number.
     """
 
     ports: tuple[int, ...] = (0, 0)
@@ -133,8 +134,10 @@ class ProbeEndpoint:
 class AgentResults:
     """The results of the connectivity checks from all hosts.
 
-    ``lost`` says why hosts with Python could not take part. ``reached`` names, for each host, the targets
-    that answered although they must be unreachable.
+    - ``verdicts``: for each (source, target) pair of hosts, the verdict of each check.
+    - ``lost``: by host, why it could not take part although it has Python.
+    - ``no_python``: the hosts without Python.
+    - ``reached``: by host, the targets that answered although they must be unreachable.
     """
 
     verdicts: Mapping[DirectedPair, dict[str, Verdict]]

@@ -20,9 +20,10 @@ DEFAULT_CHECK_TIMEOUT = 3.0
 class Choice:
     """The options of a connectivity test: which checks run, and how.
 
-    ``names`` are the checks, out of `ALL_CHECK_NAMES`. ``timeout`` is how many seconds one check waits for an
-    answer. ``repeat`` is the number of runs, which must all pass. ``fresh`` tests between newly created
-    containers.
+    - ``names``: the checks to run, out of `ALL_CHECK_NAMES`.
+    - ``timeout``: how many seconds one check waits for an answer.
+    - ``repeat``: the number of runs, which must all pass.
+    - ``fresh``: whether to test between newly created containers.
     """
 
     names: tuple[str, ...] = ALL_CHECK_NAMES

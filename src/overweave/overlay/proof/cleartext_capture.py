@@ -37,14 +37,17 @@ GOSSIP_MESSAGE_TEXTS = {
 
 @frozen
 class ExpectedEncryption:
-    """How the packets of an overlay are said to be encrypted.
+    """The way in which an overlay's packets are supposed to be encrypted.
 
-    ``addresses`` are those of each host outside of a tunnel. ``vxlan`` is the UDP port of VXLAN. ``tunnel``
-    is the UDP port of WireGuard and ``interface`` its interface; 0 and "" if the engines encrypt with ESP.
+    Docker engines encrypt only the VXLAN packets of networks that are to be encrypted, so those of other
+    networks may be unencrypted. A WireGuard tunnel must encrypt them all. In both cases, the gossip between
+    engines counts as unencrypted traffic if others can read it: engines of a swarm encrypt it themselves,
+    engines with a cluster store don't.
 
-    Engines encrypt only the VXLAN packets of networks that are to be encrypted, so others may be in clear. A
-    tunnel must encrypt them all. The gossip counts in both cases if others can read it: engines of a swarm
-    encrypt it themselves, engines with a cluster store don't.
+    - ``addresses``: by host, its addresses outside any tunnel.
+    - ``vxlan``: the UDP port of VXLAN.
+    - ``tunnel``: the UDP port of WireGuard; 0 if the engines encrypt with ESP.
+    - ``interface``: WireGuard's interface; empty if the engines encrypt with ESP.
     """
 
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
@@ -62,10 +65,11 @@ class ExpectedEncryption:
 
 @dataclass
 class CaptureReport(StagedReport):
-    """The parsed output of `agent.probe.cleartext` on one host.
+    """The parsed output of `agent.probe.cleartext`, which watches for unencrypted packets on one host.
 
-    ``hosts`` has the other hosts' names by address. ``counts`` are the unencrypted and the encrypted packets
-    sent.
+    - ``hosts``: the other hosts' names, by address.
+    - ``counts``: the numbers of unencrypted and of encrypted packets that the host sent.
+    - ``seen``: descriptions of unencrypted packets.
     """
 
     hosts: Mapping[str, str]

@@ -50,10 +50,11 @@ class PairState(StrEnum):
 
 @frozen
 class Verdict:
-    """The result of one check of one directed pair.
+    """The result of one connectivity check from one host to another.
 
-    ``detail`` is what was measured or, if not ok, what went wrong. ``milliseconds`` is a round trip, and
-    ``loss`` a share from 0 to 1, where the check measures them.
+    - ``detail``: what was measured or, if the check failed, what went wrong.
+    - ``milliseconds``: the round-trip time; None if the check did not measure it.
+    - ``loss``: the share of lost packets, from 0 to 1; None if the check did not measure it.
     """
 
     ok: bool
@@ -66,8 +67,9 @@ class Verdict:
 class PairResult:
     """The results of the checks from the container on one host to the container on another.
 
-    ``checks`` are the verdicts of the overlay, and ``underlay`` those between the hosts, if they were
-    measured. ``wanted`` are the chosen checks of the overlay: one without a verdict has failed.
+    - ``checks``: the verdicts on the overlay, by name of the check.
+    - ``underlay``: the verdicts between the hosts themselves; empty if they were not measured.
+    - ``wanted``: the names of the chosen overlay checks. A chosen check without a verdict has failed.
     """
 
     source: str
@@ -117,11 +119,16 @@ class VxlanEvidence:
 
 @frozen
 class Cause:
-    """A diagnosed reason why pairs fail, with its fix.
+    """A diagnosed reason why pairs of hosts fail the connectivity test, with its fix.
 
-    ``rule`` is the name of one of the `rules`; ``where`` is a host, a pair or a group; ``issues`` are public
-    reports of the same fault. ``check`` names the finding of a lower layer that explains the pairs, if there
-    is one. ``host`` then has that fault, and ``effects`` are the symptoms that the pairs show.
+    - ``rule``: the name of the diagnosis rule, one of those in `rules`.
+    - ``where``: the affected host, pair or group.
+    - ``seen``: a description of what was observed.
+    - ``issues``: public reports of the same fault.
+    - ``pairs``: the (source, target) pairs of hosts that the cause explains.
+    - ``check``: the name of a lower layer's finding that explains these pairs; empty if there is none.
+    - ``host``: if ``check`` is set, the host that has that fault.
+    - ``effects``: if ``check`` is set, the symptoms that the pairs show.
     """
 
     rule: str
@@ -148,8 +155,12 @@ class Cause:
 
 @frozen
 class IsolationResult:
-    """An attempt to reach what must be out of reach: ``target`` is a container of another network, or a host
-    outside an internal network. ``reached`` is what answered, "" for nothing."""
+    """The result of an attempt to reach a target that must be unreachable.
+
+    - ``source``: the host on which the attempt was made.
+    - ``target``: a container of another network, or a host outside an internal network.
+    - ``reached``: what answered; empty if nothing did.
+    """
 
     source: str
     target: str
@@ -169,8 +180,12 @@ class OutsideReachResult:
 
 @frozen
 class EgressResult:
-    """The result of an outbound probe from a container on the host ``source`` to a ``target`` outside the
-    overlay. ``state`` is one of `EGRESS_STATES`, and ``detail`` says why it has not passed."""
+    """The result of an outbound probe from a container to a target outside the overlay.
+
+    - ``source``: the container's host.
+    - ``state``: the outcome, one of `EGRESS_STATES`.
+    - ``detail``: the reason if the probe has not passed.
+    """
 
     source: str
     target: str
@@ -187,8 +202,9 @@ class EncryptionTraffic:
     """The counts of unencrypted and encrypted packets that a host sent to the others while an encrypted
     overlay was tested.
 
-    Others on the path can read the ``clear`` packets; ``seen`` describes the first ones. ``problem`` says why
-    the counts prove nothing, and is empty if they do.
+    - ``clear``: the number of unencrypted packets, which others on the path can read.
+    - ``seen``: descriptions of the first unencrypted packets.
+    - ``problem``: the reason why the counts prove nothing; empty if they are valid.
     """
 
     clear: int = 0
@@ -208,18 +224,23 @@ class EncryptionTraffic:
 
 @frozen
 class Matrix:
-    """The result of a proof of one network: the verdicts of all directed pairs of hosts, and the causes of
-    failures.
+    """The result of one network's connectivity test: the verdicts of all directed pairs of hosts, and the
+    causes of failures.
 
-    ``between`` describes the containers of the pairs. ``left_out`` counts, for each check, the pairs that
-    a large fleet skips on purpose. ``without_perl`` are the hosts without Python: busybox checked their
-    pairs, and lacks some checks. ``outside`` are attempts to reach something beyond the network.
-
-    ``encryption`` names what encrypts the packets between the hosts, "" if the overlay is not said to be
-    encrypted or if that was not to be checked. ``traffic`` has what each host sent meanwhile.
-
-    ``closed`` are drained and paused nodes, with their availability. They are not among the ``hosts``.
-    Only a deployment measures ``egress``. ``vxlan_port`` is the UDP port at which the underlay was tried.
+    - ``evidence``: by host, the packets that its VXLAN device sent and received during the test.
+    - ``between``: a description of the containers between which the checks ran.
+    - ``left_out``: for each check, the number of pairs that a large fleet skips on purpose.
+    - ``isolation``: the attempts to reach targets that must be unreachable.
+    - ``without_perl``: the hosts without Python. Their pairs were checked with busybox, which lacks some
+      checks.
+    - ``outside``: the attempts to reach something beyond the network.
+    - ``encryption``: the name of the protocol that encrypts the packets between the hosts; empty if the
+      overlay is not supposed to be encrypted, or if that was not to be checked.
+    - ``traffic``: by host, the unencrypted and encrypted packets that it sent during the test.
+    - ``closed``: the drained and paused swarm nodes, with their availability. They are not among the
+      ``hosts``.
+    - ``egress``: the results of outbound probes, which only a deployment makes.
+    - ``vxlan_port``: the UDP port at which the underlay (the hosts' own network) was tested.
     """
 
     network: str

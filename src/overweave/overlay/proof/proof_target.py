@@ -42,14 +42,18 @@ MAX_ISOLATION_TARGETS = 5
 class ProofTarget:
     """The network under a connectivity test, and what the test needs to know about it.
 
-    ``mtu`` is the containers' MTU, and ``underlay_mtu`` what the underlay needs for it, 0 where that is not
-    measured. ``vteps`` are the hosts' advertised addresses. ``anchors`` names each host's idle container on
-    the network; ``images`` are for probe containers where there is none, and ``busybox`` is for pairs without
-    Python. ``avoid`` has the addresses that must not answer from the network, by name.
-
-    ``encryption`` is None if the network is not meant to be encrypted, or if that is not to be checked.
-    ``closed`` are the hosts of `Backend.drained`. ``transport`` says how packets travel, and ``listed`` that
-    `apply-networks` created the network.
+    - ``mtu``: the containers' MTU.
+    - ``vteps``: each host's advertised address.
+    - ``images``: by host, the image for a probe container, used where there is no anchor container.
+    - ``busybox``: the image that checks pairs of hosts without Python.
+    - ``anchors``: by host, the name of its idle anchor container on the network.
+    - ``avoid``: the addresses that must not answer from the network, by name.
+    - ``underlay_mtu``: the MTU that the hosts' own network needs for ``mtu``; 0 where that is not measured.
+    - ``encryption``: the expected encryption; None if the network is not meant to be encrypted, or if that is
+      not to be checked.
+    - ``closed``: the drained and paused hosts, from `Backend.drained`.
+    - ``transport``: how packets travel between the hosts.
+    - ``listed``: whether `apply-networks` created the network.
     """
 
     network: str

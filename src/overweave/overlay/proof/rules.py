@@ -18,12 +18,17 @@ from .matrix import ESP, WIREGUARD
 
 @frozen
 class Rule:
-    """A rule of diagnosis: it gives a cause and a fix for the pairs that show all ``signs`` and none of
-    ``but``.
+    """A diagnosis rule, which gives a cause and a fix for the pairs of hosts that show certain symptoms.
 
-    ``seen`` and ``fix`` may hold ``{a}``, ``{b}`` (hosts, or the host and "the others"), ``{at_a}``,
-    ``{at_b}`` (their underlay addresses), ``{vxlan}``, ``{tunnel}`` (ports), ``{why}`` and ``{largest}``. If
-    ``warns`` is set, the rule applies to pairs that passed.
+    The texts ``seen`` and ``fix`` may hold placeholders. ``{a}`` and ``{b}`` are two hosts, or one host and
+    "the others", and ``{at_a}`` and ``{at_b}`` are their underlay addresses. ``{vxlan}`` and ``{tunnel}`` are
+    ports. ``{why}`` says why a host took no part, and ``{largest}`` how large a packet the underlay carries.
+
+    - ``signs``: the symptoms that a pair must all show.
+    - ``seen``: the text that describes the cause.
+    - ``but``: symptoms of which a pair must show none.
+    - ``issues``: public reports of the same fault.
+    - ``warns``: whether the rule applies to pairs that passed.
     """
 
     name: str

@@ -34,15 +34,22 @@ IN_TUNNEL = "in tunnel"
 
 @frozen
 class DiagnosisContext:
-    """The observations, other than verdicts, that the diagnosis of failed pairs uses.
+    """The observations, other than verdicts, that are used to diagnose why pairs of hosts fail the
+    connectivity test.
 
-    ``vteps``: the hosts' underlay addresses. ``fdb``: the VTEP to which a host sends packets for another
-    one's container; empty for none, missing if unknown. ``unknown``: pairs whose source had no neighbour
-    entry for the target's container after the checks. ``unseen``: the hosts that a host's engine does not see
-    in the gossip. ``lost``: why a host took no part. ``down``: hosts whose VXLAN device is down. ``largest``:
-    bytes of the largest packet that passes the underlay, if that is not enough. ``vxlan``: the UDP port of
-    VXLAN. ``foreign``: no deployment has made the network, so `network:` in the inventory is not about it.
-    ``tunnel``: the UDP port of the tunnel that all pairs use, 0 for none.
+    - ``vteps``: each host's underlay address.
+    - ``fdb``: for each (source, target) pair, the VTEP to which the source sends packets for the target's
+      container; empty if there is none, and missing if unknown.
+    - ``unknown``: the pairs whose source had no neighbour entry for the target's container after the checks.
+    - ``unseen``: by host, the hosts that its engine does not see in the gossip.
+    - ``lost``: by host, why it took no part in the test.
+    - ``down``: the hosts whose VXLAN device is down.
+    - ``largest``: by pair, the size in bytes of the largest packet that passes the underlay, if that is not
+      enough.
+    - ``vxlan``: the UDP port of VXLAN.
+    - ``foreign``: true if no deployment created the network, so that `network:` in the inventory is not about
+      it.
+    - ``tunnel``: the UDP port of the WireGuard tunnel that all pairs use; 0 without a tunnel.
     """
 
     vteps: Mapping[str, str]

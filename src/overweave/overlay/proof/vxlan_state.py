@@ -49,7 +49,12 @@ def gather_namespaces(
 
 @frozen
 class VxlanSnapshots:
-    """The network's namespace on each host, ``before`` the checks and ``after`` them."""
+    """The state of an overlay's network namespace on each host, before and after the connectivity checks.
+
+    - ``place``: the network under test.
+    - ``endpoints``: by host, the container from which it makes its checks.
+    - ``before``, ``after``: the two states of the namespace, by host.
+    """
 
     place: ProofTarget
     endpoints: Mapping[str, ProbeEndpoint]

@@ -28,10 +28,11 @@ Pair = tuple[str, str]
 
 @frozen
 class TunnelTopology:
-    """The peers and relays of all hosts in the tunnel.
+    """The peers and relays of all hosts in the WireGuard tunnel.
 
-    ``entries`` has the WireGuard peers that each host is to have. ``relayed`` has the host that relays
-    between two others, and ``cut_off`` the pairs that have neither a direct path nor a relay.
+    - ``entries``: by host, the WireGuard peers that it is to have.
+    - ``relayed``: for each relayed pair of hosts, the third host that relays between them.
+    - ``cut_off``: the pairs that have neither a direct path nor a relay.
     """
 
     entries: Mapping[str, tuple[PeerEntry, ...]]

@@ -52,10 +52,15 @@ class Event:
 
 @frozen
 class Sample:
-    """One update from a watched host.
+    """One update from a host that `fab watch` follows.
 
-    A host's ``state``, or the ``problem`` that it has none; with neither, its first one is yet to come.
-    ``history`` is what happened while nobody watched.
+    With neither a ``state`` nor a ``problem``, the host's first result is yet to come.
+
+    - ``source``: whether the results come from the host's installed monitor or from probes that `fab watch`
+      runs.
+    - ``state``: the host's probe results; None if it has none.
+    - ``problem``: what prevents the host from having results; empty if nothing does.
+    - ``history``: the events that happened while nobody watched.
     """
 
     host: str
@@ -68,8 +73,15 @@ class Sample:
 
 @frozen
 class WatchedHost:
-    """One host's row in the `fab watch` display: its latest probe results (``state``), or the ``problem``
-    that prevents them, or neither before its first result."""
+    """One host's row in the `fab watch` display.
+
+    Before the host's first result, it has neither a ``state`` nor a ``problem``.
+
+    - ``source``: whether the results come from the host's installed monitor or from probes that `fab watch`
+      runs.
+    - ``state``: the host's latest probe results; None if it has none.
+    - ``problem``: what prevents the host from having results; empty if nothing does.
+    """
 
     name: str
     source: SampleSource | None = None

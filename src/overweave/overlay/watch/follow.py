@@ -39,10 +39,10 @@ Connect = Callable[[Fleet], contextlib.AbstractContextManager[Session]]
 
 
 class FleetWatcher:
-    """Follows all hosts in threads, and combines their samples into a view of the fleet.
+    """Follows all hosts in threads, and combines their updates into a view of the fleet.
 
-    ``connect`` opens new connections to hosts that the session has lost. The last ``seconds`` of the
-    monitors' journals are read.
+    - ``connect``: a function that opens new connections to hosts that the session has lost.
+    - ``seconds``: how far back to read the journals of the hosts' monitor services.
     """
 
     def __init__(self, session: Session, connect: Connect, seconds: float) -> None:

@@ -25,9 +25,11 @@ class RunningContainer:
 class Done:
     """The progress of applying a plan: the completed steps, and what is still to be committed or restarted.
 
-    ``islands`` are the groups into which the gossip was split, if it was; they have been merged. ``ran`` has,
-    by host and name, the containers that ran when the engine restarted, until they run again. ``uncommitted``
-    are the hosts whose changes can still be rolled back.
+    - ``islands``: the groups into which the gossip between engines was split, and which have been merged
+      since; empty if it was not split.
+    - ``uncommitted``: the hosts whose changes can still be rolled back.
+    - ``ran``: the containers that were running when their engine restarted, by host and name. Each stays here
+      until it runs again.
     """
 
     steps: list[Step] = field(default_factory=list)

@@ -29,8 +29,11 @@ def record_api_call(record: Recorder, host: str, description: str) -> Iterator[N
 
 
 class StoreErrorResponse(Exception):
-    """A store answered with an error. ``code`` is Consul's HTTP status or etcd's own code, and ``index`` is
-    etcd's; each 0 if unknown."""
+    """An error with which a cluster store (Consul or etcd) answered a request.
+
+    - ``code``: Consul's HTTP status, or etcd's own error code; 0 if unknown.
+    - ``index``: the index that etcd reported with the error; 0 if unknown.
+    """
 
     def __init__(self, message: str, code: int = 0, index: int = 0) -> None:
         super().__init__(message)

@@ -76,8 +76,10 @@ class _IsolatedConsulClient(consul.Consul):  # type: ignore[misc]
 class ConsulHttp:
     """A client of Consul's HTTP API over a stream.
 
-    ``where`` names the store in errors, as in ``Consul on host1``. ``token`` returns the token for the
-    next call. ``logs`` is the command that shows the store's log.
+    - ``where``: the store's name in error messages, such as ``Consul on host1``.
+    - ``record``: a function that is told of each API call.
+    - ``token``: a function that returns the token for the next call, or None if there is none.
+    - ``logs``: the command that shows the store's log.
     """
 
     def __init__(

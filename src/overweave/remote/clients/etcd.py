@@ -24,10 +24,11 @@ Fields = Mapping[str, str] | None
 class EtcdHttp:
     """A client of etcd's v2 HTTP API over a stream.
 
-    ``where`` names the store in errors, as in ``etcd on host1``. ``logs`` is the command that shows its
-    log.
+    All reads need a quorum. Returned keys have no slash at either end, even if the request had one.
 
-    All reads need a quorum. Keys have no slash at either end, even if the request had one.
+    - ``where``: the store's name in error messages, such as ``etcd on host1``.
+    - ``record``: a function that is told of each API call.
+    - ``logs``: the command that shows the store's log.
     """
 
     def __init__(

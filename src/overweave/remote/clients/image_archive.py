@@ -26,8 +26,9 @@ ARCHIVE_READ_ERRORS = (OSError, EOFError, tarfile.TarError, *PARSE_ERRORS)
 class ArchiveFormat(Enum):
     """The format of an image archive.
 
-    ``SAVED`` is the output of ``docker save``, ``LAYOUT`` an image layout of the OCI, and ``TREE`` a root
-    file system.
+    - ``SAVED``: the output of ``docker save``.
+    - ``LAYOUT``: an OCI image layout.
+    - ``TREE``: a root file system.
     """
 
     SAVED = auto()

@@ -23,8 +23,12 @@ Files = Mapping[str, tarfile.TarInfo]
 
 @frozen
 class Manifest:
-    """An image for one ``architecture``, "" if the layout does not say for which. ``layers`` and ``config``
-    are digests."""
+    """The manifest of one architecture's image in an OCI image layout.
+
+    - ``architecture``: the image's CPU architecture; empty if the layout does not name it.
+    - ``config``: the digest of the image's configuration.
+    - ``layers``: the digests of its layers.
+    """
 
     architecture: str
     config: str

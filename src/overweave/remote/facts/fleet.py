@@ -30,10 +30,11 @@ from .store.local_overlays import LocalOverlayState
 class StoreFacts:
     """The state of the cluster store (Consul or etcd).
 
-    ``nodes`` are the engines registered in it, as ``address:port``. ``networks`` and ``endpoints`` are the
-    IDs that Docker has stored there, None if they were not requested. ``admits`` means that the store knows
-    the ACL tokens of agents and engines, and ``refuses`` that it rejects this run's token. ``members``, only
-    for etcd, has each server's peer address by its name.
+    - ``nodes``: the Docker engines that are registered in the store, as ``address:port``.
+    - ``networks``, ``endpoints``: the IDs that Docker has stored there; None if they were not requested.
+    - ``admits``: whether the store knows the ACL tokens of Consul agents and Docker engines.
+    - ``refuses``: whether the store rejects this run's token.
+    - ``members``: each etcd server's peer address, by server name; empty for Consul.
     """
 
     leader: str
@@ -49,10 +50,10 @@ class StoreFacts:
 class TunnelSurvey:
     """The result of checking whether the hosts can set up a planned WireGuard tunnel.
 
-    ``reached`` has the HOST:PORT at which the first of two hosts reached the second one's tunnel port.
-    ``unmeasured`` says why hosts did not take part. ``uninstallable`` has the package manager's error for
-    each host that can't get the tunnel's packages. ``unresolved`` has the endpoint names that a host can't
-    look up.
+    - ``reached``: for each pair of hosts, the HOST:PORT at which the first reached the second's tunnel port.
+    - ``unmeasured``: for each host that did not take part in the check, the reason.
+    - ``uninstallable``: for each host that can't get the tunnel's packages, the package manager's error.
+    - ``unresolved``: the names of WireGuard endpoints that a host can't look up, by host.
     """
 
     reached: Mapping[tuple[str, str], str]

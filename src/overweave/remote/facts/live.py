@@ -47,10 +47,15 @@ what its unit has logged since the engine last stopped cleanly."""
 class HostLive:
     """A snapshot of one host's container attachments, network namespaces and Docker log.
 
-    ``attachments`` is None if the engine does not answer. ``host`` is the host's own namespace. ``docker``
-    has the namespaces in Docker's folder by name, and ``named`` those under `NAMED_NETNS_GLOB` by path.
-    ``inspected`` has the endpoints of the containers that were inspected by name. ``peers``, only in a swarm,
-    has the addresses that the engine sees in each network's gossip, by network ID.
+    - ``attachments``: the connections of containers to networks; None if the engine does not answer.
+    - ``host``: the host's own network namespace.
+    - ``docker``: the namespaces in Docker's folder, by name.
+    - ``named``: the namespaces under `NAMED_NETNS_GLOB`, by path.
+    - ``journal``: the end of the engine's log.
+    - ``inspected``: the endpoint IDs of the containers that were inspected by name. In a swarm, the IDs of
+      the engine's own endpoints.
+    - ``peers``: the addresses that the engine sees in each network's gossip, by network ID; empty outside a
+      swarm.
     """
 
     attachments: tuple[Attachment, ...] | None
@@ -67,10 +72,11 @@ class Live:
     """A snapshot of the running overlay: every host's containers and namespaces, and the networks and
     endpoints that the cluster has recorded.
 
-    ``facts`` are those that `fab status` needs. ``records`` is None if the store does not answer. ``chosen``
-    has the addresses that a deployment would now make the engines advertise. ``assigned``, only in a swarm,
-    has the addresses that its managers assigned, by network ID. ``aliases``, only for `fab doctor`, has the
-    DNS aliases of Compose's containers, by endpoint ID.
+    - ``facts``: the general facts about the hosts, as `fab status` needs them.
+    - ``records``: the cluster's shared state; None if the cluster store does not answer.
+    - ``chosen``: the addresses that a deployment would now make the engines advertise.
+    - ``assigned``: the addresses that the swarm's managers assigned, by network ID; empty outside a swarm.
+    - ``aliases``: the DNS aliases of Compose's containers, by endpoint ID; gathered only for `fab doctor`.
     """
 
     facts: FleetFacts

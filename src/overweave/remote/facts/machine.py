@@ -31,11 +31,12 @@ WIREGUARD_LINK_KIND = {"wg": "type wireguard"}
 
 @frozen
 class ClockReading:
-    """A measurement of a host's clock.
+    """A measurement of a host's clock against this machine's monotonic clock.
 
-    ``ahead`` is the host's clock minus this machine's monotonic clock, in seconds. The monotonic clock starts
-    at any value, so only the difference of two readings has a meaning. ``give`` is the uncertainty in
-    seconds, either way.
+    The monotonic clock starts at any value, so only the difference of two readings has a meaning.
+
+    - ``ahead``: the host's clock minus the monotonic clock, in seconds.
+    - ``give``: the measurement's uncertainty in seconds, in either direction.
     """
 
     ahead: float
@@ -58,8 +59,13 @@ class Machine:
     """A host's kernel, firewall, disks, clock, DNS, units and routing, which only the checks before a
     deployment need.
 
-    ``clock`` is None if the host's time can't be read. ``no_wireguard`` says why its kernel refuses a
-    WireGuard link; "" if it does not, or was not asked.
+    - ``clock``: a measurement of the host's clock; None if its time can't be read.
+    - ``names``: the facts about DNS.
+    - ``lacks_textfile_folder``: whether the folder for the monitor's metrics file is missing.
+    - ``lacks_rules_in``: the parts of the firewall that have lost rules which Overweave added.
+    - ``reload``: the facts that decide whether a reload of firewalld deletes Docker's rules.
+    - ``no_wireguard``: the reason why the kernel refuses a WireGuard link; "" if it does not refuse, or was
+      not asked.
     """
 
     kernel: Kernel

@@ -25,9 +25,11 @@ use the second."""
 class NeededSubnet:
     """A subnet that a host must be able to reach.
 
-    ``why`` says who needs it. ``common`` is true if all hosts need it, such as the network that ssh comes
-    from, or the network of the other hosts. ``wide`` is true for a route to a whole private range, in which a
-    company may have a few hosts or none.
+    - ``why``: a description of who needs the subnet.
+    - ``common``: whether all hosts need it, like the network that ssh comes from, or the network of the other
+      hosts.
+    - ``wide``: whether it comes from a route to a whole private range, in which a company may have a few
+      hosts or none.
     """
 
     subnet: IPv4Network

@@ -21,9 +21,13 @@ their rule."""
 
 @frozen
 class PacketDrop:
-    """A packet that is dropped. ``chain`` is the one at the hook, and ``rule`` is None if the chain's policy
-    drops the packet. ``certain`` is False if the packet may also pass, because something about the rules is
-    unknown. ``path`` has the chains that the packet went through, in order."""
+    """The place in a firewall where a packet is dropped.
+
+    - ``chain``: the chain at the netfilter hook, by which the packet entered.
+    - ``rule``: the rule that drops the packet; None if the chain's policy does.
+    - ``certain``: False if the packet may also pass, because something about the rules is unknown.
+    - ``path``: the chains that the packet went through, in order.
+    """
 
     table: Table
     chain: Chain

@@ -46,10 +46,11 @@ MANUAL_REMEDY_PREFIXES = ("see ", "remove ")
 
 @frozen
 class _RuleSpec:
-    """The packets that one new rule accepts or drops.
+    """The packets that one new firewall rule accepts or drops.
 
-    Without ``ports``, the rule matches all traffic on the tunnel's interface. ``others`` are the peers'
-    addresses; if it is empty, any address matches.
+    - ``ports``: the ports to match; if empty, the rule matches all traffic on the WireGuard tunnel's
+      interface.
+    - ``others``: the peers' addresses to match; if empty, any address matches.
     """
 
     protocol: str = ""

@@ -39,11 +39,15 @@ ADDRESS_FIELDS = (PacketField.SOURCE, PacketField.DESTINATION)
 
 @frozen
 class Packet:
-    """The first packet of a connection. It comes in on ``interface``, or leaves there if it is
-    ``outgoing``. With ``established`` it is a later one. ``source_port`` is 0 for any free port.
+    """A packet against which firewall rules are evaluated, by default the first of a connection.
 
-    A packet that the host forwards leaves by ``forwarded_to``. With ``dnat``, the engine has replaced its
-    destination; an unspecified one (0.0.0.0) is not known.
+    - ``port``: the destination port.
+    - ``interface``: the interface on which the packet comes in, or by which it leaves if it is ``outgoing``.
+    - ``established``: whether it is a later packet of the connection.
+    - ``source_port``: the source port; 0 for any free port.
+    - ``forwarded_to``: the interface by which the packet leaves if the host forwards it; otherwise "".
+    - ``dnat``: whether the Docker engine has replaced the destination. A destination of 0.0.0.0 then means
+      that it is unknown.
     """
 
     protocol: str
@@ -74,10 +78,12 @@ class Packet:
 
 @frozen
 class Condition:
-    """A rule's test of one packet field, ``what``.
+    """A firewall rule's test of whether one packet field has one of the given values.
 
-    The test passes if the field is in one of ``spans`` or ``names``. A name that ends in ``*`` matches by
-    prefix. ``partial`` is true if the rule has more values, which are unknown.
+    - ``what``: the packet field that is tested.
+    - ``spans``: the numeric ranges that match, for addresses and ports.
+    - ``names``: the names that match. A name that ends in ``*`` matches by prefix.
+    - ``partial``: whether the rule has more values, which are unknown.
     """
 
     what: PacketField
@@ -157,9 +163,11 @@ class RuleAction(StrEnum):
 
 @frozen
 class Rule:
-    """A firewall rule: its conditions, and the action ``act`` for packets that satisfy them all.
+    """A firewall rule, with its conditions and its action.
 
-    ``text`` is the rule as its tool prints it. ``target`` is the chain of a jump or goto.
+    - ``text``: the rule as its firewall tool prints it.
+    - ``act``: the action for packets that satisfy all conditions.
+    - ``target``: the chain to which a jump or goto leads.
     """
 
     text: str
@@ -172,8 +180,9 @@ class Rule:
 class Chain:
     """A named sequence of firewall rules.
 
-    ``hook`` is "" for a chain that packets enter only by a jump. Otherwise ``policy`` says what happens to
-    a packet at the end of the chain.
+    - ``hook``: the netfilter hook at which packets enter the chain; "" if they enter only by a jump.
+    - ``policy``: the action for a packet that reaches the end of the chain. It applies only to a chain with a
+      hook.
     """
 
     name: str

@@ -23,8 +23,9 @@ DEFAULT_KEY_FILES = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
 class OrderedKeyAgent(paramiko.Agent):
     """A client of ssh-agent that offers the keys configured for a host first.
 
-    ``files`` are the host's key files, or none for the default files. With ``only``, no other keys are
-    offered. ``address`` is the value of ssh's `IdentityAgent`.
+    - ``files``: the key files configured for the host; if empty, the default key files are used.
+    - ``only``: whether to offer no keys other than these.
+    - ``address``: the agent's socket, as given by ssh's `IdentityAgent`.
     """
 
     def __init__(self, files: Sequence[str], *, only: bool, address: str = DEFAULT_AGENT_SOCKET) -> None:

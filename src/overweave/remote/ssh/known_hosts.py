@@ -26,8 +26,13 @@ _READ_LOCK = threading.Lock()
 
 @frozen
 class KnownHostsEntry:
-    """One line of a known_hosts file. ``marker`` is `CA`, `REVOKED` or "". ``kind`` is the key type, and
-    ``key`` is in ssh's wire format."""
+    """One line of a known_hosts file.
+
+    - ``marker``: the line's marker, `CA` or `REVOKED`; "" if it has none.
+    - ``hosts``: the comma-separated host patterns, or a hashed host name.
+    - ``kind``: the key type.
+    - ``key``: the public key in ssh's wire format.
+    """
 
     file: Path
     line: int

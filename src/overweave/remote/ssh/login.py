@@ -29,8 +29,11 @@ PROMPT_TIMEOUT_SECONDS = 300
 
 
 class NeedsAgent(paramiko.AuthenticationException):
-    """No key was accepted, and the key in ``file`` could not be tried without ssh-agent. It has a passphrase
-    if ``locked`` is true, and is a FIDO key otherwise."""
+    """An ssh login failure in which no key was accepted, and one key could not be tried without ssh-agent.
+
+    - ``file``: the file of the key that was not tried.
+    - ``locked``: True if that key has a passphrase, False if it is a FIDO key.
+    """
 
     def __init__(self, file: Path, *, locked: bool) -> None:
         super().__init__(str(file))
@@ -44,7 +47,8 @@ class WrongAnswer(paramiko.AuthenticationException):
 class MultiFactorClient(paramiko.SSHClient):
     """An ssh client that also logs in with certificates and with several authentication methods in a row.
 
-    ``certificates`` are the files of ssh's `CertificateFile`. Set ``prompts`` before each login.
+    - ``certificates``: the files named by ssh's `CertificateFile`.
+    - ``prompts``: the object that answers password and second-factor prompts. Set it before each login.
     """
 
     _agent: OrderedKeyAgent
@@ -211,9 +215,10 @@ def _skip_wire_strings(blob: bytes, count: int) -> bytes:
 class Connection(fabric.Connection):  # type: ignore[misc]
     """A Fabric connection that logs in and runs a ProxyCommand as ssh does.
 
-    The caller sets ``gateway``, because Fabric visits jump hosts in another order than ssh.
-
-    A ``kept`` connection stays until the program ends. It is ``reused`` once a second caller has got it.
+    - ``gateway``: the connection to the jump host, or the ProxyCommand. The caller sets it, because Fabric
+      visits jump hosts in another order than ssh.
+    - ``kept``: whether the connection stays open until the program ends.
+    - ``reused``: whether a second caller has been given this kept connection.
     """
 
     kept = reused = False

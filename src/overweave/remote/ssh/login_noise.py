@@ -34,10 +34,11 @@ def split_at_mark(data: bytes, mark: str) -> tuple[bytes, bytes | None]:
 
 
 class NoiseSkippingStream:
-    """A socket-like wrapper of an ssh channel that discards the login shell's greeting, which is all output
-    up to the marker line ``mark``.
+    """A socket-like wrapper of an ssh channel that discards the login shell's greeting.
 
-    If the marker does not come, reading or writing raises the error that ``without`` builds from that output.
+    - ``mark``: the marker line. All output up to it counts as the greeting.
+    - ``without``: a function that builds an error from that output. Reading or writing raises this error if
+      the marker does not come.
     """
 
     def __init__(

@@ -28,11 +28,12 @@ class Queued(Exception):
 
 
 class LoginPrompts:
-    """Answers the password and second-factor prompts of one ssh login. ``who`` labels each prompt, as in
-    ``ops@web1``. ``batch`` is ssh's `BatchMode`.
+    """Answers the password and second-factor prompts of one ssh login.
 
-    ``remembered`` has the answers of an earlier login to this host, which are tried first. They are removed
-    if the host refuses them, and each answer that the host accepts is added.
+    - ``who``: the label of each prompt, as in ``ops@web1``.
+    - ``remembered``: the answers of an earlier login to this host, which are tried first. They are removed if
+      the host refuses them, and each answer that the host accepts is added.
+    - ``batch``: whether ssh's `BatchMode` is on.
     """
 
     def __init__(self, who: str, remembered: dict[str, Secret], cancel: CancelFlag, *, batch: bool) -> None:

@@ -38,7 +38,11 @@ class Dropped(paramiko.SSHException):
 
 
 class NotOpened(paramiko.ChannelException):
-    """The server refused a channel. ``code`` is the kind of reason, and ``text`` the server's words."""
+    """The ssh server refused to open a channel.
+
+    - ``code``: ssh's reason code.
+    - ``text``: the server's error message.
+    """
 
     def __str__(self) -> str:
         return str(self.text)

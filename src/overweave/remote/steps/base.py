@@ -16,8 +16,12 @@ from .context import StepContext
 
 @frozen
 class BaseStep(ABC):
-    """One action of a plan, with its ``host`` and the reason ``why`` it is needed. A ``destructive`` step
-    loses data or state."""
+    """One action in a plan of changes to the hosts.
+
+    - ``host``: the name of the host on which the step runs.
+    - ``why``: the reason why the step is needed.
+    - ``destructive``: whether the step loses data or state.
+    """
 
     host: str
     why: str

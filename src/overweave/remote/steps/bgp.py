@@ -73,10 +73,15 @@ class RemoveBird(RemovePackages):
 
 @frozen
 class RunBgp(FileStep):
-    """Start or reload the BIRD daemon that announces a host's container subnets (``slices``), and wait for a
-    BGP session in each IP family of the ``routers``.
+    """Start or reload the BIRD daemon that announces a host's container subnets, and wait for a BGP session
+    in each IP family of the routers.
 
-    Sessions whose settings stay the same go on. ``there`` means that the host has our BIRD already.
+    Sessions whose settings stay the same are not interrupted.
+
+    - ``config``: the text of BIRD's configuration.
+    - ``slices``: the container subnets to announce.
+    - ``routers``: the routers to which they are announced.
+    - ``there``: whether the host already has Overweave's BIRD service.
     """
 
     config: Secret = field(repr=False)

@@ -41,8 +41,11 @@ FORGET_SECONDS = 30.0
 
 @frozen
 class AwaitAgent(QuorumChange):
-    """Wait until a host's Consul agent has joined the cluster. With ``votes``, also wait until it is a raft
-    voter and has caught up with the servers on the hosts ``others``."""
+    """Wait until a host's Consul agent has joined the cluster.
+
+    - ``others``: the hosts of the other Consul servers.
+    - ``votes``: whether to also wait until the agent is a raft voter and has caught up with those servers.
+    """
 
     others: tuple[str, ...] = ()
     votes: bool = False
@@ -81,10 +84,12 @@ class AwaitAgent(QuorumChange):
 
 @frozen
 class RetireServer(QuorumChange):
-    """Make a host's server leave the quorum, stop it, and delete its copy of the store.
+    """Make a host's Consul server leave the quorum, stop it, and delete its copy of the store.
 
-    ``id`` is its id in raft, "" if raft does not know it. ``name`` is its agent's. ``others`` are hosts with
-    servers that stay.
+    - ``id``: the server's raft ID; "" if raft does not know the server.
+    - ``name``: the name of its Consul agent.
+    - ``others``: the hosts of the remaining servers.
+    - ``run_as``: how Consul runs, as a container or as a systemd service.
     """
 
     id: str
@@ -120,8 +125,12 @@ class RetireServer(QuorumChange):
 
 @frozen
 class RemovePeer(RemoveServer):
-    """Remove a server from the quorum whose host is gone. ``id`` is its id in raft, ``name`` its agent's, ""
-    if unknown. ``host`` has a server that stays."""
+    """Remove a Consul server from the quorum after its host is gone.
+
+    - ``id``: the lost server's raft ID.
+    - ``name``: the name of its Consul agent; "" if unknown.
+    - ``host``: a remaining server's host, through which the request is sent.
+    """
 
     def run(self, context: StepContext) -> None:
         """Force the lost server out of Consul's raft configuration and gossip."""
@@ -145,8 +154,12 @@ class ForgetQuorum(QuorumChange, StopsStore):
 
 @frozen
 class RecoverQuorum(QuorumChange, StopsStore):
-    """Make a server that has lost its quorum the only voter. ``id`` is its id in raft, and ``address``
-    includes the port."""
+    """Restart a Consul server that has lost its quorum as the only voter.
+
+    - ``id``: the server's raft ID.
+    - ``address``: its raft address, including the port.
+    - ``run_as``: how Consul runs, as a container or as a systemd service.
+    """
 
     id: str
     address: str
@@ -191,8 +204,12 @@ class CheckVersion(HostStep):
 
 @frozen
 class ForgetAgent(Removal):
-    """Remove the agent of a host that is gone from the store's gossip and catalog. ``host`` is any that runs
-    the store. ``server`` is the agent's id in raft, "" if it has none: it is removed from there first."""
+    """Remove a lost host's Consul agent from Consul's gossip and catalog.
+
+    - ``host``: any host that still runs Consul.
+    - ``agent``: the name of the agent to remove.
+    - ``server``: the agent's raft ID, by which it is first removed from raft; "" if it has none.
+    """
 
     agent: str
     server: str = ""

@@ -32,8 +32,12 @@ MISSING_PROGRAM_ERROR = "executable file not found"
 
 @frozen
 class RunContainer(HostStep):
-    """Create a container and start it. ``replace`` removes the container that has its name, but no volumes.
-    ``new_volumes`` are those that this creates."""
+    """Create a container and start it.
+
+    - ``spec``: the container's configuration for Docker's API.
+    - ``replace``: whether to first remove the existing container of that name. Its volumes are kept.
+    - ``new_volumes``: the volumes that this step creates.
+    """
 
     name: str
     spec: Mapping[str, Any] = field(repr=False)
@@ -135,7 +139,13 @@ class StopContainers(MoveStep):
 @frozen
 class RewireContainer(MoveStep):
     """Disconnect a stopped container from networks that its engine may no longer know, and connect it to
-    others, all by name. ``join`` has the settings on each, as in ``EndpointConfig``."""
+    other networks.
+
+    - ``container``: the container's name.
+    - ``leave``: the names of the networks to disconnect it from.
+    - ``join``: the networks to connect it to, by name, each with its settings as in Docker's
+      ``EndpointConfig``.
+    """
 
     container: str
     leave: tuple[str, ...]

@@ -170,10 +170,14 @@ def _make_disconnect_record(network: str, container: str) -> UndoRecord:
 
 @frozen
 class DisconnectEndpoint(Repair):
-    """Remove the record of an endpoint that no host has, and release its address.
+    """Remove the cluster store's record of an endpoint that no host has, and release its address.
 
-    ``host`` is any whose engine has no container of that name. ``network`` is an id. ``gone`` is the address
-    of the endpoint's own engine, if that could not be asked and no other engine knows it.
+    - ``host``: the host that sends the request. It may be any whose engine has no container with the
+      endpoint's name.
+    - ``endpoint``, ``name``: the endpoint's ID and name.
+    - ``network``: the network's ID.
+    - ``gone``: the address of the endpoint's own engine, if that engine could not be asked and no other
+      engine knows it; otherwise "".
     """
 
     endpoint: str
@@ -252,11 +256,14 @@ class HoldAddresses(Repair):
 
 @frozen
 class RejoinNetwork(HostStep):
-    """Disconnect a running container and connect it again, with another address. Its connections end.
+    """Disconnect a running container from a network and connect it again, with another address. Its open
+    connections end.
 
-    ``network`` is an id. ``keep`` reserves its old address, which another container has, too: otherwise the
-    engine would give it out next. ``endpoint`` is the container's present one: if that has changed, somebody
-    else has reconnected the container, and nothing is done.
+    - ``network``: the network's ID.
+    - ``keep``: the step that reserves the old address, which another container has, too, and which the engine
+      would otherwise give out next; None to reserve nothing.
+    - ``endpoint``: the ID of the container's present endpoint. If that has changed, somebody else has
+      reconnected the container, and nothing is done. "" skips this check.
     """
 
     container: str

@@ -46,12 +46,15 @@ docker rmi {0} > /dev/null
 
 @frozen
 class RestartEngine(HostStep):
-    """Reload systemd and restart the engine. The running containers in ``stops`` stop with it and start again
-    after that, except for those that this ``deletes``. ``same``: the engine's configuration does not change,
-    so an undo only has to start the containers.
+    """Reload systemd and restart the Docker engine.
 
-    ``former`` is its address in the gossip if it gets another one. It then stays down until the engines in
-    ``peers``, which has their addresses by host, have forgotten it.
+    - ``stops``: the running containers that stop with the engine and start again afterwards.
+    - ``same``: whether the engine's configuration stays the same, so that a rollback only has to start the
+      containers.
+    - ``deletes``: the containers that are deleted when they stop, and so do not start again.
+    - ``former``: the engine's old gossip address if it gets a new one; otherwise "". If set, the engine stays
+      down until the other engines have forgotten that address.
+    - ``peers``: the addresses of those other engines, by host.
     """
 
     stops: tuple[str, ...] = ()
@@ -134,10 +137,12 @@ class UpgradeEngine(HostStep):
 
 @frozen
 class ProvideImage(HostStep):
-    """Put an image on a host: upload it from ``archive`` if there is one, else pull it, or build it there if
-    it is Overweave's `OWN_IMAGE`.
+    """Put a container image on a host by uploading, pulling or building it.
 
-    ``otherwise`` is advice for a failed pull: what the user can do so that the image is not needed.
+    - ``archive``: the archive to upload. If None, the image is pulled, or built on the host if it is
+      Overweave's `OWN_IMAGE`.
+    - ``otherwise``: advice for a failed pull, which says what the user can do so that the image is not
+      needed.
     """
 
     image: str

@@ -51,7 +51,12 @@ class AddMember(QuorumChange):
 
 @frozen
 class MoveMember(QuorumChange):
-    """Give a store in etcd the new address of the server on ``host``. ``via`` has a server that answers."""
+    """Tell an etcd cluster the new address of one of its servers.
+
+    - ``host``: the host of the server whose address changes.
+    - ``via``: the host of a server that answers, through which the request is sent.
+    - ``address``: the new address.
+    """
 
     via: str
     address: str
@@ -72,7 +77,11 @@ class MoveMember(QuorumChange):
 
 @frozen
 class RemoveMember(RemoveServer):
-    """Remove a server from a store in etcd by its ``id``. ``host`` has a server that stays."""
+    """Remove a server from an etcd cluster.
+
+    - ``id``: etcd's member ID of the server.
+    - ``host``: a remaining server's host, through which the request is sent.
+    """
 
     def run(self, context: StepContext) -> None:
         def remove_if_listed(store: EtcdStore) -> None:

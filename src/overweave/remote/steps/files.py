@@ -87,9 +87,10 @@ class RecordBefore(FileStep):
 class WriteFile(FileStep):
     """Write a text file atomically.
 
-    ``previous`` is the text to restore in a rollback. With ``new_folder``, the folder is created for this
-    file alone. ``replaces`` is the path of a unit's former drop-in, which is removed; ``previous`` is then
-    the text of that file.
+    - ``previous``: the text to restore in a rollback; "" for a new file.
+    - ``new_folder``: whether the folder is created for this file alone.
+    - ``replaces``: the path of a systemd unit's former drop-in, which is removed; "" for none. If set,
+      ``previous`` is the text of that drop-in.
     """
 
     path: str
@@ -124,8 +125,12 @@ class WriteFile(FileStep):
 
 @frozen
 class WriteSecret(FileStep):
-    """Write a file that only root can read. ``there``: it already exists. ``reload``: the store reads it
-    again, if it runs."""
+    """Write a file that only root can read.
+
+    - ``there``: whether the file already exists.
+    - ``new_folder``: whether the folder is created for this file.
+    - ``reload``: whether to make the cluster store read the file again, if the store is running.
+    """
 
     path: str
     content: Secret = field(repr=False)

@@ -18,7 +18,11 @@ _TUNNEL_TRAFFIC_PHRASES = {TUNNEL_IN: "all from", TUNNEL_OUT: "all into", RELAY:
 
 @frozen
 class ChangeFirewall(FileStep):
-    """Replace the ``former`` rules by the ``wanted`` ones. Either may be empty."""
+    """Replace Overweave's rules in a host's firewall.
+
+    - ``former``: the traffic that the present rules allow; empty if there are none yet.
+    - ``wanted``: the traffic to allow afterwards; empty to remove the rules.
+    """
 
     former: Openings
     wanted: Openings

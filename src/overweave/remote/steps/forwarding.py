@@ -72,8 +72,14 @@ class FdbRepair:
 
 @frozen
 class RepairFdb(Repair):
-    """Repair the tables of an overlay on a host, in its ``namespace``: ``write`` the right entries of
-    containers, and delete wrong neighbour entries (by address) and wrong FDB entries (by MAC and VTEP)."""
+    """Repair the forwarding database (FDB) and the neighbour table of an overlay network on a host.
+
+    - ``namespace``, ``device``: the overlay's network namespace and its VXLAN device.
+    - ``write``: the correct entries to write for containers.
+    - ``drop_neighbours``: the addresses whose wrong neighbour entries are deleted.
+    - ``drop_forwarding``: the wrong FDB entries to delete, as pairs of a MAC address and a remote host's
+      address (VTEP).
+    """
 
     network: str
     namespace: str
@@ -111,8 +117,12 @@ class RepairFdb(Repair):
 
 @frozen
 class RemoveVxlan(Repair):
-    """Remove a vxlan device that no engine uses. ``namespace`` is the path of its namespace, "" for the
-    host's own. ``with_namespace``: remove that namespace of Docker's, too."""
+    """Remove a VXLAN device that no Docker engine uses.
+
+    - ``namespace``: the path of the device's network namespace; "" for the host's own.
+    - ``device``: the device's name; "" if only the namespace is removed.
+    - ``with_namespace``: whether to also remove the namespace, which is one of Docker's.
+    """
 
     namespace: str
     device: str

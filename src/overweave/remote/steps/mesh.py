@@ -45,8 +45,9 @@ _REMOVE_SPARE_KEYS = f"rm -f {PRIVATE_KEY}{ASIDE_SUFFIX} {PRIVATE_KEY}.next\n"
 class ConnectTunnel(MeshStep):
     """Configure every host's WireGuard peers, and wait until all have completed a handshake.
 
-    ``entries`` has each host's peers, without the public keys that are still to be generated. ``previous`` is
-    each host's present peers.conf. ``relayed`` describes how hosts that don't reach each other are connected.
+    - ``entries``: each host's peers, without the public keys that are still to be generated.
+    - ``previous``: the present text of each host's peers.conf.
+    - ``relayed``: descriptions of how hosts that don't reach each other directly are connected.
     """
 
     entries: Mapping[str, tuple[PeerEntry, ...]] = field(repr=False)
@@ -114,9 +115,12 @@ class RouteOverlay(MeshStep):
     """Route some hosts' overlay traffic into the WireGuard tunnel, or out of it again.
 
     Both hosts of a pair change at once, because a kernel may drop what arrives by another path than its
-    answer would take. ``moving`` are the hosts that this step switches. ``inside`` has the addresses of the
-    hosts that use the tunnel with all peers afterwards. ``previous`` has each participating host's routes
-    from before the plan.
+    answer would take.
+
+    - ``moving``: the hosts that this step switches.
+    - ``ports``: the ports whose traffic goes through the tunnel, as in ``udp/4789``.
+    - ``inside``: the address of each host that uses the tunnel with all its peers afterwards, by host name.
+    - ``previous``: each participating host's routes from before the plan.
     """
 
     moving: tuple[str, ...]
@@ -165,7 +169,8 @@ class ReplaceTunnelKeys(MeshStep):
     """Rotate the WireGuard keys: each host in turn generates a key and switches to it together with its
     peers.
 
-    ``keys`` are the current public keys, and ``previous`` is the text of peers.conf on each host.
+    - ``keys``: the current public keys, by host.
+    - ``previous``: the present text of each host's peers.conf.
     """
 
     keys: Mapping[str, str]

@@ -38,12 +38,14 @@ def build_monitor_removal(host: str, why: str, textfile: str) -> RemoveUnit:
 
 @frozen
 class RunMonitor(HostStep):
-    """Install or update a host's connectivity monitor: write its ``files`` (text by path) and, if ``starts``
-    is set, restart it and wait until it runs.
+    """Install or update a host's connectivity monitor service.
 
-    ``there`` and ``runs`` say whether it was already installed and running. ``listens`` is where it serves
-    metrics. ``textfile`` and ``former_textfile`` are the new and the old path of its metrics file, "" for
-    none.
+    - ``files``: the text of each file to write, by path.
+    - ``listens``: the address at which the monitor serves metrics.
+    - ``there``: whether it was already installed.
+    - ``runs``: whether it was already running.
+    - ``textfile``, ``former_textfile``: the new and the old path of its metrics file; "" for none.
+    - ``starts``: whether to restart the monitor and wait until it runs. Otherwise only the files are written.
     """
 
     files: Mapping[str, str] = field(repr=False)

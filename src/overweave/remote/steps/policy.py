@@ -78,8 +78,9 @@ else
 class BlockedConnections:
     """The observed connections from one client to a server's port that a network policy forbids.
 
-    ``connections`` counts both the ``open`` ones and those that have ended lately. ``rules`` are the numbers
-    of the policy's rules that select the client or the server.
+    - ``connections``: the number of connections that are open or have ended lately.
+    - ``open``: the number of connections that are still open.
+    - ``rules``: the numbers of the policy's rules that select the client or the server.
     """
 
     client: str
@@ -92,10 +93,16 @@ class BlockedConnections:
 
 @frozen
 class SetPolicy(FileStep):
-    """Write the policy's ``text``, or remove it if that is "", and wait until the kernel enforces that.
-    ``there``: the host has one now. ``cuts`` are this host's connections that it forbids, and ``unread``
-    says why there may be more. ``gained`` and ``lost`` describe the access that changes, and ``unprotected``
-    are this host's running containers that everybody may reach afterwards."""
+    """Write or remove a host's network access policy, and wait until the kernel enforces the result.
+
+    - ``text``: the new policy; "" removes the policy.
+    - ``rules``: the number of rules in the new policy.
+    - ``there``: whether the host has a policy now.
+    - ``cuts``: this host's observed connections that the new policy forbids.
+    - ``unread``: the reason why ``cuts`` may be incomplete, if any.
+    - ``gained``, ``lost``: descriptions of the access that the change grants and takes away.
+    - ``unprotected``: this host's running containers that everybody may reach afterwards.
+    """
 
     text: str = field(repr=False)
     rules: int

@@ -46,10 +46,13 @@ systemctl --quiet stop {UNIT} 2> /dev/null
 
 @frozen
 class RunRouted(FileStep):
-    """Write the routed agent's ``files`` (text by path), and restart it. Packets keep flowing meanwhile, and
-    DNS queries wait.
+    """Install or update the routed network's agent on a host, and restart it.
 
-    ``there`` is true if the host has the agent already. ``what`` describes the host's part of the network.
+    Packets keep flowing during the restart, and DNS queries wait.
+
+    - ``files``: the text of each of the agent's files, by path.
+    - ``what``: a description of the host's part of the network, shown in the plan.
+    - ``there``: whether the host already has the agent.
     """
 
     files: Mapping[str, str] = field(repr=False)

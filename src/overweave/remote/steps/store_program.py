@@ -133,8 +133,13 @@ class StopsStore(HostStep):
 
 @frozen
 class RunService(HostStep):
-    """Run the store as a systemd service, now and after each boot. ``replace``: it already runs, and is
-    restarted. ``new_data`` is the data folder that this creates, "" if it exists."""
+    """Run Consul, the cluster store, as a systemd service, now and after each boot.
+
+    - ``path``, ``content``: the path and the text of the unit file.
+    - ``previous``: the unit file's text to restore in a rollback; "" for a new service.
+    - ``replace``: whether the service already runs, and is restarted.
+    - ``new_data``: the data folder that this step creates; "" if the folder exists.
+    """
 
     unit: str
     path: str
@@ -209,10 +214,13 @@ class RemoveService(Removal, StopsStore):
 @frozen
 class MoveStore(StopsStore):
     """Switch a host's Consul between running as a container and as a systemd service: stop it, and copy its
-    data to where the form ``to`` needs them.
+    data to where the new form needs them.
 
-    The old container or service is removed when the whole plan has succeeded, and so is the ``image`` that a
-    deployment had uploaded.
+    The old container or service is removed when the whole plan has succeeded.
+
+    - ``to``: the new form, container or service.
+    - ``image``: the image that a deployment had uploaded, which is removed with the old container; "" to
+      remove no image.
     """
 
     to: str

@@ -43,10 +43,11 @@ class Restore(HostStep):
 
 @frozen
 class RestoreStore(Restore):
-    """Replace all data in the store with a ``snapshot``.
+    """Replace all data in the cluster store with a Consul snapshot.
 
-    ``engines`` has the name under which each host's engine must be registered
-    after that. ``credentials`` are the present ones: the backup may be older.
+    - ``engines``: by host, the name under which its Docker engine must be registered afterwards.
+    - ``credentials``: the present credentials, which are granted access again because the snapshot may be
+      older than they are; None skips that.
     """
 
     snapshot: bytes = field(repr=False)

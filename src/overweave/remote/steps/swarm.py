@@ -28,7 +28,9 @@ LEAVE_SECONDS = 60.0
 class InitSwarm(HostStep):
     """Create a swarm whose first manager is ``host``.
 
-    Other hosts reach the manager and its containers at ``address``. ``port`` is that of VXLAN (UDP).
+    - ``address``: the address at which other hosts reach the manager and its containers.
+    - ``port``: the UDP port for VXLAN.
+    - ``pool``: the address range for overlay subnets; "" for Docker's default.
     """
 
     address: str
@@ -49,10 +51,10 @@ class InitSwarm(HostStep):
 
 @frozen
 class ResizeIngress(SwarmChange):
-    """Recreate the swarm's ingress network with the right MTU.
+    """Recreate the swarm's ingress network with the right MTU, because engines assume 1500 by default.
 
-    ``host`` is the only manager of a new swarm. ``mtu`` is the underlay's: engines take 1500 by
-    themselves.
+    - ``host``: the only manager of a new swarm.
+    - ``mtu``: the MTU of the underlying network between the hosts.
     """
 
     mtu: int
@@ -84,13 +86,16 @@ class ResizeIngress(SwarmChange):
 
 @frozen
 class JoinSwarm(HostStep):
-    """Make a host's engine join a swarm, as a manager or a worker.
+    """Make a host's engine join a swarm, as a manager or a worker. See also `Engine.join_swarm`.
 
-    ``via`` is a manager's host: it is asked for the join token only when this step runs. ``remotes`` are
-    the managers' addresses with their ports. For the three after ``manager``, see `Engine.join_swarm`.
-
-    ``new``: the swarm has no users yet, so nobody waits until a manager has caught up with the leader. That
-    often takes until the leader's next heartbeat, a second.
+    - ``address``: the address that the joining node advertises.
+    - ``via``: a manager's host, which is asked for the join token only when this step runs.
+    - ``remotes``: the managers' addresses with their ports.
+    - ``port``: the port on which the node listens for swarm management traffic.
+    - ``data_path``: the node's address for VXLAN; "" to use ``address``.
+    - ``availability``: the node's availability for tasks; "" for Docker's default.
+    - ``new``: whether the swarm has no users yet. If so, the step does not wait for a joining manager to
+      catch up with the leader, which often takes until the leader's next heartbeat, a second.
     """
 
     address: str
@@ -153,8 +158,12 @@ class JoinSwarm(HostStep):
 
 @frozen
 class ChangeRole(SwarmChange):
-    """Promote a node to a manager, or demote it to a worker. The step runs on a manager's ``host``, and
-    ``node`` is the node's id."""
+    """Promote a swarm node to a manager, or demote it to a worker.
+
+    - ``host``: a manager's host, through which the request is sent.
+    - ``node``, ``name``: the ID and the name of the node to change.
+    - ``manager``: True to promote the node, False to demote it.
+    """
 
     node: str
     name: str
@@ -193,7 +202,11 @@ class ChangeRole(SwarmChange):
 
 @frozen
 class LabelNode(MoveStep):
-    """Give the node of ``host`` these labels. ``via`` is a manager's host."""
+    """Set the labels of a swarm node.
+
+    - ``host``: the host whose node gets the labels.
+    - ``via``: a manager's host, through which the request is sent.
+    """
 
     via: str
     labels: Mapping[str, str]

@@ -29,12 +29,16 @@ INGRESS_SANDBOX = "ingress-sbox"
 
 @frozen
 class ReserveAddresses(HostStep):
-    """Have the leader give each of the swarm's ``nodes`` its address on a network. ``host`` is a manager's.
+    """Have the swarm's leader give each node its load balancer address on a network in advance.
 
-    A node gets that address after its first task there, and the task may arrive first if the leader has
-    others to store. The engine then rejects a plain container's task ("failed to find a load balancer IP"),
-    and its start hangs for 20 s (swarmkit#2725). The tasks of a global service cause the same allocation.
-    These never run, because no node has their platform.
+    A node gets that address after its first task there, and the task may arrive first if the leader has other
+    tasks to store. The engine then rejects a standalone container's task ("failed to find a load balancer
+    IP"), and its start hangs for 20 s (swarmkit#2725). This step creates a global placeholder service, whose
+    tasks cause the same allocation. They never run, because no node has their platform.
+
+    - ``host``: a manager's host, through which the request is sent.
+    - ``image``: the image that the placeholder service names.
+    - ``nodes``: the number of nodes in the swarm.
     """
 
     network: str
@@ -149,11 +153,11 @@ class SpreadNames(MeshStep):
     """Wait until every engine has learned by gossip of every host's anchor, the idle container that keeps the
     host on the overlay. Restart each anchor that an engine has missed.
 
-    ``anchors`` has, by host, the name of its only container on ``network``.
-
     An engine announces by gossip that it has joined a network, and by chance another may not hear it. That
     engine ignores all the newcomer's containers until two full exchanges have passed, each due every 30 s
     (networkdb, ``handleTableEvent``). Leaving the network and joining again repeats the announcement.
+
+    - ``anchors``: by host, the name of its anchor, which is the host's only container on ``network``.
     """
 
     network: str

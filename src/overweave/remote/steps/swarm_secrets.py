@@ -90,8 +90,11 @@ class RenewJoinTokens(Renewal):
 
 @frozen
 class ChangeAutolock(SwarmChange):
-    """Turn the swarm's autolock on or off, through the manager on ``host``. With ``on``, all managers wait
-    for the unlock key when they start."""
+    """Turn the swarm's autolock on or off.
+
+    - ``host``: a manager's host, through which the request is sent.
+    - ``on``: whether all managers are to wait for the unlock key when they start.
+    """
 
     on: bool
 
@@ -119,8 +122,12 @@ class RenewUnlockKey(Renewal):
 
 @frozen
 class UnlockSwarm(SwarmChange):
-    """Unlock a manager with a saved ``key``, or with the key of the manager on the host ``via``, which is
-    asked for it only when this step runs."""
+    """Unlock the swarm manager on a host, with a saved key or with the key from another manager.
+
+    - ``via``: the host of the other manager, which is asked for the key only when this step runs; "" if a
+      saved key is used.
+    - ``key``: the saved unlock key; None to ask the other manager.
+    """
 
     via: str = ""
     key: Secret | None = field(default=None, repr=False)

@@ -38,7 +38,8 @@ class InstallTunnel(HostStep):
     """Install and start the systemd unit of a host's WireGuard tunnel, which generates a private key if the
     host has none.
 
-    ``files`` has the text to write by path, and ``previous`` the files that exist now.
+    - ``files``: the text of each file to write, by path.
+    - ``previous``: the text of each file that exists now, by path; empty if the tunnel is new.
     """
 
     files: Mapping[str, str] = field(repr=False)
@@ -87,8 +88,11 @@ class RemoveTunnel(Removal):
 
 @frozen
 class ClosePorts(HostStep):
-    """Accept these ``ports``, such as ``udp/4789``, only from the tunnel. ``previous`` are the ports that are
-    restricted now."""
+    """Make a host accept traffic to some ports only from the WireGuard tunnel.
+
+    - ``ports``: the ports to restrict, such as ``udp/4789``; empty to lift the restriction.
+    - ``previous``: the ports that are restricted now.
+    """
 
     ports: tuple[str, ...]
     previous: tuple[str, ...] = ()

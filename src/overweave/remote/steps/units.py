@@ -133,8 +133,14 @@ def make_unit_restore_record(unit: str, files: tuple[str, ...], verb: str) -> Un
 
 @frozen
 class InstallUnit(FileStep):
-    """Write the ``files`` of a systemd unit (text by path), and enable it. ``previous`` are the files that
-    exist now; those that are no longer wanted are removed. ``folder`` holds nothing else."""
+    """Write the files of a systemd unit, and enable the unit.
+
+    - ``files``: the text of each file to write, by path.
+    - ``previous``: the text of each file that exists now, by path; empty if the unit is new. Files that are
+      no longer wanted are removed.
+    - ``folder``: a folder that holds only this unit's files, and is removed if a new unit is rolled back; ""
+      for none.
+    """
 
     unit: str
     files: Mapping[str, str] = field(repr=False)
@@ -169,7 +175,11 @@ class InstallUnit(FileStep):
 
 @frozen
 class RemoveUnit(Removal, FileStep):
-    """Stop and disable a systemd unit, and remove its ``files``, and ``folder`` if that is then empty."""
+    """Stop and disable a systemd unit, and delete its files.
+
+    - ``files``: the paths of the files to delete.
+    - ``folder``: a folder to remove as well, if it is then empty; "" for none.
+    """
 
     unit: str
     files: tuple[str, ...]

@@ -43,8 +43,11 @@ GZIP_MAGIC = b"\x1f\x8b"
 
 @frozen
 class BackedUpNetwork:
-    """A network that a backup contains. ``vnis`` and ``subnets`` have the same order, and ``endpoints``
-    counts its endpoints at the time of the backup."""
+    """A network that a backup of the cluster store contains.
+
+    - ``vnis``: the VXLAN ID of each subnet, in the order of ``subnets``.
+    - ``endpoints``: the number of the network's endpoints at the time of the backup.
+    """
 
     id: str
     name: str
@@ -55,9 +58,16 @@ class BackedUpNetwork:
 
 @frozen
 class BackupMetadata:
-    """The description of a backup. ``hosts``: the names of the fleet's hosts; ``engines``: the registered
-    ones, as ``address:port``; ``index``: raft's, or for etcd that of its keys; ``made_by``: the version of
-    Overweave. ``etcd`` is etcd's version, "" for a Consul; ``consul`` is Consul's version, "" if unknown."""
+    """The description of a backup of the cluster store (Consul or etcd).
+
+    - ``made``: when the backup was made.
+    - ``made_by``: the version of Overweave that made it.
+    - ``consul``: Consul's version; "" if unknown.
+    - ``index``: Consul's Raft index or, for etcd, the index of its keys.
+    - ``hosts``: the names of the fleet's hosts.
+    - ``engines``: the Docker engines that were registered in the store, as ``address:port``.
+    - ``etcd``: etcd's version; "" for a backup of Consul.
+    """
 
     made: datetime
     made_by: str
@@ -91,9 +101,10 @@ class BackupMetadata:
 
 @frozen
 class Backup:
-    """A backup of the store, with its metadata in ``about``.
+    """A backup of the cluster store (Consul or etcd).
 
-    ``snapshot`` is a Consul snapshot, or the output of `etcd_keys.encode_key_dump`.
+    - ``about``: the backup's metadata.
+    - ``snapshot``: a Consul snapshot or, for etcd, the output of `etcd_keys.encode_key_dump`.
     """
 
     about: BackupMetadata

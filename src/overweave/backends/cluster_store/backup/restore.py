@@ -29,10 +29,11 @@ from .save import apply_after_backup
 
 @frozen
 class RestoreResult:
-    """The result of restoring the store from a backup.
+    """The result of restoring the cluster store from a backup.
 
-    ``before`` is the backup from before the restore, None if the store did not answer. ``repair`` is what was
-    repaired afterwards, and ``matrix`` has the connectivity test's result for each pair of hosts.
+    - ``before``: the backup file of the state before the restore; None if the store did not answer.
+    - ``repair``: what was repaired after the restore.
+    - ``matrix``: the connectivity test's result for each pair of hosts.
     """
 
     plan: Plan

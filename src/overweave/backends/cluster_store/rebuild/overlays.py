@@ -19,8 +19,11 @@ RERUN_HINT = "then run the same command again"
 
 @frozen
 class RebuildInputs:
-    """The state from which lost store records are rebuilt. ``hosts`` is what the fleet's hosts know, and
-    ``tree`` has all keys in the store."""
+    """The state from which the cluster store's lost records are rebuilt.
+
+    - ``hosts``: what each host knows locally about its overlays, by host name.
+    - ``tree``: all keys in the store, with their values.
+    """
 
     facts: FleetFacts
     hosts: Mapping[str, LocalOverlayState]

@@ -17,10 +17,13 @@ def compute_quorum_size(server_count: int) -> int:
 
 @frozen
 class Server:
-    """A server in raft's configuration. ``host`` is "" for a host outside the fleet; ``name`` is its agent's,
-    "" if unknown; ``address`` has the port; ``raft`` is None if the server was not asked.
+    """A server in the Raft configuration of the cluster store.
 
-    ``alive``: the gossip says so, and the server answers if its host could be asked.
+    - ``host``: the name of its host; "" for a host outside the fleet.
+    - ``name``: the name of its store agent; "" if unknown.
+    - ``address``: its address, including the port.
+    - ``alive``: whether the gossip reports it as alive and, if its host could be asked, the server answers.
+    - ``raft``: the Raft state that it reports; None if it was not asked.
     """
 
     host: str
@@ -44,10 +47,11 @@ class Server:
 
 @frozen
 class StoreCluster:
-    """The state of the store's servers and agents.
+    """The state of the cluster store's servers and agents.
 
-    ``agents``: what agents say about themselves, by host; ``members``: all agents that the gossip knows.
-    ``leader`` is an address, "" while there is none.
+    - ``leader``: the leader's address; "" while there is no leader.
+    - ``agents``: what each agent reports about itself, by host.
+    - ``members``: all agents that the store's gossip knows.
     """
 
     leader: str = ""

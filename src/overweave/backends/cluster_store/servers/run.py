@@ -53,9 +53,10 @@ class AddServers:
 
 @frozen
 class RemoveServer:
-    """A request to remove a server.
+    """A request to remove a server from the cluster store.
 
-    ``host`` is one of the fleet's. For a dead host give ``dead`` instead: its names and addresses.
+    - ``host``: the fleet's host whose server is removed; "" for a dead host.
+    - ``dead``: the names and addresses of a dead host, given in place of ``host``.
     """
 
     host: str = ""
@@ -74,10 +75,11 @@ ServerChangeRequest = AddServers | RemoveServer | ReplaceServer
 
 @frozen
 class Planned:
-    """A checked plan that changes, upgrades or recovers the store's servers.
+    """A checked plan that changes, upgrades or recovers the cluster store's servers.
 
-    ``needs`` says what to write into the inventory afterwards, "" for nothing. ``servers`` describes the
-    servers before the change, and ``after`` names the hosts that have one after it.
+    - ``needs``: what to write into the inventory afterwards; "" for nothing.
+    - ``servers``: the state of the servers before the change.
+    - ``after``: the hosts that have a server after the change.
     """
 
     findings: list[Finding]

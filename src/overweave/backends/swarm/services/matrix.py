@@ -30,11 +30,14 @@ LARGE_ANSWER = "large answer"
 
 @frozen
 class ServiceProof:
-    """The result of calling the temporary services from every host.
+    """The result of calling the temporary swarm test services from every host.
 
-    ``checks``: the verdict for each path, from each host. ``without_ipvs``: hosts whose kernel lacks IPVS.
-    ``without_ingress``: the swarm lacks the network of the routing mesh. ``large``: how a large answer came
-    through the mesh to each host. ``left_out``: why a host took no part. ``dropped``: firewall rules.
+    - ``checks``: the verdicts, by calling host and then by way of reaching the service.
+    - ``without_ipvs``: the hosts whose kernel lacks IPVS.
+    - ``without_ingress``: whether the swarm lacks the ingress network, which carries the routing mesh.
+    - ``large``: the verdict on receiving a large answer through the routing mesh, by calling host.
+    - ``left_out``: for each host that took no part, the reason.
+    - ``dropped``: descriptions of the firewall rules that block the calls.
     """
 
     network: str
@@ -161,10 +164,13 @@ NAME, TASKS_NAME, EACH_TASK = "name", "tasks name", "each task"
 
 @frozen
 class PathResult:
-    """The result of one path to a user's service, from every host.
+    """The result of testing one way to reach a user's swarm service, from every host.
 
-    ``at`` is a network or a port. ``checks`` are by the host that called. ``seen_as``: for each host, the
-    addresses from which its calls arrived. ``keeps_address``: these are the caller's own; None if unknown.
+    - ``kind``: the way of reaching the service, such as its virtual address or a routing mesh port.
+    - ``at``: the network or port that was tested.
+    - ``checks``: the verdicts, by calling host.
+    - ``seen_as``: for each calling host, the source addresses with which its calls arrived.
+    - ``keeps_address``: whether calls arrive with the caller's own address; None if unknown.
     """
 
     kind: str
@@ -181,8 +187,12 @@ class PathResult:
 
 @frozen
 class UserServiceResult:
-    """The result for one user's service. ``placed`` is the service with its located tasks, and ``ways`` has a
-    result for each path. ``problems`` concern the service as a whole; each is failed or not checked."""
+    """The result of testing whether one of the user's swarm services can be reached.
+
+    - ``placed``: the service, with the locations of its tasks.
+    - ``ways``: a result for each way of reaching the service.
+    - ``problems``: the verdicts on the service as a whole. Each is either failed or not checked.
+    """
 
     placed: PlacedService
     ways: tuple[PathResult, ...]

@@ -27,9 +27,10 @@ from .site import SwarmSite
 
 @frozen
 class ProbeDestination:
-    """An address and port to send SYN probes to.
+    """An address and port of a swarm service to send TCP SYN probes to.
 
-    ``only`` is the one task that must answer. ``every``: a balancer must reach all tasks.
+    - ``only``: the one task of the service that must answer; "" if no particular task must.
+    - ``every``: whether the destination is a load balancer that must reach all tasks.
     """
 
     label: str
@@ -40,8 +41,13 @@ class ProbeDestination:
 
 @frozen
 class ProbeAttempt:
-    """One host's test of a path: from the network namespace ``spot``, send SYN probes to ``destinations``, or
-    resolve ``name`` to the ``expected`` addresses."""
+    """One host's test of one way to reach a swarm service, by TCP SYN probes or by a DNS lookup.
+
+    - ``spot``: the network namespace from which the test runs.
+    - ``destinations``: where to send the SYN probes.
+    - ``name``: the DNS name to resolve; "" for a test by SYN probes.
+    - ``expected``: the addresses to which ``name`` must resolve.
+    """
 
     spot: Netns
     destinations: tuple[ProbeDestination, ...] = ()
@@ -51,9 +57,11 @@ class ProbeAttempt:
 
 @frozen
 class PlannedPath:
-    """A planned test of one way to reach a service (``kind``) on a network or port (``at``).
+    """A planned test of one way to reach a swarm service.
 
-    ``attempts`` has what each host will try, or the reason why it is skipped.
+    - ``kind``: the way of reaching the service, such as its virtual address or a routing mesh port.
+    - ``at``: the network or port to test.
+    - ``attempts``: for each host, what it will try, or the reason why it is skipped.
     """
 
     kind: str

@@ -38,11 +38,14 @@ take turns."""
 
 @dataclass
 class ProbeServices:
-    """The two running test services, one with DNS round robin and one with a virtual address.
+    """The two running swarm test services, one with DNS round robin and one with a virtual address.
 
-    ``nodes`` maps node ids, with which replicas reply, to hosts. ``ports`` has the port at which each host
-    publishes its own replica. ``mesh`` and ``large`` are the routing mesh ports for the short and the large
-    reply. ``replicas`` has each host's containers.
+    - ``names``: the services' names, in that order.
+    - ``nodes``: the host of each swarm node ID. Replicas reply with their node's ID.
+    - ``ports``: the port at which each host publishes its own replica, by host.
+    - ``mesh``: the routing mesh port that gives the short reply; 0 if none is published.
+    - ``large``: the routing mesh port that gives the large reply; 0 if none is published.
+    - ``replicas``: the services' containers, by host.
     """
 
     names: tuple[str, str]

@@ -22,8 +22,9 @@ class SwarmSite:
     """What a reachability test of services needs to know about the swarm: a manager, the hosts' addresses and
     the usable nodes.
 
-    ``nodes`` maps the ids of ready nodes to hosts. ``closed`` has the reason and the fix for each host that
-    accepts no tasks. ``routers`` has the external address of each host behind NAT.
+    - ``nodes``: the host of each ready node, by node ID.
+    - ``closed``: for each host that accepts no tasks, the reason and the fix.
+    - ``routers``: for each host behind NAT, its external address.
     """
 
     facts: FleetFacts

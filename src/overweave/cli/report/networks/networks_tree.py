@@ -27,7 +27,8 @@ TextSanitiser = Callable[[str], str]
 class HostTreeRenderer:
     """Draws one host's networks as a Rich tree.
 
-    ``names`` maps addresses to host names. ``safe`` replaces characters that the terminal can't show.
+    - ``names``: the hosts' names, by address.
+    - ``safe``: a function that replaces the characters that the terminal can't show.
     """
 
     def __init__(self, tree: HostTree, names: Mapping[str, str], safe: TextSanitiser) -> None:

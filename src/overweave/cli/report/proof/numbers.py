@@ -56,8 +56,10 @@ def find_slowest_pair(result: Matrix) -> PairResult | None:
 class TroubleCounts:
     """Counts of the failed and slow host pairs in a connectivity test, used to rank the hosts.
 
-    ``kinds`` counts the pairs in each state. ``red`` (failed or unmeasured) and ``slow`` count each host's
-    pairs in both directions. ``worst`` lists the hosts that have such pairs, worst first.
+    - ``kinds``: the number of pairs in each state.
+    - ``red``: for each host, the number of its failed or unmeasured pairs, in both directions.
+    - ``slow``: for each host, the number of its slow pairs, in both directions.
+    - ``worst``: the hosts that have failed, unmeasured or slow pairs, worst first.
     """
 
     def __init__(self, result: Matrix) -> None:

@@ -46,7 +46,10 @@ STYLE = """\
 
 @frozen
 class PlacedHop:
-    """A hop and its place: ``x`` and ``y`` are its upper left corner."""
+    """One hop of a packet's path, with its position in the SVG drawing.
+
+    - ``x``, ``y``: the coordinates of its upper left corner.
+    """
 
     hop: Hop
     x: float

@@ -26,8 +26,11 @@ START_SECONDS, ARRIVAL_SECONDS, LIFE_SECONDS = 10.0, 1.0, 120
 
 @frozen
 class Bottleneck:
-    """The path with the smallest MTU, from ``source`` to ``target``. The MTU is only assumed unless
-    ``measured`` is set."""
+    """The path between hosts that has the smallest MTU.
+
+    - ``source``, ``target``: the hosts at which the path starts and ends.
+    - ``measured``: false if the MTU is only assumed.
+    """
 
     mtu: int
     source: str

@@ -17,11 +17,13 @@ from .report import PairsAgentReport, Port, TakenPort
 class PortListener:
     """A port that a host must be able to listen on, and how to probe it.
 
-    ``address`` is "" for the host's advertised address. ``reached`` means that its peers must reach the port,
-    which is possible only at the advertised address. ``owners`` names the processes that should hold the
-    port. ``ping`` allows sending them a ping of the memberlist gossip protocol, which a process with
-    encrypted gossip would log as an error. With ``heard``, probes that arrive at a UDP port count, whichever
-    process holds it.
+    - ``owners``: the names of the processes that should hold the port.
+    - ``address``: the address to listen on; empty for the host's advertised address.
+    - ``ping``: whether the owners may be sent a ping of the memberlist gossip protocol. A process with
+      encrypted gossip would log it as an error.
+    - ``reached``: whether the other hosts must reach the port, which is possible only at the advertised
+      address.
+    - ``heard``: whether probes that arrive at a UDP port count as passed, whichever process holds the port.
     """
 
     port: Port
@@ -62,10 +64,15 @@ class Pings:
 
 @frozen
 class MeasuredPath:
-    """One direction between two hosts. ``ports`` says for each port that was probed: ok, silent (no answer),
-    mute (a connection without an answer) or the errno. ``underlay`` and ``vxlan`` are None if they were
-    not measured. ``overhead``: the bytes that VXLAN adds to a packet on this path. ``stalls``: a
-    connection passed a few bytes, but no large segments, in this direction or back."""
+    """The results of probing the path from one host to another, in one direction.
+
+    - ``ports``: the result for each probed port: "ok", "silent" (no answer), "mute" (a connection without an
+      answer) or the errno.
+    - ``underlay``: the results of pings on the hosts' own network; None if not measured.
+    - ``vxlan``: the results of pings through VXLAN; None if not measured.
+    - ``overhead``: the bytes that VXLAN adds to a packet on this path.
+    - ``stalls``: whether a connection passed a few bytes but no large segments, in this direction or back.
+    """
 
     ports: Mapping[Port, str] = field(default_factory=dict)
     underlay: Pings | None = None
@@ -83,10 +90,12 @@ class MeasuredPath:
 
 @frozen
 class HostEnd:
-    """One host's part in a measurement: its address, and the ports that other processes hold.
+    """One host's part in the measurement of the paths between hosts.
 
-    ``lost`` says why nothing was measured on a host, and ``no_vxlan`` why VXLAN was not. ``control`` is
-    the address of its ports, if VXLAN has another one.
+    - ``taken``: its ports that other processes hold.
+    - ``lost``: the reason if nothing was measured on the host; otherwise empty.
+    - ``no_vxlan``: the reason if VXLAN was not measured; otherwise empty.
+    - ``control``: the address at which its ports were probed, if VXLAN uses another address; otherwise empty.
     """
 
     address: str
@@ -98,8 +107,13 @@ class HostEnd:
 
 @frozen
 class PairFacts:
-    """The measurement between all hosts. ``mtu`` is the packet size in bytes that the underlay has to pass.
-    ``vxlan`` is the UDP port to which the VXLAN frames went."""
+    """The results of measuring the paths between all hosts.
+
+    - ``mtu``: the packet size in bytes that the underlay (the hosts' own network) has to pass.
+    - ``ends``: by host, its address, its occupied ports, and why anything was not measured there.
+    - ``paths``: the results for each (source, target) pair of hosts.
+    - ``vxlan``: the UDP port to which the VXLAN frames were sent.
+    """
 
     mtu: int
     ends: Mapping[str, HostEnd] = field(default_factory=dict)

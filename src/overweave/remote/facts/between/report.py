@@ -36,8 +36,11 @@ class Port:
 
 @frozen
 class TakenPort:
-    """A port of a host that another process has. ``errno`` is a name such as EADDRINUSE. ``process`` is "" if
-    it is unknown."""
+    """A port of a host that another process already holds.
+
+    - ``errno``: the name of the error from trying to listen on it, such as EADDRINUSE.
+    - ``process``: the name of the process that holds it; empty if unknown.
+    """
 
     port: Port
     address: str
@@ -50,10 +53,18 @@ class TakenPort:
 class PairsAgentReport:
     """The parsed output so far of the program that probes the other hosts from one host.
 
-    Results are keyed by port or plane (underlay or VXLAN), and by address or peer's number. ``pinged`` has
-    the count of small echo requests sent, their shortest round trip in milliseconds, and the errno of one
-    that could not be sent. ``arrived`` has the count of requests received from a peer, and the bytes of the
-    largest.
+    A plane is either the underlay (the hosts' own network) or VXLAN. Peers are identified by their number.
+
+    - ``stages``: the stages that the program has reported.
+    - ``failed``: by plane, why it could not be measured.
+    - ``listening``: the (port, address) pairs on which the program listens.
+    - ``taken``: the ports that other processes hold, by port and address.
+    - ``probed``: the result of each port probe, by port and peer.
+    - ``received``: the (port, peer) pairs of the probes that arrived at this host.
+    - ``pinged``: by plane and peer, the number of small echo requests sent, their shortest round trip in
+      milliseconds, and the errno of a request that could not be sent.
+    - ``arrived``: by plane and peer, the number of echo requests received, and the size of the largest in
+      bytes.
     """
 
     stages: set[str] = field(default_factory=set)

@@ -27,9 +27,13 @@ SWARM_SERVICE = "com.docker.swarm.service.name"
 class Attachment:
     """The connection of one container to one network, from the engine's list of containers.
 
-    ``endpoint`` is the endpoint's id, "" while the container does not run. ``created`` is in seconds
-    since 1970. ``fixed``: the user chose the container's address. ``project`` and ``service`` are those of
-    Compose, "" for other containers. ``swarm_service`` is the service of which it is a task.
+    - ``created``: when the container was created, in seconds since 1970.
+    - ``network``: the network's ID.
+    - ``endpoint``: the endpoint's ID; empty while the container does not run.
+    - ``fixed``: whether the user chose the container's address.
+    - ``project``, ``service``: the container's Compose project and service; empty for containers that are not
+      from Compose.
+    - ``swarm_service``: the swarm service of which the container is a task; empty if there is none.
     """
 
     container: str

@@ -34,9 +34,13 @@ class ListedContainer:
 
 @frozen
 class ContainerEndpoint:
-    """The connection of a container to a network. ``address`` (IPv4) and ``mac`` are "" while the container
-    does not run. ``prefix`` is the prefix length of the subnet. ``aliases`` are the container's other names
-    on this network. ``fixed`` is the address that its user chose, "" for any."""
+    """The connection of a container to a network.
+
+    - ``address``, ``mac``: the container's IPv4 and MAC address; empty while it does not run.
+    - ``prefix``: the prefix length of the subnet.
+    - ``aliases``: the container's other names on this network.
+    - ``fixed``: the address that the user chose for the container; empty if it may get any address.
+    """
 
     network: str
     network_id: str

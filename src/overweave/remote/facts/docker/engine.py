@@ -48,9 +48,10 @@ SUPPORTED_STORES_QUERY = query_script(
 class Container:
     """A container in an engine's list of containers.
 
-    A ``paused`` container is not ``running``. ``removes_itself``: a user started it, and the engine
-    deletes it when it stops, also by a restart of the engine. ``mode`` is the network with which it was
-    created, as in ``--network``.
+    - ``running``: whether it runs. A paused container does not count as running.
+    - ``removes_itself``: true if a user started it and the engine deletes it when it stops, even if a restart
+      of the engine is what stops it.
+    - ``mode``: the network with which it was created, as in ``--network``.
     """
 
     name: str
@@ -121,8 +122,13 @@ class Engine:
 
 @frozen
 class IpamPool:
-    """The addresses that an engine can assign on a network. ``range`` and ``gateway`` are "" if the network
-    was created without them. ``reserved`` has, by name, addresses that the engine does not assign."""
+    """The addresses that an engine can assign on a network.
+
+    - ``range``: the part of the subnet from which addresses are assigned; empty if the network was created
+      without one.
+    - ``gateway``: the gateway's address; empty if the network was created without one.
+    - ``reserved``: the addresses that the engine does not assign, by name.
+    """
 
     subnet: str
     range: str = ""
@@ -134,9 +140,12 @@ class IpamPool:
 class NetworkFact:
     """A Docker network as one engine shows it.
 
-    ``options`` are the driver's. An ``internal`` network has no egress. Only swarm networks can be
-    ``attachable``, so that plain containers may join them, or ``ingress``. ``instance`` marks the engine's
-    local copy of an ingress network; a manager lists the swarm-wide object instead, if there is one.
+    - ``options``: the options of the network's driver.
+    - ``internal``: true if the network has no egress.
+    - ``attachable``: whether plain containers may join it. Only swarm networks can have this flag.
+    - ``ingress``: whether it is marked as the ingress network. Only swarm networks can have this flag.
+    - ``instance``: whether this is the engine's local copy of an ingress network. A manager lists the
+      swarm-wide object instead, if there is one.
     """
 
     id: str
@@ -173,7 +182,10 @@ class NetworkFact:
 
 @frozen
 class DaemonJson:
-    """The ``settings`` in /etc/docker/daemon.json. ``error`` says why it can't be read, "" if it can."""
+    """The settings in a host's /etc/docker/daemon.json.
+
+    - ``error``: the reason why the file can't be read; empty if it can.
+    """
 
     settings: dict[str, Any]
     error: str = ""
@@ -197,8 +209,10 @@ DAEMON_JSON = define_question(query_file('cat "$1"', "/etc/docker/daemon.json"))
 class Dockerd:
     """Facts about the installed dockerd binary.
 
-    ``version`` is "" while the engine runs, because its API reports it then. ``stores`` are the cluster
-    stores (Consul, etcd) that it is known to support: see `add_supported_stores`.
+    - ``version``: the binary's version; empty while the engine runs, because its API reports the version
+      then.
+    - ``stores``: the cluster stores (Consul, etcd) that the binary is known to support. See
+      `add_supported_stores`.
     """
 
     version: str

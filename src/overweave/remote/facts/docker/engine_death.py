@@ -24,10 +24,10 @@ POLL_SECONDS = 1.0
 
 @frozen
 class EngineCrash:
-    """The evidence of an engine's crash in its journal.
+    """The evidence of a Docker engine's crash in its journal.
 
-    ``line`` is the panic or fatal line, empty if the engine has not crashed. ``loops`` means that it crashes
-    at each start, and systemd keeps restarting it.
+    - ``line``: the journal line with the panic or fatal error; empty if the engine has not crashed.
+    - ``loops``: whether the engine crashes at each start, and systemd keeps restarting it.
     """
 
     line: str = ""

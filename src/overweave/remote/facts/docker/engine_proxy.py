@@ -21,9 +21,10 @@ EXEMPT_ENTRY_PATTERN = re.compile(r"[\w.:/*-]{1,253}", re.ASCII)
 
 @frozen
 class EngineProxy:
-    """The HTTP proxy settings of an engine.
+    """The HTTP proxy settings of a Docker engine.
 
-    ``url`` is "" without a proxy, and never has a user or a password. ``exempt`` is ``NO_PROXY``.
+    - ``url``: the proxy's URL, never with a user or a password; empty without a proxy.
+    - ``exempt``: the entries of ``NO_PROXY``, which are reached without the proxy.
     """
 
     url: str = ""

@@ -41,9 +41,12 @@ NO_SANDBOX_PREFIX = "ep-"
 
 @frozen
 class NetworkEndpoint:
-    """An endpoint as its network lists it. ``holder`` is the id of its container, or the name of a sandbox
-    that the engine has for itself (``ingress-sbox``). It is "" if no sandbox of this host has the endpoint.
-    ``address`` is IPv4 in CIDR form, "" if the driver assigns none."""
+    """An endpoint as its Docker network lists it.
+
+    - ``holder``: the ID of the endpoint's container, or the name of one of the engine's own sandboxes
+      (``ingress-sbox``); "" if no sandbox of this host has the endpoint.
+    - ``address``: its IPv4 address in CIDR form; "" if the driver assigns none.
+    """
 
     id: str
     name: str
@@ -64,11 +67,11 @@ class InspectedNetwork:
 class HostNetworks:
     """The Docker networks, containers and network namespaces of one host.
 
-    ``networks`` and ``containers`` are None if the engine did not list them, and ``problems`` says why.
-
-    ``namespaces`` has them by name, the host's own as `HOST_NAMESPACE`. ``inodes`` has the inode of each
-    process's namespace by process id. ``name_servers`` has those of containers by the path of their
-    resolv.conf.
+    - ``networks``, ``containers``: the engine's listings; None if the engine did not list them.
+    - ``namespaces``: the network namespaces by name. The host's own is under `HOST_NAMESPACE`.
+    - ``inodes``: the inode of each process's network namespace, by process ID.
+    - ``name_servers``: the DNS servers of containers, by the path of their resolv.conf.
+    - ``problems``: the reasons why a listing is missing.
     """
 
     host: str

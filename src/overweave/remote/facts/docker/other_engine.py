@@ -22,7 +22,9 @@ _TITLE_AND_REASON_BY_KIND = {
 class OtherEngine(Absent):
     """A container engine that Overweave can't manage, such as Podman or rootless Docker.
 
-    ``title`` is for a table. ``evidence`` has the user or the files that show the ``kind``.
+    - ``kind``: the keyword for the type of engine that was detected.
+    - ``title``: the engine's name as shown in a table.
+    - ``evidence``: the user or the files by which the engine was recognized.
     """
 
     kind: str

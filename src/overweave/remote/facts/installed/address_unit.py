@@ -22,9 +22,10 @@ ENABLED_LINK = f"/etc/systemd/system/docker.service.wants/{UNIT}"
 
 @frozen
 class AddressUnit:
-    """The state of the unit that makes the engine wait for its address.
+    """The state of the systemd unit that makes the Docker engine wait for its IP address.
 
-    ``files`` has the text of each file that exists, by path. ``enabled``: it runs before the engine.
+    - ``files``: the text of each of the unit's files that exists, by path.
+    - ``enabled``: whether the unit is set to run before the engine.
     """
 
     files: Mapping[str, str] = field(default_factory=dict)

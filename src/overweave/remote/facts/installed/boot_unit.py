@@ -37,8 +37,9 @@ def collect_existing_files(paths: Sequence[str], results: Sequence[CommandResult
 class BootUnit:
     """The state of overweave-boot.service, which starts the containers that Docker gave up on after a reboot.
 
-    ``files`` has the text of each of its files that exists, by path. ``failed`` means that its last run gave
-    up, and ``running`` that it is still at work.
+    - ``files``: the text of each of the unit's files that exists, by path.
+    - ``failed``: whether the unit's last run gave up.
+    - ``running``: whether the unit is still at work.
     """
 
     files: Mapping[str, str] = field(default_factory=dict)

@@ -40,9 +40,11 @@ ENGINE_RULES = 'key_prefix "docker/" { policy = "write" }\nsession_prefix "" { p
 class Credentials:
     """The gossip key and the ACL tokens of the fleet's Consul.
 
-    ``gossip`` is the key that encrypts the gossip of the store's agents. An agent registers itself with
-    the token ``agent``. ``engine`` gives access to the keys and sessions of engines, and ``management`` to
-    everything. That one is None if it is unknown, as on hosts without a server.
+    - ``gossip``: the key that encrypts the gossip between Consul agents.
+    - ``agent``: the token with which a Consul agent registers itself.
+    - ``engine``: the token that gives access to the keys and sessions of Docker engines.
+    - ``management``: the token that gives access to everything; None if it is unknown, as on hosts without a
+      Consul server.
     """
 
     gossip: Secret
@@ -159,9 +161,11 @@ true
 class HostCredentials:
     """The secret files on one host, and the credentials that its running engine uses.
 
-    ``files`` has the text of each file that exists, by path. ``exposed`` are those that other users than
-    root can read or own. ``running`` is the token of the running engine. ``certificate`` is the fingerprint
-    of the certificate that it read when it started, "" without one.
+    - ``files``: the text of each secret file that exists, by path.
+    - ``exposed``: the files that a user other than root can read or owns.
+    - ``running``: the ACL token that the running engine uses, if any.
+    - ``certificate``: the fingerprint of the certificate that the engine read when it started; "" without a
+      certificate.
     """
 
     files: Mapping[str, Secret] = field(default_factory=dict)

@@ -23,10 +23,12 @@ SHIM_UNIT_PREFIX = "overweave-shim-"
 class DeclaredState:
     """The state that a host keeps for the networks that the inventory declares.
 
-    ``connected`` has, for each network, the IDs of the containers that Overweave attached, by container name;
-    ``text`` is the file that lists them. A shim is the interface through which the host reaches its own
-    macvlan or ipvlan containers. ``shims`` has the text of each shim's systemd unit by network name, and
-    ``run`` the networks whose unit is active.
+    A shim is the interface through which the host reaches its own macvlan or ipvlan containers.
+
+    - ``connected``: the IDs of the containers that Overweave attached, by network and then by container name.
+    - ``text``: the contents of the file that lists those containers.
+    - ``shims``: the text of each shim's systemd unit, by network name.
+    - ``run``: the networks whose shim unit is active.
     """
 
     connected: Mapping[str, Mapping[str, str]] = field(default_factory=dict)

@@ -19,7 +19,12 @@ ip -d -o link show type vxlan | grep -m 1 '^[0-9]*: flannel[.][0-9]*:'
 
 @frozen
 class FlannelLease:
-    """The host's ``subnet`` of flannel's ``whole`` range, and the ``mtu`` of containers."""
+    """The subnet that flannel has leased to one host.
+
+    - ``whole``: flannel's address range for all hosts.
+    - ``subnet``: this host's part of that range.
+    - ``mtu``: the MTU of containers.
+    """
 
     whole: IPv4Network
     subnet: IPv4Network
@@ -33,9 +38,11 @@ class FlannelLease:
 class FlannelFacts:
     """The state of flannel on one host.
 
-    ``there`` means that the host has the subnet file, which stays when flanneld ends. ``lease`` is None if
-    that file is damaged. ``port`` is that of flannel's VXLAN device, 0 without one. With ``gbp``, no other
-    device can share the port.
+    - ``there``: whether the host has flannel's subnet file, which stays when flanneld ends.
+    - ``runs``: whether flanneld is running.
+    - ``lease``: the lease in the subnet file; None if the file is missing or damaged.
+    - ``port``: the UDP port of flannel's VXLAN device; 0 without such a device.
+    - ``gbp``: whether that device uses VXLAN group policy (GBP), so that no other device can share its port.
     """
 
     there: bool = False

@@ -28,9 +28,10 @@ FILES = (START, PROGRAM, CONFIG, OPTIONS, UNIT_FILE)
 
 @frozen
 class MonitorFacts(ServiceFacts):
-    """The state of the monitor service on a host.
+    """The state of the connectivity monitor service on a host.
 
-    ``options`` and ``settings`` are None if their file is missing or damaged.
+    - ``options``: the monitor's installed options; None if their file is missing or damaged.
+    - ``settings``: the settings of its probes; None if their file is missing or damaged.
     """
 
     options: Monitor | None = None

@@ -27,9 +27,11 @@ forwarded inside of it."""
 class RuleLocation:
     """The location in a host's firewall where rules are added.
 
-    ``kind`` is `UFW`, `FIREWALLD` or a `Tool`. ufw has only a ``family``. For firewalld, ``table`` is the
-    zone, or "" for the tunnel's interface. ``file`` is the file that restores an iptables or nft chain at
-    boot, or "" if none is known.
+    - ``kind``: the firewall program: `UFW`, `FIREWALLD` or a `Tool`.
+    - ``family``: the address family. For ufw, no further field is set.
+    - ``table``: the iptables or nft table. For firewalld it is the zone, or "" for the WireGuard tunnel's
+      interface.
+    - ``file``: the file that restores the iptables or nft chain at boot; "" if none is known.
     """
 
     kind: str
@@ -55,9 +57,11 @@ class RuleLocation:
 class Openings:
     """The traffic that Overweave has allowed in a host's firewall.
 
-    ``places`` pairs each rule location with the `TRAFFIC` that it lets through. The host accepts ``ports``
-    from its ``peers``, and may send to their ``peer_ports``. If ``places`` is empty, nothing is opened on the
-    host.
+    - ``places``: pairs of a rule location and the kind of `TRAFFIC` that it lets through; empty if nothing is
+      opened on the host.
+    - ``peers``: the addresses of the other hosts.
+    - ``ports``: this host's ports that accept traffic from the peers.
+    - ``peer_ports``: the peers' ports to which this host may send.
     """
 
     places: frozenset[tuple[RuleLocation, str]] = frozenset()

@@ -47,11 +47,14 @@ class RoutedFacts(ServiceFacts):
     """The state of the routed network (one bridge per host, with routes between them) and its agent on one
     host.
 
-    ``config`` is None if its file is missing or damaged. ``gaps`` says what the kernel lacks. ``unheard``
-    says why the agent receives nothing from a peer, by the number of the peer's subnet. ``policy`` has the
-    access rules that it enforces, and with ``gate_enabled`` the engine does not start without them. ``bgp``
-    is gathered only if the inventory or the settings have BGP, or a host ``has_bgp_files``. ``errors`` are
-    the agent's current errors, or its last ones if it has ended.
+    - ``config``: the agent's configuration; None if its file is missing or damaged.
+    - ``gaps``: descriptions of what the kernel lacks of the wanted setup.
+    - ``unheard``: the reason why the agent receives nothing from a peer, by the number of the peer's subnet.
+    - ``policy``: the access rules that the agent enforces.
+    - ``gate_enabled``: whether the Docker engine is kept from starting without those rules.
+    - ``bgp``: the state of BGP. It is gathered only if the inventory or the settings have BGP, or a host has
+      BGP files (``has_bgp_files``); otherwise None.
+    - ``errors``: the agent's current errors, or its last errors if it has ended.
     """
 
     config: RoutedConfig | None = None

@@ -20,11 +20,12 @@ _ETHTOOL_SCRIPT = 'command -v ethtool > /dev/null && ethtool -k "$1" && { ethtoo
 
 @frozen
 class LinkSettings:
-    """The settings of an interface that affect throughput.
+    """The settings of a network interface that affect throughput.
 
-    ``off`` are the features that are off, and neither fixed nor waiting for another feature; None without
-    ethtool. ``queue`` is the length of the transmit queue, None without a queue. ``tuned`` are the kinds of
-    tuning that have a unit on the host.
+    - ``off``: the ethtool features that are off, and neither fixed nor waiting for another feature; None
+      without ethtool.
+    - ``queue``: the length of the transmit queue; None without a queue.
+    - ``tuned``: the kinds of tuning that have a systemd unit on the host.
     """
 
     interface: str

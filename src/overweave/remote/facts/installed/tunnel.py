@@ -91,9 +91,15 @@ iptables -w 10 -C FORWARD -i "$2" -o "$2" -j ACCEPT > /dev/null 2>&1 ||
 
 @frozen
 class WireGuardSupport:
-    """What a host can run WireGuard with. ``wg``: it has the tools; ``kernel``: its kernel knows WireGuard;
-    ``program``: it has ``wireguard-go``, which does the same outside of the kernel and needs ``device``,
-    /dev/net/tun. ``nft`` closes ports. ``release`` is the version of its kernel."""
+    """The tools and kernel features that a host has for running WireGuard.
+
+    - ``wg``: whether the WireGuard tools are installed.
+    - ``kernel``: whether the kernel supports WireGuard.
+    - ``program``: whether the host has ``wireguard-go``, which runs WireGuard outside the kernel.
+    - ``device``: whether the host has /dev/net/tun, which ``wireguard-go`` needs.
+    - ``nft``: whether the host has nft, which is used to close ports.
+    - ``release``: the kernel's version.
+    """
 
     wg: bool = False
     kernel: bool = False
@@ -118,9 +124,14 @@ def parse_public_key(text: str) -> str:
 
 @frozen
 class TunnelPeer:
-    """Another host, as WireGuard knows it here. ``key`` is its public key. ``endpoint`` is the ADDRESS:PORT
-    to which packets go, "" while that is unknown. ``handshake``: when the last one was, in seconds since
-    1970, 0 for never. ``keepalive``: the seconds between keepalives, 0 for none."""
+    """Another host, as this host's WireGuard reports it.
+
+    - ``key``: the peer's public key.
+    - ``endpoint``: the ADDRESS:PORT to which packets for the peer go; "" while that is unknown.
+    - ``allowed``: the IPv4 ranges in its AllowedIPs.
+    - ``handshake``: the time of the last handshake, in seconds since 1970; 0 for never.
+    - ``keepalive``: the seconds between keepalives; 0 if none are sent.
+    """
 
     key: str
     endpoint: str

@@ -38,11 +38,11 @@ class IpRule:
 
 @frozen
 class TunnelBypass:
-    """A route that takes the overlay's packets past the tunnel.
+    """A route by which the overlay's packets bypass the WireGuard tunnel.
 
-    ``way`` is the answer of ``ip route get``, or "" if unknown. ``rules`` are the policy rules that come
-    before the tunnel's own and may have chosen that route. There are none if the tunnel's own rules or routes
-    are gone.
+    - ``way``: the route as ``ip route get`` reports it; "" if unknown.
+    - ``rules``: the policy routing rules that come before the tunnel's own and may have chosen the route;
+      empty if the tunnel's own rules or routes are gone.
     """
 
     way: str = ""

@@ -11,10 +11,12 @@ from overweave.remote.facts.base.parsing import normalize_ipv4, parse_properties
 
 @frozen
 class InterfaceConfig:
-    """The contents of interface.conf, which scripts read as shell variables.
+    """The settings of a host's WireGuard interface in interface.conf, which scripts read as shell variables.
 
-    ``relays`` is true if the host also forwards packets between other hosts. ``keeps`` is the host's own
-    address outside the tunnel, if the overlay knows it by that address.
+    - ``address``: the host's address inside the tunnel.
+    - ``relays``: whether the host also forwards packets between other hosts.
+    - ``keeps``: the host's own address outside the tunnel, if the overlay knows the host by that address;
+      otherwise "".
     """
 
     port: int
@@ -48,12 +50,15 @@ KEEPALIVE_SECONDS = 25
 
 @frozen
 class PeerEntry:
-    """The section of peers.conf for another host.
+    """The section of WireGuard's peers.conf that describes another host.
 
-    ``host`` is its name, which only people read. ``key`` is its public key, or "" while that is unknown.
-    ``endpoint`` is the HOST:PORT to which packets go, or "" if the other host initiates. ``allowed`` has the
-    tunnel addresses that are reached through it. ``begins`` is true if this host initiates, with keepalives.
-    ``kept`` has the address by which the overlay knows each of ``allowed``, if any of them differs.
+    - ``host``: the peer's name, which only people read.
+    - ``endpoint``: the HOST:PORT to which packets go; "" if the peer initiates the connection.
+    - ``allowed``: the tunnel addresses that are reached through the peer.
+    - ``begins``: whether this host initiates the connection, and sends keepalives.
+    - ``key``: the peer's public key; "" while that is unknown.
+    - ``kept``: for each tunnel address in ``allowed``, the address by which the overlay knows that host;
+      empty if none of them differs.
     """
 
     host: str = field(compare=False)
@@ -110,8 +115,9 @@ class RoutesConfig:
     """The contents of routes.conf, which selects packets to send through the WireGuard tunnel although they
     are not addressed to a tunnel address.
 
-    ``ports`` are as in ``udp/4789``; without any, no packet is selected. ``only`` limits the destination
-    addresses, and is empty for all other hosts.
+    - ``ports``: the ports to select, as in ``udp/4789``; if empty, no packet is selected.
+    - ``only``: the destination addresses to which the selection is limited; if empty, it applies to all other
+      hosts.
     """
 
     ports: tuple[str, ...] = ()

@@ -39,11 +39,10 @@ _NFT_LIST_SCRIPT = 'command -v nft >/dev/null || exit 0; nft "$2" list ruleset |
 class Firewall:
     """The iptables and nftables rules of one host.
 
-    ``tool`` is the variant behind the plain command `iptables`, which engines use. None without that
-    command.
-
-    ``problem`` says why some rules could not be read, "" if all could. ``saved`` has the chains that the
-    host restores at boot, with the file that defines each.
+    - ``tool``: the variant behind the plain command `iptables`, which Docker engines use; None without that
+      command.
+    - ``problem``: the reason why some rules could not be read; "" if all were read.
+    - ``saved``: for each chain that the host restores at boot, the file that defines it.
     """
 
     tool: Tool | None

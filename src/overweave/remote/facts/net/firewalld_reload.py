@@ -25,8 +25,9 @@ BACKPORTS = {"8": (0, 9, 11, 9), "9": (1, 2, 5, 1)}
 class FirewalldReloadFacts:
     """The facts that decide whether a reload of firewalld deletes Docker's rules.
 
-    ``direct``: firewalld runs with direct rules, chains or passthroughs. ``backported``: its package spares
-    the rules of others, see `BACKPORTS`.
+    - ``direct``: whether firewalld runs with direct rules, chains or passthroughs.
+    - ``backported``: whether its package has the backported change that spares other programs' rules; see
+      `BACKPORTS`.
     """
 
     direct: bool = False

@@ -32,8 +32,9 @@ TEXT_ROUTE = re.compile(r"(?:default|[0-9./]{7,18}) (?:via|dev|proto) ")
 class Interface:
     """A network interface of a host.
 
-    ``mtu`` is in bytes. ``addresses`` are IPv4 and ``addresses6`` IPv6: those of global scope, in the
-    kernel's order, and temporary ones last.
+    - ``mtu``: its MTU in bytes.
+    - ``addresses``, ``addresses6``: its IPv4 and its IPv6 addresses of global scope, in the kernel's order,
+      with temporary addresses last.
     """
 
     name: str
@@ -57,9 +58,11 @@ class Interface:
 class Route:
     """An IPv4 route of a host.
 
-    ``gateway`` is true if packets go through a router, so the destination is not on this link. ``router`` is
-    the router's address and ``source`` the host's preferred source address, if the host reports them.
-    ``routed`` is true if the route belongs to a routed network.
+    - ``gateway``: whether packets go through a router, so that the destination is not on this link.
+    - ``router``: the router's address; None if the host reports none.
+    - ``source``: the host's preferred source address; "" if the host reports none.
+    - ``routed``: whether the route belongs to Overweave's routed network (one bridge per host, with routes
+      between them).
     """
 
     destination: IPv4Network

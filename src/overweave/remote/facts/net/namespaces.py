@@ -32,11 +32,14 @@ names."""
 
 @frozen
 class Link:
-    """A network device. ``kind`` is ``vxlan``, ``bridge``, ``veth``, … or "" for hardware.
+    """A network device in a network namespace.
 
-    ``peer`` is the index of the other end of a veth pair, which may be in another namespace. Only vxlan
-    devices have ``vni``, ``port`` (UDP) and ``local``. ``addresses`` are IPv4 in CIDR form, ``addresses6``
-    the IPv6 ones of global scope.
+    - ``kind``: the device type, such as ``vxlan``, ``bridge`` or ``veth``; "" for hardware.
+    - ``peer``: the index of the other end of a veth pair, which may be in another namespace.
+    - ``vni``, ``port``, ``local``: the VXLAN ID, UDP port and local address, which only VXLAN devices have.
+    - ``addresses``: the IPv4 addresses in CIDR form.
+    - ``sent``, ``received``: the packet counters.
+    - ``addresses6``: the IPv6 addresses of global scope.
     """
 
     name: str
@@ -71,8 +74,7 @@ class Neighbour:
 class FdbEntry:
     """An entry of the forwarding database of a bridge or VXLAN device.
 
-    Packets for ``mac`` go to the host with the address ``vtep``, which is "" in the entry of a local
-    link.
+    - ``vtep``: the address of the host to which packets for ``mac`` go; "" in the entry of a local link.
     """
 
     mac: str

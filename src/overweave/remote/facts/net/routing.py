@@ -75,8 +75,13 @@ class Traffic(Enum):
 
 @frozen
 class ExpectedRoute:
-    """Packets to ``addresses``, all of one family, that should leave by ``interface`` from the address
-    ``source``. ``port`` is as in ``udp/4789``, "" for any."""
+    """The route that one kind of a host's traffic is expected to take.
+
+    - ``addresses``: the destination addresses, all of one IP family.
+    - ``interface``: the interface by which the packets should leave.
+    - ``source``: the source address that they should have.
+    - ``port``: the protocol and destination port, as in ``udp/4789``; "" for any.
+    """
 
     traffic: Traffic
     addresses: tuple[str, ...]
@@ -107,8 +112,12 @@ class ExpectedRoute:
 
 @frozen
 class RouteLookupResult:
-    """The answer to a route lookup. ``failure`` is a value of `ROUTE_TYPE_BY_ERROR` or the kernel's words, ""
-    if there is a route. ``prefix`` is the destination of the route that matched, "" for a single address."""
+    """The kernel's answer to a route lookup.
+
+    - ``prefix``: the destination of the route that matched; "" for a single address.
+    - ``failure``: the reason why there is no route, as a value of `ROUTE_TYPE_BY_ERROR` or the kernel's
+      message; "" if there is a route.
+    """
 
     interface: str = ""
     source: str = ""
@@ -120,11 +129,13 @@ class RouteLookupResult:
 
 @frozen
 class UnexpectedRoute:
-    """A route that takes some addresses of a flow through another interface, or from another source, than
-    expected.
+    """A route that sends traffic through another interface, or from another source address, than expected.
 
-    ``taken`` is the route that the kernel chose, and ``prefix`` its destination. ``direct`` is the route that
-    the expected interface has to these addresses, or None.
+    - ``flow``: the traffic, with the route that it should take.
+    - ``addresses``: the destination addresses that are affected.
+    - ``taken``: the route that the kernel chose.
+    - ``prefix``: the destination of the chosen route.
+    - ``direct``: the route that the expected interface has to these addresses; None if it has none.
     """
 
     flow: ExpectedRoute
@@ -138,9 +149,11 @@ class UnexpectedRoute:
 class Routing:
     """The unexpected routes of a host, with the facts that explain them.
 
-    ``tunnels`` are the interfaces of VPNs and other tunnels. Two fields are filled only if there are
-    ``detours``: ``priorities`` has the priority of the first rule that leads to a table, by family and table,
-    and ``snat`` the addresses that the host's SNAT rules name.
+    - ``detours``: the unexpected routes.
+    - ``priorities``: the priority of the first ``ip rule`` entry that leads to each routing table, by family
+      and table; empty without unexpected routes.
+    - ``tunnels``: the interfaces of VPNs and other tunnels.
+    - ``snat``: the addresses that the host's SNAT rules name; empty without unexpected routes.
     """
 
     detours: tuple[UnexpectedRoute, ...] = ()

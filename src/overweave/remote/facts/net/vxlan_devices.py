@@ -21,8 +21,12 @@ devices of one mode."""
 
 @frozen
 class VxlanDevice:
-    """A VXLAN device in a host's own namespace. ``port`` is its UDP port. ``mode`` is a value of `MODES`, or
-    "" for a plain device as engines create them."""
+    """A VXLAN device in a host's own network namespace.
+
+    - ``port``: its UDP port.
+    - ``mode``: its special mode, such as flow-based, as a value of `MODES`; "" for a plain device as Docker
+      engines create them.
+    """
 
     name: str
     vni: int

@@ -26,8 +26,9 @@ MAX_RUNS = 1 << 16
 class AddressMask:
     """A run-length encoded bitmap of the assigned addresses in a subnet.
 
-    ``bits`` counts all addresses, and ``free`` the unassigned. Each of ``runs`` is a 32-bit word and how
-    often it repeats.
+    - ``bits``: the total number of addresses.
+    - ``free``: the number of unassigned addresses.
+    - ``runs``: the bitmap, as pairs of a 32-bit word and how often it repeats.
     """
 
     id: str

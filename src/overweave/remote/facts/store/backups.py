@@ -29,10 +29,12 @@ READ_TIMEOUT_SECONDS = 30.0
 
 @frozen
 class StoredBackup:
-    """A backup file on a host.
+    """A file on a host that holds a backup of the cluster store.
 
-    ``made`` is its creation time, ``index`` the raft index, and ``consul`` the version that wrote it.
-    ``size`` is in bytes, or None if it was not read.
+    - ``made``: the time at which it was created.
+    - ``index``: the store's raft index in the backup.
+    - ``consul``: the version of the store that wrote it.
+    - ``size``: its size in bytes; None if that was not read.
     """
 
     name: str

@@ -36,8 +36,9 @@ DURATION = re.compile(f"(?:{DURATION_PART})+")
 class ConsulMember:
     """A Consul agent in the list of members.
 
-    ``state`` is one of `MEMBER_STATES`, or an unknown number. ``id`` is its id in raft and in the catalog,
-    and ``version`` its version of Consul.
+    - ``state``: one of `MEMBER_STATES`, or the number of an unknown state.
+    - ``id``: the agent's ID in raft and in the catalog.
+    - ``version``: the version of Consul that it runs.
     """
 
     name: str
@@ -93,8 +94,12 @@ class ConsulAgentInfo:
 
 @frozen
 class ConsulSession:
-    """A Consul session. ``engine`` is the Docker engine whose registration key it holds, as ``address:port``,
-    or "" for none. ``node`` is the agent that created it."""
+    """A Consul session.
+
+    - ``engine``: the Docker engine whose registration key the session holds, as ``address:port``; "" if it
+      holds none.
+    - ``node``: the Consul agent that created the session.
+    """
 
     id: str
     engine: str

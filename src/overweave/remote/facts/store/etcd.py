@@ -28,8 +28,11 @@ RAFT_STATE_NAMES = {"StateLeader": "Leader", "StateFollower": "Follower"}
 
 @frozen
 class EtcdMember:
-    """A server in raft's configuration. Other servers reach it at ``address``, which has a port, and engines
-    at ``client``, which is "" until the server has started."""
+    """An etcd server in the cluster's raft configuration.
+
+    - ``address``: the address and port at which other servers reach it.
+    - ``client``: the address at which Docker engines reach it; "" until the server has started.
+    """
 
     id: str
     name: str
@@ -39,8 +42,12 @@ class EtcdMember:
 
 @frozen
 class ServerState:
-    """The state that a server reports. ``leader`` is the id of the server that it follows, "" for none.
-    ``healthy``: it has a leader and no alarm, and the quorum answers."""
+    """The state that an etcd server reports about itself.
+
+    - ``state``: its role in raft.
+    - ``leader``: the ID of the server that it follows; "" if it has no leader.
+    - ``healthy``: whether it has a leader and no alarm, and the quorum answers.
+    """
 
     id: str
     state: str

@@ -22,8 +22,11 @@ MAX_DUMP_BYTES = 64 << 20
 
 @frozen
 class StoredKey:
-    """The value and metadata of one etcd key. ``created`` and ``modified`` are etcd indices. The key expires
-    in ``ttl`` seconds, or never if that is None."""
+    """The value and metadata of one etcd key.
+
+    - ``created``, ``modified``: the etcd indices at which the key was created and last changed.
+    - ``ttl``: the seconds until the key expires; None if it never does.
+    """
 
     value: str
     created: int
@@ -33,8 +36,11 @@ class StoredKey:
 
 @frozen
 class KeyDump:
-    """The keys of an etcd at one ``index``. ``kept`` has the entries by key, sorted, and without slashes
-    around the keys."""
+    """A snapshot of the keys in etcd.
+
+    - ``index``: the etcd index at which the snapshot was taken.
+    - ``kept``: the entries by key, sorted. The keys have no leading or trailing slash.
+    """
 
     index: int
     kept: Mapping[str, StoredKey]

@@ -24,9 +24,11 @@ from .records import ROOT_PREFIX
 class ExternalStoreFacts:
     """The state of an external Consul, as one host sees it.
 
-    ``unreached`` says why the host can't connect to it. ``leader`` is "" while it has none. ``version`` is ""
-    if the store does not report it. ``refuses`` is the store's error for a request that engines also make.
-    ``proxy`` has the proxy settings of the host's engine.
+    - ``unreached``: the reason why the host can't connect to Consul; "" if it can.
+    - ``leader``: Consul's leader; "" while it has none.
+    - ``version``: Consul's version; "" if it does not report one.
+    - ``refuses``: Consul's error for a request that Docker engines also make; "" without an error.
+    - ``proxy``: the proxy settings of the host's Docker engine.
     """
 
     unreached: str = ""

@@ -76,8 +76,11 @@ class OverlayConnection:
 
 @frozen
 class OverlaySubnet:
-    """A subnet of an overlay on a host. ``gateway`` is an address without a prefix length. ``mtu`` is that of
-    the vxlan device in bytes."""
+    """A subnet of an overlay network on a host.
+
+    - ``gateway``: the gateway's address, without a prefix length.
+    - ``mtu``: the MTU of the subnet's VXLAN device, in bytes.
+    """
 
     subnet: IPv4Network
     gateway: str
@@ -87,8 +90,11 @@ class OverlaySubnet:
 
 @frozen
 class LocalOverlayState:
-    """The overlay state that a host knows without the store. ``joined`` are the connections of its running
-    containers, and ``segments`` the subnets of each overlay by network id."""
+    """The state of overlay networks that a host knows without the cluster store.
+
+    - ``joined``: the connections of the host's running containers to overlays.
+    - ``segments``: the subnets of each overlay, by network ID.
+    """
 
     joined: tuple[OverlayConnection, ...] = ()
     segments: Mapping[str, tuple[OverlaySubnet, ...]] = field(default_factory=dict)

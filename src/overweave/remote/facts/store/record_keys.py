@@ -33,8 +33,12 @@ DEFAULT_MTU = 1500
 
 @frozen
 class RebuiltOverlay:
-    """An overlay, reconstructed from what all hosts know. ``segments`` are its subnets, ``joined`` the
-    endpoints of its containers, and ``options`` the driver's options."""
+    """An overlay network, reconstructed from what all hosts know about it.
+
+    - ``segments``: its subnets.
+    - ``joined``: the endpoints of its containers.
+    - ``options``: the options of the overlay driver.
+    """
 
     id: str
     name: str

@@ -90,10 +90,12 @@ class PoolRecord:
 
 @frozen
 class Records:
-    """The engines, overlays, endpoints and address pools that the store records.
+    """The engines, overlays, endpoints and address pools that the cluster store records.
 
-    ``sizes`` has the length of each value in bytes, by key. ``unreadable`` are the keys whose value makes
-    no sense. ``recorded`` are the ids of all endpoints that have a key, even with such a value.
+    - ``nodes``: the registered Docker engines.
+    - ``sizes``: the length of each stored value in bytes, by key.
+    - ``unreadable``: the keys whose value can't be interpreted.
+    - ``recorded``: the IDs of all endpoints that have a key, even if its value is unreadable.
     """
 
     nodes: frozenset[str]

@@ -23,8 +23,9 @@ MISSING_IPVS_HINT = (
 class Balancer:
     """The IPVS load balancing of one virtual address on a host.
 
-    A firewall rule gives packets for the address a ``mark``, which is 0 without such a rule. IPVS sends the
-    marked packets to ``targets`` in turn. ``forwards`` says whether IP forwarding is on in the namespace.
+    - ``mark``: the mark that a firewall rule gives to packets for the address; 0 without such a rule.
+    - ``targets``: the destinations to which IPVS sends the marked packets in turn.
+    - ``forwards``: whether IP forwarding is on in the load balancer's namespace.
     """
 
     mark: int

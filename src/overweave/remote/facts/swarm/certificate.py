@@ -40,9 +40,10 @@ MANAGER_ORG_UNIT = "swarm-manager"
 class NodeCertificate:
     """The validity period and identity in a swarm node's TLS certificate.
 
-    ``now`` is the time of the host's own clock, which its engine uses. ``node`` is the node's id.
-    ``manager``: the node was a manager when it got this certificate. ``data_path`` is the address at which it
-    receives VXLAN, "" if that is the one that it advertises.
+    - ``now``: the time on the host's own clock, which its engine uses.
+    - ``node``: the node's ID.
+    - ``manager``: whether the node was a manager when it got this certificate.
+    - ``data_path``: the address at which the node receives VXLAN; "" if that is its advertised address.
     """
 
     begins: datetime

@@ -28,8 +28,9 @@ FINISHED_TASK_STATES = frozenset({"complete", "failed", "rejected", "shutdown", 
 class ServiceSummary:
     """A swarm service and the networks that it uses.
 
-    ``networks`` are ids, or names if the user gave one and the engine stored it as it was. ``aliases``
-    are pairs of such a network and another name of the service there.
+    - ``networks``: the ID of each network, or its name if the user gave a name and the engine stored it
+      unchanged.
+    - ``aliases``: pairs of such a network and an alias that the service has on it.
     """
 
     name: str
@@ -54,8 +55,11 @@ class ContainerAttachment:
 
 @frozen
 class SwarmContents:
-    """The objects that users have in a swarm. ``volumes`` are cluster volumes (CSI). ``joined`` are the plain
-    containers on its networks."""
+    """The objects that users have in a swarm.
+
+    - ``volumes``: the cluster volumes (CSI).
+    - ``joined``: the standalone containers that are attached to the swarm's networks.
+    """
 
     services: tuple[ServiceSummary, ...] = ()
     secrets: tuple[str, ...] = ()
@@ -145,10 +149,11 @@ def parse_task_addresses(task: Json) -> dict[str, str]:
 
 @frozen
 class AssignedAddresses:
-    """The addresses that the managers have assigned on one network.
+    """The addresses that a swarm's managers have assigned on one network.
 
-    ``addresses`` are those of services, their tasks, and plain containers. Each of the ``nodes`` on which
-    these run has one more for its load balancer, which no manager shows.
+    - ``addresses``: the addresses of services, their tasks, and standalone containers.
+    - ``nodes``: the nodes on which these run. Each node takes one more address for its load balancer, which
+      no manager shows.
     """
 
     addresses: frozenset[str] = frozenset()

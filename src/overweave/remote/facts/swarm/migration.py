@@ -36,8 +36,13 @@ OVERWEAVE_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL})
 
 @frozen
 class IpamPool:
-    """One subnet of a network in CIDR form. ``gateway`` and ``range`` are "" if nobody chose them.
-    ``reserved`` are addresses that no container may get."""
+    """One subnet of a Docker network, with its settings for assigning addresses.
+
+    - ``subnet``: the subnet in CIDR form.
+    - ``gateway``: the gateway's address; "" if nobody chose one.
+    - ``range``: the part of the subnet from which containers get addresses; "" if nobody chose one.
+    - ``reserved``: the addresses that no container may get.
+    """
 
     subnet: str
     gateway: str = ""
@@ -62,8 +67,11 @@ class StoreOverlay:
 
 @frozen
 class NetworkConnection:
-    """How a container is connected to a network. ``network`` is its id, "" while that is unknown.
-    ``settings`` are those of ``EndpointConfig``."""
+    """A container's connection to a network.
+
+    - ``network``: the network's ID; "" while that is unknown.
+    - ``settings``: the connection's settings, as in Docker's ``EndpointConfig``.
+    """
 
     network: str
     settings: Mapping[str, Any] = field(default_factory=dict)
@@ -76,8 +84,12 @@ class NetworkConnection:
 
 @frozen
 class ConnectedContainer:
-    """A container of a user. ``mode`` is its network mode. ``seats`` are its connections to overlays, by the
-    name of the network."""
+    """A user's container, with its connections to overlay networks.
+
+    - ``mode``: its Docker network mode.
+    - ``removes_itself``: whether Docker deletes it when it stops (``AutoRemove``).
+    - ``seats``: its connections to overlays, by network name.
+    """
 
     name: str
     running: bool
@@ -90,9 +102,10 @@ class ConnectedContainer:
 class MigrationRecord:
     """A host's state as saved before its migration from a cluster store to a swarm.
 
-    ``networks`` has all networks of the store by name. ``containers`` has this host's containers that were
-    running or on one of those networks. ``drop_in`` is the systemd drop-in with the engine's flags.
-    ``managers`` are the hosts that are to manage the swarm.
+    - ``networks``: all networks of the store, by name.
+    - ``containers``: this host's containers that were running or on one of those networks.
+    - ``drop_in``: the systemd drop-in with the engine's flags.
+    - ``managers``: the hosts that are to manage the swarm.
     """
 
     networks: Mapping[str, StoreOverlay]
@@ -113,9 +126,11 @@ class MigrationRecord:
 
 @frozen
 class MigrationFacts:
-    """The present state of one host in a migration from a cluster store to a swarm. ``note`` is the state
-    that it saved at the start, if the migration has begun. ``networks`` are the store's, if its engine still
-    uses one."""
+    """The present state of one host in a migration from a cluster store to a swarm.
+
+    - ``note``: the state that the host saved at the start; None if the migration has not begun.
+    - ``networks``: the cluster store's networks; empty if the host's engine no longer uses a store.
+    """
 
     note: MigrationRecord | None = None
     networks: tuple[StoreOverlay, ...] = ()

@@ -119,8 +119,13 @@ class Cluster:
 
 @frozen
 class SwarmFacts:
-    """All nodes by id, as one manager sees them. ``leader`` is a node's name, "" while there is none.
-    ``contents`` is None if no manager listed them."""
+    """The state of a swarm, as one manager sees it.
+
+    - ``nodes``: all nodes, by ID.
+    - ``contents``: the services and other objects that users have in the swarm; None if no manager listed
+      them.
+    - ``leader``: the name of the leading manager; "" while there is none.
+    """
 
     nodes: Mapping[str, Node]
     cluster: Cluster = Cluster()

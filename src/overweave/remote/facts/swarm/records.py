@@ -22,10 +22,10 @@ INGRESS = "ingress"
 
 @frozen
 class EngineOverlayState:
-    """An engine's own state on the overlays that its containers use.
+    """A Docker engine's own state on the swarm overlays that its containers use.
 
-    ``endpoints`` are its load balancers, which answer for services. ``peers`` are the addresses that it sees
-    in the gossip of each network, by network id.
+    - ``endpoints``: the endpoints of the engine's load balancers, which answer for services.
+    - ``peers``: the addresses that the engine sees in each network's gossip, by network ID.
     """
 
     endpoints: tuple[EndpointRecord, ...] = ()

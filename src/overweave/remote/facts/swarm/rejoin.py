@@ -26,9 +26,9 @@ EndpointConfigs = Mapping[str, Mapping[str, Mapping[str, Any]]]
 class RejoinRecord:
     """The state to restore when a host rejoins its swarm.
 
-    ``node`` is the id that the host had, or "" if it is unknown. ``stand_in`` is the id of a worker that
-    manages the swarm meanwhile, or "" if other managers do. ``seats`` has the network settings of the host's
-    containers.
+    - ``node``: the node ID that the host had; "" if it is unknown.
+    - ``stand_in``: the ID of a worker that manages the swarm meanwhile; "" if other managers do.
+    - ``seats``: the network settings of the host's containers, by container and network.
     """
 
     node: str = ""

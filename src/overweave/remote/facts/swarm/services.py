@@ -28,8 +28,9 @@ PARSE_ERROR_CONTEXT = ("the swarm's services make no sense", "`docker service ls
 class ServicePort:
     """A port that a swarm service publishes.
 
-    With ``mesh`` all nodes publish it through the routing mesh, otherwise only nodes with a task do.
-    ``published`` is 0 if each node chooses the number.
+    - ``target``: the port inside the containers.
+    - ``published``: the port on the nodes; 0 if each node chooses the number.
+    - ``mesh``: whether all nodes publish it through the routing mesh. Otherwise only nodes with a task do.
     """
 
     protocol: str
@@ -42,8 +43,10 @@ class ServicePort:
 class ServiceTask:
     """One task of a swarm service.
 
-    ``name`` is as in `docker service ps`. ``addresses`` are by the id of the network. ``ports`` are those
-    that its node publishes for it alone. ``waits`` says why it does not run, "" if it does.
+    - ``name``: the task's name as in `docker service ps`.
+    - ``addresses``: its address on each network, by network ID.
+    - ``ports``: the ports that its node publishes for this task alone.
+    - ``waits``: the reason why the task is not running; "" if it is running.
     """
 
     name: str
@@ -58,8 +61,9 @@ class ServiceTask:
 class SwarmService:
     """A swarm service with its networks, virtual addresses, ports and tasks.
 
-    ``networks`` has the names of its tasks' overlays by id, without the routing mesh's. ``virtual`` has
-    its addresses by the same ids, and none with dnsrr. ``replicas`` is 0 for a global service or a job.
+    - ``networks``: the names of its tasks' overlays, by network ID, without the routing mesh's network.
+    - ``virtual``: its virtual addresses, by the same IDs; empty with DNS round robin (dnsrr).
+    - ``replicas``: the number of replicas; 0 for a global service or a job.
     """
 
     name: str

@@ -44,8 +44,13 @@ true
 class AuditEntry:
     """One line of a host's audit log: the beginning, a step or the end of an Overweave run.
 
-    ``about`` describes the step. ``seconds`` is the duration, None if the line has none. For a run that never
-    ended, `parse_audit_log` adds an `END` entry whose ``outcome`` is `BROKEN_OFF`.
+    - ``run``: the run's ID.
+    - ``came_from``: the address from which the run connected to the host.
+    - ``plan``: the digest of the run's plan.
+    - ``about``: the description of the step.
+    - ``outcome``: the result. For a run that never ended, `parse_audit_log` adds an `END` entry with the
+      outcome `BROKEN_OFF`.
+    - ``seconds``: the duration; None if the line has none.
     """
 
     host: str
@@ -69,8 +74,8 @@ class AuditEntry:
 class AuditLog:
     """The parsed audit log of one host.
 
-    ``broken`` has the beginnings of lines that Overweave did not write. ``cut`` means that the log has older
-    lines, which were not read.
+    - ``broken``: the beginning of each line that Overweave did not write.
+    - ``cut``: whether the log has older lines, which were not read.
     """
 
     entries: tuple[AuditEntry, ...]

@@ -21,8 +21,10 @@ MIGRATION_FILE = f"{FOLDER}/move.json"
 class Before:
     """The record of what a host had before its first deployment.
 
-    The names of the networks and the tags of the images that the host had. ``drop_in_folder``: the folder
-    for drop-ins of docker.service existed. ``swarm``: the engine was in a swarm.
+    - ``networks``: the names of its Docker networks.
+    - ``images``: the tags of its images.
+    - ``drop_in_folder``: whether the folder for drop-ins of docker.service existed.
+    - ``swarm``: whether the engine was in a swarm.
     """
 
     networks: frozenset[str]

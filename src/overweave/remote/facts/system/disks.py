@@ -39,8 +39,9 @@ done
 class Disk:
     """The free space of the file system that holds ``path``.
 
-    ``free`` is in bytes. ``inodes`` is the number of free ones, None if the file system doesn't count
-    them. ``for_images``: images are kept at ``path``.
+    - ``free``: the free space in bytes.
+    - ``inodes``: the number of free inodes; None if the file system doesn't count them.
+    - ``for_images``: whether container images are kept at ``path``.
     """
 
     path: str

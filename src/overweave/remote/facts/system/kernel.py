@@ -73,10 +73,11 @@ NEIGHBOUR_LIMIT_SYSCTL = "ipv4/neigh/default/gc_thresh3"
 
 @frozen
 class Nic:
-    """A NIC through which an interface sends.
+    """A network card (NIC) through which an interface sends its packets.
 
-    ``name`` is the NIC, which may be ``interface`` itself. ``checksums`` says whether the NIC computes the
-    checksums of outgoing packets, and is None if that is unknown.
+    - ``interface``: the name of the sending interface.
+    - ``name``: the name of the NIC, which may be that interface itself.
+    - ``checksums``: whether the NIC computes the checksums of outgoing packets; None if that is unknown.
     """
 
     interface: str

@@ -26,11 +26,13 @@ if command -v python3 > /dev/null || [ -e /usr/libexec/platform-python ]; then e
 
 @frozen
 class PythonFacts:
-    """The state of the Python that the agent needs on a host.
+    """The state of the Python that Overweave's agent needs on a host.
 
-    ``missing``: the host has no usable Python. ``default``: the distribution's own Python 3 is installed, so
-    it is too old if ``missing`` is also set. ``installed``: Overweave has installed Python. ``failed``:
-    Overweave has tried to and failed.
+    - ``missing``: whether the host lacks a usable Python.
+    - ``default``: whether the distribution's own Python 3 is installed. If ``missing`` is also set, that
+      Python is too old.
+    - ``installed``: whether Overweave has installed Python.
+    - ``failed``: whether Overweave has tried to install Python and failed.
     """
 
     missing: bool = False

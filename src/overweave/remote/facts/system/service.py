@@ -19,9 +19,11 @@ from .unit_state import build_unit_state_query, parse_unit_state
 class ServiceFacts:
     """The state of one of Overweave's systemd services on a host.
 
-    ``there`` is true if its folder or unit file exists. ``digests`` has the SHA-256 of each of its files that
-    exists. ``key`` is None if the key file is missing or damaged, or if others can read it. ``state`` is the
-    unit's SubState, such as ``running``.
+    - ``there``: whether the service's folder or unit file exists.
+    - ``digests``: the SHA-256 of each of its files that exists, by path.
+    - ``key``: its secret key; None if the key file is missing or damaged, or if users other than root can
+      read it.
+    - ``state``: the unit's SubState, such as ``running``.
     """
 
     there: bool = False

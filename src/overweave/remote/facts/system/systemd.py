@@ -13,10 +13,11 @@ ENGINE_UNITS = ("docker.service", "docker.socket", "containerd.service")
 
 @frozen
 class EngineUnitState:
-    """The state of a systemd unit that the engine depends on.
+    """The state of a systemd unit that the Docker engine depends on.
 
-    ``restarts`` counts how often systemd restarted the unit by itself. ``outdated``: the unit's files have
-    changed since systemd read them.
+    - ``state``, ``result``: the unit's ActiveState and Result.
+    - ``restarts``: how often systemd has restarted the unit by itself.
+    - ``outdated``: whether the unit's files have changed since systemd read them.
     """
 
     name: str
