@@ -314,8 +314,7 @@ def plan_vtep_entry_removal(live: Live, address: str, reason: str) -> list[Repai
 
 
 def plan_boot_peer_update(live: Live) -> Stage:
-    """Plan updating the peer addresses in each remaining host's service that rejoins the overlay after a
-    reboot."""
+    """Plan new peer addresses for the service that rejoins each remaining host to the overlay at boot."""
     steps = (
         step
         for name, host in live.facts.hosts.items()
