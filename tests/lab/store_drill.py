@@ -398,7 +398,7 @@ def save_journals(bed: Bed, folder: Path) -> None:
 def main(
     told: str, drills: Mapping[str, Drill], *, words: Sequence[str] = (), tasks: Sequence[str] = TASKS
 ) -> None:
-    """``words``: of the deployment that the drills are run on; ``tasks`` as for `run_drill`."""
+    """Run drills on a deployment with the arguments ``words``. ``tasks`` is as for `run_drill`."""
     parser = argparse.ArgumentParser(description=told)
     parser.add_argument("--times", type=int, default=1)
     parser.add_argument("--only", choices=drills, action="append")

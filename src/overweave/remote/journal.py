@@ -302,7 +302,9 @@ class LoggedCause:
     passing: bool = False
 
 
-def find_logged_causes(text: str) -> tuple[LoggedCause, ...]:
+def find_logged_causes(
+    text: str, signatures: tuple[LogSignature, ...] = SIGNATURES
+) -> tuple[LoggedCause, ...]:
     """Return the causes that a journal shows and that still hold at its end, the most informative first.
 
     On a host that runs the store, an engine that does not reach it only shows that the store is down. The
@@ -311,7 +313,7 @@ def find_logged_causes(text: str) -> tuple[LoggedCause, ...]:
     lines = [line[:MAX_LINE_LENGTH] for line in text[-200_000:].splitlines()]
     runs_store = STORE_LOG_MARKER in lines
     matched_causes = []
-    for signature in SIGNATURES:
+    for signature in signatures:
         if signature.store_is_down and runs_store:
             continue
         if match := _find_unresolved_match(signature, lines):

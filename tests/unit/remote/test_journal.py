@@ -114,10 +114,9 @@ def test_known_journal_line_yields_expected_cause_with_remedy(line, cause):
 
 
 @pytest.mark.parametrize("signature", SIGNATURES, ids=lambda signature: signature.cause)
-def test_every_known_error_pattern_is_top_match_for_some_sample_journal_line(signature, monkeypatch):
+def test_every_known_error_pattern_is_top_match_for_some_sample_journal_line(signature):
     first_causes = {line: find_logged_causes(line)[0] for line in CAUSE_BY_LINE}
-    monkeypatch.setattr("overweave.remote.journal.SIGNATURES", (signature,))
-    assert any(find_logged_causes(line) == (cause,) for line, cause in first_causes.items())
+    assert any(find_logged_causes(line, (signature,)) == (cause,) for line, cause in first_causes.items())
 
 
 def test_specific_cause_is_listed_before_systemd_start_limit():

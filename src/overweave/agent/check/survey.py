@@ -142,7 +142,7 @@ class ContainerSurveyor:
     """
 
     def __init__(self, host: str, label: str = "", seconds: float = ENGINE_SECONDS) -> None:
-        """``label``: only containers that have it. ``seconds``: how long the engine may be silent."""
+        """Prepare to survey all containers, or those with ``label``. ``seconds`` is the engine's timeout."""
         self._host, self._label, self._engine = host, label, EngineClient(seconds)
         self._inspected: dict[tuple[str, ...], _InspectedContainer | None] = {}
         self._networks: dict[str, _NetworkInfo] = {}

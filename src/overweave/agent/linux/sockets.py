@@ -88,8 +88,7 @@ def open_udp_sniffer(family: socket.AddressFamily, token: str) -> socket.socket:
 
 def read_pending_payloads(sock: socket.socket) -> Iterator[bytes]:
     """Yield the packets that wait in a raw socket, without the IP header, which only IPv4 delivers."""
-    has_header = sock.family == socket.AF_INET
-    return (strip_ipv4_header(packet) if has_header else packet for packet, _ in read_pending_packets(sock))
+    return (payload for payload, _ in read_payloads_with_senders(sock))
 
 
 def read_payloads_with_senders(sock: socket.socket) -> Iterator[tuple[bytes, str]]:

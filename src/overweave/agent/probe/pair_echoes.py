@@ -13,14 +13,14 @@ from functools import partial
 from overweave.agent.linux.sockets import disable_fragmentation, enlarge_receive_buffer, format_errno_name
 from overweave.agent.runtime.loop import EventLoop
 
-from .icmp import EchoSocket
+from .icmp import SMALL_PING_BYTES, EchoSocket
 from .sending import send_each
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-SMALL_BYTES, FIRST_COUNT, COUNT_ON_LOSS = 84, 10, 30
+FIRST_COUNT, COUNT_ON_LOSS = 10, 30
 FULL_SIZE_SEQUENCE, MTU_SEARCH_SEQUENCE = 100, 200
 """Where the sequence numbers begin of full-size requests, and of those that search for a smaller MTU."""
 RETRY_SECONDS, DEADLINE_SECONDS, READ_PAUSE_SECONDS = 0.3, 0.9, 0.5
@@ -101,9 +101,9 @@ def build_echo_schedule(mtu: int) -> list[tuple[float, int, int]]:
     sizes = [mtu, *(size for size in COMMON_MTUS if size < mtu)]
     extra_requests = range(COUNT_ON_LOSS - FIRST_COUNT)
     return [
-        *((n * 0.008, n, SMALL_BYTES) for n in range(FIRST_COUNT)),
+        *((n * 0.008, n, SMALL_PING_BYTES) for n in range(FIRST_COUNT)),
         *((0.004 + n * 0.08, FULL_SIZE_SEQUENCE + n, mtu) for n in range(3)),
-        *((RETRY_SECONDS + n * 0.012, FIRST_COUNT + n, SMALL_BYTES) for n in extra_requests),
+        *((RETRY_SECONDS + n * 0.012, FIRST_COUNT + n, SMALL_PING_BYTES) for n in extra_requests),
         *(
             (RETRY_SECONDS + attempt * 0.2, MTU_SEARCH_SEQUENCE + 100 * attempt + n, size)
             for attempt in (0, 1)

@@ -101,6 +101,6 @@ class PingSeries:
         self.error = format_errno_name(error)
 
     def __str__(self) -> str:
-        """``SENT ANSWERED MILLISECONDS ERRNO``, with the shortest round trip, and "-" for none."""
+        """Format as ``SENT ANSWERED MILLISECONDS ERRNO``, with the shortest round trip and "-" for none."""
         shortest = f"{1000 * min(self.trips):.3f}" if self.trips else "-"
         return f"{self.sent} {len(self.trips)} {shortest} {self.error or '-'}"

@@ -65,7 +65,7 @@ class PathHost:
     below: Mapping[str, RouteTo] = field(default_factory=dict)
     uses_store: bool = False
     carrier: Carrier | None = None
-    """None if one of Docker's own drivers carries the network."""
+    """How this host forwards the network's packets; None if one of Docker's own drivers does that."""
 
     @property
     def links(self) -> Sequence[Link]:

@@ -91,10 +91,8 @@ def _wait_for_boot_unit(host: str, context: StepContext) -> None:
         """Return whether overweave-boot.service has stopped, with no further start queued."""
         state = parse_properties(writer.ask(state_query)[0].stdout)
         # While the engine restarts, the unit is inactive, but its next start is queued as a job.
-        return state.get("ActiveState", "inactive") in ("inactive", "failed") and state.get("Job", "") in (
-            "",
-            "0",
-        )
+        is_queued = state.get("Job", "") not in ("", "0")
+        return state.get("ActiveState", "inactive") in ("inactive", "failed") and not is_queued
 
     context.progress(host, f"containers have stale endpoints: waiting for {boot_unit.UNIT} to remove them")
     with contextlib.suppress(DeadlineExceeded):

@@ -77,7 +77,7 @@ class ConsulHttp:
     """A client of Consul's HTTP API over a stream.
 
     - ``where``: the store's name in error messages, such as ``Consul on host1``.
-    - ``record``: a function that is told of each API call.
+    - ``record``: a function that records each API call.
     - ``token``: a function that returns the token for the next call, or None if there is none.
     - ``logs``: the command that shows the store's log.
     """

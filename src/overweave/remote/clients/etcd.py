@@ -27,7 +27,7 @@ class EtcdHttp:
     All reads need a quorum. Returned keys have no slash at either end, even if the request had one.
 
     - ``where``: the store's name in error messages, such as ``etcd on host1``.
-    - ``record``: a function that is told of each API call.
+    - ``record``: a function that records each API call.
     - ``logs``: the command that shows the store's log.
     """
 

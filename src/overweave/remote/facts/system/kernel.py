@@ -73,7 +73,7 @@ NEIGHBOUR_LIMIT_SYSCTL = "ipv4/neigh/default/gc_thresh3"
 
 @frozen
 class Nic:
-    """A network card (NIC) through which an interface sends its packets.
+    """The NIC through which an interface sends its packets.
 
     - ``interface``: the name of the sending interface.
     - ``name``: the name of the NIC, which may be that interface itself.
