@@ -43,7 +43,8 @@ def list_hosts_to_readdress(facts: FleetFacts) -> list[str]:
 
 
 def describe_new_addresses(facts: FleetFacts) -> str:
-    """Describe which hosts need a new address and what that interrupts, or return "" if none does."""
+    """Return a notice that says which hosts must stop advertising their WireGuard address, and what that
+    interrupts. Return "" if no host must."""
     inside = list_hosts_to_readdress(facts)
     cost = backend_of(facts.fleet).removal.readdress_cost
     introduction = (
@@ -137,6 +138,7 @@ def leave_tunnel(
 
 
 def _with_own_address(fleet: Fleet, name: str) -> Fleet:
-    """Return the fleet in which the overlay knows this host by its own address, not by its tunnel address."""
+    """Return a copy of the fleet's settings in which host ``name`` advertises its ordinary address instead
+    of its WireGuard address."""
     assert fleet.tunnel is not None
     return replace(fleet, tunnel=replace(fleet.tunnel, keeping=fleet.tunnel.keeping | {name}))

@@ -59,7 +59,11 @@ class MembershipChange:
 
 
 def plan_add_hosts(session: Session, names: Collection[str], after: Plan | None = None) -> Plan:
-    """Plan the deployment to these hosts. ``after`` is a plan that first removes a dead host."""
+    """Plan deploying the network to the named hosts.
+
+    ``after`` is a dead host's removal plan that will run first; the deployment starts from the state that
+    it leaves.
+    """
     checked, facts = deploy.run_preflight(session)
     if after:
         facts = backend_of(facts.fleet).removal.facts_after(facts, after)
@@ -155,8 +159,12 @@ def remove_live_host(
 def plan_remove_dead_host(
     session: Session, name: str, host: Host | None, *, address: str = ""
 ) -> tuple[Plan, str]:
-    """Return the plan that removes a dead host from the overlay, the monitors and the firewalls, and its
-    address."""
+    """Plan removing a dead host from the overlay and from the remaining hosts' monitors and firewalls.
+    Return the plan and the dead host's address.
+
+    ``host`` is the dead host's inventory entry, if any; ``address`` is its old address, if the user named
+    it.
+    """
     plan, address = plan_remove_traces(session, name, host, address=address)
     plan = Plan(plan.stages + monitor.plan_monitor_host_removal(session.found, name, address).stages)
     return _add_firewall_stages(

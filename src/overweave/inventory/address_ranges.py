@@ -18,8 +18,8 @@ MIN_RANGE_SIZE = 4
 
 
 def choose_slot_count(host_count: int) -> int:
-    """Return into how many equal ranges to divide a subnet: the smallest default count that gives each host
-    one. Raises `ValueError` if there are too many hosts."""
+    """Return the number of equal per-host ranges to divide a subnet into: the smallest of
+    `DEFAULT_SLOT_COUNTS` that is at least ``host_count``. Raises `ValueError` if none is."""
     for count in DEFAULT_SLOT_COUNTS:
         if host_count <= count:
             return count
@@ -70,7 +70,11 @@ def divide_subnet(
 def select_ranges_with_room(
     subnet: IPv4Network, parts: Mapping[str, IPv4Network], taken: Sequence[IPv4Address]
 ) -> dict[str, IPv4Network]:
-    """Return only the ranges with room for an address of the host itself and for at least one container."""
+    """Return those per-host ranges (``parts``) that have two free addresses: one for the host and one for
+    a container.
+
+    ``taken`` addresses are not free. A range that is the whole ``subnet`` is left out.
+    """
     unusable = {subnet.network_address, subnet.broadcast_address, *taken}
     return {
         host: part

@@ -142,6 +142,7 @@ def _refuse_other_encodings(path: Path) -> None:
 
 
 def _build_ansible_environment(path: Path) -> dict[str, str]:
+    """Return the environment variables for running `ansible-inventory` on the inventory at ``path``."""
     # Without this, Ansible prints an empty inventory if it can't read any.
     environment = os.environ | {"ANSIBLE_INVENTORY_UNPARSED_FAILED": "true"}
     if path.suffix not in YAML_SUFFIXES and path.suffix.lower() in YAML_SUFFIXES:
@@ -257,9 +258,11 @@ def _parse_ssh_arguments(text: str) -> dict[str, Any]:
 
 
 def _unwrap_variable(key_path: str, name: str, value: object) -> object:
-    """Return a value without the wrapper that Ansible puts around text that it must not expand.
+    """Return the value of the Ansible variable ``name``, without the ``__ansible_unsafe`` wrapper if it
+    has one.
 
-    Raises `InventoryError` for a template or a value from Ansible Vault.
+    Raises `InventoryError` for a Jinja template or a value from Ansible Vault. ``key_path`` locates the
+    host in that error.
     """
     if isinstance(value, dict) and "__ansible_unsafe" in value:
         return value["__ansible_unsafe"]

@@ -22,6 +22,8 @@ MAX_ITEMS, MAX_PASSWORD_LENGTH = 100, 80
 
 
 def _validate_router_address(text: str) -> str:
+    """Return a BGP router's IP address in canonical form. Raises `ValueError` unless it is a routable
+    unicast address."""
     try:
         address = ip_address(text.replace("%", "?"))
     except ValueError:
@@ -36,11 +38,19 @@ _NonEmptyList = Field(min_length=1, max_length=MAX_ITEMS)
 
 
 class GivenRouter(Model):
+    """An entry of the inventory's ``bgp.routers``: a BGP peer's address and AS number."""
+
     address: Annotated[Word, AfterValidator(_validate_router_address)]
     as_: _Asn = Field(alias="as")
 
 
 class GivenBgp(CautiousModel):
+    """The inventory's ``bgp`` section: how hosts announce their container subnets to routers.
+
+    - ``as``: the AS number of all hosts.
+    - ``admit``: the outside address ranges that may reach containers directly, without NAT.
+    """
+
     if_omitted = {"password_file": "sessions without a password"}
 
     as_: _Asn = Field(alias="as")
@@ -71,9 +81,10 @@ FalseOrBgp = Annotated[
 
 
 def build_bgp(given: GivenBgp) -> BgpConfig:
-    """Build the BGP settings from the inventory's section.
+    """Build the BGP settings from the inventory's ``bgp`` section.
 
-    Raises `InventoryError` for a duplicate router, or an admitted range without a router of its IP family.
+    Raises `InventoryError` if a router is listed twice, or if a range in ``bgp.admit`` has no router of
+    the same IP version.
     """
     addresses = [router.address for router in given.routers]
     for index, address in enumerate(addresses):

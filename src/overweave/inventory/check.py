@@ -58,6 +58,11 @@ _Target = Annotated[Word, AfterValidator(_normalise_target)]
 
 
 class GivenAccept(CautiousModel):
+    """An entry of the inventory's ``check.accept``: an intended failure that health checks tolerate.
+
+    ``finding`` names the check that may fail. ``hosts`` and ``containers`` limit where it may.
+    """
+
     if_omitted = {"hosts": "all hosts", "containers": "all containers"}
 
     finding: Annotated[str, BeforeValidator(read_choice), AfterValidator(_validate_finding_name)]
@@ -70,6 +75,9 @@ class GivenAccept(CautiousModel):
 
 
 class GivenCheck(Model):
+    """The inventory's ``check`` section: the outside targets that containers must reach (``egress``), and
+    the failures to tolerate (``accept``)."""
+
     egress: Annotated[list[_Target], Field(max_length=MAX_TARGETS), BeforeValidator(wrap_scalar_in_list)] = []
     accept: Annotated[list[GivenAccept], Field(max_length=MAX_ACCEPT_RULES)] = []
 

@@ -41,6 +41,7 @@ def _normalise_text(text: str) -> str:
 
 
 def _make_decode_error(data: bytes, encoding: str, offset: int) -> InventoryError:
+    """Return the error for an inventory whose byte at ``offset`` is invalid in ``encoding``."""
     if encoding != "utf-8":
         return BadInventory(f"byte {offset + 1} is not {encoding.upper()}", hint="save the file as UTF-8")
     before = _normalise_text(data[:offset].decode(encoding))

@@ -42,7 +42,8 @@ def is_null(value: object) -> bool:
 
 
 class Model(BaseModel):
-    """A section. It refuses unknown keys, and treats a key without a value as if it were missing."""
+    """The base class for validating a section of the inventory file. It refuses unknown keys, and treats a
+    key without a value as if it were missing."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -62,7 +63,11 @@ class Model(BaseModel):
 
 
 class CautiousModel(Model):
-    """A section that has keys in ``if_omitted``."""
+    """The base class for inventory sections in which some keys, listed in ``if_omitted``, must not be left
+    empty.
+
+    Otherwise a forgotten value would select a risky default: an empty ``hosts:`` would mean all hosts.
+    """
 
     @field_validator("*", mode="before")
     @classmethod
@@ -88,7 +93,11 @@ def read_flag(value: object) -> object:
 
 
 def read_text(value: object) -> object:
-    """Return free text as it was typed. Raises `ValueError` for a NUL character or a lone surrogate."""
+    """Validate a free-text inventory value, and return it untrimmed. Numbers and booleans become strings,
+    and None becomes "".
+
+    Raises `ValueError` for a NUL character or a lone surrogate.
+    """
     if value is None:
         return ""
     if isinstance(value, bool | int | float):
@@ -101,9 +110,10 @@ def read_text(value: object) -> object:
 
 
 def read_word(value: object) -> object:
-    """Return a single word without the spaces around it, which often come with copied text.
+    """Strip the surrounding spaces, which often come with copied text, from a one-word inventory value.
+    Numbers and booleans become strings.
 
-    Raises `ValueError` for a character inside it that is invisible, or only looks like a plain one.
+    Raises `ValueError` if the word has an invisible character, or a Unicode lookalike of an ordinary one.
     """
     if isinstance(value, bool | int | float):
         value = str(value).lower()

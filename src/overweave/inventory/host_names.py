@@ -26,9 +26,10 @@ def read_host_names(path: Path) -> list[str]:
 
 
 def _read_literal_names(path: Path) -> list[str]:
-    """Return literal host names, or [] if the file needs the full parser.
+    """Return the names under ``hosts`` in an inventory file, without validating the rest.
 
-    That is so for the lists of other tools, and if a name may stand for something else, as a range does.
+    Return [] if the full parser is needed: the file has another tool's format, or an entry is more than a
+    plain name, as a range is.
     """
     try:
         data = node_to_value(compose_yaml(decode_text(read_inventory_bytes(path))))

@@ -24,10 +24,11 @@ SSH_PORT = 22
 
 
 def refuse_duplicate_hosts(hosts: Iterable[Host]) -> None:
-    """Reject, with `UsageError`, two hosts that are the same machine, or share a name or a container name.
+    """Raise `UsageError` if two hosts have the same ssh address and port, the same name, or names from
+    which Overweave would derive the same container name.
 
-    Hosts behind different jump hosts may have one address. A machine that has two addresses is found when the
-    run locks it.
+    Hosts behind different jump hosts may share an address. One machine listed under two addresses is
+    detected only later, when the command takes each host's lock.
     """
     seen: dict[tuple[object, ...], str] = {}
     by_container: dict[str, Host] = {}
@@ -67,9 +68,11 @@ def _make_shared_name_error(first: Host, second: Host) -> UsageError:
 
 
 def split_ssh_target(text: str) -> tuple[str | None, str, int | None]:
-    """Return the user, host and port of ``[ssh://][user@]address[:port]``. IPv6 with a port is ``[::1]:22``.
+    """Return the user, host and port of ``[ssh://][user@]address[:port]``. IPv6 with a port is
+    ``[::1]:22``.
 
-    Raises `ValueError` with the reason, which is "" if the text has another form.
+    Raises `ValueError` for an invalid port or host name, and one with an empty message if the text does
+    not have this form at all.
     """
     word = text.strip()
     if match := SSH_TARGET_PATTERN.fullmatch(word):
@@ -101,9 +104,11 @@ def parse_host(text: str) -> Host:
 
 
 def expand_host_ranges(names: Iterable[str]) -> Iterator[str]:
-    """Yield the words of ``-H`` with their ranges written out: ``db[1-3]`` becomes three, ``db[1,3-5]`` four.
+    """Yield the hosts given with the option ``-H``, with ranges expanded: ``db[1,3-4]`` becomes db1, db3
+    and db4.
 
-    ``names`` was already split at all commas, also at those inside a range. Raises `UsageError`.
+    ``names`` is the option's value split at every comma, even inside brackets; such pieces are rejoined.
+    Raises `UsageError`.
     """
     remaining, pending = MAX_EXPANDED_HOSTS, ""
     for name in names:

@@ -32,6 +32,7 @@ class NotJson(ValueError):
 
 
 def may_be_json(text: str) -> bool:
+    """Return whether the text starts with ``{`` or ``[``, after any leading comments."""
     match = LEADING_COMMENTS.match(text)
     return match is not None and text[match.end() : match.end() + 1] in ("{", "[")
 
@@ -60,6 +61,8 @@ def read_json(text: str) -> Any:
 
 
 def _load_json(text: str) -> Any:
+    """Parse one JSON value, keeping numbers as text. Raises `InventoryError` for duplicate keys or too
+    deep nesting."""
     try:
         return json.loads(
             text,

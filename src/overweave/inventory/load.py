@@ -53,10 +53,11 @@ class Inventory:
 
 
 def load_inventory_file(path: Path, known: Hosts | None = None) -> Inventory:
-    """Read an inventory. Relative paths in it start at its own folder. Raises `InventoryError`.
+    """Read and validate an inventory file. Relative paths in it start at the file's folder. Raises
+    `InventoryError`.
 
-    ``known`` has the hosts with their ssh settings, if these come from elsewhere. The file then only adds
-    settings, for all hosts or some, and need not list the hosts.
+    ``known`` maps host names to ssh settings from another source, such as Vagrant. If it is given, these
+    are the hosts, and the file only adds settings and need not list them.
     """
     with _prefix_errors(str(path)):
         if path.is_dir():
@@ -100,8 +101,11 @@ def parse_fleet(text: str, folder: Path = Path()) -> Fleet:
 
 
 def _merge_known_access(data: Mapping[str, Any], hosts: Hosts) -> Mapping[str, Any]:
-    """Merge the ssh settings of the running ``hosts`` into an inventory's data, which may name no other
-    hosts."""
+    """Return parsed inventory ``data`` with ``hosts`` merged in: the ssh settings of running machines, by
+    name, which override the inventory's.
+
+    Raises `InventoryError` if the inventory names a host that is not among them.
+    """
     described_hosts = data.get("hosts") or {}
     if isinstance(described_hosts, list) and all(isinstance(name, str) for name in described_hosts):
         described_hosts = dict.fromkeys(described_hosts)

@@ -50,13 +50,20 @@ def _validate_listen(text: str) -> str:
 
 
 class GivenMonitor(Model):
+    """The inventory's ``monitor`` section, for the service that keeps probing the network from each host.
+
+    - ``listen``: the address, port or both at which it serves Prometheus metrics.
+    - ``textfile``: a folder to write the metrics to, for node_exporter.
+    - ``peer_port``: the TCP port on which the monitors talk to each other.
+    """
+
     listen: Annotated[Word, AfterValidator(_validate_listen)] = Monitor.address
     textfile: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] | None = None
     peer_port: Annotated[Number, Field(ge=MIN_PORT, le=65535)] = Monitor.peer_port
 
 
 class NoMonitor(GivenMonitor):
-    """What ``monitor: false`` is read as."""
+    """The parsed form of ``monitor: false`` in an inventory, which removes the hosts' monitor service."""
 
 
 def _read_flag_or_mapping(value: object) -> object:
@@ -76,8 +83,8 @@ FlagOrMonitor = Annotated[
 
 
 def build_monitor(given: GivenMonitor) -> Monitor:
-    """Build the settings of the hosts' monitor service from the inventory's section. Raises `InventoryError`
-    if its two ports are the same."""
+    """Build the settings of the hosts' monitor service from the inventory's section. Raises
+    `InventoryError` if the metrics port equals ``peer_port``."""
     address, port = parse_listen(given.listen)
     if port == given.peer_port:
         key_path = "monitor.peer_port" if "peer_port" in given.model_fields_set else "monitor.listen"

@@ -60,6 +60,14 @@ _Interface = Annotated[str, Field(pattern=INTERFACE_PATTERN), BeforeValidator(re
 
 
 class GivenSubnet(Model):
+    """An entry of a network's ``subnets`` in the inventory.
+
+    - ``range``: the part of the subnet from which containers get addresses.
+    - ``slots``: for macvlan and ipvlan, the number of equal parts of ``range``; each host gets one.
+    - ``ranges``: explicit ranges by host name, instead of these parts.
+    - ``reserved``: named addresses that no container gets.
+    """
+
     subnet: Net
     gateway: _Address | None = None
     range: _Range | None = None
@@ -69,6 +77,9 @@ class GivenSubnet(Model):
 
 
 class GivenContainer(Model):
+    """An entry of a network's ``containers`` in the inventory: a container to connect, with optional DNS
+    aliases and a static IP address."""
+
     host: HostName
     name: Name
     aliases: list[Name] = []
@@ -86,6 +97,12 @@ _Subnet = Annotated[
 
 
 class GivenNetwork(CautiousModel):
+    """An entry of the inventory's ``networks``: an additional Docker network to create.
+
+    - ``parent``: the host interface below a macvlan or ipvlan network; ``parents`` overrides it by host.
+    - ``shim``: whether each host gets an interface to reach its own macvlan or ipvlan containers.
+    """
+
     if_omitted = {"hosts": "all hosts"}
 
     driver: Annotated[Literal["overlay", "bridge", "macvlan", "ipvlan"], Choice]
@@ -343,7 +360,8 @@ def _check_container_address(
 
 
 def _refuse_overlaps(networks: Sequence[WantedNetwork], fleet: Fleet) -> None:
-    """Refuses two networks of one host with addresses in common: routes would lead to only one of them."""
+    """Raise `InventoryError` if two networks on the same host have overlapping subnets: routes would lead
+    to only one of them."""
     checked = [(fleet.network.name, fleet.network.subnet, fleet.names)]
     for network in networks:
         for number, wanted in enumerate(network.subnets):

@@ -27,6 +27,7 @@ def make_too_deep_error() -> InventoryError:
 
 
 def make_duplicate_key_error(key: str, prefix: str = "") -> InventoryError:
+    """Return the error for a key that occurs twice in a mapping. The message starts with ``prefix``."""
     return BadInventory(f"{prefix}'{to_safe_line(key, 60)}' is given twice", hint="keep one of them")
 
 
@@ -43,15 +44,14 @@ class PlainScalar(str):
 
 @frozen
 class RawInventory:
-    """An inventory as it was parsed from its format, before validation.
+    """An inventory after parsing and before validation.
 
-    The hosts of another tool's list are judged one by one, which fills ``unusable`` and ``left_out``.
-
-    - ``format``: the name of the format.
+    - ``format``: the name of the format, such as "an Ansible inventory".
     - ``data``: the inventory's content, as a mapping.
     - ``groups``: the hosts of each named group.
-    - ``unusable``: for each host that can't be used, the reason.
-    - ``left_out``: for each host that does not belong to the fleet, the reason.
+    - ``unusable``: the error for each host of another tool's inventory that Overweave can't use.
+    - ``left_out``: the reason for each host that is skipped on purpose, such as Ansible's local machine.
+    - ``ssh_config``: the inventory's text, if it is an ssh configuration.
     """
 
     format: str

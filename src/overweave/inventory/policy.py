@@ -48,6 +48,8 @@ def parse_ports(text: str) -> Ports:
 
 
 def normalise_ip_range(text: str) -> str:
+    """Return an IP address or range in canonical CIDR form. Raises `ValueError` if it is invalid or has
+    host bits set."""
     try:
         network = ip_network(text.replace("%", "?"), strict=False)
     except ValueError:
@@ -71,6 +73,8 @@ def _read_labels(value: object) -> object:
 
 
 def _validate_label(text: str) -> str:
+    """Return the text if it is a container label selector, ``KEY=VALUE`` or ``KEY``. Raises `ValueError`
+    otherwise."""
     key = text.partition("=")[0]
     if not key or key != key.strip() or key.endswith("!"):
         raise ValueError(f"'{to_safe_line(text, 60)}' is no label such as role=db, or role for any value")
@@ -98,7 +102,11 @@ _Port = Annotated[str, BeforeValidator(read_choice), AfterValidator(lambda text:
 
 
 class _StrictModel(BaseModel):
-    """Unlike in other sections, a key without a value is refused: to leave it out would allow more."""
+    """The base class for validating the parts of the inventory's ``policy`` section.
+
+    It refuses a key without a value. Ignoring that key, as other sections do, would allow more traffic
+    than intended.
+    """
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -117,6 +125,9 @@ class _StrictModel(BaseModel):
 
 
 class GivenSelector(_StrictModel):
+    """Selects containers in a network policy rule: by label, Compose project, service or name. All given
+    conditions must match."""
+
     label: Annotated[list[_Label], _NonEmptyList, BeforeValidator(_read_labels)] | None = None
     project: _Name | None = None
     service: _Name | None = None
@@ -124,18 +135,27 @@ class GivenSelector(_StrictModel):
 
 
 class GivenPeer(GivenSelector):
+    """The remote end of connections that a network policy allows: containers, hosts, or the addresses in
+    ``range`` without those in ``except``."""
+
     host: Annotated[list[Word], _NonEmptyList, BeforeValidator(wrap_scalar_in_list)] | None = None
     range: _Ranges | None = None
     except_: _Ranges | None = Field(None, alias="except")
 
 
 class GivenAllow(_StrictModel):
+    """An entry of a network policy rule's ``allow`` list: the permitted clients (``from``) or servers
+    (``to``), and ports. An omitted key permits any."""
+
     from_: GivenPeer | None = Field(None, alias="from")
     to: GivenPeer | None = None
     ports: Annotated[list[_Port], _NonEmptyList, BeforeValidator(wrap_scalar_in_list)] | None = None
 
 
 class GivenRule(_StrictModel):
+    """A rule in the inventory's ``policy``. It limits the connections ``to`` or ``from`` the selected
+    containers to those in ``allow``."""
+
     to: GivenSelector | None = None
     from_: GivenSelector | None = Field(None, alias="from")
     allow: Annotated[list[GivenAllow], Field(max_length=policy.MAX_POLICY_RULES)]

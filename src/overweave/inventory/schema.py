@@ -50,11 +50,11 @@ ADVERTISE_PATTERN = (
 
 
 def parse_store_kind(value: object) -> object:
-    """Return the kind of cluster store in lower case, and raise `ValueError` for ZooKeeper.
+    """Return the inventory's ``store.kind`` in lower case, and raise `ValueError` for ZooKeeper.
 
-    Docker offers ZooKeeper as a store, but no overlay works with it: engines mistake its list of names for a
-    list of keys. Measured with Debian's 20.10.5 and 20.10.24; Docker's own packages are built from the same
-    code.
+    Docker offers ZooKeeper as a cluster store, but no overlay works with it: dockerd mistakes the names
+    that ZooKeeper lists for keys. This was seen with Debian's 20.10.5 and 20.10.24; Docker's own packages
+    are built from the same code.
     """
     word = read_choice(value)
     if word == "zookeeper":
@@ -119,7 +119,8 @@ def parse_endpoint(value: object) -> object:
 
 
 def parse_underlay(value: object) -> object:
-    """Expand the word ``wireguard`` to a tunnel with the default settings."""
+    """Expand the inventory shorthand ``underlay: wireguard`` to ``{kind: wireguard}``. A mapping stays as
+    it is."""
     word = read_word(value)
     return {"kind": word} if isinstance(word, str) else value
 
@@ -148,8 +149,11 @@ def parse_jump(value: object) -> object:
 
 
 def parse_hosts(value: object) -> object:
-    """Return the hosts as a mapping. They may be a plain list, written as after ``-H``. Raises `ValueError`
-    for an invalid host."""
+    """Return the inventory's ``hosts`` as a mapping from name to settings. A list of
+    ``[user@]address[:port]`` is converted.
+
+    Raises `ValueError` for an invalid or repeated list entry.
+    """
     if isinstance(value, dict):
         return {name: None if is_null(host) else host for name, host in value.items()}
     if not isinstance(value, list) or not all(isinstance(word, str) for word in value):
@@ -185,6 +189,8 @@ _Paths = Annotated[list[Text], BeforeValidator(lambda v: v if isinstance(v, list
 
 
 class GivenSsh(Model):
+    """The inventory's ``ssh`` section: the default login settings for all hosts."""
+
     user: Word | None = None
     port: _Port | None = None
     key: _Paths | None = None
@@ -194,6 +200,14 @@ class GivenSsh(Model):
 
 
 class GivenHost(GivenSsh):
+    """An entry of the inventory's ``hosts``: one host's ssh settings and roles.
+
+    - ``advertise``: the interface or address at which the other hosts reach it.
+    - ``store``, ``manager``: whether to make it a Consul or etcd server, or a swarm manager.
+    - ``zone``: its failure domain, such as a rack.
+    - ``endpoint``: its public ``HOST:PORT`` for WireGuard.
+    """
+
     address: Annotated[str, BeforeValidator(parse_ssh_address)] | None = None
     advertise: Annotated[str, Field(pattern=ADVERTISE_PATTERN), BeforeValidator(read_word)] | None = None
     store: Flag = False
@@ -203,6 +217,9 @@ class GivenHost(GivenSsh):
 
 
 class GivenOverlay(Model):
+    """The inventory's ``network`` section: the main Docker network that spans the hosts. ``mtu`` is the
+    MTU between the hosts."""
+
     name: Name = Network.name
     subnet: Net = Network.subnet
     mtu: Mtu | None = None
@@ -211,12 +228,21 @@ class GivenOverlay(Model):
 
 
 class GivenSchedule(Model):
+    """The inventory's ``store.backup`` section: how often each Consul server makes a backup, how many it
+    keeps, and where."""
+
     every: Annotated[str, BeforeValidator(parse_backup_interval)] = BackupSchedule.every
     keep: Annotated[Number, Field(ge=1, le=1000)] = BackupSchedule.keep
     folder: Annotated[str, Field(pattern=FOLDER_PATTERN, max_length=200)] = BackupSchedule.folder
 
 
 class GivenStore(Model):
+    """The inventory's ``store`` section: the Consul or etcd cluster in which Docker up to 20.10 keeps its
+    networks.
+
+    ``external`` is the address of an existing Consul to use instead of deploying one.
+    """
+
     kind: Annotated[Literal["consul", "etcd"], BeforeValidator(parse_store_kind)] | None = None
     image: _Image | None = None
     port: _Port | None = None
@@ -229,6 +255,9 @@ class GivenStore(Model):
 
 
 class GivenSwarm(Model):
+    """The inventory's ``swarm`` section, for Swarm mode. ``port`` is the VXLAN UDP port, and ``pool`` the
+    address pool for networks created without a subnet."""
+
     managers: Annotated[Number, Field(ge=1, le=7)] | None = None
     port: Annotated[Number, Field(ge=1024, le=49151)] = Swarm.port
     pool: Net | None = None
@@ -241,12 +270,20 @@ def _read_prefix_length(value: object) -> object:
 
 
 class GivenRouted(Model):
+    """The inventory's ``routed`` section, for the backend that routes between per-host container subnets.
+
+    ``port`` is the VXLAN UDP port, and ``slice`` the prefix length of each host's subnet.
+    """
+
     mode: Annotated[Literal["vxlan", "direct", "flannel"], Choice] | None = None
     port: Annotated[Number, Field(ge=1024, le=49151)] | None = None
     slice: Annotated[Number, Field(ge=16, le=28), BeforeValidator(_read_prefix_length)] | None = None
 
 
 class GivenTunnel(Model):
+    """The inventory's ``underlay`` section: a WireGuard tunnel that encrypts the network's traffic between
+    hosts. ``subnet`` has the hosts' addresses inside it."""
+
     kind: Annotated[Literal["wireguard"], Choice] = "wireguard"
     port: _Port = Tunnel.port
     subnet: Net | None = None
@@ -256,17 +293,28 @@ _Underlay = BeforeValidator(parse_underlay, json_schema_input_type=Literal["wire
 
 
 class GivenArchive(Model):
+    """An entry of the inventory's ``images.archives``: a container image as a file.
+
+    ``entrypoint`` and ``command`` are for a plain tar of a root file system, which has none of its own.
+    """
+
     path: Text
     entrypoint: list[Text] = []
     command: list[Text] = []
 
 
 class GivenImages(Model):
+    """The inventory's ``images`` section: the image for test containers (``probe``), and image files for
+    hosts without a registry (``archives``)."""
+
     probe: _Image | None = None
     archives: dict[_Image, str | GivenArchive] = {}
 
 
 class GivenInventory(Model):
+    """The content of an inventory file: the Docker hosts, and the networks and settings that they should
+    have."""
+
     ssh: GivenSsh = GivenSsh()
     hosts: Annotated[dict[HostName, GivenHost | None], Field(min_length=1), BeforeValidator(parse_hosts)]
     groups: dict[Name, list[HostName]] = {}

@@ -61,7 +61,8 @@ def parse_ssh_config_hosts(text: str) -> dict[str, dict[str, Any]]:
 
 
 def _read_host_lines(text: str, depth: int) -> Iterator[list[str]]:
-    """Yield the literal names on each Host line, also in included files."""
+    """Yield the names without wildcards on each Host line of an ssh configuration and of the files that it
+    includes. ``depth`` counts nested includes."""
     for line in text.splitlines():
         if not (match := HOST_OR_INCLUDE.match(line)):
             continue
@@ -139,10 +140,11 @@ def _resolve_host_settings(name: str, configuration: str, options: tuple[str, ..
 
 
 def _proxy_command_to_jump(command: str) -> str | None:
-    """Return the jump host of ``ssh -W %h:%p HOST``, as people wrote it before ProxyJump, or None for any
+    """Convert a ProxyCommand of the form ``ssh -W %h:%p HOST`` to a ProxyJump value. Return None for any
     other command.
 
-    With a proxy command each host needs a connection of its own, while a jump host needs one for all.
+    The conversion lets all hosts share one connection to the jump host, where the command would open one
+    each.
     """
     try:
         program, *words = shlex.split(command)

@@ -25,11 +25,10 @@ ABSENT = "not_created"
 
 @frozen
 class VagrantMachine:
-    """One machine of a Vagrantfile.
+    """One machine of a Vagrantfile, as ``vagrant status`` reports it.
 
-    - ``provider``: the name of the program that runs the machine.
-    - ``state``: the provider's word for the machine's state, except for `RUNNING` and `ABSENT`, which are
-      Vagrant's words.
+    - ``provider``: the program that runs the machine, such as libvirt.
+    - ``state``: `RUNNING`, `ABSENT`, or a state that is specific to the provider.
     """
 
     name: str
@@ -113,8 +112,8 @@ def read_ssh_access(
 
 
 def add_box(name: str, version: str, catalog: Path) -> bool:
-    """Add a box for libvirt to the boxes of the current user, unless this version is there. Returns whether
-    it was added.
+    """Run ``vagrant box add`` for the libvirt box that the JSON file ``catalog`` describes, unless the
+    current user has this version. Return whether it was added.
 
     Raises `LabUnavailable` if there is no Vagrant, and `CommandFailed`.
     """

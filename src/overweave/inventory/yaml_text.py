@@ -249,10 +249,11 @@ def _make_unknown_tag_error(node: yaml.Node) -> InventoryError:
 
 
 def apply_yaml_coercion(value: str) -> str:
-    """Return the text of a value after YAML has read it as a number or a flag.
+    """Return what a string becomes if YAML parses it as a number or boolean and it is printed again. Other
+    strings stay as they are.
 
-    ``1.10`` is 1.1 to YAML, ``no`` is False and ``12:30`` is 750. Overweave 0.1.0 gave networks their
-    labels and options in this form, and those networks are still there.
+    ``1.10`` becomes ``1.1``, ``no`` becomes ``False`` and ``12:30`` becomes ``750``. This serves to
+    recognise existing networks from Overweave 0.1.0, which converted labels and options in this way.
     """
     loader: Any = yaml.SafeLoader("")
     tag = loader.resolve(yaml.ScalarNode, value, (True, False))

@@ -85,6 +85,7 @@ class VagrantBox:
 
     @property
     def folder(self) -> Path:
+        """The cache folder with the box's files."""
         return get_box_root() / self.suite
 
     @property

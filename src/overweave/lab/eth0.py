@@ -11,8 +11,12 @@ from .shell import must
 
 
 def write_network_config(namespace: str, profiles: frozenset[str], etc: Path) -> None:
-    """Write eth0's settings for netplan or NetworkManager if the host's ``profiles`` call for one, unless the
-    file exists."""
+    """Save a lab host's current eth0 settings as a netplan file (profile ``ubuntu``) or a NetworkManager
+    file (``rhel``).
+
+    ``namespace`` is the host's network namespace, and ``etc`` its /etc folder. Does nothing if the host
+    has neither profile, or if the file exists.
+    """
     if "ubuntu" in profiles:
         path, format_config = etc / "netplan/50-lab.yaml", _format_netplan
     elif "rhel" in profiles:

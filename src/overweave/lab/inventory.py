@@ -32,8 +32,11 @@ def render_inventory(
 
 
 def images(*, store: str, probe: str, archives: Mapping[str, Path]) -> str:
-    """Return an inventory's YAML for the Consul or etcd image (``store``, "" for none), the image of test
-    containers (``probe``), and the images' archive files."""
+    """Render the ``store`` and ``images`` sections of an inventory as YAML.
+
+    ``store`` is the Consul or etcd image, or "" for none. ``probe`` is the image for test containers, and
+    ``archives`` maps image names to files.
+    """
     lines = [
         *(
             [f"store: {{kind: {store.partition(':')[0]}, image: {_quote_yaml_string(store)}}}"]

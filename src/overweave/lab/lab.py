@@ -274,10 +274,11 @@ class Lab:
 
 @contextmanager
 def _hold_lab_lock(name: str) -> Iterator[int]:
-    """Hold a lab's lock. Creates the folder of all labs, and removes it with the last one.
+    """Lock the named lab for the block, and yield the lock file's descriptor.
 
-    No other user of this machine may look into that folder, because the hosts' disks have keys and setuid
-    programs. The hosts' own users must be able to read their files, whatever the operator's umask is.
+    The state folder of all labs is created first, and removed afterwards if it is empty. It has mode 0700,
+    because the hosts' disks have keys and setuid programs. The block runs with umask 022, so that users
+    inside the hosts can read the files that it creates.
     """
     umask = os.umask(0o022)
     root = get_state_root()
@@ -321,10 +322,11 @@ def grow_spec(
     like: tuple[str, ...] = (),
 ) -> LabSpec:
     """Return an existing lab's settings, enlarged to ``hosts`` hosts, of which ``behind_nat`` have a NAT
-    router.
+    router. None or an empty argument keeps the current value.
 
-    Only added hosts can get routers. Any other change, as of the engines, the subnet or the imitated systems
-    (``like``), raises `UsageError`.
+    Raises `UsageError` for any other change: fewer hosts, a router for an existing host, or different
+    engines, subnet or imitated systems (``like``). If no host runs, the lab's old control groups are
+    removed and chosen anew.
     """
     count = existing.count if hosts is None else hosts
     routers = len(existing.behind_nat)

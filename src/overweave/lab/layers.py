@@ -91,8 +91,8 @@ def ensure_layers(rootfs: Path, layers: Sequence[Layer], progress: Callable[[str
 
 
 def compute_layer_key(layer: Layer, parent_key: str) -> str:
-    """Return a layer's name in the cache. Like an image's name, it has a checksum of everything that
-    determines the content."""
+    """Return an overlayfs layer's name in the cache, which ends in a checksum of its recipe, the build
+    code and ``parent_key``: the cache name of what lies below it."""
     content = json.dumps(
         [asdict(layer), parent_key, BUILD, APT, ONLINE, inspect.getsource(_build)], sort_keys=True
     )

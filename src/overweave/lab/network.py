@@ -67,8 +67,8 @@ class NicConfig:
 
 
 def plan_host_nic(spec: LabSpec, number: int) -> NicConfig:
-    """Return the configuration of a host's eth0. Cloud hosts alternate between a subnet of their own, as on
-    AWS, and a /32, as on Google Cloud."""
+    """Return the eth0 configuration of lab host ``number``. Hosts that imitate cloud VMs alternately get a
+    /24, as on AWS, and a /32, as on Google Cloud."""
     host_address = spec.get_eth0_address(number)
     if number in spec.behind_nat:
         return NicConfig(IPv4Interface((host_address, spec.home.prefixlen)), router=spec.home[1])

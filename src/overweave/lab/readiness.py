@@ -20,9 +20,10 @@ BOOT_SECONDS = 120
 
 @dataclass
 class BannerProbe:
-    """Checks whether a server answers, over a single connection that stays open until it does.
+    """Polls whether a server is up: it sends ``request`` and looks for ``expects`` in the answer.
 
-    Abandoned connections would slow down a slow host even more.
+    One connection stays open between polls, because abandoned connections would slow down a booting host
+    even more.
     """
 
     family: int

@@ -95,7 +95,8 @@ def check_lab_requirements(*, building: bool) -> None:
 
 
 def list_missing_packages(programs: Mapping[str, str], is_installed: Callable[[str], bool]) -> list[str]:
-    """Return the packages of all ``programs`` that are not installed, sorted by name."""
+    """Return the sorted names of the packages to install for missing programs. ``programs`` maps each
+    program to its package, and ``is_installed`` tests a program."""
     return sorted({package for program, package in programs.items() if not is_installed(program)})
 
 

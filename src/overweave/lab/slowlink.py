@@ -27,7 +27,12 @@ MAX_FRAME_BYTES = 65536
 
 
 def main(cable_name: str, plug_name: str, loss_percent: float, delay_ms: float) -> None:
-    """Forward frames until an interface disappears, then raise `OSError`."""
+    """Simulate a bad link: forward Ethernet frames between the existing interface ``cable_name`` and a new
+    TAP interface ``plug_name``.
+
+    Only frames from ``cable_name`` are delayed or dropped. Runs until an interface disappears, then raises
+    `OSError`.
+    """
     cable = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     cable.bind((cable_name, ETH_P_ALL))
     cable.setblocking(False)

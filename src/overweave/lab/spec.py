@@ -72,6 +72,7 @@ def check_lab_name(name: str) -> str:
 
 
 def get_lock_path(name: str) -> Path:
+    """Return the path of the named lab's lock file."""
     return get_state_root() / f"{name}.lock"
 
 
@@ -208,7 +209,8 @@ class LabSpec:
         return f"overweave-{self.name}-router{number}"
 
     def save(self) -> None:
-        """Write lab.json, leaving out the newer fields that the lab does not use."""
+        """Write the settings to the lab's lab.json, in the oldest version of the format that can hold
+        them."""
         fields = {"version": SPEC_VERSION, **asdict(self)}
         for newest in ("profiles", "behind_nat"):
             if fields[newest]:

@@ -21,10 +21,10 @@ MIN_ID_PREFIX_LENGTH = 4
 
 
 def list_networks(session: Session, *, network: str = "", devices: bool = False) -> NetworksOverview:
-    """Return an overview of all networks of all hosts, or only of ``network``: a name, or the start of an id.
+    """Return an overview of the hosts' Docker networks, or only of ``network``: a name or an ID prefix.
 
-    With ``devices`` it also shows how they are built on each host. If a host does not answer, the overview
-    has the reason. Raises `UsageError` if no host has the network.
+    ``devices`` adds each host's interfaces and namespaces. If a host does not answer, the overview has the
+    reason. Raises `UsageError` if no host has the network.
     """
     names = session.fleet.names
     session.progress("", f"inspecting the networks of {len(names)} host{'s' if len(names) > 1 else ''}")
@@ -89,8 +89,11 @@ def build_overview(
 def _filter_by_network(
     records_by_host: dict[str, tuple[NetworkRecord, ...]], wanted: str, problems: dict[str, tuple[str, ...]]
 ) -> dict[str, tuple[NetworkRecord, ...]]:
-    """Keep the networks named ``wanted``, else those whose id begins with it. Raises `UsageError` if there is
-    none."""
+    """Return each host's networks named ``wanted``, or else those with that ID prefix.
+
+    Raises `UsageError` if none matches. The message includes ``problems``: why some hosts did not answer
+    in full.
+    """
     all_records = [record for host_records in records_by_host.values() for record in host_records]
     ids = {r.fact.id for r in all_records if r.fact.name == wanted}
     ids = ids or {

@@ -42,11 +42,11 @@ def merge_checks(shared: Iterable[C], added: Added[C]) -> list[C]:
 
 @frozen
 class Vnis:
-    """How a backend assigns VNIs.
+    """How a backend assigns VXLAN network identifiers (VNIs).
 
-    - It counts up from ``first``, which is None if the next ones can't be predicted.
-    - ``planned`` has the networks that a first deployment creates, by their VNIs.
-    - ``other_port`` says how to move the overlay to another UDP port, if that is possible.
+    - ``first``: the VNI from which the backend counts up; None if the next ones can't be predicted.
+    - ``planned``: the networks that a first deployment creates, by VNI.
+    - ``other_port``: advice on how to move the overlay to another UDP port; "" if that is impossible.
     """
 
     first: int | None = None
@@ -86,7 +86,8 @@ class Checks:
         return ()
 
     def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
-        """Return the ports that the control plane needs, besides the engines' gossip."""
+        """Return the ports that must be open between hosts for the backend's control plane, not counting
+        Docker's gossip port."""
         return ()
 
     def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
@@ -104,8 +105,8 @@ class Checks:
         return Vnis()
 
     def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return the keywords that describe this fleet's backend setup, which decide which known Docker
-        problems in overlay/preflight/advisories.txt apply."""
+        """Return keywords that describe the backend's setup. They select which known Docker problems in
+        overlay/preflight/advisories.txt apply."""
         return frozenset()
 
     def knows_all_members(self, facts: FleetFacts) -> bool:
@@ -114,7 +115,7 @@ class Checks:
         return bool(facts.led_swarm or facts.led_store)
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Return the overlay's engines that are on none of the given hosts."""
+        """Return the names or addresses of the network's member hosts that were not given to this command."""
         return ()
 
     def can_migrate(self, fleet: Fleet) -> bool:
@@ -133,12 +134,18 @@ class Checks:
         return live
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        """Return, by host, the addresses and MACs whose stale FDB and neighbour entries the backend's own
-        checks report, so that the common checks skip them."""
+        """Return, by host, the IP and MAC addresses that the common checks for stale FDB and neighbour
+        entries must skip, because the backend's own checks report them.
+
+        ``live`` is the hosts' observed state, and ``places`` says where each container and endpoint is.
+        """
         return {}
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
-        """Plan the repairs that must precede all others. ``done`` are the steps of earlier rounds."""
+        """Plan the backend's repairs of ``faults`` that must run before any other repair.
+
+        Repairs run in rounds; ``done`` has the steps that earlier rounds already tried.
+        """
         return Plan()

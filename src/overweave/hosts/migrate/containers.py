@@ -25,11 +25,10 @@ SHARED_NETWORK_PREFIX = "container:"
 
 
 def plan_stop(site: MigrationState, name: str, backend: str, extra_steps: Iterable[Step] = ()) -> Stage:
-    """Plan stopping the users' containers on host ``name``, after removing the idle anchor containers that
-    keep it on its overlays.
+    """Plan removing Overweave's helper containers from host ``name``, running ``extra_steps``, and then
+    stopping the users' containers.
 
-    ``backend`` names what the host leaves, "store" or "swarm", for messages. ``extra_steps`` run before the
-    containers stop.
+    ``backend`` names what the host leaves, "store" or "swarm", for messages.
     """
     host = site.host(name)
     # The anchor goes before anything stops: a host without one is a host whose turn is not over.
@@ -69,11 +68,11 @@ def plan_reconnections(site: MigrationState, name: str, *, to_store: bool) -> li
 
 
 def _has_moved(site: MigrationState, network: str, connection: NetworkConnection, *, to_store: bool) -> bool:
-    """Return whether a container's connection is already to the migration's target network: the Consul-backed
-    one if ``to_store``, else the swarm's.
+    """Return whether a container's connection to ``network`` is already migrated: to the Consul-backed
+    network if ``to_store``, else to the swarm's.
 
-    Only the Consul-backed network's ID is compared, because a stopped container may know its network by name
-    only.
+    Any connection without the Consul-backed network's ID counts as the swarm's, because a stopped
+    container may know its network by name only.
     """
     store_network_id = site.networks[network].id if network in site.networks else None
     return connection.network == store_network_id if to_store else connection.network != store_network_id
@@ -91,11 +90,12 @@ def _drop_fixed_address(connection: NetworkConnection) -> dict[str, object]:
 def plan_reconnect_and_start(
     site: MigrationState, name: str, reconnections: Sequence[RewireContainer], *, stopped: bool
 ) -> Iterator[Stage]:
-    """Yield the stages that reconnect a host's containers to their networks while they are stopped, and start
-    those that ran before.
+    """Yield the stages that reconnect the stopped containers of host ``name`` to their networks, and then
+    start those that ran before the migration.
 
-    Containers with a fixed address start first, while it is still free; those that use another container's
-    network start after it. ``stopped``: earlier steps have stopped all containers.
+    Containers with a static IP start first, before another container can take the address. Those with
+    ``--network container:`` start last. ``stopped`` says that earlier steps of the plan stop all
+    containers.
     """
     yield Stage("networks of containers", tuple(reconnections))
     recorded, live = site.records[name].containers, site.state[name].containers
@@ -118,11 +118,11 @@ def _has_fixed_address(container: ConnectedContainer) -> bool:
 
 
 def plan_anchor(site: MigrationState, name: str, network: str, *, removed: bool) -> Iterator[Step]:
-    """Yield the steps that run a host's idle anchor container, which keeps the host on the overlay with the
-    ID ``network``.
+    """Yield the steps that start the idle container (anchor) which keeps host ``name`` on the overlay,
+    unless one runs there already.
 
-    The ID "" stands for any network but the old Consul-backed one. ``removed`` means that earlier steps have
-    removed the existing anchors.
+    ``network`` is the overlay's ID; with "", any network but the old Consul-backed one will do.
+    ``removed`` says that earlier steps of the plan remove the existing anchors.
     """
     engine = site.host(name).engine
     anchors = () if removed else anchor.find_anchors(site.fleet, engine)

@@ -50,8 +50,7 @@ def check_migration_preconditions(site: MigrationState) -> list[Finding]:
 
 
 def choose_swarm_pool(site: MigrationState) -> str:
-    """Return an address range for the swarm's own networks that leaves the subnets of the store's networks
-    free."""
+    """Choose the new swarm's default address pool so that it does not overlap the Consul-backed networks."""
     overlays = [IPv4Network(part.subnet, strict=False) for o in site.networks.values() for part in o.pools]
     return choose_free_swarm_pool(site.facts, overlays)
 
@@ -175,11 +174,13 @@ def _check_containers(site: MigrationState) -> Iterator[Finding]:
 
 
 def _check_lone_containers(site: MigrationState) -> Iterator[Finding]:
-    """Warn of containers that `docker restart` may leave stopped once their host is in the swarm.
+    """Warn of each container that is its host's only one on an overlay, because `docker restart` may leave
+    it stopped in a swarm.
 
-    A node removes its copy of an overlay when the last container leaves, and old engines let that overtake
-    the container's next start (docker/for-linux#888; seen on 20.10.5, not on 20.10.24). A second container
-    prevents it, but also keeps the network's owner from removing the network, so the owner decides.
+    A swarm node removes its copy of an overlay when the last container leaves. On old engines that races
+    with the container's next start (docker/for-linux#888; seen on 20.10.5, not on 20.10.24). The warning
+    suggests a second, idle container. None is added automatically, because it would block removing the
+    network.
     """
     for host, engine in site.facts.engines.items():
         if parse_docker_version(engine.version) >= (20, 10, 24):
@@ -204,7 +205,8 @@ def _check_lone_containers(site: MigrationState) -> Iterator[Finding]:
 
 
 def _find_network_given_by_id(container: ConnectedContainer, names_by_id: dict[str, str]) -> str:
-    """Return the network's name if the container was created with that network's id, or else ""."""
+    """If the container was created with ``--network ID``, return that network's name from ``names_by_id``.
+    Otherwise return ""."""
     matching_ids = [
         id_ for id_ in names_by_id if len(container.mode) >= 12 and id_.startswith(container.mode)
     ]

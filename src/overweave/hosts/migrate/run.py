@@ -191,5 +191,5 @@ def _prove_hosts(session: Session, backend: str, names: Collection[str]) -> Matr
 
 
 def _narrow_session(session: Session, backend: str, names: Collection[str]) -> Session:
-    """Return a session for only these hosts, which all have the same backend by now."""
+    """Return a copy of the session that covers only the named hosts, with ``backend`` as their backend."""
     return session.with_fleet(replace(session.fleet.only(names), backend=backend))

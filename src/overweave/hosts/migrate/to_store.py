@@ -68,7 +68,9 @@ def plan_turns_to_store(site: MigrationState) -> tuple[MigrationTurn, ...]:
 class HostRollback:
     """The inputs for planning one host's rollback from the swarm to the Consul cluster store.
 
-    ``back``: the hosts that use the store afterwards, including this host.
+    - ``site``: the state of all hosts.
+    - ``name``: the name of the host to roll back.
+    - ``back``: the hosts that use Consul afterwards, including this host.
     """
 
     site: MigrationState
@@ -172,7 +174,8 @@ def check_rollback_losses(site: MigrationState, swarm: SwarmFacts | None) -> lis
     """Return a refusal if rolling back to Consul would destroy what only the swarm has, such as services,
     configs or nodes outside the fleet.
 
-    ``swarm`` comes from a manager; if it is None, services are recognised by their running containers.
+    ``swarm`` is the swarm's state as read from a manager. If it is None, services are recognised by their
+    running containers.
     """
     if not site.has_begun or not any(map(site.joined, site.fleet.names)):
         return []

@@ -96,7 +96,8 @@ class HostMove:
 
     @cached_property
     def restarts(self) -> bool:
-        """Whether the engine restarts, and all containers of the host stop."""
+        """Whether the migration must restart the host's Docker engine, which stops all its containers. It
+        must if the engine is down or still has cluster store flags."""
         return self.site.has_store_flags(self.name) or not self.site.host(self.name).running
 
     @cached_property
@@ -106,7 +107,7 @@ class HostMove:
 
 
 def write_records(site: MigrationState) -> Stage:
-    """Plan saving each host's current containers and networks in a file there, for a rollback."""
+    """Plan writing a file on each host with its current containers and networks, for a rollback."""
     hosts = (name for name in site.fleet.names if site.state[name].note is None)
     return Stage(
         "migration records",
@@ -299,8 +300,10 @@ def run_anchor(move: HostMove) -> Stage:
 
 
 def plan_store_removal(site: MigrationState) -> Plan:
-    """Plan the removal of the store once all hosts have moved. After that there is no rollback. An external
-    store stays as it is."""
+    """Plan removing Consul and the saved rollback state once all hosts are in the swarm.
+
+    No rollback is possible afterwards. A Consul that the user runs (``store.external``) is left alone.
+    """
     why, store = "all hosts are in the swarm", site.fleet.store
     steps: list[Step] = []
     for host in map(site.host, site.fleet.names):

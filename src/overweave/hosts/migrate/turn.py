@@ -58,7 +58,7 @@ class MigrationState:
 
     @property
     def nodes(self) -> frozenset[str]:
-        """The names under which the fleet's engines register in the store."""
+        """The names under which the hosts' Docker engines register in Consul."""
         return frozenset(advertise.node for advertise in self.advertise.values())
 
     @property
@@ -74,15 +74,15 @@ class MigrationState:
 
     @property
     def networks(self) -> Mapping[str, StoreOverlay]:
-        """The store's networks as they were before the migration, by name."""
+        """The Consul-backed overlay networks as they were before the migration, by name."""
         return next(iter(self.records.values())).networks
 
     @cached_property
     def order(self) -> tuple[str, ...]:
-        """The hosts in the order in which they move.
+        """The host names in the order of migration to the swarm.
 
-        Hosts that are already in the swarm come first, led by a manager. Hosts with the store come last,
-        because it stops with their engines.
+        Hosts that are already in the swarm come first, led by a manager. Hosts with a Consul server
+        container come last, because restarting Docker stops that server.
         """
         names = sorted(
             self.fleet.names, key=lambda name: (not self.joined(name), name in self.store_container_hosts)
@@ -93,7 +93,7 @@ class MigrationState:
 
     @property
     def store_container_hosts(self) -> tuple[str, ...]:
-        """The hosts whose server of the store runs as a container, and so stops with the engine."""
+        """The hosts that run a Consul server as a container, which stops whenever Docker does."""
         return self.fleet.servers if self.fleet.store.runs_as_container else ()
 
     @property
@@ -110,7 +110,7 @@ class MigrationState:
         return self.host(name).member.there
 
     def has_store_flags(self, name: str) -> bool:
-        """Whether the host's engine uses a store, or will from its next start."""
+        """Return whether the host's dockerd uses a cluster store, or will from its next start."""
         unit = self.host(name).unit
         return isinstance(unit, DockerUnit) and unit.will_use_store
 

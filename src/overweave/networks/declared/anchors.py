@@ -22,8 +22,11 @@ from .network_changes import NetworkChanges
 def select_anchored_networks(
     wanted: Mapping[str, WantedNetwork], networks: NetworkChanges
 ) -> dict[str, WantedNetwork]:
-    """Return the inventory's overlays that need an idle anchor container on each host, to stay present there.
-    A network that Overweave did not create gets none."""
+    """Return the ``wanted`` overlays on which each host must run an idle container (anchor), so that the
+    host never leaves the overlay.
+
+    Only cluster store backends need anchors, and only networks that Overweave creates get them.
+    """
     if not backend_of(networks.facts.fleet).needs_anchors:
         return {}
     managed_names = {step.name for step in networks.create}
@@ -38,8 +41,8 @@ def select_anchored_networks(
 def plan_anchor_removal(
     wanted: Mapping[str, WantedNetwork], networks: NetworkChanges, why: str
 ) -> Iterator[Step]:
-    """Yield the steps that remove the idle anchor containers which keep hosts on overlays that are replaced,
-    unwanted or gone. ``why`` is the reason that the plan shows."""
+    """Yield the steps that remove Overweave's idle containers (anchors) from overlays that are being
+    replaced, no longer ``wanted``, or gone. ``why`` is the reason that the plan shows."""
     replaced = {step.name: step.why for step in networks.remove.values()}
     staying = select_anchored_networks(wanted, networks).keys() - replaced.keys()
     for host in networks.facts.fleet.names:
@@ -70,8 +73,8 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
 
 
 def _adapt_to_listed_network(step: RunContainer, network: str, address: str) -> RunContainer:
-    """Return the step that runs an idle anchor container, labelled as belonging to the inventory's
-    ``network``, and with the static IP ``address`` unless that is ""."""
+    """Return a copy of ``step`` whose container joins ``network`` and is labelled as created for that
+    inventory entry. ``address`` is its static IP, or "" for none."""
     endpoint = {"IPAMConfig": {"IPv4Address": address}} if address else {}
     labels = {**step.spec["Labels"], DECLARED_NETWORK_LABEL: network}
     spec = {**step.spec, "Labels": labels, "NetworkingConfig": {"EndpointsConfig": {network: endpoint}}}
@@ -105,10 +108,11 @@ def _collect_endpoints(network: str, on_hosts: Mapping[str, HostNetworks]) -> se
 
 
 def list_hosts_needing_restart(networks: NetworkChanges) -> tuple[str, ...]:
-    """Return the hosts whose Docker engine needs a restart after the plan, because they have a container on
-    an overlay that it removes.
+    """Return the hosts that need a Docker restart after these changes: those with a container on an
+    overlay that is being removed.
 
-    This affects only backends that keep hosts on overlays with idle anchor containers.
+    Only engines with a cluster store are harmed when their last container leaves an overlay. For other
+    backends the result is empty.
     """
     facts = networks.facts
     overlays = {
@@ -123,8 +127,8 @@ def list_hosts_needing_restart(networks: NetworkChanges) -> tuple[str, ...]:
 def refuse_unnamed_hosts(
     plan: Plan, facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]
 ) -> Iterator[Refused]:
-    """Yield a refusal for each network that the plan removes while hosts outside this command keep an idle
-    anchor container on it.
+    """Yield a refusal for each network that the plan removes although it has Overweave's idle containers
+    (anchors) on hosts that the user did not select.
 
     The plan can't remove those containers, which would keep running without a network.
     """

@@ -76,8 +76,11 @@ def plan_connection_changes(
 
 
 def is_attached(container: ContainerFact, endpoint: ContainerEndpoint) -> bool:
-    """Return whether the container is on the endpoint's network, or will be when it starts. A running
-    container without an endpoint id failed to connect: its engine shows only the network's name."""
+    """Return whether the container is on the endpoint's network, or will be when it starts.
+
+    This is false for a running container whose endpoint has no ID: Docker still lists the network's name
+    after a failed connect.
+    """
     return bool(endpoint.id) or not container.running
 
 
@@ -162,8 +165,12 @@ def _plan_unlisted_disconnects(
     leaving: Collection[Connection],
     why: str,
 ) -> Iterator[LeaveNetwork]:
-    """Yield the steps that disconnect containers which Overweave once connected and the inventory no longer
-    lists. ``leaving`` are connections that the plan already ends."""
+    """Yield the steps that disconnect containers which Overweave once connected and the inventory no
+    longer lists.
+
+    ``listed`` has the inventory's (network, container name) pairs. Connections in ``leaving`` are skipped,
+    because the plan already ends them. ``why`` is the reason that the plan shows.
+    """
     for network, ids in host.notes.connected.items():
         for name, id_ in ids.items():
             container = containers.get(name)

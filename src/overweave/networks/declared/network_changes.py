@@ -141,10 +141,12 @@ class NetworkChanges:
 def _select_hosts_to_change(
     network: WantedNetwork, existing: Mapping[str, NetworkFact], facts: FleetFacts
 ) -> list[str]:
-    """Return the hosts on which to create or compare a network.
+    """Return the hosts on which a network must be created, or compared with the inventory. ``existing``
+    has each host's current network of that name.
 
-    For a local network these are all its hosts. For an overlay they are the host that creates it, then those
-    where another network has its name; the list is empty if no engine can create it.
+    A host-local network needs all its hosts. An overlay needs one host that can create it, followed by the
+    hosts whose network of that name has the wrong scope. The list is empty if no host can create the
+    overlay.
     """
     if not network.is_fleet_wide:
         return [host for host in network.hosts if host in facts.fleet.names]

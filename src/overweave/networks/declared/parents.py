@@ -31,8 +31,8 @@ QUERIES = (
 
 @frozen
 class ParentInterface:
-    """A host interface that may be the parent of a network. ``bridge`` is the bridge that it is a port of, or
-    ""."""
+    """A host interface to which a macvlan or ipvlan network might attach. ``bridge`` names the Linux
+    bridge that has this interface as a port, if any."""
 
     name: str
     up: bool

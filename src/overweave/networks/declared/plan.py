@@ -208,7 +208,8 @@ def _plan_record_write(host: str, previous: str, content: str) -> list[Step]:
 def plan_declared_removal(
     facts: FleetFacts, on_hosts: Mapping[str, HostNetworks], *, why: str = UNLISTED_REASON
 ) -> Reconciliation:
-    """Plan to remove everything that was ever created for an inventory's networks, whatever it lists now."""
+    """Plan removing everything that Overweave created for the inventory's ``networks`` section, as if that
+    section were empty. ``why`` is the reason that the plan shows."""
     return plan_wanted_networks({}, facts, on_hosts, why=why)
 
 
@@ -233,7 +234,8 @@ def plan_departing_host_cleanup(facts: FleetFacts, host_networks: HostNetworks, 
 
 
 def has_declared_networks(host: HostFacts) -> bool:
-    """Whether anything on a host was made because an inventory lists a network."""
+    """Return whether a host has any network, helper container, interface or record that Overweave created
+    for an inventory's ``networks`` section."""
     artifacts = host.notes.text or host.notes.shims or anchor.find_listed_network_anchors(host)
     return bool(artifacts) or any(DECLARED_NETWORK_LABEL in n.labels for n in host.networks)
 

@@ -32,8 +32,11 @@ NON_PARENT_PREFIXES = ("veth", "docker", "br-", "ow-")
 
 
 def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts]) -> Iterator[Finding]:
-    """Yield the preflight findings for all networks of the inventory. ``parents`` covers the hosts that have
-    macvlan or ipvlan networks."""
+    """Check the inventory's ``networks`` against the hosts before anything changes, and yield the errors
+    and warnings.
+
+    ``parents`` has the interfaces of each host with a macvlan or ipvlan network.
+    """
     fleet_subnets = list_common_subnets(facts)
     if any(network.encrypted for network in facts.fleet.networks or ()):
         yield from advisories.check_engine_advisories(facts, ENCRYPTED)
@@ -140,7 +143,8 @@ def _check_parent_mtus_match(network: WantedNetwork, parents: Mapping[str, Paren
 
 
 def _check_host_address_overlap(network: WantedNetwork, facts: FleetFacts) -> Iterator[Finding]:
-    """Report host addresses that an engine would also give to a container."""
+    """Yield an error for each IP address of a host that lies in a range from which this network assigns
+    container addresses, unless it is reserved."""
     for subnet in network.subnets:
         reserved_addresses = {subnet.gateway, *subnet.reserved.values()}
         for host in facts.fleet.names:
@@ -160,8 +164,11 @@ def _check_host_address_overlap(network: WantedNetwork, facts: FleetFacts) -> It
 def _check_shadowed_peers(
     network: WantedNetwork, host: str, fleet_subnets: Sequence[NeededSubnet], facts: FleetFacts
 ) -> Iterator[Finding]:
-    """Yield an error if a new bridge's subnet covers addresses that the host reaches through a router, such
-    as the administrator's. The bridge would capture their packets."""
+    """Yield an error if a new bridge network's subnet covers remote addresses that the host needs: packets
+    to them would go to the bridge instead of the router.
+
+    ``fleet_subnets`` are the subnets that every host must reach, such as the administrator's.
+    """
     host_facts = facts.hosts[host]
     if host_facts.network(network.name):
         return

@@ -71,11 +71,12 @@ def _is_on_link(network: WantedNetwork, address: str) -> bool:
 
 
 def evaluate_host_targets(matrix: Matrix, network: WantedNetwork, tried_targets: list[HostTarget]) -> Matrix:
-    """Judge the test containers' attempts to reach host addresses, and return the test results with these
-    verdicts and the causes of failures.
+    """Return the connectivity test results with a verdict on each attempt of a container to reach a host
+    address, and with the likely causes of failures.
 
-    The attempts arrive as the matrix's isolation results. Not all must succeed: a container never reaches its
-    own parent interface, and outside its subnet the gateway decides.
+    The attempts are moved from ``matrix.isolation`` to ``matrix.outside``. Two kinds may fail: to the
+    container's own parent interface, which is never reachable, and to addresses outside the subnet, which
+    depend on the gateway.
     """
     by_name = {target.label: target for target in tried_targets}
     outside = []

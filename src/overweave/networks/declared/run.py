@@ -181,8 +181,8 @@ def validate_macvlan_network(session: Session, network: WantedNetwork, choice: C
 
 
 def find_declared_non_overlay(fleet: Fleet) -> WantedNetwork | None:
-    """Return the inventory's entry for the network that the command works on if it is a bridge, macvlan or
-    ipvlan network, or else None."""
+    """Look up the selected network, ``fleet.network``, in the inventory's ``networks`` section. Return its
+    entry, or None if it is not listed or is an overlay."""
     listed = (network for network in fleet.networks or () if network.name == fleet.network.name)
     return next((network for network in listed if not network.is_fleet_wide), None)
 

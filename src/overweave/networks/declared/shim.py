@@ -62,11 +62,11 @@ def get_shim_unit_path(network: str) -> str:
 
 
 def plan_shim_install(network: WantedNetwork, host: HostFacts, *, recreated: bool) -> list[InstallUnit]:
-    """Plan installing the systemd unit that creates the host's own interface on a macvlan or ipvlan network,
-    unless it is current and running.
+    """Plan installing the systemd unit that creates the host's own interface (shim) on a macvlan or ipvlan
+    network, unless the unit is up to date and running.
 
-    ``recreated`` forces the installation: the same plan creates the network, perhaps with its parent
-    interface.
+    ``recreated`` says that the same plan creates the network. The unit is then installed anyway, because
+    the parent interface may be new.
     """
     wanted, existing = render_shim_unit(network, host.name), host.notes.shims.get(network.name, "")
     is_running = network.name in host.notes.run

@@ -47,6 +47,7 @@ class AttributeDifference:
 
 
 def get_network_scope(network: WantedNetwork, fleet: Fleet) -> str:
+    """Return the Docker scope that a network gets with the fleet's backend: "local", "global" or "swarm"."""
     return backend_of(fleet).scope if network.is_fleet_wide else "local"
 
 
@@ -101,10 +102,11 @@ def _build_driver_options(network: WantedNetwork, host: str, facts: FleetFacts) 
 def strip_engine_defaults(
     network: NetworkFact, wanted: Mapping[str, Any], defaults: Collection[str]
 ) -> NetworkFact:
-    """Return an existing network without the default options, and their IPv6 subnets, that Docker added to
-    the creation request ``wanted``.
+    """Return an existing network without the options that dockerd added by default, so that it can be
+    compared with the creation request ``wanted``.
 
-    ``defaults`` are the keys of the engine's `default-network-opts`.
+    ``defaults`` are the keys of dockerd's `default-network-opts`. If such a default enabled IPv6, the IPv6
+    subnets are removed too.
     """
     added = set(defaults) - wanted["Options"].keys()
     options = {key: value for key, value in network.options.items() if key not in added}

@@ -102,11 +102,12 @@ def gather_flows(
     rules: Sequence[Rule] = (),
     jobs: Mapping[str, AgentClient] | None = None,
 ) -> NetworkFlows:
-    """Read the network's tracked connections from the hosts once, and resolve client and server addresses to
-    names.
+    """Read the network's connections from the hosts' conntrack tables once, and resolve client and server
+    addresses to names.
 
-    Many outside addresses are merged into one flow only if the hosts' network policy and ``rules`` treat them
-    alike. ``jobs`` are running helpers, by host, that catch containers which exit between two readings.
+    Many outside addresses may be summarised as one range, but never addresses that the deployed network
+    policy or the further policy ``rules`` tell apart. ``jobs`` has, by host, a running helper that records
+    the connections of containers which exit between two readings.
     """
     network, hosts = facts.fleet.network.name, {name: facts.hosts[name] for name in session.fleet.names}
     networks_by_host = {
@@ -228,9 +229,11 @@ def name_flow_ends(
     }
 
     def resolve_flows(counted: Iterable[FlowCount], *, witnessed: bool) -> Iterator[Flow]:
-        """Yield the flows without duplicates, with client and server names and the policy's verdict.
+        """Yield the flows without duplicates, with client and server names and the network policy's
+        verdict.
 
-        With ``witnessed``, a flow is not attributed to a container whose own connection tracking lacks it.
+        With ``witnessed``, an address resolves to a container only if that container's conntrack table has
+        the flow, since addresses are reused.
         """
         for counted_flow in merge_duplicate_flows(counted):
             if flow := names.resolve_flow(counted_flow, reporters[counted_flow[:4]], witnessed=witnessed):
@@ -279,15 +282,16 @@ class _PartyResolver:
                 self._hosts[name if is_dockers and not is_inside else "", address] = party
 
     def _is_in_network(self, address: str) -> bool:
+        """Return whether the address is in a subnet of the observed container network."""
         parsed = ip_address(address)
         return any(parsed in subnet for subnet in self._ranges)
 
     def resolve_flow(self, counted: FlowCount, reporter: str, *, witnessed: bool) -> Flow | None:
-        """Return a flow from the host ``reporter`` with its client and server resolved to names.
+        """Return a flow that the host ``reporter`` saw, with its client and server resolved to names.
 
-        Return None for Overweave's own test traffic, and for a swarm task's view of what a client sent to its
-        service. With ``witnessed``, a flow is not attributed to a container whose own connection tracking
-        lacks it.
+        Return None for Overweave's own test traffic, and for a swarm task's duplicate of a
+        client-to-service flow. With ``witnessed``, an address resolves to a container only if that
+        container's conntrack table has the flow, since addresses are reused.
         """
         if any(end in self._owners and not self._owners[end][1].terms for end in counted[:2]):
             return None
@@ -310,11 +314,13 @@ class _PartyResolver:
     def _resolve_party(
         self, address: str, last_address: str, reporter: str, *, is_witness: bool
     ) -> FlowParty:
-        """Identify the container, service, host or outside range behind an address that the host ``reporter``
-        saw.
+        """Identify the container, service, host or outside range behind an address that the host
+        ``reporter`` saw.
 
-        ``last_address`` ends a range of outside addresses, or is "". ``is_witness`` says that the address's
-        current owner knows the connection, so that it is not an earlier owner's.
+        - ``last_address``: the end of the range if ``address`` is the first of many outside addresses,
+          else "".
+        - ``is_witness``: whether the container that now has the address tracks the connection. If not, the
+          connection is taken to be from an earlier container with that address.
         """
         if address in (PROXY, MESH):
             return FlowParty(HIDDEN, address, "")
@@ -343,8 +349,11 @@ def _compute_covering_range(first: str, last: str) -> str:
 
 
 def _make_flow_key(flow: Flow) -> tuple[Any, ...]:
-    """Return the key that identifies and sorts a flow. It omits the address that represents an outside range,
-    because that changes with the connections."""
+    """Return the key by which flows are deduplicated and sorted.
+
+    A range of outside addresses counts by its CIDR alone, because its sample address changes between
+    readings.
+    """
     server, client = (
         (party.name, party.host, party.kind, "" if party.kind == OUTSIDE else party.address)
         for party in (flow.server, flow.client)

@@ -62,8 +62,11 @@ BASE_RULES = (
 
 
 def suggest_policy(flows: Iterable[Flow]) -> list[SuggestedRule]:
-    """Return the rules that allow the observed flows. A flow between containers needs only its server's rule.
-    What the current policy forbids stays forbidden."""
+    """Return network policy rules that allow the observed flows, except flows that the current policy
+    forbids or that have an unidentified end.
+
+    A flow between two containers gets only an ingress rule, for the server.
+    """
 
     def make_rule_key(flow: Flow) -> tuple[str, SelectorKeys]:
         """Return the direction and selector of the rule that allows a flow: ingress to its server if that is
@@ -100,7 +103,8 @@ def _choose_selector(party: FlowParty) -> SelectorKeys:
 
 
 def _choose_peer_selector(direction: str, party: FlowParty) -> tuple[SelectorKeys | None, str]:
-    """Return the selector for the peer of an allow entry (None for anybody), and a remark about it."""
+    """Return the selector that matches ``party`` in the ``allow`` list of an ingress or egress rule (None
+    for anybody), and a comment to print with it."""
     if party.kind == HIDDEN:
         return None, f"from anybody: {party.name} hides the client"
     if party.kind in (CONTAINER, SERVICE):

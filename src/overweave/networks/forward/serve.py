@@ -156,8 +156,11 @@ class Forwarder:
             self._waiting.put((sock, deadline))
 
     def _reconnect_relay(self, target: ForwardTarget, previous: Relay) -> Relay:
-        """Find the target again and return a new relay, or ``previous`` while there is no such container.
-        Raises `ConnectionProblem` if the previous container's host is lost."""
+        """Look up the target container again, as after a restart, and return a new relay to it. Return
+        ``previous`` if no such container runs yet.
+
+        Raises `ConnectionProblem` if the ssh connection to the previous container's host is lost.
+        """
         # The container may stop again at any moment.
         with contextlib.suppress(EngineError, Refused):
             if backends := find_replicas(self._session, target):

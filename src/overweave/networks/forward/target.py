@@ -87,8 +87,8 @@ def find_replicas(session: Session, target: ForwardTarget) -> list[Replica]:
         ]
 
     def select_by_alias() -> list[tuple[str, Attachment]]:
-        """Return (host, container) for the containers that have the wanted name as a network alias, or else
-        whose swarm service has."""
+        """Return (host, container) for the containers that have the target's name as a network alias. If
+        none has, return the tasks of swarm services with that alias."""
         aliases_by_host = session.each(
             attachments_by_host,
             lambda host: inspect_aliases(session.hosts[host].engine, attachments_by_host[host]),

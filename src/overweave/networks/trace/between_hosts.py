@@ -38,10 +38,11 @@ ROUTE_KIND_BY_ERROR = {
 
 
 def build_vxlan_hop(near: HostBridge, far: HostBridge, network: TracedNetwork, *, is_sender: bool) -> Hop:
-    """Return the trace's hop for the vxlan device at ``near``, which encapsulates frames if ``is_sender`` is
-    set, and else decapsulates them.
+    """Return the trace's hop for the vxlan device of the bridge ``near``, on the sending or the receiving
+    host.
 
-    A receiving device must have the same VNI and port as the other host's, at ``far``.
+    ``far`` is the bridge at the path's other end. The receiver's hop gets a problem if the two devices
+    differ in VNI or UDP port.
     """
     description = (
         "packs the frame into UDP, marked with the network's VNI"
@@ -158,8 +159,11 @@ def build_egress_hop(side: PathHost, far: PathHost, vtep: str) -> Hop:
 
 
 def build_ingress_hop(bridge: HostBridge, sender: str, vtep: str) -> Hop:
-    """Return the hop for the remote host's interface and its UDP socket. ``sender`` is the address that
-    packets come from."""
+    """Return the trace's hop for the interface at which VXLAN packets reach the host of ``bridge``, with
+    any problems of its link, UDP socket or firewall.
+
+    ``sender`` and ``vtep`` are the packets' outer source and destination addresses.
+    """
     side = bridge.side
     space = get_host_namespace(side)
     description = f"the interface of {side.host}: its kernel takes UDP {side.port} for the vxlan device"
@@ -200,7 +204,11 @@ def check_vxlan_socket(bridge: HostBridge) -> Iterator[HopProblem]:
 def check_firewall_drops(
     side: PathHost, source: str, target: str, port: int, interface: str, *, outgoing: bool
 ) -> Iterator[HopProblem]:
-    """Yield a problem for each rule of a host's firewall that is certain to drop the UDP packet."""
+    """Yield a problem for each firewall rule on the host ``side`` that is certain to drop a UDP packet
+    from the address ``source`` to ``target`` and ``port``.
+
+    The packet leaves through ``interface`` if ``outgoing``, and else arrives there.
+    """
     try:
         packet = Packet("udp", ip_address(source), ip_address(target), port, interface, outgoing)
     except ValueError:
@@ -294,11 +302,11 @@ def _build_wireguard_hop(bridge: HostBridge, remote: PathHost, *, outgoing: bool
 
 
 def _build_tunnel_underlay_hop(side: PathHost, remote: PathHost, *, outgoing: bool) -> Iterator[Hop]:
-    """Yield the hop for the interface that the encrypted packets use, or nothing if the tunnel does not know
-    its peer's address.
+    """Yield the trace's hop for the interface of host ``side`` that carries WireGuard's encrypted packets
+    to or from ``remote``. Yield nothing if that peer's endpoint is unknown.
 
-    The hop has no index and no MTU: a capture can't tell encrypted packets apart, and the kernel fragments
-    those that are too large.
+    The hop is exempt from packet capture, which can't tell encrypted packets apart, and from the MTU
+    check, because the kernel fragments them.
     """
     peer, running = side.tunnel.find_peer_for(remote.vtep), side.tunnel.running
     route = side.below.get(peer.at) if peer else None

@@ -164,10 +164,10 @@ def note_late_entries(before: Trace, after: Trace) -> Trace:
 
 
 def add_capture_results(trace: Trace, capture: Capture, port: int) -> Trace:
-    """Return the trace with the captured pings that each hop saw.
+    """Return the trace with each forward hop annotated with the ping requests and replies captured there.
 
-    If packets were lost and nothing else is wrong, the first hop that did not see them gets a problem.
-    ``capture`` has the requests on the forward path, and their replies. ``port`` is VXLAN's, for hints.
+    If pings were lost and no fault is known yet, the first hop that missed them gets a problem. ``port``
+    is the VXLAN UDP port to name in the suggested fix.
     """
     forward, back = trace.there, trace.back
     if forward is None or back is None or (echo := forward.echo) is None:
@@ -213,10 +213,11 @@ def _add_hop_sighting(hop: Hop, capture: Capture) -> Hop:
 def _mark_first_loss(
     path: TracedPath, capture: Capture, port: int, *, reply: bool, size: int
 ) -> TracedPath | None:
-    """Return the path with a problem at the first hop that did not capture the ping's request (with
-    ``reply``, its reply), or None if all did.
+    """Return the path with a problem added to the first hop at which the ping was not captured, or None if
+    every hop saw it.
 
-    Unless ``size`` is 0, only packets of that length count. ``port`` is VXLAN's, for hints.
+    ``reply`` looks for echo replies instead of requests. Unless ``size`` is 0, only packets of that length
+    count. ``port`` is the VXLAN UDP port to name in the suggested fix.
     """
     previous_hop = None
     for index, hop in enumerate(path.hops):
@@ -235,10 +236,10 @@ def _mark_first_loss(
 def _describe_loss(
     hop: Hop, previous_hop: Hop | None, port: int, packet_kind: str, *, is_direct: bool
 ) -> HopProblem:
-    """Return the symptom and the fix for a ping request or reply that was lost between ``previous_hop`` and
-    ``hop``.
+    """Return the symptom and the fix for a ping "request" or "reply" (``packet_kind``) that was lost
+    between ``previous_hop`` and ``hop``.
 
-    ``port`` is VXLAN's, and ``is_direct`` says that the path uses no VXLAN.
+    ``port`` is the VXLAN UDP port to name in the fix. ``is_direct`` says that the path uses no VXLAN.
     """
     if previous_hop is None:
         if packet_kind == "request":

@@ -42,8 +42,11 @@ def find_shared_endpoints(
 def filter_by_network(
     wanted: str, shared: Sequence[ContainerEndpoint], source: str, target: str
 ) -> tuple[ContainerEndpoint, ...]:
-    """Return the endpoints on the network ``wanted``, or all if it is "". Raises `UsageError` if there is
-    none."""
+    """Return the ``shared`` endpoints that are on the network ``wanted``, or all if it is "".
+
+    Raises `UsageError` if there is none. ``source`` and ``target`` name the trace's two ends in that
+    error.
+    """
     if chosen := tuple(e for e in shared if wanted in ("", e.network)):
         return chosen
     raise UsageError(
@@ -67,6 +70,8 @@ def describe_networks(source: ContainerFact, target: ContainerFact) -> tuple[tup
 def explain_untraceable_driver(
     source: ContainerFact, target: ContainerFact, network: str, driver: str
 ) -> NoPathReason:
+    """Return the explanation that two containers' shared network has a driver that `fab trace` can't
+    follow."""
     return NoPathReason(
         f"{network} has the driver {to_safe_line(driver, 60)}, which a trace can't follow",
         "a trace follows networks with the drivers overlay and bridge",

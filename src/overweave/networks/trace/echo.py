@@ -114,10 +114,10 @@ class EchoReport(StagedReport):
 def send_echoes(
     reader: Reader, sandbox: str, address: str, *, size: int, token: str, clock: Clock, cancel: CancelFlag
 ) -> EchoResult:
-    """Send small and full-size echo requests to an address, and count the replies.
+    """Ping an address with small packets and with packets of ``size`` bytes, and count the replies.
 
-    ``sandbox`` is the path of the namespace to send from: the host's own programs run there, so the image
-    may be empty. ``size`` is the largest packet's in bytes. The packets contain ``token``, 16 hex digits.
+    ``sandbox`` is the path of the network namespace to send from. The host's Python or ping runs there, so
+    the container's image needs no tools. ``token``, 16 hex digits, marks the packets for a capture.
     """
     program = AgentProgram(
         reader,

@@ -66,7 +66,8 @@ class HostBridge:
 
     @property
     def vxlan(self) -> Link | None:
-        """The vxlan device in the bridge, else the only one in the namespace."""
+        """The vxlan device that is attached to the bridge, or else the namespace's only vxlan device, or
+        else None."""
         devices = self.namespace.vxlans() if self.namespace else ()
         return next((v for v in devices if v.master == self.name), devices[0] if len(devices) == 1 else None)
 

@@ -99,10 +99,10 @@ the store is down, the engine takes more than 60 s to describe its networks and 
 
 
 def gather_path_host(reader: Reader, ends: Sequence[ContainerFact], network_id: str) -> PathHost:
-    """Gather one host's namespaces, VTEP and routed settings in one round trip of commands. ``ends`` are the
-    path's containers on this host.
+    """Read what a trace needs from one host, in one round trip of commands: its network namespaces, its
+    VXLAN address and the settings of a routed network.
 
-    Raises `EngineError` and `ConnectionProblem`.
+    ``ends`` are the traced containers on this host. Raises `EngineError` and `ConnectionProblem`.
     """
     name = reader.host.name
     overlay = (
@@ -140,10 +140,10 @@ def gather_path_host(reader: Reader, ends: Sequence[ContainerFact], network_id: 
 
 
 def _parse_carrier(results: Sequence[CommandResult], network: str) -> Carrier | None:
-    """Return how the host transports ``network`` to other hosts, as for a routed network, or None if one of
-    Docker's own drivers does that.
+    """Let each `Tracer` plug-in try to recognise ``network``, and return the first description of how the
+    host transports its packets. Return None for Docker's own kinds of network.
 
-    ``results`` start with the answers to the queries of each `Tracer`, in order.
+    ``results`` start with the host's answers to each plug-in's queries, in order.
     """
     for tracer in load_tracers():
         count = len(tracer.queries)
@@ -164,8 +164,11 @@ def parse_advertised(value: str, host_namespace: Namespace | None) -> str:
 
 
 def gather_underlay(reader: Reader, side: PathHost, peer_addresses: Sequence[str]) -> PathHost:
-    """Add what is under the overlay: routes to ``peer_addresses`` (addresses of peers), open UDP ports, the
-    firewall and the tunnel. One round trip, and one more with a tunnel. Raises `ConnectionProblem`."""
+    """Read a host's routes to ``peer_addresses``, open UDP ports, firewall rules and WireGuard state, and
+    return its state ``side`` with these added.
+
+    This takes one round trip, or two with WireGuard. Raises `ConnectionProblem`.
+    """
     addresses = [address for other in dict.fromkeys(peer_addresses) if (address := normalize_ip(other))]
     routes, rules = _build_routes_query(addresses), firewall.question
     sockets = Question((_UDP_SOCKETS_QUERY,), lambda results: parse_udp_ports(results[0].stdout))

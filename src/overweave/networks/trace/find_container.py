@@ -90,7 +90,8 @@ def _abbreviate_names(names: Sequence[str]) -> str:
 
 @frozen
 class Replica:
-    """A running container on a network. ``project`` is that of Compose, "" for none."""
+    """One of the running containers that answer to a name on a network. ``project`` is its Compose
+    project, or "" for none."""
 
     host: str
     container: str

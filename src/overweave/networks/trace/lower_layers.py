@@ -75,8 +75,11 @@ def add_root_cause(session: Session, trace: Trace) -> Trace:
 
 
 def _gather_without_engines(session: Session) -> FleetFacts:
-    """Read the hosts' state without calling Docker's API. An engine that is cut off from its cluster store
-    hangs, and its systemd unit has all that the checks need."""
+    """Read the hosts' state without calling Docker's API, which hangs if dockerd is cut off from its
+    cluster store.
+
+    The Docker settings that the diagnosis needs come from dockerd's systemd unit.
+    """
     names = session.fleet.names
     hosts = session.each(names, lambda name: gather_host(session.hosts[name], HANGING_ENGINE)).all()
     return session.remember(FleetFacts(resolve_tunnel(with_backend(session.fleet, hosts), hosts), hosts))

@@ -72,8 +72,13 @@ class HopProblem:
 
 @frozen
 class Sighting:
-    """What a capture saw at a hop: the numbers of requests and replies, and how many milliseconds after the
-    first request on this host they came. ``outer`` are the addresses and the VNI around them."""
+    """The ping requests and replies that were captured at one hop.
+
+    - ``request_after``, ``reply_after``: the milliseconds from the first request captured on this host to
+      the first request or reply at this hop; None if there was none.
+    - ``length``, ``ttl``: those of the first packet.
+    - ``outer``: the addresses and VNI of the enclosing VXLAN packet, if any.
+    """
 
     requests: int
     replies: int
@@ -187,13 +192,15 @@ class TracedPath:
 
     @property
     def is_blocked_by_policy(self) -> bool:
-        """Whether the policy has dropped its pings, so that their loss says nothing of the network."""
+        """Whether the network policy dropped the pings on this path, so that their loss does not indicate
+        a fault."""
         return self.forbidden is not None and self.forbidden.dropped
 
 
 @frozen
 class NoPathReason:
-    """Why there is no path, the remedy, and the networks of both containers."""
+    """Why no path between two containers can be traced (``seen``), and the remedy (``fix``). ``networks``
+    has a label and a list of networks for each container, for display."""
 
     seen: str
     fix: str

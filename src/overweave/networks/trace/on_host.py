@@ -42,8 +42,11 @@ def build_container_hop(end: PathEnd, *, is_sender: bool) -> Hop:
 
 
 def build_interface_hop(end: PathEnd, other: PathEnd, *, is_sender: bool) -> Hop:
-    """Return the hop for a container's end of its veth pair. With ``is_sender`` the packet leaves through it,
-    and needs a route."""
+    """Return the trace's hop for the interface inside the container ``end``, with a problem if it is
+    missing, down, or has the wrong address or MAC.
+
+    With ``is_sender``, the route to the container ``other`` must lead through this interface.
+    """
     space, link = get_sandbox_namespace(end), end.link
     description = "its interface: one end of a veth pair, a cable in software"
     restart_hint = f"`docker restart {end.container.name}` on {space.host} recreates it"

@@ -27,6 +27,8 @@ _LIST_SOCKETS_SCRIPT = 'nsenter --net="$1" ss -ln "--$2" | head -n 1000'
 
 @frozen
 class Port:
+    """A TCP or UDP port to probe."""
+
     number: int
     protocol: str = TCP
 
@@ -36,13 +38,14 @@ class Port:
 
 @frozen
 class PortCheck:
-    """A probe of ``port`` at ``address``.
+    """The result of probing a container's ``port`` at ``address``.
 
-    - ``bound`` are the addresses at which sockets of the target have this port, and ``other_ports`` its
-      other ports of this protocol.
-    - ``arrives``: the packet passed the target's own firewall. None if it could not be watched.
-    - ``answer`` is that of the target's kernel: `OPEN` (only TCP has one), `CLOSED`, or "" for none.
-    - ``problem`` says why nothing was sent.
+    - ``bound``: the addresses at which the container listens on this port.
+    - ``other_ports``: the other ports of this protocol on which it listens.
+    - ``arrives``: whether the packet passed the container's own firewall; None if that could not be
+      observed.
+    - ``answer``: the kernel's reply: `OPEN` (TCP only), `CLOSED`, or "" for none.
+    - ``problem``: the reason if no probe was sent.
     """
 
     port: Port

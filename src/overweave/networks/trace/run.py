@@ -78,13 +78,17 @@ def _find_target(
     listed: Sequence[ListedContainer],
     unavailable: Mapping[str, str],
 ) -> tuple[ContainerFact, ResolvedAlias | None]:
-    """Return the target container, and the alias by which it was found, if any. A container's own name wins,
-    unless that container shares no network with the client and an alias matches. The target gets the client's
-    ids for the networks that they share."""
+    """Resolve ``reference`` to the container to trace to from ``client``. Return it, and the network alias
+    by which it was found, if any.
+
+    A match by name or ID among the ``listed`` containers wins over an alias, unless it shares no network
+    with the client. ``network`` limits the search for aliases, and ``unavailable`` says why some hosts
+    listed no containers. In the result, shared networks have the IDs that they have on the client's host.
+    """
 
     def inspect_target(name: str) -> ContainerFact:
-        """Find and inspect the named container, using the client's IDs for the networks that the two
-        share."""
+        """Find and inspect the named container. Networks that it shares with the client get their IDs from
+        the client's host, since IDs may differ between hosts."""
         target = _inspect_container(session, choose_container(name, listed, unavailable))
         for tracer in load_tracers():
             target = tracer.align_network_ids(session, client, target)

@@ -52,8 +52,11 @@ def build_dns_hop(client: PathEnd, service: SwarmService, resolved: Collection[s
 
 
 def build_virtual_address_hop(balancer_end: PathEnd, service: SwarmService, table: Balancer | None) -> Hop:
-    """Return the hop for a service's virtual address on the balancer. ``table`` is None if the kernel has no
-    IPVS."""
+    """Return the trace's hop for a swarm service's virtual IP in the load balancer's namespace
+    (``balancer_end``).
+
+    ``table`` is the service's IPVS state, or None if the kernel has no IPVS.
+    """
     return Hop(
         HopKind.VIRTUAL,
         get_sandbox_namespace(balancer_end),

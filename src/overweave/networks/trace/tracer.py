@@ -39,8 +39,8 @@ class Carrier(ABC):
 
     @abstractmethod
     def list_route_targets(self, peers: Sequence[ContainerFact], network_id: str) -> list[str]:
-        """Return the addresses, besides the other hosts' own, for which a trace to the remote containers
-        ``peers`` must look up this host's routes."""
+        """Return the extra addresses to look up with `ip route get` on this host, for a trace to the
+        remote containers ``peers``. The remote hosts' addresses are looked up anyway."""
 
     @abstractmethod
     def list_hops(
@@ -57,10 +57,11 @@ class Carrier(ABC):
 
 
 class Tracer(ABC):
-    """A plug-in with which `fab trace` recognises one kind of network that Docker's own drivers don't carry,
-    such as a routed network.
+    """A plug-in that lets `fab trace` follow a kind of network that Docker's own drivers don't carry
+    between hosts, such as a routed network.
 
-    It brings its own queries, because a trace does not gather the hosts' general facts.
+    ``queries`` are the commands that recognise such a network on a host. They are needed because a trace
+    does not read the hosts' full state.
     """
 
     queries: tuple[Query, ...]
@@ -75,8 +76,12 @@ class Tracer(ABC):
     def align_network_ids(
         self, session: Session, first: ContainerFact, second: ContainerFact
     ) -> ContainerFact:
-        """Return the container ``second`` with the network IDs of ``first`` for the networks that they share,
-        since such a network may have another ID on each host."""
+        """Return a copy of the container ``second`` in which each network shared with ``first`` has the
+        same ID as in ``first``.
+
+        This makes them comparable: a network of this plug-in's kind may have a different Docker ID on each
+        host.
+        """
 
 
 @cache
