@@ -17,8 +17,13 @@ from .tunnel.phases import plan_tunnel_key_rotation
 def deploy_new_ca(
     session: Session, batch: Batch, before: Callable[[Plan], None], *, tunnel: bool
 ) -> tuple[Plan, Matrix]:
-    """Roll out a new certificate authority by running a deployment (see `Backend.plan_new_ca`), then rotate
-    the WireGuard keys if ``tunnel`` is set. Return the applied plan and the connectivity test's results."""
+    """Roll out a new certificate authority by running a deployment (see `Backend.plan_new_ca`). Return the
+    applied plan and the connectivity test's results.
+
+    ``batch`` limits how many engines restart at once. ``before`` is called with each deployment plan, and
+    may raise to stop it. With ``tunnel``, the WireGuard keys are rotated afterwards, unless the test
+    failed.
+    """
     result = deploy(session, batch=batch, before=before)
     assert result.matrix is not None
     if not tunnel or result.matrix.failed:

@@ -35,15 +35,19 @@ LIVENESS_QUERY = query("true")
 
 @dataclass
 class Session:
-    """Open connections to all hosts of a fleet. Only its own methods change it.
+    """The ssh connections to a fleet's hosts, and the state of one run. Change it only through its
+    methods.
 
-    - ``wanted``: the fleet as the inventory and the options give it. It never changes.
-    - ``found``: the latest facts. Their fleet has what the inventory left open: the backend, the roles and
-      the tunnel's range. The next gathering starts from it, so a run keeps its choices.
-    - ``not_asked``: the hosts that don't answer, and are left out of `fleet` and ``hosts``; None if all hosts
-      are needed. ``hanging``: those of them that ssh still reaches.
+    - ``wanted``: the configuration from the inventory and the command line. It never changes.
+    - ``found``: the latest observed state of the hosts. ``found.fleet`` adds the choices that the
+      inventory left open: the backend, the hosts' roles and the tunnel's subnet. Each new inspection
+      starts from it, so these choices last for the whole run.
+    - ``not_asked``: the unresponsive hosts that are left out of `fleet` and ``hosts``; None if no host may
+      be skipped.
+    - ``hanging``: the connections to skipped hosts that ssh still reaches.
     - ``unstarted``: errors about containers that did not start again after their engine restarted.
-    - ``turns``: None if this run need not take turns, because it has the hosts to itself.
+    - ``turns``: the lock that keeps concurrent read-only runs from probing at the same time; None if this
+      run has the hosts to itself.
     """
 
     wanted: Fleet
@@ -119,8 +123,8 @@ class Session:
         self.continue_with(self.fleet.only(self.hosts))
 
     def require_remaining_hosts(self) -> UnreachableHosts:
-        """Stop skipping further unreachable hosts, so that the reachable ones can be changed. Return the
-        hosts skipped so far."""
+        """Treat the loss of any further host as an error, and return the unreachable hosts skipped so far.
+        Call this before changing the remaining hosts."""
         skipped, self.not_asked, self.hanging = self.not_asked or UnreachableHosts(), None, {}
         self.continue_with(replace(self.fleet, skip_unreachable=True))
         return skipped
@@ -152,10 +156,11 @@ class Session:
 
     @contextlib.contextmanager
     def locked(self, run: Run, wait_seconds: float, *, changes: bool = True) -> Iterator[None]:
-        """Hold the locks of all hosts, and record changes in their audit logs.
+        """Lock all hosts for ``run`` during the block, and record its changes in their audit logs.
 
-        ``changes`` is false for a read-only run, which shares the locks, and does not roll back what a dead
-        run has left. Raises `Locked`, which names the holder, if they are not free within ``wait_seconds``.
+        Pass ``changes=False`` for a read-only run: it takes shared locks, and does not roll back the
+        unfinished changes of a crashed run. Raises `Locked`, which names the holder, if the locks are not
+        free within ``wait_seconds``.
         """
         with hold_fleet_lock(
             self.hosts,
@@ -199,8 +204,11 @@ def connect(
     record: Recorder = discard_record,
     skip_unreachable: bool = False,
 ) -> Iterator[Session]:
-    """Connect to all hosts at once. Raises `FleetError` with the reason for each host that can't be reached.
-    ``skip_unreachable`` leaves these out, if others can be reached."""
+    """Connect to all hosts by ssh in parallel, yield a `Session`, and close the connections afterwards.
+
+    Raises `FleetError` with the reason for each unreachable host. With ``skip_unreachable``, such hosts
+    are left out of the session instead, provided that at least one host is reachable.
+    """
     cancel = CancelFlag(lambda what: progress("", what))
     ssh_hosts: dict[str, SshHost] = {}
     jump_hosts = JumpHosts()

@@ -88,9 +88,10 @@ class State:
 
     @property
     def monitors_down(self) -> tuple[str, ...]:
-        """Sentences that say which monitors don't run, and why.
+        """Sentences that say on which hosts the monitoring service is not running, and why.
 
-        They are not in ``down``, because nothing that waits for engines needs a monitor.
+        These are kept apart from the outages in ``down``, so that a stopped monitor does not hold up code
+        that waits for healthy engines.
         """
         hosts_by_reason = group_by_key((why, name) for name, why in self.monitors.items() if why)
         return tuple(
@@ -181,6 +182,7 @@ def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
 
 
 def _describe_engine(engine: Engine | Absent) -> str:
+    """Return an engine's version and state for the status table, or what the host has instead of Docker."""
     if isinstance(engine, Absent):
         return engine.title if isinstance(engine, OtherEngine) else "no Docker"
     return f"{engine.version} {'up' if engine.running else 'HANGS' if engine.hangs else 'DOWN'}"
@@ -199,10 +201,11 @@ def _is_deployed(facts: FleetFacts) -> bool:
 
 
 def _find_outages(facts: FleetFacts, members: Mapping[str, Membership]) -> Iterator[tuple[str, str]]:
-    """Yield each host with its lowest failing component; then, with an empty name, what is down for the whole
-    fleet.
+    """Yield (host name, problem) for each host with an outage, and ("", problem) for a fleet-wide outage.
 
-    Without a deployment, only an engine can be down.
+    Only a host's first problem is reported, in this order: Docker engine, WireGuard tunnel, membership in
+    the control plane, gossip. The tunnel and the control plane are checked only once a network is
+    deployed.
     """
     deployed, bypassing_hosts, missing_gossip_peers = (
         _is_deployed(facts),

@@ -49,7 +49,11 @@ it."""
 
 
 def find_program_module(program: str) -> str:
-    """Return the module of a program as ``folder.module``: ``PROGRAM/main.py``, or else ``*/PROGRAM.py``."""
+    """Return the name, relative to `overweave.agent`, of the module that implements a helper program.
+
+    This is ``PROGRAM.main`` if that exists, or else ``FOLDER.PROGRAM`` for the one folder with such a
+    module.
+    """
     root = resources.files(AGENT_PACKAGE)
     if (root / program / "main.py").is_file():
         return f"{program}.main"
@@ -88,9 +92,12 @@ def load(name, text):
 def start_program_stream(
     reader: Reader, name: str, token: str, arguments: Iterable[object], *, seconds: int, namespace: str = ""
 ) -> Stream:
-    """Start the helper program ``name`` on a host, and return its raw input and output stream. It is killed
-    after ``seconds``. For programs with line-based output, and for the other parameters, see
-    `AgentProgram`."""
+    """Start the helper program ``name`` on a host, and return its raw input and output stream.
+
+    This calls the program's ``main(token, *arguments)`` in the network namespace at the path ``namespace``
+    ("" for the host's). The program is killed after ``seconds``. For line-based output, use
+    `AgentProgram`.
+    """
     text = bundle_program(name).encode()
     words = map(str, (seconds, len(text), token, *arguments))
     return reader.start(replace(query_script(START_SCRIPT, namespace, LOADER, *words), stdin=text))

@@ -137,8 +137,8 @@ class Audit:
         )
 
     def end(self, host: str, outcome: str) -> None:
-        """Log the end of the run on a host. After an interruption, the caller lifts the cancellation
-        first."""
+        """Log the end of the run on a host. After Ctrl-C, call this inside `CancelFlag.lifted`, or the
+        write is cancelled too."""
         self._append_entry(host, END, {"outcome": outcome})
 
     @contextlib.contextmanager
@@ -197,11 +197,11 @@ class NullAudit(Audit):
 
 
 def format_audit_line(time: datetime, run: Run, kind: str, fields: Mapping[str, Any]) -> str:
-    """Format one entry as ASCII JSON, without its line break. With the break, the line has at most
-    `MAX_LINE_BYTES` bytes.
+    """Format an audit log entry as one line of ASCII JSON, without the newline. Fields are truncated so
+    that the line and its newline fit in `MAX_LINE_BYTES`.
 
-    The host replaces `CLIENT_ADDRESS_PLACEHOLDER` by the address that the run came from. The placeholder
-    comes before any other text.
+    The ``from`` field holds `CLIENT_ADDRESS_PLACEHOLDER`, which the host replaces with the ssh client's
+    address. That field precedes all free text, which might contain the same string.
     """
     run_fields = asdict(run)
     entry = {

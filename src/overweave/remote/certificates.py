@@ -196,12 +196,14 @@ def generate_ca(now: datetime) -> CertificateAuthority:
 
 @dataclass
 class Issuer:
-    """Decides what each host's PEM file is to hold. It issues each certificate only once, so that a plan that
-    is made again wants the same.
+    """Builds each host's PEM file: its key, its certificate, and the CAs that it trusts.
 
-    ``files`` are those that hosts have now. A new CA takes over in three rounds: first all hosts trust both,
-    then they get certificates of the new one, and then they forget the old one. A deployment sees from the
-    hosts which round is next, so it continues a change that was interrupted.
+    ``files`` has the current PEM files by host. New certificates are cached in ``issued``, so that
+    planning twice gives the same result.
+
+    A new CA is rolled out in three rounds: all hosts trust both CAs, then they get certificates from the
+    new CA, and then they stop trusting the old CA. The next round is derived from ``files``, so an
+    interrupted rotation resumes.
     """
 
     authority: CertificateAuthority
@@ -210,8 +212,8 @@ class Issuer:
     issued: dict[tuple[CertificateSpec, bytes], str] = field(default_factory=dict, repr=False)
 
     def file(self, wanted: CertificateSpec, *, later: bool = False) -> Secret:
-        """Return the wanted text of a host's PEM file. With ``later``, the host must not present a
-        certificate of a new CA yet."""
+        """Return the text that a host's PEM file should have, issuing a new certificate if needed. With
+        ``later``, a valid certificate from the previous CA is kept for now."""
         host_file = self.files.get(wanted.host)
         keep = host_file is not None and self._can_keep_certificate(host_file, wanted, defer_new_ca=later)
         key_and_certificate = (

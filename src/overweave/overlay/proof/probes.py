@@ -25,9 +25,10 @@ PROBE_LIFETIME_SECONDS = 600
 
 
 def build_probe_command(programs: Sequence[str]) -> list[str]:
-    """Build a probe container's command: start ``programs`` in the background, and sleep.
+    """Build a probe container's command: start the shell commands ``programs`` in the background, and
+    sleep.
 
-    Only ``programs`` need a shell, which a host's own image lacks.
+    Without ``programs`` the command uses no shell, because Overweave's own probe image has none.
     """
     if not programs:
         return ["sleep", str(PROBE_LIFETIME_SECONDS)]

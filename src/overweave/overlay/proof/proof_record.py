@@ -44,10 +44,11 @@ def compute_proof_fingerprint(session: Session, facts: FleetFacts) -> str:
 def record_proof_result(
     session: Session, facts: FleetFacts, matrix: Matrix, *, is_complete: bool, deployment: bool = False
 ) -> None:
-    """Save that the connectivity test passed with all checks (``is_complete``), or clear the saved pass after
-    a failure.
+    """Save the outcome of a connectivity test, so that later runs know whether the network has passed.
 
-    An egress failure is saved as a marker, which only the test of a ``deployment`` replaces.
+    A pass is saved only if all checks ran (``is_complete``). A failure deletes the saved pass. A failed
+    egress check is saved as a marker, which stays until a test that is part of a ``deployment`` replaces
+    it. Errors of the cluster store are ignored.
     """
     backend = backend_of(session.fleet)
     with contextlib.suppress(StoreError):

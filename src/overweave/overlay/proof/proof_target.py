@@ -77,14 +77,16 @@ class ProofTarget:
 
     @property
     def has_vxlan(self) -> bool:
+        """Whether the network carries packets between hosts in VXLAN."""
         return self.transport.has_vxlan
 
 
 def require_two_hosts(session: Session, names: Sequence[str] | None = None, host_qualifier: str = "") -> None:
-    """Refuse to prove a network that has fewer than two hosts.
+    """Raise an error unless there are at least two hosts, which a connectivity test needs.
 
-    ``names`` are the hosts of the network, if not all; ``host_qualifier`` describes them in the message.
-    Raises the errors of the hosts that don't answer, if they are the reason, else `UsageError`.
+    ``names`` are the hosts to count; by default, all hosts. ``host_qualifier`` is a phrase that describes
+    them in the message. If hosts were skipped as unreachable, their errors are raised; otherwise
+    `UsageError`.
     """
     names = session.fleet.names if names is None else names
     if len(names) > 1:
@@ -179,6 +181,7 @@ def _get_expected_encryption(
 
 
 def _list_addresses_outside_tunnel(host: HostFacts) -> tuple[str, ...]:
+    """Return a host's IPv4 addresses, except those on Docker's interfaces and on the WireGuard tunnel."""
     outer_interfaces = (i for i in host.interfaces.all if not i.is_dockers and i.name != INTERFACE)
     return tuple(str(address.ip) for interface in outer_interfaces for address in interface.addresses)
 
@@ -195,9 +198,10 @@ def find_running_anchors(facts: FleetFacts) -> dict[str, str]:
 
 
 def _gather_isolation_targets(session: Session, facts: FleetFacts, network: NetworkFact) -> dict[str, str]:
-    """Return the addresses that must be unreachable from the network, by name.
+    """Return the addresses that containers on ``network`` must not reach, keyed by a description.
 
-    They are some containers of each other overlay, and the hosts themselves if the network is internal.
+    These are a few containers on other overlay networks and, if ``network`` is internal, the hosts
+    themselves.
     """
 
     def list_targets_on_host(host: str) -> dict[str, str]:

@@ -56,7 +56,11 @@ def merge_matrices(matrices: Sequence[Matrix]) -> Matrix:
 
 
 def _merge_traffic(runs: Sequence[EncryptionTraffic]) -> EncryptionTraffic:
-    """Add up a host's packet counts over all runs. It is a problem if any run saw no encrypted packet."""
+    """Add up a host's counts of cleartext and encrypted packets over repeated test runs.
+
+    If only some runs saw encrypted packets, the result's ``problem`` says so, because the sum would hide
+    it.
+    """
     runs_without_encrypted = sum(not sent.encrypted for sent in runs)
     problem = next((sent.problem for sent in runs if sent.problem), "")
     if runs_without_encrypted and not problem and any(sent.encrypted for sent in runs):
@@ -70,8 +74,11 @@ def _merge_traffic(runs: Sequence[EncryptionTraffic]) -> EncryptionTraffic:
 
 
 def _keep_worst_attempts(attempts: Sequence[T], is_worse: Callable[[T], bool]) -> tuple[T, ...]:
-    """Keep the worst reachability result for each (source, target) across repeated test runs. They are
-    matched by name, since a host may have missed a run."""
+    """Reduce the connection attempts of repeated test runs to one per (source, target).
+
+    Keep the last attempt for which ``is_worse`` is true, or else the first. Attempts are matched by source
+    and target rather than by position, since a host may have missed a run.
+    """
     by_ends: dict[tuple[str, str], T] = {}
     for attempt in attempts:
         if is_worse(attempt) or (attempt.source, attempt.target) not in by_ends:

@@ -71,8 +71,8 @@ def prove(
 
 
 def _prove_overlay(session: Session, place: ProofTarget, choice: Choice) -> pairs.ProofObservations:
-    """Run the overlay's checks as often as ``choice`` asks, and merge the runs: a check that failed once has
-    failed."""
+    """Test connectivity between containers on the network ``place``, ``choice.repeat`` times, and return
+    the merged results. A check fails if it failed in any run."""
     runs = []
     for number in range(1, choice.repeat + 1):
         if choice.repeat > 1:
@@ -96,8 +96,10 @@ def _prove_overlay(session: Session, place: ProofTarget, choice: Choice) -> pair
 def _add_underlay_verdicts(
     session: Session, facts: FleetFacts, place: ProofTarget, matrix: Matrix, checks: tuple[str, ...]
 ) -> tuple[Matrix, Mapping[DirectedPair, int]]:
-    """Measure the underlay, and return the matrix with its verdicts, and the MTU of each path that is too
-    narrow."""
+    """Run ``checks`` on the hosts' own network (the underlay), and add their verdicts to ``matrix``.
+
+    Return the new matrix, and the path MTU of each host pair for which it is below ``place.underlay_mtu``.
+    """
     if not checks:
         return matrix, {}
     session.progress("", "testing the underlay between the hosts")

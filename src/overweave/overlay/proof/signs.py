@@ -67,12 +67,15 @@ class DiagnosisContext:
 
 
 def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisContext) -> frozenset[str]:
-    """Return the signs (symptoms) of a directed pair, against which the rules of diagnosis are matched.
+    """Return the symptoms (signs) seen from one host to another, as strings that diagnosis rules match.
 
-    ``+check`` and ``-check`` are of the overlay, ``+u:check`` and ``-u:check`` of the underlay. ``-back
-    check`` and ``-back u:check`` failed in the other direction. The constants above are the other signs.
+    - ``+CHECK``, ``-CHECK``: the check passed or failed on the overlay.
+    - ``+u:CHECK``, ``-u:CHECK``: the check passed or failed on the hosts' own network.
+    - ``-back CHECK``, ``-back u:CHECK``: the check failed in the opposite direction.
+    - This module's constants, such as `LOSSY`: all other symptoms.
 
-    ``udp`` says whether packets arrive. Where that check was not chosen, it follows from the others.
+    The ``udp`` check shows whether packets arrive at all. If it was not selected, its result is inferred
+    from the checks that were.
     """
     source, target = pair.source, pair.target
     signs = _collect_check_signs(pair)

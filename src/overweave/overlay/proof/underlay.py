@@ -15,9 +15,11 @@ RESULT_TEXTS = {"ok": "answered", "silent": "no answer", "mute": "connected, and
 
 
 def judge_underlay(measured: PairFacts, wanted: tuple[str, ...]) -> dict[tuple[str, str], dict[str, Verdict]]:
-    """Return the ``wanted`` underlay verdicts by directed pair. What was not measured has no verdict.
+    """Turn measurements of the hosts' own network into verdicts, by (source, target) and then by check.
 
-    Many underlays drop pings: where only VXLAN passes, there is no ``icmp``, and ``mtu`` comes from VXLAN.
+    Only checks that are named in ``wanted`` and were measured get a verdict. Many networks drop pings, so
+    a path that passes VXLAN but no pings gets no ``icmp`` verdict, and its ``mtu`` verdict is based on
+    VXLAN frames.
     """
     by_pair = {}
     for pair, path in measured.paths.items():
@@ -37,7 +39,8 @@ def judge_underlay(measured: PairFacts, wanted: tuple[str, ...]) -> dict[tuple[s
 
 
 def find_narrow_path_mtus(measured: PairFacts) -> Mapping[tuple[str, str], int]:
-    """Return the bytes of the largest packet that passes, for the pairs where that is too little."""
+    """Return the path MTU of each (source, target) pair that passes packets, but only ones smaller than
+    the required ``measured.mtu``."""
     return {
         pair: size
         for pair, path in measured.paths.items()
@@ -59,6 +62,7 @@ def _get_largest_arrived_size(path: MeasuredPath) -> int | None:
 
 
 def _judge_icmp(pings: Pings) -> Verdict:
+    """Return a verdict that passes if any ping arrived, with the round-trip time and the loss."""
     # Sender and receiver count for themselves, so more may have arrived than were sent.
     lost = max(0.0, 1 - pings.arrived / pings.sent) if pings.sent else 1.0
     if not pings.arrived:
@@ -68,6 +72,7 @@ def _judge_icmp(pings: Pings) -> Verdict:
 
 
 def _judge_mtu(largest_size: int, mtu: int) -> Verdict:
+    """Return a verdict that passes if the largest packet that arrived had at least ``mtu`` bytes."""
     if largest_size >= mtu:
         return Verdict(True, str(mtu))
     return Verdict(False, f"{largest_size or 'no'} bytes pass, {mtu} don't")

@@ -21,9 +21,11 @@ EMPTY_NAMESPACE = Namespace("", 0, (), (), (), ())
 def gather_namespaces(
     readers: Mapping[str, Reader], place: ProofTarget, cancel: CancelFlag
 ) -> dict[str, Namespace]:
-    """Read the network's namespace on each host; an empty one where it has none.
+    """Read the links, FDB and neighbour entries of the tested network ``place``, and return them by host.
 
-    For a routed network, this is the network's part of the host's own namespace.
+    They come from the overlay's network namespace or, for a routed network, from its device in the host's
+    namespace. A host's result is empty if the namespace is missing or unreadable, or if the network uses
+    no VXLAN.
     """
     device = place.transport.host_device
     request = namespaces.build_namespace_query(

@@ -53,9 +53,11 @@ class TunnelTopology:
 def plan_tunnel_topology(facts: FleetFacts) -> TunnelTopology:
     """Decide each host's WireGuard peers, and which hosts relay for pairs without a direct path.
 
-    They follow preflight's reachability measurements (``facts.survey``), if there are any. Otherwise they
-    stay as they are if every host reaches every other; failing that, hosts keep the endpoints that they have,
-    and reach new hosts at their underlay addresses.
+    The first of these that applies is used:
+
+    - Preflight's reachability measurements (``facts.survey``), if there are any.
+    - The current peer entries, if they are up to date and connect all hosts.
+    - The endpoints already configured, plus the underlay addresses of new hosts.
     """
     if not facts.survey and (entries := find_valid_peer_entries(facts)):
         return TunnelTopology(entries)
@@ -107,8 +109,8 @@ def _get_advertised_addresses(facts: FleetFacts) -> dict[str, str]:
 
 
 def add_recorded_survey(facts: FleetFacts) -> FleetFacts:
-    """Return the facts with the hosts' configured WireGuard endpoints in place of a reachability measurement
-    (``survey``)."""
+    """Return a copy of ``facts`` whose ``survey`` assumes, without measuring, that the hosts reach each
+    other at the WireGuard endpoints in their configuration."""
     return replace(facts, survey=TunnelSurvey(get_recorded_endpoints(facts)))
 
 
@@ -201,10 +203,11 @@ def _is_endpoint_outdated(facts: FleetFacts, entry: PeerEntry, peer: str) -> boo
 def prefer_recorded_endpoints(
     facts: FleetFacts, reached: Mapping[Pair, str], guessed_hosts: Collection[str]
 ) -> dict[Pair, str]:
-    """Return the WireGuard endpoints by host pair (``reached``), with guesses replaced by the endpoints
-    already configured on the hosts, unless those are outdated.
+    """Return a copy of ``reached`` in which configured WireGuard endpoints replace guessed ones.
 
-    ``guessed_hosts`` names the hosts to and from which the endpoints are only guesses.
+    ``reached`` maps (source, target) to HOST:PORT. An entry is a guess if either host is in
+    ``guessed_hosts``. Outdated configured endpoints are not used. A guess is dropped if the pair is
+    configured with a relay, or without an endpoint.
     """
     names = {address: name for name, address in get_tunnel_ips(facts).items()}
     endpoints = dict(reached)
@@ -223,8 +226,11 @@ def prefer_recorded_endpoints(
 
 
 def find_lost_host_address(facts: FleetFacts, names: Collection[str]) -> str:
-    """Return the advertised address of an unreachable host, which its peers know by one of these names or
-    addresses; empty if none does."""
+    """Look up an unreachable host in the remaining hosts' WireGuard peer entries, and return the address
+    that it advertised; empty if it is not found.
+
+    ``names`` may identify the host by its name, advertised address, tunnel address or endpoint host.
+    """
     live_keys = {host.tunnel.key for host in facts.hosts.values()}
     lost = (e for host in facts.hosts.values() for e in host.tunnel.entries if e.key not in live_keys)
     identities = ((e.advertised[0], e.allowed[0], e.host, e.endpoint.rpartition(":")[0]) for e in lost)
@@ -301,10 +307,11 @@ def require_all_peers_named(facts: FleetFacts) -> None:
 
 
 def has_endpoint_moved(host: HostFacts, recorded: str, seen: str) -> bool:
-    """Return whether a host is no longer at its ``recorded`` endpoint, given the one at which it is ``seen``.
+    """Return whether a host has left its configured WireGuard endpoint ``recorded``, given that its
+    packets come from ``seen``. Both are HOST:PORT.
 
-    An answer from another of its addresses is no move, and neither is a change behind a DNS name, which is
-    looked up again.
+    The host has not moved if it still owns the recorded address, or if a router still forwards that
+    address to it. A recorded DNS name never counts as moved, because it is looked up again.
     """
     old = normalize_ipv4(recorded.rpartition(":")[0])
     # A router may forward one of its addresses, and send from another.

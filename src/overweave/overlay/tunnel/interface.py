@@ -44,11 +44,11 @@ def resolve_tunnel(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
 def _find_hosts_keeping_address(
     hosts: Mapping[str, HostFacts], tunnel_subnet: IPv4Network | None
 ) -> set[str]:
-    """Return the hosts that advertise their own address, and not their address in the tunnel.
+    """Return the hosts that are to advertise their underlay address rather than their WireGuard address.
 
-    They are the hosts that the overlay already knows by that address, and new ones that the others can reach
-    at it: then all can leave the tunnel again without a restart. ``tunnel_subnet`` is the subnet of the
-    existing tunnel.
+    These are the hosts that the overlay already knows by the underlay address. If there are any, new hosts
+    that are directly reachable do the same, so that the fleet can later drop the tunnel without restarting
+    Docker. ``tunnel_subnet`` is the subnet of the existing tunnel, if any.
     """
     keeping, new_hosts = set(), []
     for name, host in hosts.items():
@@ -87,7 +87,8 @@ def get_kept_address(host: HostFacts) -> str:
 
 
 def _is_directly_reachable(host: HostFacts, peer_addresses: Collection[IPv4Address]) -> bool:
-    """Whether no router seems to hide a host: ssh reaches it at its own address, or it shares a subnet."""
+    """Return whether a host appears not to be behind NAT: it owns the address that ssh connects to, or it
+    shares a subnet with one of ``peer_addresses``."""
     subnets = (a.network for i in host.interfaces.all if not i.is_dockers for a in i.addresses)
     return bool(host.interfaces.find_by_address(host.reached_at)) or any(
         a in net for net in subnets for a in peer_addresses
@@ -160,6 +161,9 @@ def is_userspace_tunnel(host: HostFacts) -> bool:
 
 
 def is_tunnel_up(host: HostFacts) -> bool:
-    """Whether a host's tunnel runs. An interface that is set down, or has lost its address, has no route."""
+    """Return whether a host's WireGuard unit is active, and the interface exists and has a route.
+
+    Checking for a route detects an interface that was set down or has lost its address.
+    """
     routed = any(route.interface == INTERFACE for route in host.interfaces.routes)
     return host.tunnel.active and host.tunnel.running is not None and routed

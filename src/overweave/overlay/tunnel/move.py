@@ -58,8 +58,8 @@ def plan_tunnel_route_update(facts: FleetFacts) -> Plan:
 
 
 def plan_move_into_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
-    """Plan to route the overlay through a tunnel that is already connected, and to close its ports
-    outside."""
+    """Plan to route the overlay's traffic through the already connected WireGuard tunnel, ``batch`` hosts
+    at a time, and then to block the overlay's ports outside the tunnel."""
     relays = plan_tunnel_topology(facts).relays
     # The others need them from their first packet on.
     order = sorted(facts.fleet.names, key=lambda name: name not in relays)
@@ -69,7 +69,8 @@ def plan_move_into_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
 
 
 def plan_move_out_of_tunnel(facts: FleetFacts, batch: Batch) -> Plan:
-    """Plan to open the overlay's ports, and to route it outside the tunnel. The tunnel itself stays."""
+    """Plan to unblock the overlay's ports outside the WireGuard tunnel, and to stop routing overlay
+    traffic through the tunnel, ``batch`` hosts at a time. The tunnel stays installed."""
     tunnels = get_tunnels_by_host(facts)
     open_steps = tuple(
         ClosePorts(name, MOVE_OUT_REASON, (), t.closed) for name, t in tunnels.items() if t.closed

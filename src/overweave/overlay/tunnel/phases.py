@@ -196,10 +196,10 @@ def plan_closing_outer_ports(facts: FleetFacts) -> Plan:
 
 
 def plan_unused_tunnel_removal(facts: FleetFacts, teardown: Plan) -> Plan:
-    """Plan to remove the tunnel from all hosts after a teardown.
+    """Plan to remove the WireGuard tunnel from all hosts, if nothing needs it after the plan ``teardown``.
 
-    The plan is empty if another routed network stays, or if an engine stays in a swarm or a cluster store
-    that knows it by its address in the tunnel.
+    The result is empty if another routed network remains, or if an engine remains in a swarm or cluster
+    store that relies on tunnel addresses.
     """
     tunnel, network = facts.fleet.tunnel, facts.fleet.network.name
     if any(serves_other_network(host, network) for host in facts.hosts.values()):
@@ -239,9 +239,10 @@ def plan_tunnel_peer_removal(facts: FleetFacts, address: str) -> Plan:
 
 
 def plan_host_leaving_tunnel(facts: FleetFacts, name: str, address: str) -> Plan:
-    """Plan to remove a leaving host from the others' peers, and then to remove its own tunnel.
+    """Plan to remove the host ``name`` from the other hosts' WireGuard peers, and then to uninstall its
+    tunnel. ``address`` is the address by which the overlay knows the host.
 
-    This comes after everything else. Raises like `plan_tunnel_peer_removal`.
+    Apply this after the host has left the overlay. Raises like `plan_tunnel_peer_removal`.
     """
     others = tuple(host for host in facts.fleet.hosts if host.name != name)
     peer_removal = plan_tunnel_peer_removal(facts.with_fleet(replace(facts.fleet, hosts=others)), address)

@@ -108,8 +108,12 @@ def guess_unmeasured_endpoints(
 def _measure_tunnel_port(
     session: Session, facts: FleetFacts, *, routers: Mapping[str, tuple[str, int]] | None = None
 ) -> PairFacts:
-    """Measure which hosts reach each other at the tunnel's port. The ports that the overlay needs inside are
-    only checked to be free."""
+    """Measure which hosts reach each other at WireGuard's UDP port.
+
+    ``routers`` has the outside address and port at which to probe each host behind NAT. Without
+    ``routers``, also check that the overlay's own ports are free. Those are not probed, since their
+    traffic will go through the tunnel.
+    """
     underlay, _ = choose_underlay_addresses(facts)
     inner_listeners = plan_port_listeners(facts) if routers is None else {}
     port = PortListener(_get_tunnel_port(facts), heard=True)
@@ -136,9 +140,10 @@ def _get_tunnel_port(facts: FleetFacts) -> Port:
 def _find_reached_endpoints(
     facts: FleetFacts, measured: PairFacts, endpoints: Mapping[str, str]
 ) -> dict[Pair, str]:
-    """Return the endpoint at which each host reached each other one.
+    """Return the target's WireGuard endpoint for each (source, target) pair whose probe succeeded.
+    ``endpoints`` has the HOST:PORT at which each target was probed.
 
-    Pairs with a host that did not take part count as reached: see `guess_unmeasured_endpoints`.
+    Pairs with a host that could not be measured are included too: see `guess_unmeasured_endpoints`.
     """
     lost = {name for name, end in measured.ends.items() if end.lost}
     pairs = ((a, b) for a in measured.ends for b in endpoints if a != b)

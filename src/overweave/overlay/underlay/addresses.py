@@ -125,8 +125,12 @@ def _choose_new_fleet_family(hosts: Iterable[tuple[Host, Interfaces, str]]) -> s
 def _find_swarm_subnet_address(
     interfaces: Interfaces, nodes: list[str], owners: Counter[str], reached_at: str
 ) -> Advertise | None:
-    """Return the address that a host has in one subnet with all nodes of a swarm. Of several, take the one
-    that ssh connects to. Return None if that does not decide it."""
+    """Return the host's address whose subnet contains all the swarm node addresses ``nodes``; None if
+    there is no single such address.
+
+    ``owners`` counts the hosts that have each address; an address that several hosts have is skipped.
+    Among several candidates, ``reached_at``, the address that ssh connects to, wins.
+    """
     candidates = [
         _make_advertise(interface, str(address.ip), REASON_SWARM_SUBNET)
         for address, interface in _list_usable_addresses(interfaces, nodes[0])
@@ -174,8 +178,12 @@ def _resolve_advertise_setting(
 def _infer_address(
     name: str, interfaces: Interfaces, owners: Counter[str], hosts: AddressCandidates, family: str
 ) -> Advertise | Refused:
-    """Choose a host's only address in a subnet of all hosts, else the source of its default route. Return a
-    refusal if neither is unambiguous."""
+    """Choose the address that the host ``name`` advertises: its only address in a subnet shared by all
+    ``hosts``, or else the source address of its default route. Return a refusal if there is no clear
+    choice.
+
+    ``owners`` counts the hosts that have each address; an address that several hosts have is never chosen.
+    """
     if family == IPV6 and not _list_usable_addresses(interfaces, family):
         return Refused(
             "it has no IPv6 address, and the other hosts reach each other by IPv6",
@@ -219,10 +227,10 @@ def _infer_address(
 
 
 def choose_advertise_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], list[Refused]]:
-    """Return the advertise address of every host of a fleet, and a refusal for each host without one.
+    """Return the address that each host advertises to the others, and a refusal for each host without one.
 
-    With a tunnel it is the address inside the tunnel, even before the tunnel exists, unless the host keeps
-    its own.
+    If the fleet has or is to get a WireGuard tunnel, hosts advertise their tunnel address, except those in
+    ``fleet.tunnel.keeping``, which keep their underlay address.
     """
     underlay, refused = choose_underlay_addresses(facts)
     fleet = facts.fleet

@@ -64,16 +64,17 @@ def find_vpn_interfaces(facts: FleetFacts) -> dict[str, str]:
 def _get_visible_addresses(
     facts: FleetFacts, advertised: Mapping[str, Advertise], *, control: bool
 ) -> dict[str, str]:
-    """Return the address by which its peers know each host: its router's, else the advertised one."""
+    """Return, by host, the address at which peers reach that host: the address of its NAT router if it has
+    one, or else the advertised address. ``control`` selects control plane traffic instead of data traffic."""
     routers = backend_of(facts.fleet).routers(facts, control=control)
     return {name: advertise.address for name, advertise in advertised.items()} | routers
 
 
 def _has_plain_routes(facts: FleetFacts, name: str) -> bool:
-    """Return whether a host's overlay packets should simply leave by its advertised interface.
+    """Return whether a host's overlay packets are expected to leave by its advertised interface.
 
-    This is false while a WireGuard tunnel has yet to come up, and if policy routing sends them into it: the
-    tunnel's own script checks those routes.
+    This is false while a planned WireGuard tunnel is not up yet. It is also false if policy routing
+    diverts the packets into the tunnel; the tunnel's own script checks those routes.
     """
     host, tunnel = facts.hosts[name], facts.fleet.tunnel
     if host.tunnel.routes.ports:

@@ -160,8 +160,9 @@ def _find_free_subnet(
 ) -> IPv4Network | None:
     """Return the highest free subnet in ``blocks``, else in `SHARED_BLOCKS`, or None if there is none.
 
-    ``lengths`` are the acceptable prefix lengths, and ``distances`` the prefix lengths to keep clear around
-    known subnets, both best first. Routes to whole private ranges are avoided if that leaves any subnet.
+    ``lengths`` are the acceptable prefix lengths. ``distances`` are safety margins: 16, for example,
+    avoids the whole /16 around each subnet that the hosts need to reach. Both are tried in order. If a
+    host has a route to an entire private range, that range is used only when nothing else is free.
     """
     needed = list_needed_subnets(facts)
     widened = [entry.subnet for entry in needed if not entry.wide]

@@ -19,7 +19,11 @@ MIN_PATH_MTU, ETHERNET_MTU = 1280, 1500
 
 
 def measure_bottleneck(session: Session, facts: FleetFacts, pairs: PairFacts) -> Bottleneck | None:
-    """Find the path with the smallest MTU, if that is below the size that ``pairs`` were measured with."""
+    """Return the path between hosts with the smallest MTU, based on the measurements in ``pairs``.
+
+    With jumbo frames, paths that drop pings are probed again by UDP. Return None if all paths pass
+    ``pairs.mtu`` bytes, or if the smallest MTU is below `MIN_PATH_MTU`.
+    """
     candidates = [Bottleneck(mtu, *pair) for pair, mtu in compute_path_mtus(pairs).items() if mtu < pairs.mtu]
     # VXLAN frames also arrive in fragments, so without echoes they show no limit.
     pairs_without_echo = {

@@ -27,8 +27,8 @@ INSTALL_REASON = "it finishes what Docker gives up when it starts"
 
 
 def render_boot_unit_files(own_address: str, peers: Mapping[str, str]) -> dict[str, str]:
-    """Return the text of the unit and its programs, by path. ``own_address`` is the host's gossip address;
-    ``peers`` are the addresses of all hosts by name."""
+    """Return the text of overweave-boot.service and its scripts, by path. ``own_address`` is this host's
+    gossip address; ``peers`` has the addresses of all hosts by name."""
     addresses = [own_address, *(address for address in peers.values() if address != own_address)]
     return {
         SCRIPT: FIND_PYTHON + read_bundled_script("overlay/units/finish-boot.sh"),

@@ -125,9 +125,10 @@ def plan_monitor_start(host: str, installed: MonitorFacts) -> list[Step]:
 
 
 def plan_monitor_update(facts: FleetFacts) -> Plan:
-    """Plan to install, update or remove the monitors, so that they match the fleet's configuration.
+    """Plan to install, update or remove each host's monitoring service to match the fleet's configuration.
 
-    New monitors start first, so that the others find them when they learn of them.
+    New monitors are started first, so that they already answer when existing monitors get the new host
+    list.
     """
     fleet, monitor = facts.fleet, facts.fleet.monitor
     if monitor is None:
@@ -211,7 +212,7 @@ def plan_monitor_removal(facts: FleetFacts, names: Collection[str], why: str) ->
 
 
 def list_unnamed_monitors(facts: FleetFacts) -> list[str]:
-    """List the hosts that the monitors know, and that this run was not asked about."""
+    """List the hosts that are in the monitors' settings, but not in this run's host list."""
     known = {host.name for settings in _build_wanted_settings(facts).values() for host in settings.hosts}
     return sorted(known - {*facts.fleet.names})
 
@@ -265,8 +266,8 @@ def _plan_settings_update(facts: FleetFacts, wanted: Mapping[str, ProbeSettings]
 def _make_run_monitor_step(
     host: str, monitor: Monitor, installed: MonitorFacts, settings: ProbeSettings, address: str
 ) -> RunMonitor:
-    """Return the step that writes the monitor's changed files, and starts or restarts it if that is
-    needed."""
+    """Return the step that writes the monitor's changed files on a host, and starts or restarts the
+    service if needed. ``address`` is where the monitor serves its metrics."""
     from overweave.agent.monitor.main import MonitorConfig
 
     wanted = {

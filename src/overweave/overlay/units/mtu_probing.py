@@ -19,7 +19,8 @@ MTU_PROBING_REASON = "large TCP segments between the hosts get lost without an I
 
 
 def plan_mtu_probing_install(facts: FleetFacts) -> Plan:
-    """Plan to turn on TCP MTU probing on the hosts at both ends of each path that stalls."""
+    """Plan to turn on TCP MTU probing on the hosts at both ends of each path on which TCP connects, but
+    large segments get lost."""
     paths = facts.pairs.paths if facts.pairs else {}
     stalled = {name for pair, path in paths.items() if path.stalls for name in pair}
     names = [name for name in facts.fleet.names if name in stalled and not facts.hosts[name].mtu_probing]

@@ -10,8 +10,11 @@ from overweave.remote.steps import InstallUnit, RemoveUnit, Step
 
 @frozen
 class InstalledUnit:
-    """A unit as it is on a host: the text of its files by path, and whether systemd starts it. ``folder`` has
-    only these files."""
+    """The current state of one of Overweave's systemd units on a host.
+
+    - ``folder``: the directory that is reserved for the unit's files.
+    - ``files``: the text of each of the unit's existing files, by path.
+    """
 
     unit: str
     folder: str

@@ -53,7 +53,11 @@ def parse_monitor_sample(host: str, text: str, now: float, skew: float) -> Sampl
 
 
 def parse_round_sample(host: str, host_time: Any, value: Any, now: float) -> Sample:
-    """Turn the result of a round of probes that `fab watch` has requested into a sample."""
+    """Turn the result of a round of probes that `fab watch` requested into a `Sample`.
+
+    ``value`` is the encoded `MonitorState`. Its timestamps are converted from the host's clock, which read
+    ``host_time``, to ours, which reads ``now``.
+    """
     state = _shift_to_local_clock(MonitorState.decode(value), compute_clock_skew(host_time, now))
     return Sample(host, now, SampleSource.WATCH, None if state.why == STARTING else state)
 

@@ -202,8 +202,12 @@ class Board:
         self._rows[host], self._last[host] = replace(row, state=state, problem=""), state
 
     def _mark_host_lost(self, row: WatchedHost, problem: str, now: float) -> list[Event]:
-        """Replace a host's state with a problem. Only the first problem gives an event, since the reason
-        keeps changing while a host boots."""
+        """Clear a host's probe results, show ``problem`` in its row instead, and return the resulting
+        events.
+
+        There is no event if the row already showed a problem, since the reason keeps changing while a host
+        boots.
+        """
         self._rows[row.name] = replace(row, state=None, problem=problem)
         return [] if row.problem else [Event(now, row.name, EventLevel.ERROR, f"{NOT_HEALTHY}: {problem}")]
 
@@ -211,6 +215,7 @@ class Board:
 def _get_deduplication_key(text: str) -> str:
     """Return the part of an event's text by which duplicates are recognized.
 
-    A verdict's numbers are dropped, because the journal has those of the moment when it began.
+    All `NOT_HEALTHY` messages share one key, because the journal's message has the counts from when the
+    failure began, which may differ from the current ones.
     """
     return NOT_HEALTHY if text.startswith(NOT_HEALTHY) else text

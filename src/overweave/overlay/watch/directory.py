@@ -19,9 +19,10 @@ FACTS_WAIT_SECONDS = 30
 
 
 class ProbeSettingsRegistry:
-    """Collects the hosts' facts as they arrive, and derives each host's probe settings. Thread-safe.
+    """Collects each host's `HostFacts`, and derives the settings with which `fab watch` probes from hosts
+    that have no monitoring service. Thread-safe.
 
-    It is ``needed`` once a host has no monitor; until then nobody gathers facts.
+    ``needed`` becomes true when the first such host is found. Until then, no facts are gathered.
     """
 
     def __init__(self, fleet: Fleet) -> None:

@@ -121,6 +121,8 @@ class HostFollower:
             self._lock.release()
 
     def _follow_with_reconnects(self) -> None:
+        """Poll the host until cancelled, reporting failures and reconnecting after each. Give up after a
+        sudo failure, because more wrong passwords could lock the account."""
         is_first_attempt, pause = True, RECONNECT_SECONDS
         while True:
             started = time.monotonic()
@@ -224,9 +226,12 @@ class HostFollower:
             self._session.clock.pause(RETRY_SECONDS if rounds else POLL_SECONDS)
 
     def _register_host_facts(self, host: SshHost, *, runs_probes: bool) -> bool:
-        """Gather the host's facts for the probe settings, and return whether that was possible.
+        """Inspect the host, add the result to the `ProbeSettingsRegistry`, and return whether that
+        succeeded.
 
-        It is not while the engine is down, because the engine knows the host's address.
+        It fails while Docker is down, because the host's address comes from the engine. The reason is then
+        reported to the watcher if ``runs_probes`` is set, which means that the host has no monitoring
+        service.
         """
         if problem := to_safe_line(self._call_agent("survey", 0)[1]):
             self._watch.directory.leave(self._name)
@@ -238,8 +243,8 @@ class HostFollower:
 
 
 class _ProbeRounds:
-    """Runs rounds of probes on a host without a monitor, at a monitor's pace. The container listings travel
-    through ssh."""
+    """Runs periodic connectivity probes for `fab watch` on a host without the monitoring service, as often
+    as that service would. The lists of containers to probe are fetched from the other hosts over ssh."""
 
     def __init__(self, watch: FleetWatcher, name: str, ask: Callable[..., Any]) -> None:
         """Prepare to probe from the host ``name``, and request all hosts' facts. ``ask`` calls a method of

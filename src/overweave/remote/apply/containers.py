@@ -103,7 +103,11 @@ def _wait_for_boot_unit(host: str, context: StepContext) -> None:
 def _restore_container_state(
     previous: RunningContainer, host: str, context: StepContext, *, is_retry: bool
 ) -> None:
-    """Start a container that ran before the engine restarted, and pause it again if it was paused."""
+    """Start a container that ran before the engine restarted, and pause it again if it was paused.
+
+    Do nothing if the container is gone, or has run and exited since. ``is_retry`` suppresses the progress
+    message.
+    """
     writer = context.writers[host]
     container = call_ignoring_404(writer.engine.container, previous.name)
     if container is None:  # it removed itself when it stopped
@@ -135,7 +139,11 @@ def make_not_started_error(host: str, reasons: dict[str, str]) -> OverweaveError
 
 @contextlib.contextmanager
 def report_unstarted_on_exit(unstarted: list[OverweaveError], progress: Progress) -> Iterator[None]:
-    """Report the containers that did not start again when the block ends, whether it succeeds or fails."""
+    """When the block ends, report the errors in ``unstarted``, about containers that failed to restart.
+
+    They are raised if the block succeeded, added to its `OverweaveError` if it raised one, and shown as
+    warnings after any other exception.
+    """
     try:
         yield
     except OverweaveError as e:

@@ -64,9 +64,10 @@ def join_gossip(addresses: Mapping[str, str], context: StepContext) -> list[tupl
 
 
 def _await_first_answers(addresses: Mapping[str, str], context: StepContext) -> None:
-    """Wait up to one heartbeat for silent engines to answer on their gossip port.
+    """Wait up to `HEARTBEAT_SECONDS` in total for the engines at ``addresses`` to answer on their gossip
+    port. A timeout is not an error.
 
-    Polling one closed port is cheap; fetching all views is not.
+    Engines are polled one at a time, which is cheaper than repeatedly fetching every engine's member list.
     """
     deadline = context.clock.monotonic() + HEARTBEAT_SECONDS
     with contextlib.suppress(DeadlineExceeded):

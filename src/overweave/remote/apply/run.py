@@ -24,15 +24,18 @@ def apply(
     then: Callable[[], None] = lambda: None,
     later: Container[str] = (),
 ) -> Done:
-    """Run a plan's stages in order on the hosts, and return the record of completed steps. ``done`` is filled
-    even if this raises.
+    """Run a plan's stages (groups of steps) in order on the hosts, and return the record of completed
+    steps.
 
-    Raises the error of the first stage in which a host failed. Later stages then don't run, except with
-    ``go_on``. ``then`` is called after the last stage.
+    - ``done``: the record to add to. It is updated even if this raises.
+    - ``go_on``: whether to run the remaining stages after one has failed.
+    - ``then``: a function to call after all stages have succeeded, before the changes are committed.
+    - ``later``: hosts to leave uncommitted, so that the next plan applied with ``done`` can still roll
+      them back.
 
-    After an error, also of ``then``, or after Ctrl-C, the stages that are marked for rollback (guarded) are
-    undone on every host that has not passed its health check. The error says how that went. The hosts in
-    ``later`` stay uncommitted, for the next plan that is applied with ``done``.
+    Raises the error of the first stage that failed. After an error in a stage or in ``then``, or after
+    Ctrl-C, the stages marked ``guarded`` are rolled back on every host that has not passed its health
+    check. The error includes the outcome of the rollback.
     """
     done = Done() if done is None else done
     failed: list[OverweaveError] = []

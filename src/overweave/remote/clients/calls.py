@@ -42,8 +42,8 @@ class StoreErrorResponse(Exception):
 
 @contextlib.contextmanager
 def wrap_store_call(record: Recorder, description: str, logs_command: str) -> Iterator[None]:
-    """Record a block as one call, and raise its errors as `StoreError`. ``logs_command`` is the command that
-    shows the store's log."""
+    """Log the block as one API call to Consul or etcd, and raise its errors as `StoreError`. If the store
+    does not answer, the error's hint tells the user to run ``logs_command``."""
     with record_api_call(record, "", description):
         try:
             yield

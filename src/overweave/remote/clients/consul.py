@@ -70,6 +70,7 @@ class _IsolatedConsulClient(consul.Consul):  # type: ignore[misc]
         self.token = None
 
     def http_connect(self, *args: Any, **kwargs: Any) -> _StreamHttpClient:
+        """Give py-consul the HTTP transport over ssh, ignoring the address that it asks for."""
         return _StreamHttpClient(self._session)
 
 
@@ -180,6 +181,7 @@ class ConsulHttp:
             return list(client.catalog.nodes()[1] or [])
 
     def sessions(self) -> list[Json]:
+        """List Consul's active sessions, by which clients hold locks on keys."""
         with self._api_call("listing the sessions") as client:
             return list(client.session.list()[1] or [])
 

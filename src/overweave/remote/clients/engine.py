@@ -281,7 +281,11 @@ class EngineApi:
             client.send_json("/swarm/init", body)
 
     def take_over_swarm(self, address: str, *, port: int = MANAGER_PORT, data_path: str = "") -> None:
-        """Make this manager the only one of its swarm, as `docker swarm init --force-new-cluster` does."""
+        """Make this manager the only one of its swarm, as `docker swarm init --force-new-cluster` does.
+
+        The node advertises ``address``, listens on ``port``, and receives VXLAN at ``data_path`` (by
+        default ``address``).
+        """
         body = _build_node_address_fields(address, port, data_path)
         with self._api_call("taking over the swarm") as client:
             client.send_json("/swarm/init", body | {"ForceNewCluster": True})
@@ -300,6 +304,11 @@ class EngineApi:
         data_path: str = "",
         availability: str = "",
     ) -> None:
+        """Join a swarm through the managers at ``remotes``, as `docker swarm join` does.
+
+        The node advertises ``address``, listens on ``port``, and receives VXLAN at ``data_path`` (by
+        default ``address``).
+        """
         body = {
             **_build_node_address_fields(address, port, data_path),
             "Availability": availability,

@@ -123,10 +123,10 @@ def _walk_exception_chain(error: BaseException | None) -> Iterator[BaseException
 
 
 def _find_docker_config_error(error: BaseException) -> UsageError | None:
-    """Return a `UsageError` if the operator's Docker configuration caused ``error``.
+    """Return a `UsageError` if ``error`` was caused by the local Docker client configuration, from which
+    the SDK reads registry logins; otherwise None.
 
-    The SDK reads the operator's own settings of Docker, which say how to log in to registries. They are
-    the same for all hosts, so their error is reported once.
+    The error names this machine rather than a host, so that it is reported once for the whole fleet.
     """
     config_errors = (docker.errors.InvalidConfigFile, docker.credentials.StoreError)
     message = next(

@@ -31,9 +31,10 @@ class EndlessAnswer(OSError):
 
 
 class _QuietChannelFile(paramiko.ChannelFile):
-    """A file over a stream that ignores errors when it is garbage-collected.
+    """A file over a stream that ignores errors from closing it during garbage collection.
 
-    If an answer never came, Python may collect the buffer of this file before the file.
+    Closing can fail after an unanswered request, because Python may have collected the file's buffer
+    first.
     """
 
     def __del__(self) -> None:
@@ -132,7 +133,8 @@ class _StreamConnectionPool(urllib3.HTTPConnectionPool):
 class _SinglePoolManager:
     """A replacement for urllib3's PoolManager that gives every request the adapter's pool.
 
-    A call to a method that it lacks fails, and so can't go elsewhere.
+    It does not inherit from PoolManager, so that calling any other method fails instead of opening a
+    direct connection.
     """
 
     def __init__(self, adapter: StreamAdapter) -> None:
@@ -195,4 +197,5 @@ class StreamSession(requests.Session):
 
     @trust_env.setter
     def trust_env(self, wanted: bool) -> None:
-        """requests sets this when it creates a session."""
+        """Ignore the assignment that requests makes when it creates a session, so that the value stays
+        false."""

@@ -88,7 +88,11 @@ def _inspect_archive(image: str, archive: ImageArchive) -> tuple[ArchiveFormat, 
 def _inspect_docker_save(
     tar: tarfile.TarFile, files: oci_layout.Files, image: str, entries: object
 ) -> tuple[ArchiveFormat, list[str]]:
-    """Return the format in which to load a ``docker save`` archive, and the image's architectures."""
+    """Return the format in which to load a ``docker save`` archive, and the image's architectures.
+
+    ``entries`` is the parsed manifest.json. An archive with several architectures is loaded as an OCI
+    layout.
+    """
     configs = [
         files.get(entry.get("Config", ""))
         for entry in (entries if isinstance(entries, list) else [])
@@ -120,10 +124,10 @@ def _detect_rootfs_architecture(tar: tarfile.TarFile, files: Mapping[str, tarfil
 
 
 def _has_programs(files: Mapping[str, tarfile.TarInfo], archive: ImageArchive) -> bool:
-    """Return whether an archive has executables, as a root file system does.
+    """Return whether an archive appears to contain executables, as a root file system does.
 
-    Besides the usual folders, a program may be at the top, as in images of a single file, or where the
-    inventory says.
+    That is the case if it has a file in a usual program folder or an executable at its top level, or if
+    the inventory gives an absolute path as the image's entrypoint or command.
     """
     named = any(words[0].startswith("/") for words in (archive.entrypoint, archive.command) if words)
     return named or any(

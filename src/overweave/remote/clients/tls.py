@@ -52,8 +52,8 @@ class TlsStream:
             return b""
 
     def _run_tls_operation(self, operation: Callable[[], T]) -> T:
-        """Call ``operation`` again until it needs no more data from the server, and send what it has for the
-        server."""
+        """Run a TLS handshake, read or write, and return its result. Encrypted bytes are exchanged over
+        the underlying stream, and ``operation`` is retried, until it completes."""
         while True:
             try:
                 result = operation()

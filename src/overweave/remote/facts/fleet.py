@@ -64,26 +64,31 @@ class TunnelSurvey:
 
 @frozen
 class FleetFacts:
-    """The facts of the hosts of ``fleet``, which also says how these hosts should be.
+    """The observed state of all hosts and their cluster, together with the desired configuration
+    (``fleet``).
 
-    - ``store`` is None while no store runs.
-    - ``views`` has the hosts whose gossip answers.
-    - ``machines`` and ``pairs`` are filled only for preflight.
-    - ``remembered``, also only for preflight, has the hosts that know more about overlays than the store.
-    - ``credentials`` are those that the hosts have or are to get, and ``issuer`` issues their certificates.
-      Both are None if the fleet needs none. ``next_ca`` replaces the hosts' CA in a rotation.
-    - ``store_at`` is a host on which the store runs, "" for none.
-    - ``closed``, also only for preflight, has the hosts whose ports can't be reached through ssh.
-    - ``external`` says how hosts see a store that Overweave does not run.
-    - ``programs`` has the versions of Consul that are installed on the hosts. It is filled for preflight if
-      the store is to run as a service.
-    - ``survey`` says how the hosts reach each other. It is filled for preflight while they have no tunnel and
-      are to get one; ``pairs`` has no paths then.
-    - ``bottleneck``, only for preflight, is the narrowest path below the tunnel or a new overlay, if it
-      passes less than the hosts' interfaces and the tunnel would send.
-    - ``swarm`` is the swarm as one of its managers sees it, None if none of the hosts is a manager.
-    - ``docker_offers``, only for preflight, has the hosts that are to get Docker.
-    - ``measured_by_backend``, only for preflight, is what `Backend.gather_details` has found.
+    - ``store``: the state of the cluster store (Consul or etcd); None while none runs.
+    - ``store_at``: the name of a host that runs the store; "" for none.
+    - ``external``: by host, what it sees of a store that Overweave does not run.
+    - ``views``: by host, the gossip members that its engine sees, if the engine answers.
+    - ``swarm``: the swarm as one of its managers sees it; None if no host is a manager.
+    - ``credentials``, ``issuer``: the Consul secrets that the hosts have or are to get, and the issuer of
+      the hosts' certificates; None if not needed.
+    - ``next_ca``: the CA that replaces the current one during a rotation.
+
+    These are filled only for preflight, the checks before a deployment:
+
+    - ``machines``: each host's kernel, firewall, disks, clock, DNS and routing.
+    - ``pairs``: the measurements of the paths between hosts.
+    - ``remembered``: the local overlay state of each host that knows more than the store does.
+    - ``closed``: the error for each host whose ports can't be reached through ssh.
+    - ``programs``: the installed Consul version by host, if the store is to run as a service.
+    - ``survey``: how the hosts reach each other, if they are about to get a WireGuard tunnel. ``pairs``
+      has no paths then.
+    - ``bottleneck``: the underlay path with the smallest MTU, if that is too small for the packets that
+      the tunnel or a new overlay would send.
+    - ``docker_offers``: the available Docker packages for each host that is to get Docker.
+    - ``measured_by_backend``: the findings of `Backend.gather_details`.
     """
 
     fleet: Fleet

@@ -101,16 +101,19 @@ ADVERTISE_FLAG = "--cluster-advertise="
 
 @frozen
 class HostFacts:
-    """All facts of a host.
+    """The observed state of one host: its Docker engine, its interfaces, and what Overweave has installed.
 
-    - ``drop_in_folder``: docker.service has a folder for drop-ins in /etc, and not only for Overweave's.
-    - ``store_config`` is the text of the store's configuration file, "" without one.
-    - ``moving``: the host is moving from a cluster store to a swarm.
-    - ``rejoining``: it has begun to leave its swarm and to join it with another address.
-    - ``mtu_probing``: it has the unit that turns on TCP MTU probing.
-    - ``node_certificate`` is the engine's certificate in its swarm, None without one.
-    - ``policy_routes`` lead to subnets, and are in other tables than the main one, as those of VPNs.
-    - ``package_manager`` is its program, such as ``dnf``; "" if we know none.
+    - ``reached_at``: the address at which ssh reaches the host.
+    - ``before``: the record of what the host had before its first deployment, if there is one.
+    - ``drop_in_folder``: whether docker.service has a drop-in folder in /etc, unless that holds only
+      Overweave's drop-ins.
+    - ``store_config``: the text of Consul's or etcd's configuration file; "" without one.
+    - ``moving``: whether the host is migrating from a cluster store to a swarm.
+    - ``rejoining``: whether the host has begun to leave its swarm in order to rejoin with another address.
+    - ``mtu_probing``: whether the systemd unit that turns on TCP MTU probing is installed.
+    - ``node_certificate``: the engine's swarm certificate; None without one.
+    - ``policy_routes``: the routes to subnets outside the main routing table, such as those of VPNs.
+    - ``package_manager``: the package manager's command, such as ``dnf``; "" if none is recognized.
     """
 
     name: str
@@ -189,9 +192,9 @@ class HostFacts:
     def advertised(self) -> str:
         """The host address that the running engine advertises to other engines; "" without one.
 
-        Its gossip listens there, and other hosts reach its containers through it, even if a deployment would
-        now choose another address. In a swarm, it is the address at which the engine receives VXLAN: the
-        address with which it joined, unless the user chose another one.
+        This is the address currently used for gossip and container traffic, even if a deployment would now
+        choose another. In a swarm it is the data path (VXLAN) address, which defaults to the address with
+        which the node joined.
         """
         if self.member.active:
             node_certificate = self.node_certificate

@@ -55,9 +55,10 @@ def translate_parse_errors(
 
 
 def require_text(value: object) -> str:
-    """Return a string as one printable line, or raise `ValueError` for another type.
+    """Return a string sanitized to one printable line of limited length. Raises `ValueError` for another
+    type.
 
-    Control characters need not survive, because only an attacker would put them into a name.
+    Losing control characters is harmless, because no legitimate name contains them.
     """
     if not isinstance(value, str):
         raise ValueError(f"{value!r:.80} is no text")
@@ -140,7 +141,7 @@ def parse_sha256sums(listing: str, paths: Iterable[str]) -> dict[str, str]:
 
 
 def parse_root_only_key(output: str) -> Secret | None:
-    """Parse a key file's mode and owner ID, followed by its content of 64 hex digits. Return None if the key
-    is damaged, or if others than root can read it."""
+    """Return the key from ``output``, which has a key file's mode and owner ID on one line, and then its
+    content. Return None unless the mode is 600, the owner is root, and the content is 64 hex digits."""
     match = re.fullmatch(r"600 0\n([0-9a-f]{64})", output)
     return Secret(match[1]) if match else None

@@ -145,10 +145,11 @@ def measure_host_pairs(
 def _select_probes_to_retry(
     reports: Mapping[str, PairsAgentReport], lines: Mapping[tuple[Port, int], str]
 ) -> dict[str, list[str]]:
-    """Return, by host, the commands from ``lines`` that repeat its unanswered probes of ports that did answer
-    between other hosts.
+    """Return, by host, the commands that repeat its unanswered port probes. ``lines`` has the command for
+    each (port, peer number).
 
-    Such silence may be chance: a connection has time for only two SYNs, and among thousands some lose both.
+    A probe is repeated only if the same port answered elsewhere in the fleet. The failure may then be
+    random loss: a probe has time for only two SYNs, and among thousands of probes some lose both.
     """
     results = [(name, *result) for name, report in reports.items() for result in report.probed.items()]
     answering = {port for _, (port, _), result in results if result == "ok"}

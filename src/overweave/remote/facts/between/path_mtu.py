@@ -103,9 +103,11 @@ def find_bottleneck(
 
 
 def search_narrowest_path(pairs: Collection[Pair], size: int, probe: Probe) -> Bottleneck | None:
-    """Find the narrowest path by measuring one that is too narrow, and then trying its MTU on the others.
+    """Return the path with the smallest MTU among the host ``pairs``; None if no MTU is below ``size``.
 
-    So a fleet sends few packets for each pair, however many of them share a bottleneck.
+    ``probe(pairs, sizes)`` sends packets, and returns the largest size that arrived for each pair. Each
+    round finds the exact MTU of one limited path, and tries that size on the remaining paths. This takes
+    few packets per pair, even if many pairs share a bottleneck.
     """
     narrowest = None
     for _ in range(MAX_SEARCHES):

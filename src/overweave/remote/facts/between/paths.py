@@ -36,13 +36,14 @@ class PortListener:
 
 @frozen
 class Pings:
-    """Echo requests in one direction.
+    """The results of pinging one host from another.
 
-    - ``sent`` and ``arrived`` count the small ones.
-    - ``largest`` is the largest that arrived, in bytes with its IP header, 0 for none.
-    - ``milliseconds`` is the shortest round trip, because the measurement delays that one least. None without
-      answers.
-    - ``error`` is the errno of requests that could not be sent.
+    - ``sent``, ``arrived``: the numbers of small echo requests, excluding the large ones that test the
+      MTU.
+    - ``largest``: the size in bytes, with IP header, of the largest request that arrived; 0 if none did.
+    - ``milliseconds``: the shortest round-trip time, which is least distorted by the measurement's own
+      load; None without replies.
+    - ``error``: the errno of requests that could not be sent.
     """
 
     sent: int

@@ -55,14 +55,15 @@ class ContainerEndpoint:
 
 @frozen
 class ContainerFact:
-    """A container as its engine shows it in detail.
+    """The details of a container, from `docker inspect`.
 
-    - ``mode`` is its network mode: ``host``, ``none``, ``container:ID``, or a network's name.
-    - ``pid`` is 0 while it does not run.
-    - ``shares`` is the name of the container whose sandbox it uses, "" if it has its own.
-    - ``key`` is the name of its sandbox in Docker's folder of namespaces.
-    - ``resolv`` is the file on the host that the container sees as /etc/resolv.conf.
-    - ``terms`` are those by which a policy selects the owner of its sandbox.
+    - ``mode``: its network mode: ``host``, ``none``, ``container:ID``, or a network's name.
+    - ``pid``: its process ID; 0 while it does not run.
+    - ``shares``: the name of the container whose network namespace it uses; "" if it has its own.
+    - ``key``: the file name of its network namespace, from Docker's ``SandboxKey``.
+    - ``resolv``: the file on the host that the container sees as /etc/resolv.conf.
+    - ``terms``: the name and labels that access policy rules match. They are taken from the container that
+      owns the network namespace.
     """
 
     host: str
@@ -172,8 +173,8 @@ def _parse_endpoint(name: str, raw: Mapping[str, Json]) -> ContainerEndpoint:
 
 
 def pick_primary_name(names: Json) -> str:
-    """Return the container's own name. A name from a link begins with that of the other container, as in
-    /web/db."""
+    """Return a container's own name from the API's ``Names`` list, without the leading slash. Aliases from
+    ``--link``, such as /web/db, are skipped."""
     all_names = [require_text(name) for name in names or ("/?",)]
     return next((n for n in all_names if n.count("/") == 1), all_names[0]).lstrip("/")
 

@@ -28,10 +28,11 @@ _EXTRACT_PID_SCRIPT = "pid=${overweave_unit#*MainPID=}; pid=${pid%%[!0-9]*}"
 
 
 def query_engine_process(text: str, *arguments: str, private: bool = False) -> Query:
-    """Build a shell query, as `query_script` does, that can use the engine's process ID and unit state.
+    """Build a read-only shell script from ``text``, as `query_script` does, with two variables predefined.
 
-    ``$pid`` is the ID, 0 while the engine is down, and ``$overweave_unit`` is the state. All such queries of
-    a round trip share one `systemctl`.
+    ``$pid`` is dockerd's process ID, or 0 while it is down. ``$overweave_unit`` is the output of
+    `systemctl show` for docker.service. Scripts that are sent in one batch share a single `systemctl`
+    call.
     """
     return replace(
         query_script(f"{_SHOW_UNIT_SCRIPT}; {_EXTRACT_PID_SCRIPT}\n{text}", *arguments, private=private),
@@ -56,16 +57,18 @@ STORE_FLAG = "--cluster-store="
 
 @frozen
 class DockerUnit:
-    """The unit's settings, and the state of the engine.
+    """The configuration of docker.service on a host, and the state of its dockerd process.
 
-    - ``exec_start`` is the line that systemd would use without Overweave's drop-in.
-    - ``drop_in`` is the text of Overweave's drop-in, "" without one.
-    - ``drop_ins`` are the paths of Overweave's drop-ins. The last one counts; without one it is `DROP_IN`.
-    - ``overridden_by`` is another drop-in that sorts after it and sets ExecStart, "" without one.
-    - ``arguments`` are those of the running engine, empty while it is down.
-    - ``started`` is in microseconds since the boot, so it differs between two starts of one boot.
-    - ``stray_threads`` counts the engine's threads that are stuck in a namespace that no longer exists: see
-      `anchor`.
+    - ``exec_start``: the command line that systemd would use without Overweave's drop-in.
+    - ``drop_in``: the text of Overweave's drop-in; "" without one.
+    - ``drop_ins``: the paths of Overweave's drop-ins, of which the last takes effect; just `DROP_IN` if
+      none is installed.
+    - ``overridden_by``: the path of a drop-in that sorts after Overweave's and sets ExecStart; "" without
+      one.
+    - ``arguments``: the running dockerd's arguments; empty while it is down.
+    - ``started``: when dockerd started, in microseconds since boot. A change reveals a restart.
+    - ``stray_threads``: the number of dockerd threads that are stuck in a deleted network namespace. The
+      module `anchor` explains the cause.
     """
 
     exec_start: str

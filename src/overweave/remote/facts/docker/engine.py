@@ -67,17 +67,19 @@ class Container:
 
 @frozen
 class Engine:
-    """An engine. While it is down or ``hangs``, only its version and stores are known.
+    """The observed state of a host's Docker engine. While the engine is down or ``hangs``, only its
+    version and the cluster stores that it supports are known.
 
-    - ``speaks_consul``, ``speaks_etcd``: it was built with that store.
-    - ``id`` comes from /etc/docker/key.json, and since Docker 23 from the file engine-id in ``root``.
-    - ``storage`` is the driver, such as ``overlay2``. ``on_loop``: the data are in a file behind a loop
-      device.
-    - ``root`` is its folder. It has the images and the file systems of containers, too, unless they are
-      ``in_containerd``.
-    - ``firewall`` says what writes its rules, such as ``nftables+firewalld``; "" before Docker 28.
-    - ``warnings`` come from the engine.
-    - ``last_words``: its panic or fatal line, if it is down because it has died.
+    - ``speaks_consul``, ``speaks_etcd``: whether dockerd was built with support for that cluster store.
+    - ``id``: the engine's ID, from /etc/docker/key.json or, since Docker 23, from engine-id in ``root``.
+    - ``storage``: the storage driver, such as ``overlay2``.
+    - ``on_loop``: whether that driver keeps its data in a file behind a loop device.
+    - ``root``: Docker's data directory.
+    - ``in_containerd``: whether images and container file systems are stored by containerd instead of in
+      ``root``.
+    - ``firewall``: Docker's firewall backend, such as ``nftables+firewalld``; "" before Docker 28.
+    - ``warnings``: the warnings that the engine reports.
+    - ``last_words``: the panic or fatal log line, if the engine is down because it crashed.
     """
 
     running: bool

@@ -44,11 +44,10 @@ def parse_engine_crash(output: str) -> EngineCrash:
 
 
 def await_engine(get_engine: Callable[[], Engine], reader: Reader, *, active: bool) -> Engine:
-    """Wait for the engine's facts from ``get_engine``; if the engine has crashed, return the reason instead.
-    ``active`` is the state of its unit.
+    """Return the result of ``get_engine`` or, if Docker has crashed, a stopped `Engine` with the reason.
 
-    docker.socket accepts calls for an engine that dies at each start, and nobody ever answers them. So while
-    the unit is not active, its journal is watched, too.
+    ``active`` says whether docker.service is active. If not, the journal is polled while waiting, because
+    docker.socket accepts calls to an engine in a crash loop, and ``get_engine`` would hang.
     """
 
     def read_crash_log() -> EngineCrash:

@@ -56,16 +56,16 @@ class NextHop:
 
 @frozen
 class BgpFacts:
-    """The state of BGP on one host.
+    """The state of BGP, and of the BIRD routing daemon, on one host.
 
-    ``config`` and ``unit`` are the texts of our files, and ``sessions`` has BIRD's state of each by
-    its `make_bgp_session_name`.
-
-    - ``version`` is that of the host's BIRD, "" without one. ``has_packages``: Overweave has installed it.
-    - ``daemon`` names another routing daemon that runs, or starts at boot.
-    - ``peers`` have a BGP connection with any program on the host.
-    - ``hops`` has those of the addresses that were asked for to which the host has a route.
-    - ``rejects``: firewalld runs, and forwards nothing into Docker's zone.
+    - ``config``, ``unit``: the texts of Overweave's BIRD configuration and systemd unit.
+    - ``sessions``: the state of each BGP session, by the name from `make_bgp_session_name`.
+    - ``version``: the installed BIRD's version; "" without BIRD.
+    - ``has_packages``: whether Overweave installed BIRD.
+    - ``daemon``: the name of a routing daemon, other than Overweave's, that runs or starts at boot.
+    - ``peers``: the addresses that have a BGP connection with any program on the host.
+    - ``hops``: the next hop to each queried address, if the host has a route to it.
+    - ``rejects``: whether firewalld runs and forwards nothing into Docker's zone.
     """
 
     config: Secret | None = None

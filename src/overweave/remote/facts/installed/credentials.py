@@ -67,10 +67,10 @@ def generate_credentials() -> Credentials:
 def resolve_credentials(
     host_credentials: Iterable[Credentials | None], fallback: Credentials | None = None
 ) -> Credentials:
-    """Choose the fleet's credentials from those of its hosts.
+    """Choose the fleet's Consul gossip key and ACL tokens from those found on the hosts.
 
-    The first complete ones win, because hosts without a server lack the management token. Whatever no host
-    has comes from ``fallback``, or is generated.
+    Prefer the first set that includes the management token, which only hosts with a Consul server have.
+    Whatever no host has comes from ``fallback``, or is generated.
     """
     known = [credentials for credentials in host_credentials if credentials is not None]
     best = next((credentials for credentials in known if credentials.management), known[0] if known else None)

@@ -42,7 +42,7 @@ class RuleLocation:
 
     @property
     def words(self) -> tuple[str, ...]:
-        """The five fields as a tuple, in the constructor's order."""
+        """The location as the tuple (kind, family, table, chain, file)."""
         return (self.kind, self.family, self.table, self.chain, self.file)
 
     @property

@@ -150,7 +150,8 @@ def question(
     bgp: CommandResult,
     *service: CommandResult,
 ) -> RoutedFacts:
-    """Read the routed agent's configuration, policy, errors, kernel drift and service state from a host."""
+    """Read the state of the service that maintains a host's routed network: its configuration, access
+    policy, errors and systemd state, and the parts of its setup that are missing from the kernel."""
     return RoutedFacts(
         **parse_service_fields(DIGESTED_FILES, *service),
         config=parse_config_or_none(config.stdout),

@@ -159,18 +159,22 @@ class RunningTunnel:
 
 @frozen
 class TunnelFacts:
-    """The tunnel of a host.
+    """The configuration and the current state of the WireGuard tunnel on one host.
 
-    - ``running`` is None if there is no such interface.
-    - ``files`` has the text of each of `FILES` that exists, by path, and ``peers`` the text of `PEERS`.
-    - ``enabled``: systemd starts the unit at every boot. ``active``: the unit has succeeded since the last.
-    - ``packages``: those that Overweave has installed on the host.
-    - ``closed``: the ports that only the tunnel lets in.
-    - ``routes`` are as `ROUTES` has them. ``routed``: the kernel follows them.
-    - ``detour``: where the kernel sends packets of the overlay instead of into the tunnel, None if nowhere.
-    - ``unguarded``: what the guard lacks, of ``table``, ``policies``, ``watcher``, ``boot``.
-    - ``stops_relaying``: why a relay does not forward packets.
-    - ``now``: the host's time in seconds since 1970, by which handshakes have an age.
+    - ``running``: the state of the WireGuard interface; None if it does not exist.
+    - ``files``: the text of each of `FILES` that exists, by path.
+    - ``peers``: the text of peers.conf.
+    - ``enabled``, ``active``: whether the tunnel's systemd unit starts at boot, and whether it has
+      succeeded since the last boot.
+    - ``packages``: the packages that Overweave installed for the tunnel.
+    - ``closed``: the ports that accept traffic only through the tunnel.
+    - ``routes``, ``routed``: the parsed routes.conf, and whether those routes are in effect in the kernel.
+    - ``detour``: the route by which overlay packets bypass the tunnel; None if they don't.
+    - ``unguarded``: the missing parts of the protection against unencrypted overlay traffic: ``table``
+      (nftables rules), ``policies`` (xfrm policies), ``watcher`` (the service that restores the
+      protection) and ``boot`` (the unit that sets it up before Docker starts).
+    - ``stops_relaying``: the reasons why a host that should relay between peers forwards no packets.
+    - ``now``: the host's time in seconds since 1970, for computing the age of handshakes.
     """
 
     tools: WireGuardSupport = field(default_factory=WireGuardSupport)

@@ -63,9 +63,12 @@ class TunnelBypass:
 
 
 def parse_tunnel_bypass(text: str) -> TunnelBypass | None:
-    """Parse the check of the tunnel's routes. Return None if packets enter the tunnel as they should.
+    """Parse the route by which overlay packets bypass the WireGuard tunnel, and the rules that may cause
+    it.
 
-    ``text`` is empty, or "way" with the kernel's answer, followed by the lines of ``ip rule``.
+    ``text`` is the output of the tunnel's route check: the word "way" and the answer of ``ip route get``
+    on one line, then the output of ``ip rule``. It is empty if packets do enter the tunnel; the result is
+    then None.
     """
     if not text:
         return None

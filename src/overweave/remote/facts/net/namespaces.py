@@ -183,11 +183,12 @@ class Namespace:
         )
 
     def vtep_of(self, address: str, mac: str = "") -> str:
-        """Return the address of the host to which packets for a container go, or "" without an FDB entry.
+        """Return the address of the host (VTEP) to which packets for the container at ``address`` go, or
+        "" without an FDB entry.
 
-        ``mac`` is the container's MAC, and is used if there is no neighbour entry. The engine writes a
-        missing entry again at the next ARP request (measured with Docker 20.10). Until then containers use
-        the MAC that they know.
+        The container's MAC is taken from the neighbour table, with ``mac`` as the fallback. A missing
+        neighbour entry does not stop traffic: containers use their cached MAC, and the engine restores the
+        entry at the next ARP request (measured with Docker 20.10).
         """
         return self._vtep_by_mac.get(self._mac_by_address.get(self.next_hop(address), mac), "")
 
@@ -202,12 +203,11 @@ class NamespaceQuery:
 
 
 def build_namespace_query(*patterns: str, links_only: bool = False) -> NamespaceQuery:
-    """Build the query that inspects network namespaces on a host.
+    """Build the command that lists the links, neighbours, FDB entries and routes of network namespaces.
 
-    ``patterns`` are names or patterns of namespaces in Docker's folder, paths, or "" for the host's own.
-
-    ``links_only``: ask only for links and their addresses, without counters. That starts a third of the
-    programs, which matters with hundreds of namespaces.
+    Each of ``patterns`` is a name or glob in Docker's netns directory, a path, or "" for the host's own
+    namespace. With ``links_only``, only links and their addresses are listed, without counters. That
+    starts a third as many processes, which matters with hundreds of namespaces.
     """
     mark = secrets.token_hex(16)
     parts = "links" if links_only else "all"
@@ -232,7 +232,8 @@ def parse_host_namespaces(result: CommandResult, mark: str, host: str) -> dict[s
 
 
 def parse_namespaces(result: CommandResult, mark: str) -> dict[str, Namespace]:
-    """Return the namespaces by name, without those that ended while the host listed them."""
+    """Parse the output of a `NamespaceQuery`, whose delimiter is ``mark``, into network namespaces by
+    name. Namespaces that vanished during the query are left out."""
     parts = result.stdout.split(f"{mark}\n")
     by_name = {}
     for start in range(0, len(parts) - 5, 5):
@@ -286,10 +287,10 @@ def build_overlay_glob(network_id: str) -> str:
 
 
 def belongs_to_overlay(name: str, network_id: str) -> bool:
-    """Whether a namespace in Docker's folder is that of the overlay with this id.
+    """Return whether Docker's network namespace ``name`` belongs to the overlay with this ID.
 
-    libnetwork cuts the whole name to 12 characters (``osl.GenerateKey``), so a large epoch leaves less room
-    for the id.
+    libnetwork names it NUMBER-ID, cut to 12 characters (``osl.GenerateKey``), so a longer number leaves
+    fewer characters of the ID.
     """
     number, dash, rest = name.partition("-")
     return (

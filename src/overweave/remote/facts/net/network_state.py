@@ -84,11 +84,11 @@ def parse_state_lines(text: str) -> list[str]:
 def diff_network_state(
     local_lines: Sequence[str], references: Sequence[Sequence[str]], same_subnets: bool = False
 ) -> Iterator[tuple[str, str]]:
-    """Yield the differences between a namespace's state and the reference states, as (kind, line).
+    """Compare one namespace's network state dump, ``local_lines``, with the dumps in ``references``.
 
-    First come the lines that no reference has (kind "only"), then those that all references have and this
-    namespace lacks (kind "missing"). If a setting or an interface merely differs, only this namespace's line
-    is shown.
+    Yield ("only", line) for each line that no reference has, then ("missing", line) for each line that all
+    references have and this namespace lacks. A setting or interface that merely differs gives just the
+    "only" line. Host-specific values are ignored; subnets are compared only with ``same_subnets``.
     """
     local_state, *reference_states = (
         {_normalize_line(line, same_subnets): line for line in lines} for lines in (local_lines, *references)

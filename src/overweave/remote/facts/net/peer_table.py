@@ -30,10 +30,10 @@ class PeerDbEntry:
 
 
 def parse_peer_table(journal: str) -> dict[tuple[str, str], tuple[PeerDbEntry, ...]]:
-    """Return the entries of libnetwork's peer database that the engine last logged, by container address and
+    """Return the latest entries of libnetwork's peer database in Docker's log, by container address and
     MAC.
 
-    A lone entry may be gone by now, because removing the last one is not logged.
+    A key with a single entry may be stale, because Docker does not log the removal of a key's last entry.
     """
     table = {}
     for line in journal.splitlines():

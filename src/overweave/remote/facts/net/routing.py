@@ -102,10 +102,11 @@ class ExpectedRoute:
 
     @property
     def source_selector(self) -> str:
-        """The arguments of ``ip route get`` that fix the source address of control traffic.
+        """The ``from ADDRESS`` arguments of ``ip route get`` for control plane traffic; "" for other
+        traffic.
 
-        The engine answers from the address that it was called at. For all other traffic the route chooses the
-        source.
+        Control traffic has a fixed source, because the engine replies from the address at which it was
+        contacted. For other traffic, the route determines the source.
         """
         return f"from {self.source}" if self.traffic is Traffic.CONTROL else ""
 
