@@ -50,8 +50,8 @@ def step_context(session: Session) -> StepContext:
     change."""
 
     def prove_pairs_of(hosts: Sequence[str]) -> None:
-        """Run the connectivity test. Raise if a path to or from ``hosts`` fails, or if the test fails without
-        any failed pair."""
+        """Run the connectivity test, and raise if a path to or from ``hosts`` fails. Also raise if no host
+        pair fails but the test as a whole does, for example because of unencrypted traffic."""
         facts = gather_facts(session)
         # Hosts whose turn in a move is still to come send in clear.
         matrix = proven(
@@ -102,12 +102,12 @@ def proven(
     session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
 ) -> Matrix:
     """Test connectivity between all hosts after a change, and return the results. After a failure, repair
-    stale kernel entries and retry. ``choice`` selects the checks; ``recording`` saves the outcome for later
-    runs.
+    stale kernel entries and retry. ``choice`` selects the checks; ``recording`` saves the outcome for
+    later runs.
 
-    An engine keeps the FDB entry of a container that is gone. If another host gets the container's address,
-    packets go astray until somebody removes the entry (moby#52661; measured with two anchors that were
-    replaced and got each other's addresses).
+    The repair is needed because Docker keeps the FDB entry of a removed container. If a container on
+    another host gets that address, packets go astray until the entry is deleted (moby#52661; measured with
+    two replaced containers that swapped addresses).
     """
     unused_facts = [facts]
     return prove_until_settled(
@@ -128,8 +128,8 @@ def prove_with_egress(session: Session, facts: FleetFacts) -> Matrix:
     """Run a deployment's final connectivity test: between all hosts, and from containers to the outside
     (egress).
 
-    Egress is measured once, in parallel with the pairs: that measurement itself waits until a failure has
-    lasted, and does not depend on engines that learn of each other late.
+    Both parts run in parallel, but only the test between hosts is retried. The egress test already waits
+    out transient failures, and does not need the Docker engines to have discovered each other.
     """
     egress = start_in_background(lambda: measure_egress(session, facts))
     matrix = add_egress_results(proven(session, facts, recording=False), egress())

@@ -27,11 +27,12 @@ def converge(
     failure_message: str = NOT_CONVERGED_MESSAGE,
     hint: str = RETRY_HINT,
 ) -> Plan:
-    """Apply plans until nothing is left to do, and return all that was applied. Raises `NotConverged` with
-    ``failure_message`` if the plan is not empty after the last round.
+    """Apply ``plan``, then each plan from ``plan_again`` until one is empty, and return all applied stages
+    as one plan. Raises `NotConverged` with ``failure_message`` if work remains after ``rounds`` plans.
 
-    ``confirm`` is called with each plan, and may raise to stop there. It returns whether a person had to
-    answer. That takes time, so the plan is made again, and applied only if it is still the same.
+    ``confirm`` is called before each plan is applied, and may raise to stop. It returns whether it
+    prompted the user. Since hosts may change during a prompt, the plan is then rebuilt, and confirmed
+    again if it differs.
     """
     applied = Plan()
     for _ in range(rounds):

@@ -56,11 +56,11 @@ def await_engines(session: Session, seconds: float) -> bool:
 
 
 def _gather_hosts(session: Session) -> dict[str, HostFacts]:
-    """Gather each host's facts, and ask hanging engines again unless the run is read-only.
+    """Gather each host's facts, retrying hosts whose Docker daemon hangs unless the run is read-only.
 
-    Raises `EngineSilent` for engines that hang, because nobody knows what a restart of them would stop. A
-    read-only run continues if all engines hang: they wait for something shared, such as a store that is
-    gone.
+    Raises `EngineSilent` if a daemon still hangs, because it is unknown which containers a restart would
+    stop. The exception is a read-only run in which all daemons hang: that points to a shared cause, such
+    as a lost cluster store.
     """
     hosts: dict[str, HostFacts] = {}
     hanging = dict.fromkeys(session.fleet.names, "")

@@ -55,10 +55,11 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
 
 
 def _is_vpn_silent(facts: FleetFacts) -> bool:
-    """Return whether nothing arrived on some path from a host that uses its own VPN.
+    """Return whether no test packet arrived on some path from a host that uses a VPN other than
+    Overweave's tunnel.
 
-    An idle VPN has no sessions. The measurement makes both hosts start one at the same moment, and two
-    handshakes that cross may cancel each other.
+    Such a path is worth measuring again: on an idle VPN, the test makes both ends start a handshake at
+    once, and the two may cancel each other.
     """
     hosts = find_vpn_interfaces(facts)
     paths = facts.pairs.paths if facts.pairs and hosts else {}

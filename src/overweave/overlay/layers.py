@@ -116,9 +116,11 @@ def is_lost_peer_error(finding: Finding) -> bool:
 def find_outage_cause(
     outage: Outage, hosts: Sequence[str], causes: Iterable[Finding], relays: Relays = NO_RELAYS
 ) -> Finding | None:
-    """Return the first of ``causes`` that explains an outage between the first host and the others.
+    """Return the first of ``causes`` that explains an outage between ``hosts[0]`` and the rest of
+    ``hosts``, or None.
 
-    If ``hosts`` is empty, a cause on any host counts.
+    If ``hosts`` is empty, a cause on any host counts. ``relays`` maps host pairs to the host that forwards
+    their tunnel traffic, where the cause may also lie.
     """
     relay_hosts = {relays.get(frozenset((hosts[0], other))) for other in hosts[1:]}
     for cause in causes:
@@ -141,8 +143,8 @@ def find_outage_cause(
 
 
 def fold_effects(findings: Iterable[Finding], relays: Relays = NO_RELAYS) -> list[Finding]:
-    """Sort the findings by `rank_finding`, and nest each one that only follows from another under its
-    cause."""
+    """Return the findings sorted by `rank_finding`, with each mere symptom moved into the ``effects`` of
+    the finding that causes it. ``relays`` maps host pairs to the host that forwards their tunnel traffic."""
     ranked = sorted(findings, key=rank_finding)
     effects: dict[Finding, list[Finding]] = {}
     causes: list[Finding] = []

@@ -37,8 +37,10 @@ OFFLOAD_EFFECTS = {
 
 
 def parse_ethtool_features(text: str) -> dict[str, bool]:
-    """Parse the text output of ``ethtool -k`` into whether each relevant offload is on. Its JSON output is
-    too new for the distributions' versions."""
+    """Parse the text output of ``ethtool -k`` into whether each relevant offload is on.
+
+    Text is parsed because the ethtool versions that distributions ship can't print JSON.
+    """
     enabled = {}
     for line in text.splitlines()[:500]:
         name, _, rest = line.strip().partition(":")

@@ -43,7 +43,8 @@ class Bench:
         ).all()
 
     def measure(self, tried: Collection[str] = ()) -> Benchmark:
-        """Run the benchmark, and add advice on the kinds of settings that were not ``tried`` yet."""
+        """Run the benchmark, and return the results with tuning advice. ``tried`` names the kinds of
+        interface settings that were already benchmarked, and need no advice."""
         session = self._session
         with session.turn():
             result = run_benchmark(

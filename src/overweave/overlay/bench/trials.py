@@ -40,8 +40,11 @@ class RateComparison:
 
     @property
     def helps(self) -> bool:
-        """Whether the setting raises the rate enough, and every measurement with it beats every one without
-        it. Independent noise puts six values above six others once in 924 times."""
+        """Whether the setting raises the median rate by at least the factor `GAIN_RATIO`, and every
+        measurement with the setting beats every one without.
+
+        With six measurements on each side, random noise meets the second condition only once in 924 times.
+        """
         return self.ratio >= GAIN_RATIO and min(self.on) > max(self.off)
 
     @property

@@ -29,10 +29,11 @@ class ClosedPorts:
         self._tables: dict[str, tuple[Table, ...]] = {}
 
     def is_intended(self, result: Result, port: Published) -> bool:
-        """Return whether a firewall, and not a missing rule of Docker's, closes a port to another host.
+        """Return whether a published port that another host failed to reach is closed on purpose. Record
+        the dropping rule in ``rules``, if one is found.
 
-        Docker accepts every port that it publishes. So whatever else drops one is somebody's firewall: a rule
-        on the host, or a security group in front of it.
+        Docker adds an accept rule for every port that it publishes. Unless that rule is missing, the drop
+        is attributed to a deliberate firewall: a rule on the host, or a security group in front of it.
         """
         if result.check != REMOTE_PORT:
             return False

@@ -109,8 +109,9 @@ def _plan_comparisons(
     working: Sequence[Endpoint],
     networks_by_container: Mapping[ComparedNamespace, Sequence[str]],
 ) -> Iterator[NamespaceComparison]:
-    """Yield comparisons of each suspected container's own, overlay and host network namespaces with working
-    ones."""
+    """Yield the network namespaces to compare in order to explain a failure. For each suspect endpoint,
+    the namespaces of its container, overlay and host are paired, where relevant, with those of ``working``
+    endpoints."""
     kind, subject = failure.results[0].kind, failure.subject
     for end in suspects:
         closest_first = sorted(working, key=lambda e: (e.network_id != end.network_id, e.host != end.host))
@@ -152,6 +153,7 @@ def _get_container_namespace(end: Endpoint) -> ComparedNamespace:
 
 
 def _get_overlay_namespace(end: Endpoint) -> ComparedNamespace:
+    """Return the network namespace that Docker keeps for the endpoint's overlay on the endpoint's host."""
     return ComparedNamespace(
         end.host, f"{DOCKER_NETNS_FOLDER}/*-{end.network_id[:8]}*", f"in network {end.network} on {end.host}"
     )

@@ -51,8 +51,8 @@ def mark_diverted_ports(
 
 
 def _probe_for_diversion(agents: CheckAgents, results: Collection[Result]) -> set[Result]:
-    """Send the probes again, and return those that were accepted without reaching the container. A reset is
-    no diversion: a firewall may send it."""
+    """Probe the published ports in ``results`` again, and return the results for which something other
+    than the container accepted the connection. A TCP reset does not count, since a firewall may send it."""
     sequence_base = generate_sequence_base()
     by_source = group_by_key((result.source_host, result) for result in results)
     probes = {

@@ -94,8 +94,8 @@ class Failure:
 def iter_blame_subjects(result: Result) -> Iterator[FailureSubject]:
     """Yield the containers and hosts that may be to blame if this probe fails.
 
-    Probes of forbidden traffic and of Swarm services yield nothing: their faults are in the tables of a host,
-    where most probes may still pass.
+    Nothing is yielded for probes of forbidden traffic or of Swarm services. These fail because of entries
+    in a host's kernel tables, while most other probes of that host may still pass.
     """
     if result.check in (FORBIDDEN, *SERVICE_CHECKS):
         return
@@ -113,10 +113,11 @@ def iter_blame_subjects(result: Result) -> Iterator[FailureSubject]:
 
 
 def group_failures(failed: Iterable[Result], passed: Iterable[Result]) -> list[Failure]:
-    """Group failed probes by what they can be blamed on.
+    """Group failed probes by the container or host that is to blame.
 
-    A subject without any passed probe claims its failed ones, and the subject with the most failures goes
-    first. So a container is not blamed for having probed a broken one.
+    A container or host is blamed only if none of its comparable probes passed. Each probe goes to the
+    candidate with the most failures, so that a container is not blamed for having probed a broken one. The
+    remaining probes are grouped by the hosts involved.
     """
     groups = group_by_key(
         ((result.check, _classify_probe(result)), result) for result in sorted(failed, key=_rank_holes_first)

@@ -50,6 +50,7 @@ def trace_last_hops(
 
 
 def _get_probe_endpoints(result: Result, endpoints: Mapping[str, Endpoint]) -> list[Endpoint]:
+    """Return the container endpoints of a probe's source and target, omitting any not in ``endpoints``."""
     return [endpoints[id_] for id_ in (result.source_id, result.target_id) if id_ in endpoints]
 
 

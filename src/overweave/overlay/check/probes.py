@@ -105,7 +105,9 @@ def _run_probe_round(
     listings: Mapping[str, Listing],
     intended: Callable[[Result, Published], bool],
 ) -> list[tuple[Result, bool]]:
-    """Run one round of probes, and return each result with whether its failure is intended."""
+    """Have every host send its probes once, and return each result with whether it hit a published port
+    that is closed on purpose, as decided by ``intended``. ``listings`` has each host's container endpoints
+    and published ports."""
     networks = {host: {e.network_id for e in listing.endpoints} for host, listing in listings.items()}
     groups = {host: {e.terms: e for e in listing.endpoints if e.terms} for host, listing in listings.items()}
     targets_by_host = {}
@@ -125,8 +127,11 @@ def _run_probe_round(
 
 
 def select_probed_hosts(settings: ProbeSettings, networks: Mapping[str, Collection[str]]) -> list[str]:
-    """Return the hosts whose containers a host probes. ``networks`` are the networks that each host has
-    containers on. The next host is always included, for its published ports."""
+    """Return the hosts whose containers ``settings.host`` probes: up to `MAX_PROBED_HOSTS` for each of its
+    networks. ``networks`` maps each host to the networks that it has containers on.
+
+    The next host in the fleet's order is always included, so that its published ports are probed.
+    """
     others = [host.name for host in settings.other_hosts if host.name in networks]
     chosen = set(others[:1])
     for network in networks[settings.host]:
@@ -139,9 +144,13 @@ def sample_uncovered_groups(
     neighbour_hosts: Collection[str],
     groups: Mapping[str, Mapping[tuple[str, ...], Endpoint]],
 ) -> dict[str, Listing]:
-    """Pick extra containers to probe: one from each group that the policy treats alike and that the already
-    probed ``neighbour_hosts`` lack, such as the fleet's only database. ``groups`` has one container of each
-    group on each host."""
+    """Return extra containers to probe, by host, so that rare ones such as the fleet's only database are
+    covered.
+
+    A group is a set of containers that match the same network policy selectors; ``groups`` has one example
+    of each per host. One container is picked for each group that is absent from ``neighbour_hosts``, which
+    are probed anyway.
+    """
     covered = {terms for name in neighbour_hosts for terms in groups[name]}
     found: dict[str, Listing] = {}
     for host in settings.other_hosts:

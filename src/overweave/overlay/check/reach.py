@@ -73,8 +73,8 @@ def build_reach_matrix(
     hosts = {host: f"host {host}" for host in sorted(named)} | {"": "other hosts" if named else "hosts"}
 
     def get_group_name(id_: str, host: str) -> str:
-        """Return the table's group for an endpoint ID, or the host's group if that is no container under the
-        policy."""
+        """Return the name of the row or column for a probe's source or target: the container's group if
+        the policy covers endpoint ``id_``, else the group of ``host``."""
         return names[ends[id_].terms] if id_ in ends else hosts.get(host, hosts[""])
 
     on_network = {(end.host, end.container): end.id for end in ends.values()}

@@ -174,4 +174,5 @@ def _try_proof(session: Session, facts: FleetFacts) -> Matrix | Finding:
 
 
 def _list_hosts_in_policies(facts: FleetFacts) -> set[str]:
+    """Return the hosts that the network policy's rules mention by name."""
     return {name for path in load_data_paths() for name in path.list_hosts_in_policy(facts)}

@@ -12,8 +12,9 @@ from overweave.remote.facts.fleet import FleetFacts
 
 
 def build_agent_settings(facts: FleetFacts, *, leaves_tunnel: bool = False) -> dict[str, ProbeSettings]:
-    """Return the agent's settings for each host that has an address to advertise. With ``leaves_tunnel`` they
-    are the settings for after the tunnel's removal."""
+    """Return the probe agent's settings (peer hosts, egress targets, tolerated failures) for each host
+    whose underlay address is known. With ``leaves_tunnel``, build them as if the WireGuard tunnel were
+    already removed."""
     fleet, underlay = facts.fleet, choose_underlay_addresses(facts)[0]
     in_tunnel = fleet.tunnel and not leaves_tunnel
     tunnel_addresses = assign_tunnel_addresses(fleet, facts.hosts) if in_tunnel else {}

@@ -84,6 +84,7 @@ class CheckVerdict:
 
     @property
     def healthy(self) -> bool:
+        """Whether there are no failed probes, no errors, and no failed connectivity test."""
         return not (self.failures or self.errors or (self.proof and self.proof.failed))
 
     @cached_property
@@ -93,6 +94,7 @@ class CheckVerdict:
 
     @property
     def summary(self) -> str:
+        """One line that says "healthy" or "NOT healthy", with counts of what passed or failed."""
         if self.healthy:
             passed = sum(count for (_, state), count in self.counts.items() if state == PASSED)
             scope = (
@@ -150,9 +152,11 @@ def downgrade_drained_findings(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def list_proof_findings(proof: Matrix, known: Sequence[Finding]) -> list[Finding]:
-    """Turn the causes of the connectivity test's failures into findings, except those already ``known`` from
-    doctor. The test sees only symptoms, so it would merely guess about host pairs whose path doctor knows to
-    be cut."""
+    """Return an error for each diagnosed cause of the connectivity test's failures.
+
+    A cause is omitted if the ``known`` findings of `fab doctor` include it, or explain all of its host
+    pairs by a broken path: the test only guesses causes from symptoms.
+    """
     reported = {
         (finding.check, finding.host)
         for known_finding in known

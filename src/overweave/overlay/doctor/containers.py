@@ -25,8 +25,12 @@ itself."""
 
 
 def check_missing_networks(live: Live, places: Places) -> Iterator[Fault]:
-    """Report stopped containers whose network is gone; as an error if it is one of the fleet's. Without a
-    store or managers, engines don't list overlays, so nothing is reported."""
+    """Report stopped containers whose network no longer exists: an error if Overweave manages that
+    network, else a warning.
+
+    The check is skipped while the cluster store or the Swarm managers are unavailable, because Docker then
+    lists no overlays.
+    """
     if live.records is None:
         return
     existing = {network.id for host in live.facts.hosts.values() for network in host.networks}

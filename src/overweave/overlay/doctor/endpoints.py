@@ -27,8 +27,8 @@ RETURNING_HOST_HINT = (
 
 
 def check_duplicate_addresses(live: Live, places: Places) -> Iterator[Fault]:
-    """Report containers that share an address. One that has it as a fixed address keeps it, else the one that
-    was created first."""
+    """Report containers that share an IP address, with repair steps that give them new ones. Containers
+    with a static address keep it; if there is none, the oldest container does."""
     for (_, address), holders in group_by_key((place.key, place) for place in places.live.values()).items():
         if len(holders) < 2 or not address:
             continue
@@ -104,8 +104,8 @@ def report_pool_usage(
 def plan_address_reservation(
     live: Live, network: str, addresses: tuple[str, ...], why: str
 ) -> HoldAddresses | None:
-    """Return the step that reserves addresses of a network, or None if the store has no allocation mask for
-    them."""
+    """Return the step that marks a network's ``addresses`` as allocated in the cluster store, so that
+    Docker does not hand them out. Return None if no address pool in the store contains them all."""
     record = live.networks.get(network)
     subnets = {s.subnet for s in record.subnets} if record else set()
     for pool in live.records.pools if live.records else ():

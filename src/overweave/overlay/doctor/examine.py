@@ -27,10 +27,11 @@ from .lower_layers import find_hanging_host_outages, probe_for_dead_paths
 
 
 def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup, Live]:
-    """Return everything that is wrong with the network, and the facts that show it. Changes nothing.
+    """Run the checks of `fab doctor`, and return the faults with the gathered state of the hosts. Changes
+    nothing.
 
-    What looks wrong is checked again for as long as its `Fault.moment`, and reported only if it was wrong
-    every time. ``facts`` are those that the caller has just gathered.
+    A possibly transient fault is reported only if it persists for its whole grace period (`Fault.moment`).
+    Pass freshly gathered ``facts`` to avoid gathering them again.
     """
     started = session.clock.monotonic()
     live = gather_live_state(session, facts)
@@ -62,8 +63,12 @@ def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup,
 def keep_persistent_faults(
     latest: Sequence[Fault], recheck: Callable[[], Sequence[Fault]], clock: Clock, relays: Relays = NO_RELAYS
 ) -> tuple[Fault, ...]:
-    """Drop transient faults: call ``recheck`` repeatedly, and keep the faults that last for their whole grace
-    period (`Fault.moment`). A fault that follows from another is not waited for while its cause lasts."""
+    """Drop transient faults from ``latest``: call ``recheck`` repeatedly, and keep the faults that last
+    for their whole grace period (`Fault.moment`).
+
+    Only root causes set the waiting time, not the faults that they cause. To tell these apart, ``relays``
+    maps host pairs to the host that forwards their tunnel traffic.
+    """
     suspects = {fault.key for fault in latest if _needs_recheck(fault)}
     started, longest = clock.monotonic(), max((fault.moment for fault in latest), default=0)
 

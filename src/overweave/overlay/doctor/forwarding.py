@@ -246,8 +246,9 @@ class _EntryChecker:
     def _check_local_container(self, place: ContainerPlace) -> Iterable[Fault]:
         """Report FDB entries that send a local container's frames to another host.
 
-        Entries that lead to the host itself are normal: an engine also writes them when it is asked for a
-        local container. From a frame that follows them, the kernel learns an entry that leads to loopback.
+        Two destinations are normal and not reported: this host's own address, which Docker writes when it
+        resolves a local container, and 127.0.0.1, which the kernel learns from frames sent to that
+        address.
         """
         attachment, local_vteps = place.attachment, (place.vtep, "127.0.0.1")
         vteps = self._forwarding.get(attachment.mac, ())

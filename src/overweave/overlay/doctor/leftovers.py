@@ -32,8 +32,8 @@ REMOVE_HINT = "`fab repair` removes it"
 
 
 def check_leftover_devices(live: Live, places: Places) -> Iterator[Fault]:
-    """Report vxlan devices in the host's own or a named namespace that have the VNI and port of a network.
-    Only those that an engine has left get a removal step."""
+    """Report VXLAN devices that block an overlay by holding its VNI and UDP port, in a host's root or
+    named network namespaces. Only unused devices that Docker left behind get a removal step."""
     networks = {s.vni: n.name for n in live.networks.values() for s in n.subnets}
     networks |= map_vnis_to_networks(live.facts)
     port = get_vxlan_port(live.facts)
@@ -63,10 +63,11 @@ def check_leftover_devices(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_leftover_namespaces(live: Live, places: Places) -> Iterator[Fault]:
-    """Report overlay namespaces in Docker's folder that have no container.
+    """Report Docker's overlay network namespaces that no container uses, for example because the network
+    is gone or has a newer namespace.
 
-    A namespace was left behind if its network is gone, or has a newer one. Without a vxlan device it is
-    incomplete: whatever the first cause was, the engine keeps failing with it until it restarts (measured).
+    The repair removes the namespace. But if a network's current namespace lacks its VXLAN device, the
+    repair restarts Docker, which otherwise keeps failing with that namespace (measured).
     """
     for host, live_host in live.hosts.items():
         engine = live.facts.engines.get(host)

@@ -56,8 +56,8 @@ def find_lower_layer_outages(
 
 
 def probe_for_dead_paths(session: Session, facts: FleetFacts) -> list[Finding]:
-    """Return preflight's errors for hosts between which nothing arrives. No fact of a host shows a firewall
-    or a router between them, so this sends packets."""
+    """Send test packets between the hosts, and return an error for each blocked path that causes an
+    outage. This finds firewalls and routers between the hosts, which inspecting the hosts can't reveal."""
     if choose_advertise_addresses(facts)[1] or (facts.fleet.tunnel and list_unrouted_hosts(facts)):
         return []
     session.progress("", "measuring the paths between the hosts")

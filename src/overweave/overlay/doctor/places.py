@@ -107,11 +107,11 @@ def list_containers_to_inspect(live: Live) -> dict[str, frozenset[str]]:
 
 
 def _find_possibly_live_engines(live: Live, records: Records) -> frozenset[str]:
-    """The addresses of all engines that may still be there.
+    """Return the addresses of all Docker engines that may still be alive: those of the inventory, those
+    registered in the cluster store, and those alive in the gossip.
 
-    Seconds after a host goes down, its registration expires and it leaves the store; then its peers give it
-    up and it leaves the gossip. If an engine of the inventory does not say its address, any address of its
-    host may be it.
+    A dead host's registration expires within seconds, and the gossip drops the host later. If an inventory
+    host's engine reports no address, all addresses of that host are included.
     """
     registered = {node.rpartition(":")[0] for node in records.nodes}
     alive = {str(m.address) for view in live.facts.views.values() for m in view.members if m.alive}

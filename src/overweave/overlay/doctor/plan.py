@@ -53,8 +53,12 @@ def group_lost_host_steps(faults: Sequence[Fault]) -> dict[str, list[DisconnectE
 def plan_repair(
     live: Live, faults: Iterable[Fault], gone: Collection[str] = (), done: Iterable[Step] = ()
 ) -> Plan:
-    """Plan the remedies of all faults, each once. ``gone`` has the addresses of hosts that won't come back.
-    Steps in ``done`` that interrupted something are not repeated: they have not helped."""
+    """Build a plan from the faults' repair steps, without duplicates. ``gone`` has the addresses of hosts
+    that won't come back, whose endpoints may be removed.
+
+    ``done`` has the steps already applied. An engine or container that they interrupted is not interrupted
+    again, since that did not help.
+    """
     interrupted = {key for step in done if (key := _get_interruption_key(step))}
     steps = [
         step
@@ -192,12 +196,11 @@ def _plan_rolling_restarts(live: Live, steps: Sequence[RestartEngine]) -> list[S
 
 
 def list_unfixable_errors(checkup: Checkup, plan: Plan, gone: Collection[str] = ()) -> list[Fault]:
-    """Return the errors that a repair plan does not fix.
+    """Return the errors that a repair plan does not fix. ``gone`` has the addresses of hosts that won't
+    come back.
 
-    ``gone``: addresses of hosts that won't come back.
-
-    A host that has lost its node causes errors that have no remedy of their own. So a plan that brings it
-    back into the swarm counts as their repair, unless an engine is down.
+    A host that has dropped out of its swarm causes errors without repair steps. So a plan that rejoins
+    such a host is assumed to fix all errors, except engines that are down and have no repair step.
     """
     errors = [fault for fault in checkup.faults if fault.finding.severity is Severity.ERROR]
     if find_rejoining_host(plan):

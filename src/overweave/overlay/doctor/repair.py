@@ -65,7 +65,8 @@ class RepairOutcome:
 
 
 def repair_entries(session: Session, context: StepContext) -> Plan:
-    """Fix only the gossip and the FDB and neighbour entries, which is harmless. Returns what was done."""
+    """Diagnose the network, apply only the non-disruptive repairs of gossip membership and of FDB and
+    neighbour entries, and return the applied plan."""
     checkup, live = examine(session)
     plan = plan_repair(live, checkup.faults)
     entries = make_plan(*(stage for stage in plan.stages if _is_entry_repair_stage(stage)))
@@ -129,11 +130,11 @@ def repair(
 def repair_in_rounds(
     examine: Examine, act: ApplyPlan, show: ShowPlan, ask: ConfirmPlan, recheck: Callable[[], Checkup]
 ) -> RepairOutcome:
-    """Fix in rounds: first what disrupts nothing, then what interrupts something, if ``ask`` allows it.
+    """Repeatedly diagnose the network with ``examine``, display the repair plan with ``show``, and apply
+    it with ``act``. Harmless steps go first; disruptive ones need confirmation through ``ask``.
 
-    ``show`` is given every plan before it is carried out. Ctrl-C ends the repair, and so does an error in a
-    plan that interrupts something. Then ``recheck`` sees how things are now. Raises only what the first check
-    raises: any later error is in the result.
+    Ctrl-C or an error in a disruptive plan ends the repair. After such an error, ``recheck`` finds the
+    remaining faults. Only errors of the first diagnosis are raised; later ones are returned in the result.
     """
     before, plan = examine(())
     state = _RepairState(examine, act, show, ask, now=before, left=plan)

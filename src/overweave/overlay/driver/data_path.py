@@ -70,6 +70,7 @@ class OverlayDriverDataPath(DataPath):
         return network.id
 
     def describe_network(self, network: NetworkFact) -> str:
+        """Return the network's name, subnets, scope and short ID as one line for `fab status`."""
         return f"{network.name} {', '.join(network.subnets)} ({network.scope}, id {network.id[:12]})"
 
     def compute_container_mtu(self, network: NetworkFact) -> int:
@@ -79,6 +80,7 @@ class OverlayDriverDataPath(DataPath):
         return (size - ESP_EXPANSION) // ESP_UNIT * ESP_UNIT
 
     def compute_underlay_mtu(self, network: NetworkFact) -> int:
+        """Return the MTU that the network needs between hosts over IPv4: its MTU option, or 1500."""
         return int(network.options.get(MTU_OPTION, 1500))
 
     def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:

@@ -97,10 +97,10 @@ def _find_data_root(host: HostFacts) -> str:
 
 
 def check_dead_engines(facts: FleetFacts) -> list[Finding]:
-    """Report the engines that have died.
+    """Report the Docker daemons that exited with a fatal log line.
 
-    A deployment starts engines that are down, with its own flags, and the cause may be gone by now. So this
-    is an error only where a start is known not to help.
+    A damaged Raft log is an error, because a restart can't help. Any other cause is a warning: a
+    deployment starts the daemon with Overweave's flags, and the cause may be gone by then.
     """
     return [
         (error if re.search(RAFT_DAMAGED, line) else warning)(

@@ -56,8 +56,11 @@ def check_deployment_images(session: Session, facts: FleetFacts) -> list[Finding
 
 
 def _find_hosts_without_python(session: Session, facts: FleetFacts) -> list[str]:
-    """Return the hosts that lack Python and can't get it from a deployment. This is checked only if it
-    decides whether an image is needed."""
+    """Return the hosts that lack Python and on which a deployment can't install it.
+
+    Such hosts make the busybox image necessary. If no host would have to get that image anyway, return an
+    empty list without checking.
+    """
     lacking = python.list_hosts_without_python(facts)
     if not lacking or not plan_missing_busybox(facts, lacking):
         return []
@@ -111,6 +114,7 @@ def check_image_steps(session: Session, facts: FleetFacts, steps: Iterable[Step]
 
 
 def _check_image_build_tools(reader: Reader) -> Finding | None:
+    """Return an error if the host lacks a tool for building Overweave's own container image, else None."""
     answer = reader.ask(MISSING_TOOLS_QUERY)[0].stdout.split()
     tools = " and ".join(name for tool, name in IMAGE_BUILD_TOOLS.items() if tool in answer)
     if not tools:

@@ -19,9 +19,12 @@ from overweave.remote.steps import ProvideImage, RemoveFile, RemoveImage, Step
 
 
 def choose_probe_image(fleet: Fleet, host: HostFacts) -> str:
-    """Return the image for a host's test containers and its idle anchor container. Unless the user names an
-    image, a host keeps the busybox that an earlier version installed: replacing an anchor harms engines up to
-    20.10."""
+    """Return the image for a host's test containers and for the idle anchor container that keeps it on the
+    overlay.
+
+    An image named in the inventory wins. Otherwise it is Overweave's own image, or busybox where an
+    earlier version installed that: a switch would replace the anchor, which harms Docker up to 20.10.
+    """
     if fleet.images.probe != OWN_IMAGE or not isinstance(host.engine, Engine):
         return fleet.images.probe
     images = host.engine.images
@@ -70,8 +73,11 @@ def make_busybox_step(fleet: Fleet, host: str, without_python: Sequence[str]) ->
 
 
 def plan_missing_busybox(facts: FleetFacts, without_python: Sequence[str]) -> list[ProvideImage]:
-    """Plan to bring busybox to the hosts that lack it, if any host has no Python. A probe image that the user
-    names is already a busybox, and `provide_images` brings it."""
+    """Return steps that put the busybox image on all hosts that lack it, if any host has no Python.
+
+    There are no steps if the inventory names a probe image: that image serves as busybox, and
+    `provide_images` supplies it.
+    """
     fleet = facts.fleet
     if not without_python or fleet.images.probe != OWN_IMAGE:
         return []

@@ -43,9 +43,10 @@ def _can_install_docker(host: HostFacts) -> bool:
 
 
 def plan_docker_install(facts: FleetFacts, names: Collection[str]) -> Plan:
-    """Plan the installation of Docker on those of the named hosts that are to get it; empty if none is.
+    """Plan to install Docker on the hosts in ``names`` that have an entry in ``facts.docker_offers``. The
+    plan is empty if none has.
 
-    Python is installed with it, so that the second preflight measures all paths.
+    Python is installed too, because the preflight checks that follow need it to measure all network paths.
     """
     why = "the host has no engine; it stays after a rollback and after destroy-overlay"
     steps = tuple(

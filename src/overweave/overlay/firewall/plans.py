@@ -83,8 +83,12 @@ def _find_host_gap(needs: FirewallNeeds, name: str) -> FirewallGap | None:
 
 
 def _assign_rule_places(needed: Openings, places: frozenset[tuple[RuleLocation, str]]) -> Openings:
-    """Return the needed firewall openings with ``places`` as the (rule location, traffic kind) pairs to write
-    them to. What no location uses is dropped, since a change to it would plan a step that changes no rule."""
+    """Return the ``needed`` firewall openings, set to be written to ``places``: (rule location, traffic
+    kind) pairs.
+
+    The peers' ports are cleared if no place is for outgoing traffic, and everything is cleared if there
+    are no places. Otherwise a change to these unused values would plan a step that changes no rule.
+    """
     sends = any(traffic == OUT for _, traffic in places)
     used = replace(needed, places=places, peer_ports=needed.peer_ports if sends else frozenset())
     return used if places else Openings()
@@ -107,10 +111,12 @@ def plan_firewall_opening(facts: FleetFacts) -> Plan:
 
 
 def plan_firewall_closing(facts: FleetFacts, opened: Plan, *, gone: Collection[str] | None = None) -> Plan:
-    """Plan to remove the rules that the fleet no longer needs after ``opened`` is applied.
+    """Plan to remove Overweave's firewall rules that are no longer needed once the plan ``opened`` is
+    applied.
 
-    The hosts must have the roles and addresses that the facts want for them. Alternatively, ``gone`` has the
-    addresses of a host that leaves: then only addresses are removed.
+    When a host leaves, pass its addresses as ``gone``: then only allowed peer addresses are removed.
+    Without ``gone``, apply the result only after the hosts have the roles and addresses that ``facts``
+    specifies.
     """
     return make_plan(Stage(CLOSE_STAGE, tuple(_iter_closing_steps(facts, opened, gone))))
 

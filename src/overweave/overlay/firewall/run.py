@@ -27,11 +27,12 @@ def open_firewalls_first(
     *,
     later: Container[str] = (),
 ) -> tuple[Plan, Done]:
-    """Apply only the firewall-opening stage of a plan, and return the remaining plan and the completed steps.
+    """Apply only the firewall-opening stage of a plan, and return the remaining plan and the completed
+    steps.
 
-    ``plan_again`` measures the paths that were closed. If it raises, the rules are rolled back. ``before`` is
-    called with the new plan if that differs from the rest of the first. On the hosts in ``later``, the rules
-    stay uncommitted, so that a later failure still rolls them back.
+    ``plan_again`` then measures the newly opened paths and rebuilds the plan; if it raises, the rules are
+    rolled back. ``before`` is called with the new plan if the remaining steps have changed. On the hosts
+    in ``later``, the rules stay uncommitted, so that a later failure still rolls them back.
     """
     done, applied = Done(), list[Stage]()
 
@@ -70,6 +71,7 @@ def select_provisional_hosts(facts: FleetFacts) -> set[str]:
 
 
 def _describe_plan_steps(plan: Plan) -> list[tuple[str, str]]:
+    """Return the (host, description) of each step, for comparing plans."""
     return [(step.host, str(step)) for step in plan.steps]
 
 

@@ -171,7 +171,8 @@ class Backend(ABC):
 
     @abstractmethod
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
-        """Plan the steps that are missing for a complete deployment; the plan is empty if none is. Pure."""
+        """Plan the steps that a complete deployment still needs, without contacting the hosts. The plan is
+        empty if nothing is missing. ``batch`` limits how many Docker engines restart at once."""
 
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
         """Return a deployment's plan with the details that need further queries to the hosts, such as which
@@ -194,7 +195,8 @@ class Backend(ABC):
         return None
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
-        """Return the hosts' gossip addresses, if an engine does not rejoin by itself after a restart."""
+        """Return each host's gossip address, for reconnecting a restarted Docker engine to its peers. The
+        result is empty if this backend's engines need no such help."""
         return {}
 
     @abstractmethod

@@ -36,7 +36,8 @@ def _load_backend(name: str) -> Backend:
 
 
 def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None = None) -> Fleet:
-    """Return the fleet with the backend that ``auto`` stands for, and with its hosts' roles."""
+    """Return the fleet with the backend setting "auto" resolved to a concrete backend, and with roles such
+    as Swarm manager assigned to its hosts."""
     if fleet.backend == AUTO:
         fleet = resolve_name(BACKEND_CHOOSER_PATH)(fleet, hosts, progress)
     _refuse_backend_mismatch(fleet, hosts)

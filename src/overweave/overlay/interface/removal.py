@@ -17,7 +17,8 @@ from overweave.remote.steps import Plan
 
 
 class Dead(Protocol):
-    """What a backend can do about the hosts that `destroy-overlay --dead` names."""
+    """The operations with which a backend plans a teardown when `fab destroy-overlay --dead` declares some
+    hosts permanently lost."""
 
     def forget(self) -> Plan:
         """Plan the removal of the dead hosts, as `remove-host --dead` does."""
@@ -41,15 +42,23 @@ class RemovalInterface(ABC):
     def plan_leave(
         self, session: Session, live: Live, name: str, address: str, *, disconnect: bool
     ) -> tuple[Plan, str]:
-        """Plan the removal of a reachable host. Return the plan and the host's address, which is ``address``
-        if that is given."""
+        """Plan the removal of the reachable host ``name``. Return the plan and the host's address, which
+        is ``address`` if that is given.
+
+        Users' containers on the host's overlays prevent the removal, unless ``disconnect`` allows
+        disconnecting them.
+        """
 
     @abstractmethod
     def plan_forget(
         self, session: Session, live: Live, name: str, host: Host | None, address: str
     ) -> tuple[Plan, str]:
-        """Plan the removal of a host that is gone for good. Return the plan and the address that the host
-        had."""
+        """Plan the removal of the permanently lost host ``name``. Return the plan and the address that the
+        host had.
+
+        Its inventory entry (``host``) and its ``address`` help to identify it; they are None and "" if
+        unknown.
+        """
 
     def roles_after(self, fleet: Fleet, plan: Plan) -> Fleet:
         """Return the fleet with the roles that hosts have taken over through a removal plan."""
@@ -61,8 +70,8 @@ class RemovalInterface(ABC):
         return facts
 
     def with_successor(self, fleet: Fleet, name: str, plan: Plan) -> Fleet:
-        """Return the fleet in which a new machine takes over the role of the dead host of the same name,
-        which the plan removes."""
+        """Return the fleet with the role of the dead host ``name`` given to the replacement machine of the
+        same name. ``plan`` is the dead host's removal."""
         return fleet
 
     def prepare_destroy(self, facts: FleetFacts, *, alone: bool) -> Plan:

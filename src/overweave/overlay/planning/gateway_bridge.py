@@ -63,7 +63,7 @@ def format_create_command(subnet: IPv4Network) -> str:
 
 
 def build_gwbridge_spec(subnet: IPv4Network, mtu: int = 0) -> dict[str, Any]:
-    """Return the body of ``POST /networks/create`` for the bridge. An ``mtu`` of 0 means the engine's
+    """Return the body of ``POST /networks/create`` for docker_gwbridge. An ``mtu`` of 0 means Docker's
     default."""
     return {
         "Name": GATEWAY_BRIDGE,
@@ -89,8 +89,8 @@ def find_hosts_needing_bridge(facts: FleetFacts) -> dict[str, str]:
 
 
 def _choose_bridge_mtu(facts: FleetFacts) -> int:
-    """Return the MTU of the tunnel through which containers reach other hosts, or 0 if the engines' default
-    fits."""
+    """Return the MTU for docker_gwbridge: that of the WireGuard tunnel if it is below 1500, else 0 for
+    Docker's default."""
     sizes = (
         [advertise.mtu for advertise in choose_advertise_addresses(facts)[0].values()]
         if facts.fleet.tunnel
@@ -100,7 +100,8 @@ def _choose_bridge_mtu(facts: FleetFacts) -> int:
 
 
 def find_subnet_risks(facts: FleetFacts) -> dict[str, str]:
-    """Return, for each host at risk, what may go wrong if its engine chooses the bridge's subnet."""
+    """Return the hosts on which Docker might pick a conflicting subnet for docker_gwbridge, or has none
+    left, each with an explanation."""
     needed_by_all = [*list_common_subnets(facts), *deduplicate_subnets(_iter_overlay_subnets(facts))]
     spans_of_all = AddressSpans(entry.subnet for entry in needed_by_all)
     reasons = {}

@@ -64,10 +64,10 @@ def _build_ipam_pool_spec(pool: IpamPool) -> dict[str, Any]:
 
 
 def choose_new_underlay_mtu(facts: FleetFacts) -> int | None:
-    """Return the configured or measured underlay MTU to use if the fleet's overlay is created now.
+    """Return the underlay MTU for a newly created overlay: the configured one, else that of the narrowest
+    measured path. None means to use the MTU of the hosts' advertised interfaces.
 
-    None means that the advertised interfaces decide. A tunnel's interface does, because the tunnel has
-    measured the paths itself.
+    The measurement is ignored inside a WireGuard tunnel, whose interface MTU already fits the paths.
     """
     fleet, path = facts.fleet, facts.bottleneck
     is_inside_tunnel = fleet.tunnel and not fleet.tunnel.keeping
@@ -75,10 +75,10 @@ def choose_new_underlay_mtu(facts: FleetFacts) -> int | None:
 
 
 def choose_extra_network_mtu(facts: FleetFacts, name: str) -> int:
-    """Return the MTU option for an additional overlay that specifies none.
+    """Return the MTU option for the additional overlay ``name``, for which the inventory specifies none.
 
-    It gets the option of the fleet's own overlay, which fits the paths. An overlay that already exists with
-    the MTU of the interfaces keeps it.
+    It is what the hosts' interfaces allow, capped at the main overlay's option, which fits the paths
+    between hosts. A network that already exists with the uncapped value keeps that value.
     """
     interface_option, fleet_overlay = compute_mtu_option(facts, None), find_existing_overlay(facts)
     existing = find_existing_overlay(facts, name)
@@ -112,9 +112,10 @@ def compute_mtu_option(facts: FleetFacts, mtu: int | None) -> int:
 
 
 def compute_extra_ipv6_overhead(vteps: Iterable[str]) -> int:
-    """Return the bytes of VXLAN overhead that engines leave no room for.
+    """Return the extra header bytes that VXLAN needs if any host address in ``vteps`` is IPv6, else 0.
 
-    They take 50 off the MTU option, even where the hosts' addresses are IPv6.
+    Docker does not allow for these bytes: it always subtracts 50, the overhead of IPv4, from the MTU
+    option.
     """
     return IPV6_HEADER_EXTRA if any(map(is_ipv6, vteps)) else 0
 

@@ -11,10 +11,11 @@ from overweave.remote.steps import Plan, RemoveNetwork, abbreviate_names
 
 
 def check_removed_network_unused(facts: FleetFacts, plan: Plan) -> list[Refused]:
-    """Return a refusal for each user of the network, if the plan removes the network or something that it
-    needs.
+    """Return a refusal for each user of the fleet's network, if the plan removes the network or if an
+    unreachable control plane hides it.
 
-    An engine would also refuse to remove a network in use, but only after the anchors are gone.
+    Docker would also refuse to remove a network in use, but by then the plan would have removed the idle
+    containers that keep the hosts on the overlay.
     """
     network = facts.fleet.network.name
     removes_network = any(isinstance(step, RemoveNetwork) and step.name == network for step in plan.steps)

@@ -116,8 +116,8 @@ def downgrade_other_host_errors(problems: Iterable[Finding], target_hosts: Colle
 def check_other_hosts_unchanged(plan: Plan, target_hosts: Collection[str]) -> list[Refused]:
     """Return a refusal for each step that would change a host outside ``target_hosts``.
 
-    On such a host, only these may change: its boot units, the settings of a tunnel or a routed network, its
-    monitor, and probes that a proof has left.
+    Steps are exempt if they only update boot units, the monitor, or the settings of a tunnel or routed
+    network, or remove containers left by a connectivity test.
     """
     return [
         Refused(f"another host would be changed: {step} ({step.why})", host=step.host, hint=DEPLOY_FLEET_HINT)
@@ -146,11 +146,11 @@ def _is_allowed_on_other_host(step: Step) -> bool:
 
 
 def _enable_rollback(plan: Plan, facts: FleetFacts) -> Plan:
-    """Return the plan with automatic rollback turned on, so that a failed step undoes all changes except the
-    start of an engine that was down.
+    """Return the plan with automatic rollback turned on, so that a failed step undoes all changes except
+    the start of an engine that was down.
 
-    If the plan has several health checks (`PassGate`), each commits the changes of its batch. A single one
-    does not commit the changes to new hosts: they stay only if the whole plan succeeds.
+    Each health check (`PassGate`) makes the changes to its batch of hosts permanent. But if the plan has
+    only one health check, changes to new hosts become permanent only when the whole plan succeeds.
     """
     fleet = facts.fleet
     has_one_gate = sum(isinstance(step, PassGate) for step in plan.steps) == 1

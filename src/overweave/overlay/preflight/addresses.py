@@ -135,10 +135,11 @@ def check_subnet_overlaps(facts: FleetFacts) -> list[Finding]:
 
 
 def _check_peers_outside_subnet(facts: FleetFacts, reported_hosts: set[str]) -> Iterator[Finding]:
-    """Warn of single addresses in the wanted subnet that a host reaches through a router.
+    """Warn if the overlay's subnet contains the address of a machine that a host reaches through a router:
+    containers could not reach that machine.
 
-    This is skipped once the overlay exists, because the host's connections may then lead into it.
-    `check_resolvers_outside_subnet` reports name servers.
+    ``reported_hosts`` already have an overlap finding, and are skipped. So are hosts that have the
+    overlay, whose connections may lead into it. DNS servers are left to `check_resolvers_outside_subnet`.
     """
     wanted = facts.fleet.network.subnet
     for host in facts.hosts.values():

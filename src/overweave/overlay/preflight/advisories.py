@@ -70,8 +70,8 @@ def _has_unaffected_engine(facts: FleetFacts, host: str, advisory: Advisory) -> 
 
 
 def _does_firewalld_flush_rules(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
-    """Whether firewalld removes the rules of others when it reloads. It does so with iptables, with direct
-    rules, and up to 1.x also with nftables."""
+    """Return whether reloading firewalld on this host deletes other programs' rules, such as Docker's.
+    That happens if firewalld uses its iptables backend, has direct rules, or is version 1.x or older."""
     if not (machine := facts.machines.get(host)):
         return False
     chains = [name for table in machine.firewall.tables for name in table.chains]

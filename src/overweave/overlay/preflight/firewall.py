@@ -144,8 +144,8 @@ def _list_traffic_planes(facts: FleetFacts) -> list[_TrafficPlane]:
 
 
 def _list_overlay_planes(facts: FleetFacts) -> list[_TrafficPlane]:
-    """List the overlay's traffic planes: one, or separate data and control planes if VXLAN has addresses of
-    its own."""
+    """List the hosts' addresses and required ports for the overlay's traffic: one entry if VXLAN and
+    control traffic use the same addresses, else one for each."""
     backend = backend_of(facts.fleet)
     data = (choose_advertise_addresses(facts)[0], backend.routers(facts))
     control = (backend.control_addresses(facts), backend.routers(facts, control=True))

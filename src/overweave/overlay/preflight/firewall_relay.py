@@ -22,10 +22,11 @@ from .needed_ports import get_vxlan_udp_port, list_required_ports
 
 
 class PeerSampler:
-    """Picks a few hosts that represent all hosts when firewall rules are evaluated.
+    """Picks a few representative peers, so that a host's firewall rules need not be evaluated for every
+    host of a large fleet.
 
-    Rules treat addresses alike between the edges of their ranges, so a host that is fine with these peers is
-    fine with a thousand.
+    The rules' address ranges split the address space into intervals, within which all peers are treated
+    alike.
     """
 
     def __init__(self, advertise: Mapping[str, Advertise]) -> None:

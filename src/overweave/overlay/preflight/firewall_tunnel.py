@@ -168,8 +168,9 @@ def _evaluate_pair_firewalls(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Dr
 
 
 def predict_tunnel_connections(facts: FleetFacts) -> TunnelTopology:
-    """Return which hosts will be WireGuard peers: planned from preflight's reachability measurements if there
-    are any, else read from the hosts' tunnel configuration. Nothing is assumed about other hosts."""
+    """Return which hosts will be WireGuard peers. This is planned from preflight's reachability
+    measurements if there are any. Otherwise only the peers in the hosts' existing tunnel configurations
+    count."""
     if facts.survey:
         return plan_tunnel_topology(facts)
     names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
@@ -227,12 +228,14 @@ class _HostFirewall:
         return not named and bool(self._get_nat_address(self._name)) and not self._shares_network(peer)
 
     def list_outgoing_drops(self, peer: str, port: int, *, established: bool = False) -> list[_DroppedPacket]:
-        """List the drops that a tunnel packet to ``peer`` suffers on this host."""
+        """List this host's rules that certainly drop a WireGuard packet to ``peer`` at ``port`` (0 for the
+        tunnel's port). ``established`` says that the packet belongs to an existing connection."""
         lost = self._find_certain_drops(self._get_peer_address(peer), port or self._port, True, established)
         return [_DroppedPacket(self._name, peer, *drop) for drop in lost]
 
     def list_incoming_drops(self, peer: str, *, established: bool = False) -> list[_DroppedPacket]:
-        """List the drops that a tunnel packet from ``peer`` suffers on this host."""
+        """List this host's rules that certainly drop a WireGuard packet from ``peer``. ``established``
+        says that the packet belongs to an existing connection."""
         lost = self._find_certain_drops(self._get_peer_address(peer), self._port, False, established)
         return [_DroppedPacket(self._name, peer, *drop) for drop in lost]
 

@@ -37,9 +37,10 @@ def check_vxlan_port_conflicts(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
-    """Report other programs' devices that have the VNI of an existing or planned network.
+    """Report other programs' VXLAN devices that have the VNI of an existing or planned network.
 
-    Only a conflict with the fleet's own overlay is an error, since that works without the other networks.
+    A conflict with the fleet's main overlay is an error. One with any other network is a warning, because
+    the main overlay still works.
     """
     devices = [(host, device) for host, device in _find_devices_on_vxlan_port(facts) if not device.mode]
     if not devices:

@@ -64,7 +64,8 @@ def _format_engine_id_fix(engine: Engine) -> str:
 def _report_duplicate_ids(
     ids: Mapping[str, str], check: str, id_kind: str, matters: str, format_fix: Callable[[str], str]
 ) -> Iterator[Finding]:
-    """Yield a warning for each host that has the same ID as an earlier one."""
+    """Yield a warning named ``check`` for each host in ``ids`` that has the same ID as an earlier one.
+    ``matters`` describes the impact, and ``format_fix`` returns the remedy for a host name."""
     first_host_by_id: dict[str, str] = {}
     for name, id_ in ids.items():
         if id_ and (first := first_host_by_id.setdefault(id_, name)) != name:

@@ -81,8 +81,9 @@ def plan_port_listeners(facts: FleetFacts) -> dict[str, tuple[PortListener, ...]
 def _plan_monitor_listeners(facts: FleetFacts) -> dict[str, tuple[PortListener, ...]]:
     """Return the test listeners with which preflight checks the monitoring service's ports on each host.
 
-    Packets are sent only to the control plane's addresses. At other addresses, such as those in a tunnel that
-    was added later, preflight checks only that the port is free and what the firewall rules do.
+    A monitor gets test packets only if it listens at its host's control plane address. If it listens
+    elsewhere, such as in a tunnel that was added later, preflight only checks that the port is free and
+    evaluates the firewall rules.
     """
     monitor, need = get_wanted_monitor(facts), get_monitor_peer_port(facts)
     if not monitor or not need:

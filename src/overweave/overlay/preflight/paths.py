@@ -163,8 +163,8 @@ def _adapt_fix_to_tunnel(fleet: Fleet, finding: Finding) -> Finding:
 
 
 def _has_stale_gossip_listener(facts: FleetFacts, name: str, port: Port) -> bool:
-    """Whether an engine has kept a port of the gossip after `docker swarm leave`, as some do. That swarm's
-    gossip was encrypted, so the engine does not answer."""
+    """Return whether Docker on host ``name`` still holds this gossip port after `docker swarm leave`. Such
+    a port looks blocked: the listener expects the former swarm's encryption, and ignores probes."""
     engine, unit = facts.engines.get(name), facts.hosts[name].unit
     if not engine or engine.swarm or not isinstance(unit, DockerUnit) or unit.uses_store:
         return False
@@ -274,10 +274,10 @@ PROBE_RESULT_TEXTS = {
 def _format_open_port_fix(
     pairs: PairFacts, group: DirectionGroup, port: Port, is_blocked_by_sender: bool
 ) -> str:
-    """Say between which hosts a blocked port has to be opened.
+    """Return advice that says between which hosts a blocked port has to be opened.
 
-    There is no command to give: if a host's rule certainly dropped the packets, that rule would have the
-    finding.
+    It includes no firewall command, because the blocking rule is unknown. Known rules get findings of
+    their own.
     """
     advice = (
         "the sender's own firewall drops it, by a rule that could not be judged"

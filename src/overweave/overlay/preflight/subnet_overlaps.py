@@ -23,7 +23,8 @@ EXAMPLE_BRIDGE_SUBNET = IPv4Network("10.255.252.0/22")
 
 
 def check_gateway_bridge_subnet(facts: FleetFacts) -> Iterator[Finding]:
-    """Report hosts that need a gateway bridge when no subnet is free for it: see `gateway_bridge`."""
+    """Report hosts on which Overweave has to create docker_gwbridge, if no private subnet is free for it.
+    The module `gateway_bridge` has the background."""
     wanted = find_hosts_needing_bridge(facts)
     if not wanted or find_free_bridge_subnet(facts):
         return

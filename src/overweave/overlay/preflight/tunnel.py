@@ -181,7 +181,8 @@ def _check_avoidable_relays(
 
 
 def _format_most_affected_host(facts: FleetFacts, cut_off: tuple[tuple[str, str], ...]) -> str:
-    """Return the name and address of the host that occurs in most of the pairs."""
+    """Return "name (address)" for the host that occurs most often in ``cut_off``, the pairs of hosts that
+    can't reach each other."""
     name = Counter(name for pair in cut_off for name in pair).most_common(1)[0][0]
     underlay = choose_underlay_addresses(facts)[0]
     return f"{name} ({underlay[name].address})" if name in underlay else name

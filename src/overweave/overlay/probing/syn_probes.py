@@ -62,8 +62,12 @@ class SynProbe:
 
 @frozen
 class SynResponse:
-    """The results from one network namespace, with the keys of its `SynRequest`. ``problem`` says why there
-    are none."""
+    """The results of a `SynRequest` from one network namespace.
+
+    - ``names``: the addresses to which each DNS name resolved.
+    - ``probes``: the results of the TCP SYN probes, by target.
+    - ``problem``: the reason if there are no results.
+    """
 
     names: Mapping[str, frozenset[str]]
     probes: Mapping[Target, Sequence[SynProbe]]
@@ -72,8 +76,8 @@ class SynResponse:
 
 @frozen
 class SynResponses:
-    """The results from all network namespaces. ``watched`` names the tasks at which arriving probes could be
-    seen."""
+    """The DNS and TCP SYN probe results, by sending network namespace. ``watched`` names the Swarm tasks
+    whose containers were monitored for arriving probes."""
 
     by_spot: Mapping[Netns, SynResponse]
     watched: frozenset[str]

@@ -77,13 +77,14 @@ def judge_probes(
     must_reach_all: bool = True,
     listens: bool = True,
 ) -> Verdict:
-    """Judge the SYN probes to one address and port.
+    """Judge whether the TCP SYN probes to one address and port reached the Swarm service ``placed``.
 
-    They must reach the task ``only_task`` if it is given, else every task if ``must_reach_all`` is set, else
-    any task. With ``listens``, the port must be open.
+    They must reach the task ``only_task`` if it is given, else every task if ``must_reach_all`` is set,
+    else any task. With ``listens``, the port must be open.
 
-    An answer alone proves nothing: without IPVS the balancer itself answers, and the engine holds published
-    ports open.
+    ``watched`` names the tasks that were monitored for arriving probes. An answer without an observed
+    arrival proves nothing: without IPVS the load balancer itself answers, and Docker holds published ports
+    open.
     """
     tasks = {only_task} if only_task else {task.name for task in placed.service.running}
     unwatched = tasks - {*watched}

@@ -119,8 +119,13 @@ DirectedPair = tuple[str, str]
 
 @frozen
 class ProbeEndpoint:
-    """A running container from which a host makes its checks: its name in DNS, its address on the network, a
-    process on the host that is in its network namespace, and its MAC there, "" if unknown."""
+    """The running container from which a host runs its connectivity checks.
+
+    - ``name``: the container's DNS name.
+    - ``address``, ``address6``: its IPv4 and any IPv6 address on the tested network.
+    - ``pid``: the host's ID of a process in the container's network namespace.
+    - ``mac``: its MAC address on the tested network; empty if unknown.
+    """
 
     host: str
     name: str
@@ -157,11 +162,12 @@ def run_checks(
     clock: Clock,
     cancel: CancelFlag,
 ) -> AgentResults:
-    """Run the ``wanted`` checks of each directed pair with an agent on each host.
+    """Run the ``wanted`` connectivity checks of each (source, target) host pair, using a helper program on
+    each host.
 
-    ``avoid`` has the addresses that must not answer, by name. ``mtu`` is the containers' MTU in bytes, and
-    ``timeout`` is how many seconds a check waits. A host that can't take part raises nothing. Raises
-    `Interrupted`.
+    ``avoid`` has the addresses that must be unreachable, by name. ``mtu`` is the containers' MTU in bytes,
+    and ``timeout`` is how many seconds a check waits. Hosts that can't take part are listed in the result.
+    Raises `Interrupted` if cancelled.
     """
     token = secrets.token_hex(8)
     numbers = {name: number for number, name in enumerate(endpoints)}

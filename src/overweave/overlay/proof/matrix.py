@@ -80,7 +80,7 @@ class PairResult:
 
     @property
     def green(self) -> bool:
-        """Whether all chosen checks passed. Without a chosen check, nothing is proven."""
+        """Whether at least one check was chosen, and all chosen checks passed."""
         return bool(self.wanted) and not self.failed
 
     @property
@@ -90,7 +90,8 @@ class PairResult:
 
     @property
     def is_unmeasured(self) -> bool:
-        """Whether nothing was measured. ``vxlan`` does not count, since its entry is only read."""
+        """Whether none of the chosen checks has a verdict. The ``vxlan`` check sends no packets, so it
+        counts only if no other check was chosen."""
         measuring = set(self.wanted) - {"vxlan"}
         return not (measuring & self.checks.keys() if measuring else self.checks)
 
@@ -169,8 +170,8 @@ class IsolationResult:
 
 @frozen
 class OutsideReachResult:
-    """An attempt to reach something outside a macvlan or ipvlan network, such as a host's own address.
-    ``wanted``: it must be reached; otherwise the result is only reported."""
+    """The result of an attempt to reach a target outside a macvlan or ipvlan network, such as a host's own
+    address. An unreachable target fails the test only if ``wanted`` is set."""
 
     source: str
     target: str
@@ -214,8 +215,8 @@ class EncryptionTraffic:
 
     @property
     def wrong(self) -> str:
-        """The reason why encryption is not proven; empty if everything was encrypted. Without a packet,
-        nothing is proven."""
+        """The reason why the host fails the encryption check: unencrypted packets, a failed capture, or no
+        encrypted packet at all. Empty if it passes."""
         if self.clear:
             example = f", such as {self.seen[0]}" if self.seen else ""
             return f"{self.clear} packet{'s' if self.clear != 1 else ''} in clear{example}"
@@ -268,17 +269,16 @@ class Matrix:
 
     @property
     def green(self) -> bool:
-        """Whether every directed pair passed every chosen check, no forbidden target was reached, and every
-        required one was.
-
-        A proof without pairs is not green.
-        """
+        """Whether the connectivity test passed: at least one host pair was checked, and nothing `failed`."""
         return any(pair.wanted for pair in self.pairs) and not self.failed
 
     @property
     def failed(self) -> bool:
-        """Whether something is wrong or was not measured. A single host has nothing to measure: its proof is
-        neither `green` nor failed."""
+        """Whether a host pair failed or was not measured, a required target was unreachable, a forbidden
+        one was reached, or the encryption check failed.
+
+        A single host has no pairs to test, so its result can be neither `green` nor failed.
+        """
         wanted = {(a, b) for a in self.hosts for b in self.hosts if a != b}
         all_pairs_pass = wanted == {(p.source, p.target) for p in self.pairs if not p.failed}
         missed = any(outside.wanted and not outside.reached for outside in self.outside)
@@ -338,7 +338,7 @@ class Matrix:
         return sum(sent.encrypted for sent in self.traffic.values())
 
     def pair(self, source: str, target: str) -> PairResult | None:
-        """Return the results from ``source`` to ``target``, or None if the proof has no such pair."""
+        """Return the results from host ``source`` to host ``target``, or None if that pair was not tested."""
         return self._pairs_by_hosts.get((source, target))
 
     @cached_property

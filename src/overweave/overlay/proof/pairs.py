@@ -176,8 +176,8 @@ def _merge_ip_family_verdicts(
 def _select_busybox_checks(
     chosen: Mapping[DirectedPair, tuple[str, ...]], hosts: frozenset[str]
 ) -> dict[DirectedPair, tuple[str, ...]]:
-    """Return the chosen checks that remain possible for the pairs of hosts without Python. Raises `Refused`
-    if there are none."""
+    """Return the ``chosen`` checks that work without Python, for each pair that includes one of ``hosts``,
+    the hosts that lack Python. Raises `Refused` if no check remains."""
     possible = (*busybox.BUSYBOX_CHECKS, "vxlan")
     wanted = {
         ends: tuple(c for c in checks if c in possible) for ends, checks in chosen.items() if hosts & {*ends}
@@ -213,8 +213,8 @@ def _collect_isolation_results(
 
 
 def assign_checks_to_pairs(hosts: tuple[str, ...], choice: Choice) -> dict[DirectedPair, tuple[str, ...]]:
-    """Return the checks that each directed pair has to pass. In a large fleet, the heavy ones run only
-    against the next hosts of a ring."""
+    """Return the checks that each (source, target) host pair has to pass. In a large fleet, each host runs
+    the costly bulk TCP and MTU checks against only a few peers; see `list_heavy_check_peers`."""
     heavy_peers = {name: frozenset(list_heavy_check_peers(hosts, name)) for name in hosts}
     return {
         (a, b): tuple(c for c in choice.overlay if c not in HEAVY_CHECKS or b in heavy_peers[a])
