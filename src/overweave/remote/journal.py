@@ -74,14 +74,14 @@ STORE_REACHED_PATTERN = r'Unexpected response code: \d+|msg="[\d/: ]+\[INFO\] se
 
 @frozen
 class LogSignature:
-    """A line that is known, and what it means.
+    """A known error pattern in logs, with its cause and remedy.
 
-    - ``pattern`` is searched in every line. Its groups are filled into ``cause`` and ``remedy`` as {0} and
-      {1}.
-    - ``source`` is where users reported it.
-    - ``over`` matches a later line that shows that the problem has passed.
-    - ``passing``: an engine also says this for a moment when all is well.
-    - ``store_is_down``: an engine says this whenever its store is down.
+    - ``pattern``: a regular expression to search for in each line. Its groups fill {0} and {1} in
+      ``cause`` and ``remedy``.
+    - ``source``: a reference to a report of the problem.
+    - ``over``: a regular expression for a later line that shows that the problem has ended.
+    - ``passing``: whether a healthy Docker engine may log this error briefly.
+    - ``store_is_down``: whether an engine logs this error whenever its cluster store is down.
     """
 
     pattern: str
@@ -305,10 +305,11 @@ class LoggedCause:
 def find_logged_causes(
     text: str, signatures: tuple[LogSignature, ...] = SIGNATURES
 ) -> tuple[LoggedCause, ...]:
-    """Return the causes that a journal shows and that still hold at its end, the most informative first.
+    """Match known error patterns in the journal ``text``, and return the causes that are unresolved at its
+    end, the most informative first.
 
-    On a host that runs the store, an engine that does not reach it only shows that the store is down. The
-    store's own log says why.
+    If the text includes the cluster store's own log, Docker's errors about an unreachable store are
+    skipped: they are only a symptom, and the store's log has the cause.
     """
     lines = [line[:MAX_LINE_LENGTH] for line in text[-200_000:].splitlines()]
     runs_store = STORE_LOG_MARKER in lines
@@ -328,8 +329,9 @@ def find_error_causes(error: OverweaveError, host: str, journal: str) -> list[Lo
     """Return the likely causes of an error, by matching known log patterns in its message and in a host's
     journal.
 
-    Some causes are transient, such as an engine that does not reach its cluster store for a moment. They
-    count only for an error that names the host, and for which no engine gave a reason of its own.
+    Transient causes in the journal, such as a briefly unreachable cluster store, are included only if the
+    error mentions ``host`` and does not consist solely of `EngineError` failures, which carry their own
+    reason.
     """
     failures = error.failures if isinstance(error, FleetError) else (error,)
     has_engine_reason = all(isinstance(problem, EngineError) for problem in failures)

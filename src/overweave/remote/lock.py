@@ -73,8 +73,12 @@ class Locked(Refused):
 
 
 class LockMode(StrEnum):
-    """The kind of host lock: exclusive for changes, shared for read-only runs, or ``TURN``, a second lock
-    that lets only one read-only run measure at a time."""
+    """The kind of lock that an Overweave run takes on a host.
+
+    - ``CHANGE``: exclusive, for a run that changes the host.
+    - ``READ``: shared among read-only runs.
+    - ``TURN``: a separate exclusive lock, so that read-only runs test the network one at a time.
+    """
 
     CHANGE = "change"
     READ = "read"
@@ -196,12 +200,13 @@ def hold_fleet_lock(
 ) -> contextlib.AbstractContextManager[FleetLock]:
     """Return a context that locks all hosts against other Overweave runs, or fails without locking any.
 
-    ``wait_seconds`` is how long to wait for a run that is changing them. With ``changes`` the lock is
-    exclusive: it waits at least `READER_WAIT_SECONDS` for read-only runs, and no new ones get in meanwhile.
-    Otherwise it is shared, and the changes of a dead run stay on its hosts, with a warning.
+    - ``wait_seconds``: how long to wait for another run that is changing the hosts.
+    - ``changes``: if True, take exclusive locks. Active read-only runs get at least `READER_WAIT_SECONDS`
+      to finish, and new ones are kept out. If False, take shared locks, and warn about a dead run's
+      unfinished changes instead of rolling them back.
 
-    Raises `Locked`, which says who holds the locks, from where, since when and for what. Raises `Refused` if
-    two hosts are one machine: this run would wait for itself.
+    Raises `Locked`, which says who holds the locks, from where, since when and for what. Raises `Refused`
+    if two hosts are the same machine, since this run would wait for itself.
     """
     mode = LockMode.CHANGE if changes else LockMode.READ
     return _hold_locks(_LockRequest(writers, run, mode, cancel, progress), wait_seconds, clock)
@@ -209,8 +214,8 @@ def hold_fleet_lock(
 
 @dataclass
 class ReaderTurns:
-    """A lock that lets only one read-only run at a time measure between hosts, or have temporary containers
-    on them."""
+    """A lock that lets only one read-only Overweave run at a time test the network between hosts or run
+    temporary containers on them. ``taken`` is whether this run holds it now."""
 
     run: Run
     clock: Clock
@@ -272,7 +277,8 @@ def _hold_locks(request: _LockRequest, wait_seconds: float, clock: Clock) -> Ite
 def _keep_locks_alive(fleet_lock: FleetLock) -> Iterator[None]:
     """Send heartbeats to all locked hosts from a background thread during the block.
 
-    The block includes taking the locks, since the last host may take long to answer.
+    Acquire the locks inside the block, so that the first locks don't expire while a slow host is still
+    answering.
     """
     ended = threading.Event()
 
@@ -290,10 +296,10 @@ def _keep_locks_alive(fleet_lock: FleetLock) -> Iterator[None]:
 
 
 def _acquire_locks(fleet_lock: FleetLock, request: _LockRequest, *, until: float) -> list[Locked]:
-    """Try to lock all hosts, and return an error for each other run that holds some of the locks. ``until``
+    """Try to lock all hosts, and return one error per competing run that holds any of the locks. ``until``
     is the monotonic deadline for waiting on read-only runs.
 
-    The first host is asked alone: of two runs on the same hosts, one gets it and the other stops there.
+    One host is locked before the rest, so that two competing runs can't each get a part of the hosts.
     """
     writers, run = request.writers, request.run
     names = sorted(writers, key=lambda name: (writers[name].host.access.address, name))
@@ -365,7 +371,12 @@ WAIT_REASON_BY_MODE = {LockMode.CHANGE: "a read-only run to end", LockMode.TURN:
 def _request_host_lock(
     fleet_lock: FleetLock, request: _LockRequest, name: str, holder_json: str, *, until: float
 ) -> LockHolder | None:
-    """Ask one host for its lock. Returns None if this run has it now, else who holds it."""
+    """Try to lock the host ``name`` and add it to ``fleet_lock``. Return None on success, or else the run
+    that holds the lock.
+
+    ``holder_json`` describes this run to competing runs. ``until`` is the monotonic deadline for waiting
+    on read-only runs.
+    """
     mode, progress, cancel = request.mode, request.progress, request.cancel
     path, roll_back = (f"{LOCK_PATH}.turn", ()) if mode is LockMode.TURN else (LOCK_PATH, ROLLBACK_ARGV)
     arguments = (path, holder_json, str(HEARTBEAT_TIMEOUT_SECONDS), mode.value, request.run.id, *roll_back)

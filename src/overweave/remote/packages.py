@@ -138,7 +138,8 @@ class PackageManager:
         return parse_docker_offer(self._run_trial(reader, FIND_DOCKER))
 
     def _run_trial(self, reader: Reader, action: str, packages: Sequence[str] = ()) -> CommandResult:
-        """Run a package action that installs nothing, with a time limit."""
+        """Run a lookup or dry-run ``action`` of the package script on a host with a time limit, retrying
+        while the package manager is locked."""
         text, *arguments = build_package_script(action, self.manager, packages)
         trial = Query(("timeout", str(TRIAL_TIMEOUT_SECONDS), "sh", "-c", text, "sh", *arguments))
         return self._retry_while_locked(lambda: reader.ask(trial)[0], reader.host.name)

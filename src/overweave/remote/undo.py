@@ -49,14 +49,14 @@ ROLLBACK_ARGV = (f"{UNDO_FOLDER}/take-back", "now", UNIT, UNIT_LINK)
 class UndoRecord:
     """A script that a host keeps to roll back one change, or to clean up once the change is committed.
 
-    ``text`` is a POSIX shell script that may run twice. ``kind`` says when it runs:
+    ``text`` is a POSIX shell script, which must be safe to run twice. ``kind`` says when it runs:
 
-    - ``file``: first, without an engine
-    - ``service``: after those, also without an engine
-    - ``restart``: the engine is restarted, then this runs
-    - ``engine``: while the engine runs
-    - ``last``: after all of these
-    - ``settle``: only if the changes stay
+    - ``file``: first in a rollback, when Docker may be down.
+    - ``service``: after the ``file`` scripts, when Docker may still be down.
+    - ``restart``: after a restart of Docker, which this kind triggers.
+    - ``engine``: while Docker is running.
+    - ``last``: at the end of a rollback.
+    - ``settle``: on commit, and never in a rollback.
     """
 
     kind: str
@@ -151,8 +151,11 @@ def render_restore_container(name: str) -> str:
 
 
 def render_undo_call(function: str, more: str = "") -> str:
-    """Return a line for a rollback script that calls a helper ``function`` of undo-made.sh, with the script's
-    own path and then ``more`` as its last arguments."""
+    """Return a line for a rollback script that calls a shell function of undo-made.sh.
+
+    ``function`` is the function's name and any leading arguments. The path of the calling rollback script
+    is passed next, followed by the arguments in ``more``. The caller must shell-quote all arguments.
+    """
     return f'sh "${{0%/*}}/take-back" {function} "$0"{more and f" {more}"}\n'
 
 

@@ -38,8 +38,13 @@ class PacketDrop:
 
 @frozen
 class _ChainOutcome:
-    """What may happen to the packet in a chain. It is accepted, gets to the end, or is dropped by a rule.
-    ``drops`` has the first and the last such rule."""
+    """The possible outcomes for a packet in a firewall chain. Several may apply if a rule can't be
+    evaluated.
+
+    - ``accepted``: whether a rule may accept the packet.
+    - ``at_end``: whether the packet may leave the chain without a verdict.
+    - ``drops``: the first and the last rule that may drop the packet.
+    """
 
     accepted: bool
     at_end: bool
@@ -75,8 +80,8 @@ def find_packet_drops(
 
 
 def list_address_ranges(tables: Iterable[Table]) -> Iterator[Span]:
-    """Yield the address ranges that rules name. Between the edges of these ranges, all addresses are treated
-    alike."""
+    """Yield every source or destination address range that the tables' rules match on. The firewall treats
+    two addresses alike unless the boundary of such a range lies between them."""
     return (span for spans in _list_address_sets(tables) for span in spans)
 
 

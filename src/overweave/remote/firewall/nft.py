@@ -203,10 +203,10 @@ def _unwrap_set_element(element: Json) -> Json:
 
 
 def _build_conditions(left: Json, values: list[Json]) -> Iterator[Condition]:
-    """Yield the conditions for matching the nft expression ``left`` against ``values``.
+    """Yield the packet conditions for an nft match of the expression ``left`` against ``values``.
 
-    The last condition is that ``left`` is one of ``values``. Those before it must hold for a packet that
-    has ``left`` at all: only a TCP packet has a TCP port.
+    Implied conditions come first, and the comparison itself last. For example, ``tcp dport 22`` yields
+    "the protocol is TCP", then "the port is 22".
     """
     if isinstance(left, dict) and "concat" in left:
         yield from _build_concat_conditions(left["concat"], values)
@@ -266,8 +266,9 @@ def _build_concat_conditions(parts: list[Json], values: list[Json]) -> Iterator[
 def _build_name_condition(
     packet_field: PacketField, values: list[Json], name_by_value: Mapping[str, str]
 ) -> Condition:
-    """Return the condition that a field has one of ``values``, translated through ``name_by_value``. It is
-    partial if a value is unknown."""
+    """Return the condition that a packet field has one of the nft ``values``, each translated through
+    ``name_by_value``. A value without a translation is left out, and sets the condition's ``partial``
+    flag."""
     names = [name_by_value.get(str(value)) for value in values]
     return Condition(packet_field, names=tuple(name for name in names if name), partial=None in names)
 

@@ -36,10 +36,11 @@ _TUNNEL_SIDES = {TUNNEL_IN: "i", TUNNEL_OUT: "o", RELAY: "io"}
 
 
 def choose_rule_location(dropped: PacketDrop, traffic: str, firewall: Firewall) -> RuleLocation | None:
-    """Return where to add a rule that lets the dropped packets through.
+    """Return where in a host's firewall to add a rule that accepts a dropped packet. ``traffic`` is the
+    packet's direction, one of `TRAFFIC`, such as "in" or "tunnel out".
 
-    Return None if that is left to the user: in tables that only rewrite packets, before routing, and in the
-    policies and direct rules of firewalld.
+    Return None if the user has to fix the drop by hand, because it happens before routing, in a table
+    meant for rewriting packets, or in a firewalld policy or direct rule.
     """
     table, chain = dropped.table, dropped.chain
     if chain.hook not in ("input", "output", "forward"):

@@ -204,7 +204,8 @@ def _split_spec_by_protocol(spec: _RuleSpec, ports: Iterable[tuple[str, int]]) -
 def _list_peer_addresses(
     packets: Sequence[Packet], local_address: IPv4Interface | IPv6Interface
 ) -> list[str]:
-    """Return the addresses of the peers, or the host's own network if there are several and all are in it."""
+    """Return the remote addresses of ``packets``, for use in a firewall rule. If there are several and all
+    lie in the subnet of ``local_address``, return only that subnet."""
     peers = {packet.destination if packet.outgoing else packet.source for packet in packets}
     if len(peers) > 1 and all(peer in local_address.network for peer in peers):
         return [str(local_address.network)]
@@ -256,7 +257,8 @@ def _format_firewalld_remedy(dropped: PacketDrop, packet: Packet, matches: Seque
 
 
 def _is_zone_chosen_by_source(dropped: PacketDrop, packet: Packet) -> bool:
-    """Whether the sender's address chose the packet's zone. The zone of the interface does not count then."""
+    """Whether firewalld chose the zone that drops a packet by the source address, which takes precedence
+    over the interface's zone."""
     outsider_drops = find_packet_drops(
         [dropped.table], replace(packet, source=OUTSIDE_ADDRESSES[packet.family])
     )
@@ -300,11 +302,11 @@ def _is_zone(name: str, chains: Collection[str]) -> bool:
 def _format_insert_command(
     firewall: Firewall, chain_key: ChainKey, matches: Sequence[_RuleSpec], family: str
 ) -> str:
-    """Return the command that puts rules at the top of a chain, and into the file that the chain is restored
-    from.
+    """Return the shell command that inserts the rules ``matches`` at the top of a chain, and adds them to
+    the file that restores the chain at boot, if there is one.
 
-    Saving the whole ruleset instead would also save the rules of Docker and of the tunnel, which would come
-    back stale.
+    Only the new rules are saved. A dump of the whole ruleset would include the rules of Docker and of the
+    WireGuard tunnel, which would be stale after a reboot.
     """
     tool, table_family, table, chain = chain_key
     file = shlex.quote(firewall.saved.get(chain_key, ""))

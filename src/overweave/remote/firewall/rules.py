@@ -220,10 +220,11 @@ MAX_UNMERGED_RULES = 20
 
 
 def condense_table(table: Table) -> Table:
-    """Return an equivalent table in whose long chains accept rules that differ only in an address are merged.
+    """Return an equivalent firewall table with fewer rules. In long chains, consecutive accept rules that
+    differ only in an address are merged.
 
-    With a rule for each of hundreds of hosts, each packet would take long to evaluate, and each peer would
-    need test packets of its own.
+    With one rule for each of hundreds of hosts, evaluating a packet would be slow, and each peer would
+    need its own test packets.
     """
     long = (chain for chain in table.chains.values() if len(chain.rules) > MAX_UNMERGED_RULES)
     shorter = {chain.name: replace(chain, rules=tuple(_merge_accept_rules(chain.rules))) for chain in long}

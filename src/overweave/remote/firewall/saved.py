@@ -44,11 +44,12 @@ _ADDED_CHAIN = re.compile(rf"\s*(?:add|create) +chain +{_FAMILY}{_NAME} +{_NAME}
 
 
 def parse_saved_chains(text: str, tool: Tool | None) -> dict[ChainKey, str]:
-    """Return the file from which each chain is restored at boot.
+    """Map each firewall chain to the file that restores it at boot, from the output of
+    `SAVED_CHAINS_QUERY`.
 
-    ``tool`` is the variant behind plain `iptables`, which the services run.
-
-    A chain that is not found is left out: a rule for a missing chain would make the whole file fail at boot.
+    ``tool`` is the host's default iptables variant (legacy or nft), which the boot services use. Only
+    chains that a file declares are included: adding a rule for any other chain would make the whole file
+    fail to load.
     """
     saved: dict[ChainKey, str] = {}
     for section in f"\n{text}".split("\n= ")[1:]:

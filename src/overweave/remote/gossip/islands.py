@@ -32,8 +32,8 @@ class GossipView:
 
 
 def find_unseen_peers(views: Mapping[str, GossipView]) -> dict[str, tuple[str, ...]]:
-    """Return for each host the peers that it does not see alive. Hosts that see all are left out, so the
-    result is empty if the gossip is complete."""
+    """Return, by host, the peers that its Docker engine does not list as alive in the gossip. Hosts that
+    miss no peer are left out."""
     missing = {
         name: tuple(peer for peer in views if peer != name and not view.has_alive_member(views[peer].address))
         for name, view in views.items()

@@ -19,8 +19,8 @@ from paramiko.common import MSG_CHANNEL_CLOSE, MSG_CHANNEL_FAILURE
 
 
 class OrderedChannel(paramiko.Channel):
-    """A channel that sends its close message only after any message that is being sent. No thread blocks for
-    that."""
+    """An ssh channel whose close message can't overtake data that another thread is sending. The close
+    message is queued for that thread, so the closing thread does not block."""
 
     _sending: threading.Lock
     _ends: deque[paramiko.Message]

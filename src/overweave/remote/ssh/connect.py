@@ -43,10 +43,10 @@ class Connector:
     accept_new_host_keys: bool = False
 
     def connect(self, besides: Collection[Connection] = ()) -> Connection:
-        """Return a new connection, or a persistent connection that is not in ``besides``. The caller releases
-        it.
+        """Return an open ssh connection to the host, on which the caller must call ``release``.
 
-        Raises `ConnectionProblem` or a subclass. The ``host`` of the error may be a jump host.
+        A connection kept from an earlier login is reused, unless it is in ``besides``. Raises
+        `ConnectionProblem` or a subclass, whose ``host`` may be a jump host.
         """
         host, access = self.host, self.host.access
         connection = prepare_connection(host, self.config)
@@ -81,8 +81,12 @@ class Connector:
     def _reuse_or_log_in(
         self, connection: Connection, name: str, excluded: Collection[Connection] = ()
     ) -> Connection:
-        """Return a persistent connection to the same account that is not ``excluded``, or else open
-        ``connection``. A login that needed the user's answers is kept for reuse."""
+        """Return a cached ssh connection for the same user and host that is not in ``excluded``, or else
+        open and return ``connection``.
+
+        The new connection is cached if its login prompted the user. ``name`` is the host's name in prompts
+        and errors.
+        """
         account = get_login_account(connection)
         with account.lock:
             try:

@@ -65,8 +65,11 @@ def close_on_error(
 
 
 def communicate_with_command(channel: paramiko.Channel, stdin: bytes, check: AbortCheck) -> CommandExit:
-    """Send ``stdin`` to a channel's command, and collect its output until it exits. Raises `EndlessOutput`,
-    and the errors of paramiko."""
+    """Send ``stdin`` to the command on an ssh channel, and collect its output until it exits.
+
+    ``check`` is called regularly, and may raise to abort the wait. Raises `EndlessOutput` if the command
+    prints too much, and paramiko's errors.
+    """
     out, err = bytearray(), bytearray()
     while not (channel.closed or (channel.eof_received and _is_drained(channel))):
         if stdin and channel.send_ready():

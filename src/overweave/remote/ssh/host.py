@@ -128,7 +128,8 @@ class SshHost:
         self._require_connection()
 
     def forward(self, port: int, remote_port: int) -> AbstractContextManager[int]:
-        """Forward a port of this machine's loopback to the host's: see `forward_local_port`."""
+        """Return a context that forwards the local loopback ``port`` to ``remote_port`` on the host's
+        loopback, like ``ssh -L``. It yields the local port; ``port`` 0 chooses a free one."""
         return forward_local_port(port, lambda: self.stream("127.0.0.1", remote_port))
 
     def ask(self, *queries: Query) -> tuple[CommandResult, ...]:
@@ -209,7 +210,11 @@ class SshHost:
     def _start_shell_line(
         self, line: str, description: str, *, password: Secret | None = None
     ) -> paramiko.Channel:
-        """Let the login shell run a line. ``password`` is for the sudo at its beginning."""
+        """Start a shell command line in a new ssh session, and return its channel.
+
+        ``description`` names the command in errors. ``password`` is sent to standard input, for a line
+        that begins with sudo.
+        """
         encoded = self._encode_command_line(line, description)
         channel = None
         try:
@@ -270,8 +275,12 @@ class SshHost:
         seconds: float = DO_SECONDS,
         questions: QueryBatch | None = None,
     ) -> Generator[CommandResult, None, None]:
-        """Run and record commands, and yield their results up to the first that fails. ``questions`` is the
-        batch of queries that a single command stands for."""
+        """Run and log commands in order, and yield their results, stopping after the first failure.
+
+        Each runs as root unless ``as_user``, with a timeout of ``seconds``. If a command combines several
+        queries, pass their batch as ``questions``, so that the log shows the queries and redacts private
+        output.
+        """
 
         def check_cancel_and_timeout() -> None:
             self._cancel.check()

@@ -36,18 +36,22 @@ def format_fingerprint(key: bytes) -> str:
 
 
 def _format_permission_hint(verb: str) -> str:
-    """Return a hint that names the uid that needs access to a file. In a container, the user often differs
-    from the user outside (`docker run --user`)."""
+    """Return an error hint that this process's uid must be able to ``verb`` (such as "read") a file.
+
+    The hint names the uid because it is often not the user's own when Overweave runs in a container
+    (`docker run --user`).
+    """
     return f"who runs this, uid {os.getuid()}, has to be able to {verb} it"
 
 
 def set_up_host_key_check(
     connection: Connection, chosen_files: Sequence[Path], *, accept_new: bool, is_jump_host: bool
 ) -> None:
-    """Make a connection verify its host's key against the known_hosts files that the user chose, or else
-    against those of ssh. For a jump host, both count.
+    """Make a connection verify the host key against the known_hosts files ``chosen_files``, or against
+    ssh's own files if none are given. A jump host is checked against both sets of files.
 
-    Raises `HostKeyProblem` if a file can't be read.
+    With ``accept_new``, an unknown host's key is accepted and saved in the first file. Raises
+    `HostKeyProblem` if a file can't be read.
     """
     default_files = list_known_hosts_files(connection.ssh_config)
     files = [*chosen_files, *(default_files if is_jump_host or not chosen_files else [])]
@@ -76,8 +80,13 @@ def set_up_host_key_check(
 class KnownHostsPolicy(paramiko.MissingHostKeyPolicy):
     """A paramiko policy that verifies a host's key against known_hosts entries.
 
-    Decides in ssh's order: revoked, certified, known, changed, known without its port, new. A new key is
-    written to ``new_keys``, or refused if that is None.
+    As in ssh, the first case that applies decides:
+
+    - A revoked key is refused.
+    - A key that has a valid certificate, or is listed for the host and port, is accepted.
+    - A key that differs from those listed for the host and port is refused.
+    - A key that is listed for the host without a port is accepted.
+    - A new key is saved in the file ``new_keys``, or refused if that is None.
     """
 
     def __init__(

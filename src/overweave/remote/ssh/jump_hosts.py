@@ -26,11 +26,11 @@ Gateway: TypeAlias = fabric.Connection | str | None
 
 
 def resolve_gateway(connection: fabric.Connection, destinations: tuple[Hashable, ...] = ()) -> Gateway:
-    """Return the last jump host or the ProxyCommand through which a host is reached, from ssh's configuration
-    or else Fabric's; None for a direct connection.
+    """Return the last jump host or the ProxyCommand through which a host is reached, from ssh's
+    configuration or else Fabric's; None for a direct connection.
 
-    ``destinations`` are the hosts that this connection leads to. They break loops: by `Host *`, a jump host
-    may be behind itself.
+    ``destinations`` are the (host, port) pairs that the recursion has visited. They stop the loop that
+    arises when a ProxyJump under `Host *` applies to the jump host itself.
     """
     if "proxyjump" not in connection.ssh_config:
         if "proxycommand" in connection.ssh_config:
@@ -67,10 +67,11 @@ class JumpHosts:
     def connect(
         self, gateway: Gateway, access: Hashable, connect_one: Callable[[Connection], Connection]
     ) -> Gateway:
-        """Connect the jump hosts up to a gateway, unless they are connected already.
+        """Open the jump host ``gateway`` and all hops before it with ``connect_one``, and return the open
+        connection. A ProxyCommand or None is returned unchanged.
 
-        The first caller connects, and the others wait for the result, even if it is an error. Callers with
-        different ``access`` don't share a connection.
+        ``access`` identifies the keys and known_hosts files in use. Callers with equal ``access`` share
+        each hop: the first connects, and the others wait for its result or error.
         """
         if not isinstance(gateway, fabric.Connection):
             return gateway

@@ -41,7 +41,8 @@ class NeedsAgent(paramiko.AuthenticationException):
 
 
 class WrongAnswer(paramiko.AuthenticationException):
-    """The host refused what the user answered, or hung up meanwhile."""
+    """An ssh login failure in which the host rejected the password or second factor that the user entered,
+    or disconnected during the prompt."""
 
 
 class MultiFactorClient(paramiko.SSHClient):
@@ -111,8 +112,8 @@ class MultiFactorClient(paramiko.SSHClient):
     def _run_auth_methods(self, user: str, keys: Iterator[paramiko.PKey]) -> None:
         """Authenticate with the methods that sshd's `AuthenticationMethods` requires, in the host's order.
 
-        Unlike ssh, this does not ask for a password in place of a refused key: a wrong key would make each
-        host of a fleet ask.
+        Unlike ssh, this does not fall back to a password prompt when all ``keys`` are refused, because one
+        wrong key would cause a prompt for every host.
         """
         transport, prompts = self.get_transport(), self.prompts
         assert transport is not None

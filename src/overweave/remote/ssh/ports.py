@@ -24,9 +24,11 @@ from .transport import PROHIBITED, NotOpened
 
 @dataclass(eq=False, repr=False)
 class PortDialer:
-    """Opens TCP connections from a host.
+    """Opens TCP connections that originate on a remote host, over ssh.
 
-    ``session`` runs a line in the login shell; its second argument describes the line in errors.
+    - ``mark``: the line that a relay program on the host prints once it has connected.
+    - ``transport``: returns the host's ssh transport.
+    - ``session``: starts a shell line on the host, given the line and a description for error messages.
     """
 
     host: str

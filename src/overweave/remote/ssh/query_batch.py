@@ -54,10 +54,10 @@ class QueryBatch:
 
 
 def _render_query_line(query: Query) -> str:
-    """Return the shell line for a query.
+    """Return the shell line that runs one query of a batch.
 
-    A script runs in a subshell instead of a new sh: a host's facts take seventy queries, and starting
-    programs is most of their cost.
+    An ``sh -c`` script becomes a subshell, which is faster: inspecting a host takes seventy queries, and
+    starting programs is most of their cost.
     """
     match query.words:
         case ("sh", "-c", text, "sh", *arguments):

@@ -51,10 +51,12 @@ class CommandRunner:
     def run(
         self, commands: Sequence[Command], session: OpenSession, check: AbortCheck
     ) -> Generator[CommandExit, None, None]:
-        """Send all commands at once, and yield how each ends, up to the first that fails. Starts and yields
-        nothing if another command runs, or the host can't run the program.
+        """Run commands in order through the Perl program on the host, and yield each one's exit status and
+        output, stopping after the first failure. All commands are sent at once.
 
-        Raises `EndlessOutput`, the errors of paramiko, and those of ``session`` and ``check``.
+        If the program is busy or unavailable, nothing is run or yielded. ``session`` opens the ssh session
+        for the program, and ``check`` may raise to abort a wait. Raises `EndlessOutput`, paramiko's
+        errors, and the errors of both callbacks.
         """
         if not self._possible or not self._busy.acquire(blocking=False):
             return

@@ -23,9 +23,10 @@ MAX_SESSIONS_HINT = "set `MaxSessions 10` in /etc/ssh/sshd_config on the host, a
 
 
 class SessionPool:
-    """Opens ssh sessions on a host, and adds a connection when the others are full.
+    """Opens ssh sessions on a host, and adds a connection when all existing ones have reached sshd's
+    `MaxSessions`.
 
-    ``connect`` returns a connection to the host other than those that it is given, or raises
+    ``connect`` is called with the full connections. It returns a different connection, or raises
     `ConnectionProblem`.
     """
 

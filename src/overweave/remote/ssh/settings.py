@@ -37,11 +37,11 @@ PASSTHROUGH_OPTIONS = (
 def apply_ssh_config(
     config: fabric.Config, user: str | None, port: int | None, ssh_config_text: str = ""
 ) -> fabric.Config:
-    """Return a copy of a Fabric configuration that asks the ssh program for a host's settings. ``user`` and
-    ``port`` may be given already.
+    """Return a copy of a Fabric configuration that resolves host settings with the ssh program. If ssh is
+    not installed, paramiko still parses the configuration files.
 
-    ``ssh_config_text`` is the text that ssh reads for this host and its jump hosts, instead of its files. If
-    there is no program `ssh`, paramiko reads the files.
+    ``user`` and ``port``, if set, are passed to ssh as -l and -p. A non-empty ``ssh_config_text`` replaces
+    ssh's configuration files for the host and its jump hosts.
     """
     refuse_shell_unsafe_names(user or "")
     base_config = config.base_ssh_config

@@ -68,7 +68,8 @@ def prompt_for_secret(prompt: str, cancel: CancelFlag, check: Callable[[], None]
 
 
 def _find_askpass_program() -> str:
-    """The program that asks instead of the terminal, "" for none (`man ssh`, ENVIRONMENT)."""
+    """Return the SSH_ASKPASS program if it should prompt for secrets instead of the terminal, or else "".
+    See ENVIRONMENT in `man ssh` for the rules."""
     required = os.environ.get("SSH_ASKPASS_REQUIRE", "")
     program = os.environ.get("SSH_ASKPASS", "") if required != "never" else ""
     return program if program and (required in ("force", "prefer") or not _has_terminal()) else ""

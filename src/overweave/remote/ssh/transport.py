@@ -30,7 +30,8 @@ gets the second reason, too."""
 
 
 class Dropped(paramiko.SSHException):
-    """The server hung up at once. ``said`` are its words, if there were any."""
+    """The ssh server closed the connection before sending its version. ``said`` is any text that it
+    printed first."""
 
     def __init__(self, said: str) -> None:
         super().__init__(said or "the server hung up at once")
@@ -49,8 +50,8 @@ class NotOpened(paramiko.ChannelException):
 
 
 class _OrderedChannelMap(ChannelMap):
-    """A channel map that makes each channel an `OrderedChannel` before its first message, and keeps it for
-    the thread that is opening it."""
+    """A paramiko channel registry that converts each new channel to an `OrderedChannel` before its first
+    message, and remembers which channel each thread is opening."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -93,9 +94,10 @@ class OrderedTransport(paramiko.Transport):
 
     @property
     def preferred_keys(self) -> tuple[str, ...]:
-        """The host key algorithms in the order that the caller chose.
+        """The host key algorithms to offer, in the order given to the constructor.
 
-        paramiko always has certificates last, so a host would never show one.
+        paramiko's own order puts certificate algorithms last, so a host would never present its
+        certificate.
         """
         usual = tuple(super().preferred_keys)
         return tuple(name for name in self._host_key_algorithms if name in usual) or usual

@@ -110,7 +110,8 @@ class Repair(HostStep):
 
 
 class MoveStep(HostStep):
-    """A step of a migration or rejoin, which is resumed instead of rolled back."""
+    """A step of migrating hosts to a swarm, or of rejoining a host to its swarm. It is never rolled back:
+    running the same command again resumes the operation."""
 
     undo = no_undo("the same command goes on with the move")
 

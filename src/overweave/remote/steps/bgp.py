@@ -66,7 +66,7 @@ class InstallBird(InstallPackages):
 
 @frozen
 class RemoveBird(RemovePackages):
-    """Remove the packages that `InstallBird` brought, unless others need them by now."""
+    """Uninstall the BIRD packages that `InstallBird` installed, unless other packages now depend on them."""
 
     listed_in = PACKAGES
 

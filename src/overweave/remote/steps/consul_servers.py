@@ -101,10 +101,10 @@ class RetireServer(QuorumChange):
         return "remove its server from the quorum, and delete its copy of the store"
 
     def run(self, context: StepContext) -> None:
-        """Take the server out of the quorum, then stop it and delete its raft data.
+        """Take the Consul server out of the quorum, then stop it and delete its raft data.
 
-        A server that answers leaves by itself; the others remove one that does not. A server that has left
-        runs on for 5 s, for those that still ask it. It is stopped without waiting for that.
+        The server is asked to leave; if it does not, the remaining servers remove it by force. This does
+        not wait for the 5 s in which Consul keeps serving requests after it has left.
         """
         wipe_command = build_raft_wipe_command(self.run_as)
         if not self.id:
@@ -186,10 +186,8 @@ class CheckVersion(HostStep):
         return f"check which version {self.image} has"
 
     def run(self, context: StepContext) -> None:
-        """Run the image to read its version of Consul.
-
-        Raises `Refused` if the image's version may not follow those that run.
-        """
+        """Run the image to read its Consul version. Raises `Refused` if the running versions can't be
+        upgraded directly to that version."""
         output = ""
         with contextlib.suppress(CommandFailed):
             output = context.do(self.host, change_script(IMAGE_VERSION_SCRIPT, self.image)).stdout

@@ -55,9 +55,9 @@ class RunContainer(HostStep):
     def run(self, context: StepContext) -> None:
         """Create and start the container, retrying after temporary errors.
 
-        If the start fails, nothing stays: not even its endpoint in the store, which would keep the name
-        taken. An endpoint that an earlier container of this name left there, as happens when its engine is
-        killed, is removed first (the engine answers 403).
+        After a failed start, remove the container and its network endpoint in the cluster store, which
+        would keep the name taken. This also lets the retry succeed if a killed engine has left a stale
+        endpoint of that name (error 403).
         """
         engine = context.engine(self.host)
 
@@ -216,6 +216,8 @@ class RemoveContainer(Removal):
 
 @frozen
 class RemoveVolume(Removal):
+    """A plan step that deletes a Docker volume and its data, if the volume exists."""
+
     name: str
     destructive = True
 

@@ -24,15 +24,18 @@ RETRY_SECONDS = 5.0
 
 @dataclass
 class StepContext:
-    """The hosts, the store and the clock of a run.
+    """The host connections, cluster store clients and callbacks that a plan's steps use while they run.
 
-    - ``store`` reaches the store through any host that runs it, ``agent`` through a given one. Without
-      ``agent``, ``store`` is the only path. A plan whose steps need Consul or etcd comes with such a store.
-    - ``lock`` raises if this run has lost the lock of a host.
-    - ``prove`` tests the pairs of some hosts, and raises if one fails.
-    - ``logs`` is the command that shows the store's log on a host.
-    - ``unstarted`` collects errors about containers that did not start again after their engine restarted.
-      They don't stop the run.
+    - ``writers``: the connection to each host, by name.
+    - ``store``: a client that reaches the cluster store through any host that runs it. It must be a Consul
+      or etcd client if the steps need that API.
+    - ``agent``: returns a store client that goes through a given host. If None, ``store`` is used instead.
+    - ``lock``: raises if this run has lost the lock of a given host.
+    - ``prove``: tests container connectivity between every two of the given hosts, and raises on a
+      failure.
+    - ``logs``: the shell command that shows the store's log on a host.
+    - ``unstarted``: collects the non-fatal errors about containers that stayed down after a Docker
+      restart.
     """
 
     writers: Mapping[str, Writer]
@@ -83,14 +86,18 @@ class StepContext:
             raise DeadlineExceeded(last_problem or e.message, hint=hint) from e
 
     def retry(self, act: Callable[[], object], *, also: Sequence[str] = ()) -> None:
-        """Call ``act``, and repeat it for some seconds after an internal error of the Docker engine (status
-        500), or an error whose message contains a text in ``also``.
+        """Call ``act``, and retry after a Docker engine error that has status 500 or contains one of the
+        texts in ``also``. Raise the error once `RETRY_SECONDS` have passed and at least three tries have
+        failed.
 
-        An engine with a thread stuck in a deleted namespace (see `anchor`) reaches its cluster store at one
-        try and not at the next. An engine in a swarm gives up after 20 s if no manager attaches the container
-        in time, as happens on a busy machine with a manager that was just promoted ("context deadline
-        exceeded"). A join of the gossip that hangs for 30 s outlasts two such tries. So at least three are
-        allowed.
+        Retrying helps in these cases:
+
+        - An engine with a thread stuck in a deleted namespace reaches its cluster store only on some
+          tries. The module `anchor` describes this Docker bug.
+        - A swarm engine gives up with "context deadline exceeded" if no manager attaches a container
+          within 20 s, as happens with a newly promoted manager on a busy machine.
+        - Joining the gossip may hang for 30 s, which can fail two of those 20 s tries. Hence the minimum
+          of three.
         """
         tries = 0
 

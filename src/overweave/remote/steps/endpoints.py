@@ -75,7 +75,8 @@ class LeaveNetwork(Removal):
 
 @frozen
 class DetachContainer(HostStep):
-    """Disconnect a container from a network that is about to be replaced. It has these ``settings`` there."""
+    """Disconnect a container from a network that is about to be replaced. ``settings`` are the container's
+    present endpoint settings, kept for reconnecting it."""
 
     container: str
     network: str
@@ -105,7 +106,8 @@ class DetachContainer(HostStep):
 
 @frozen
 class ReattachContainer(HostStep):
-    """Connect the container of a `DetachContainer` to the new network."""
+    """Reconnect a container after its network has been replaced. ``detached`` is the earlier step that
+    disconnected it, and supplies the container, the network's name and the endpoint settings."""
 
     detached: DetachContainer
 
@@ -130,7 +132,8 @@ class ReattachContainer(HostStep):
 
 @frozen
 class ConnectContainer(HostStep):
-    """Connect a container, running or not, to a network by its name. ``address`` is "" for any."""
+    """Connect a running or stopped container to the network named ``network``. ``address`` is the
+    container's static IPv4 address; "" lets Docker choose."""
 
     container: str
     network: str
@@ -143,10 +146,10 @@ class ConnectContainer(HostStep):
         return f"connect container {self.container} to network {self.network}{at}{known}"
 
     def run(self, context: StepContext) -> None:
-        """Connect the container, retrying while the engine does not find the network.
+        """Connect the container, retrying while the engine reports that the network is not found.
 
-        An overlay that another engine has just created is known here a moment later. A worker that has
-        just left a swarm's network of that name still sees the old one for a moment.
+        That error can be temporary: a new overlay takes a moment to reach the other engines, and a swarm
+        worker may briefly resolve the name to an old network that it has just left.
         """
         engine = context.engine(self.host)
         settings: dict[str, Any] = {"Aliases": list(self.aliases)} if self.aliases else {}
@@ -170,14 +173,13 @@ def _make_disconnect_record(network: str, container: str) -> UndoRecord:
 
 @frozen
 class DisconnectEndpoint(Repair):
-    """Remove the cluster store's record of an endpoint that no host has, and release its address.
+    """Remove the cluster store's record of a stale network endpoint, and release its address.
 
-    - ``host``: the host that sends the request. It may be any whose engine has no container with the
-      endpoint's name.
+    - ``host``: the host that sends the request. It must have no container with the endpoint's name.
     - ``endpoint``, ``name``: the endpoint's ID and name.
     - ``network``: the network's ID.
-    - ``gone``: the address of the endpoint's own engine, if that engine could not be asked and no other
-      engine knows it; otherwise "".
+    - ``gone``: the address of the endpoint's host if that host is presumed lost, because it could not be
+      asked and no other engine knows it; otherwise "". The user must confirm the loss.
     """
 
     endpoint: str
@@ -195,10 +197,10 @@ class DisconnectEndpoint(Repair):
         return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
 
     def run(self, context: StepContext) -> None:
-        """Disconnect the endpoint by name, if the store still has it.
+        """Disconnect the stale endpoint by name, if the cluster store still has it.
 
-        The engine first searches for a container of that name, then for one whose id begins with it, and
-        would disconnect that one. Raises `Refused` if it has such a container.
+        Raises `Refused` if that name matches the name or ID prefix of a container on this host, because
+        Docker would disconnect that container instead.
         """
         engine = context.engine(self.host)
         if context.store.get(f"{ENDPOINTS_PREFIX}{self.network}/{self.endpoint}/") is None:
@@ -217,8 +219,8 @@ class DisconnectEndpoint(Repair):
 
 @frozen
 class HoldAddresses(Repair):
-    """Mark addresses as taken in the store, so that no other container gets them. ``key`` is the one of the
-    subnet's address mask."""
+    """Mark IP addresses as assigned in the cluster store, so that Docker gives them to no other container.
+    ``key`` is the store key of the subnet's allocation bitmap."""
 
     key: str
     subnet: str
@@ -256,14 +258,14 @@ class HoldAddresses(Repair):
 
 @frozen
 class RejoinNetwork(HostStep):
-    """Disconnect a running container from a network and connect it again, with another address. Its open
-    connections end.
+    """Give a running container a new address by disconnecting it from a network and connecting it again.
+    Its open connections end.
 
     - ``network``: the network's ID.
-    - ``keep``: the step that reserves the old address, which another container has, too, and which the engine
-      would otherwise give out next; None to reserve nothing.
-    - ``endpoint``: the ID of the container's present endpoint. If that has changed, somebody else has
-      reconnected the container, and nothing is done. "" skips this check.
+    - ``keep``: an optional step that reserves the old address in between. It is for a duplicate address,
+      which Docker would hand out next although a second container still uses it.
+    - ``endpoint``: the container's expected endpoint ID. If the actual ID differs, the container was
+      already reconnected, and nothing is done. "" skips this check.
     """
 
     container: str
@@ -321,11 +323,12 @@ class RejoinNetwork(HostStep):
 
 
 def _ensure_connected(engine: Engine, network: str, container: str, settings: Mapping[str, Any]) -> None:
-    """Connect a container to a network, unless it is connected already.
+    """Connect a container to a network with these endpoint ``settings``, unless it is connected already,
+    for example by an interrupted earlier call.
 
-    An earlier call that failed, or was cut off, may have done it. Then the engine answers 409 on a network of
-    a swarm, and 403 on any other. It also answers 403 if another container has left an endpoint with this
-    name.
+    Docker reports an existing connection as error 409 on swarm networks, and 403 elsewhere. Since 403 can
+    also mean a stale endpoint with the same name, the error is ignored only if the container really is
+    connected.
     """
     try:
         engine.connect(network, container, settings)

@@ -92,8 +92,12 @@ class RestartEngine(HostStep):
 
 @frozen
 class UpgradeEngine(HostStep):
-    """Run the operator's command that installs another engine, and restart the engine if the command did not.
-    Its version must then be ``version``, or begin with it: see `matches_version`."""
+    """Upgrade Docker with the operator's shell ``command``, and restart the engine if the command did not.
+
+    - ``version``: the full version, or its leading parts, that the engine must report afterwards.
+    - ``stops``: the containers that stop with the engine and start again.
+    - ``deletes``: the containers that Docker deletes when they stop.
+    """
 
     command: str
     version: str
@@ -209,6 +213,8 @@ class ProvideImage(HostStep):
 
 @frozen
 class RemoveImage(Removal):
+    """A plan step that removes a Docker image from a host, if the image exists."""
+
     name: str
 
     def __str__(self) -> str:

@@ -32,7 +32,11 @@ class RemoveServer(QuorumChange):
 
 @frozen
 class AddMember(QuorumChange):
-    """Let another host's server join a store in etcd. ``host`` has a server that stays."""
+    """Register a new server as a member of an etcd cluster.
+
+    - ``name``, ``address``: the new server's host name and address.
+    - ``host``: the host of a server that stays in the cluster, through which the request is sent.
+    """
 
     name: str
     address: str

@@ -191,11 +191,11 @@ def write_file(
     folder_mode: str = "755",
     then: str = "",
 ) -> Change:
-    """Return the command that writes a file atomically: a host that loses power halfway has the old file or
-    the new one.
+    """Return the command that writes a file atomically: a host that loses power halfway has the old file
+    or the new one.
 
-    ``then`` runs in the same command, so this process can't end between the two. Its arguments from ``$4`` on
-    are ``extra_arguments``.
+    ``then`` is shell code to run after the write, with ``extra_arguments`` as ``$4`` and up. It is part of
+    the same remote command, so it is not skipped if Overweave dies after the write.
     """
     stdin = content if isinstance(content, Secret) else content.encode()
     return change_script(

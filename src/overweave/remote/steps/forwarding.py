@@ -60,7 +60,8 @@ fi
 
 @frozen
 class FdbRepair:
-    """Where an overlay sends packets for a container: its address, its MAC, and the VTEP of its host."""
+    """The correct forwarding entry to write for a container on an overlay: the container's IP and MAC
+    addresses, and the VXLAN address (``vtep``) of its host."""
 
     address: str
     mac: str
@@ -97,11 +98,11 @@ class RepairFdb(Repair):
         return f"on network {self.network}: {'; '.join(parts)}"
 
     def run(self, context: StepContext) -> None:
-        """Write and delete the overlay's FDB and neighbour entries in one round trip. Nothing happens if its
-        namespace is gone.
+        """Write and delete the overlay's FDB and neighbour entries in one round trip. Does nothing if the
+        overlay's namespace is gone.
 
-        Each entry is four lines of standard input: as arguments, 2,500 entries are more than Linux takes in
-        one argument of ``sh -c`` (128 KiB).
+        The entries are sent on standard input, four lines each, because 2,500 of them would exceed Linux's
+        128 KiB limit on the argument of ``sh -c``.
         """
         entries = (
             *(f"write\n{entry.address}\n{entry.mac}\n{entry.vtep}\n" for entry in self.write),

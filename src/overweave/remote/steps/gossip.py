@@ -16,7 +16,8 @@ GOSSIP_SECONDS = 45.0
 
 @frozen
 class JoinGossip(BaseStep):
-    """Make every engine see all others. ``addresses`` are the gossip addresses by host."""
+    """A plan step that joins the Docker engines into one gossip cluster, and waits until each lists all
+    the others. ``addresses`` are the engines' gossip addresses by host."""
 
     addresses: Mapping[str, str] = field(repr=False)
 
@@ -26,14 +27,16 @@ class JoinGossip(BaseStep):
 
 @frozen
 class PassGate(BaseStep):
-    """The health gate: hosts whose engines restarted must work again, or their changes are rolled back.
+    """A plan step that checks the health of ``hosts`` after a Docker restart. Their pending changes are
+    committed if the check passes, and rolled back if it fails.
 
-    - ``nodes``: the name under which each host's engine must be registered in the store
-    - ``gossip``: the addresses of all engines that must see each other
-    - ``containers``: those that ran on each host before, and must run again
-    - ``started``: one of these that does not start is reported, but does not fail the gate
-    - ``prove``: test all pairs of these hosts, if the network exists
-    - ``later``: hosts whose changes can still be rolled back until the whole plan is done
+    - ``nodes``: by host, the name under which its engine must be registered in the cluster store.
+    - ``gossip``: by host, the addresses of the engines that must see each other by gossip.
+    - ``containers``: by host, the containers that ran before the restart and must run again.
+    - ``started``: if True, a container that does not start is reported without failing the check.
+    - ``prove``: whether to test container connectivity between every two of ``hosts``, if the overlay
+      exists.
+    - ``later``: the hosts whose changes stay uncommitted until the whole plan is done.
     """
 
     hosts: tuple[str, ...]
@@ -59,8 +62,12 @@ class PassGate(BaseStep):
 
 @frozen
 class AnnounceLeft(Removal):
-    """Tell a host's engine, whose gossip is at ``address``, that containers are gone. Their own engine can't:
-    it is gone, too."""
+    """Tell a host's Docker engine by gossip that a lost host's containers have left the overlay, since the
+    lost host can't announce that itself.
+
+    - ``address``: the gossip address of the engine to notify.
+    - ``gone``: the endpoints of the lost containers.
+    """
 
     address: str
     gone: tuple[DepartedEndpoint, ...] = field(repr=False)

@@ -114,13 +114,14 @@ class ConnectTunnel(MeshStep):
 class RouteOverlay(MeshStep):
     """Route some hosts' overlay traffic into the WireGuard tunnel, or out of it again.
 
-    Both hosts of a pair change at once, because a kernel may drop what arrives by another path than its
-    answer would take.
+    Both ends of each connection switch in the same step, because reverse path filtering may drop
+    asymmetrically routed packets.
 
     - ``moving``: the hosts that this step switches.
     - ``ports``: the ports whose traffic goes through the tunnel, as in ``udp/4789``.
-    - ``inside``: the address of each host that uses the tunnel with all its peers afterwards, by host name.
-    - ``previous``: each participating host's routes from before the plan.
+    - ``inside``: by name, the addresses of the hosts that tunnel to all their peers after this step. The
+      remaining hosts tunnel only to these addresses.
+    - ``previous``: each participating host's routes from before the plan, for a rollback.
     """
 
     moving: tuple[str, ...]

@@ -82,8 +82,8 @@ class CreateNetwork(HostStep):
 class RemoveNetwork(HostStep):
     """Remove a Docker network.
 
-    ``former`` is the specification of a network that is replaced: it is created again if the new one can't
-    be.
+    If the network is being replaced, ``former`` is its old specification, from which a rollback recreates
+    it. With None, the removal is final.
     """
 
     name: str
@@ -157,11 +157,11 @@ def _reset_endpoint_count(network: Json, store: KeyValue) -> bool:
 
 
 def _find_leftover_endpoints(engine: Engine, network: Json) -> list[str]:
-    """Names of the network's endpoints that belong to no container of this engine, and that only our own
-    containers can have left.
+    """Return the names of a network's stale endpoints, which can be disconnected to allow its removal.
 
-    While an engine can't reach its store, containers that stop leave their endpoint on the gateway bridge
-    (measured with 20.10.5).
+    On docker_gwbridge, these are the gateway endpoints of containers that no longer run. Docker leaves
+    them behind while it can't reach its cluster store (measured with 20.10.5). On other networks, they are
+    the endpoints that have no local container and are named like Overweave's own containers.
     """
     containers = network.get("Containers") or {}
     if network["Name"] == GATEWAY_BRIDGE:

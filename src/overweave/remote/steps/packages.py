@@ -57,7 +57,7 @@ class InstallPackages(PackageStep):
 
 @frozen
 class RemovePackages(Removal, PackageStep):
-    """Remove the packages that `InstallPackages` brought, unless others need them by now."""
+    """Uninstall the packages that `InstallPackages` installed, unless other packages now depend on them."""
 
     def __str__(self) -> str:
         return f"remove {' and '.join(self.packages)}"
@@ -68,7 +68,8 @@ class RemovePackages(Removal, PackageStep):
 
 @frozen
 class InstallDocker(PackageStep):
-    """Install Docker and start its engine. If ``packages`` is empty, the host chooses them."""
+    """Install Docker and start its engine. If ``packages`` is empty, the installation script chooses the
+    packages on the host."""
 
     def __str__(self) -> str:
         names = f" ({', '.join(self.packages)})" if self.packages else ""
@@ -95,9 +96,10 @@ def list_docker_install_hosts(steps: Iterable[BaseStep]) -> list[str]:
 
 @frozen
 class InstallPython(InstallPackages):
-    """Install Python for the agent.
+    """Install the Python that Overweave's agent program needs on a host.
 
-    A failure is only a warning, and leaves a marker on the host: the overlay works without Python.
+    The overlay works without Python, so a failure only causes a warning, and leaves a marker file that
+    keeps later deployments from trying again.
     """
 
     listed_in = python.PYTHON_PACKAGES_FILE
@@ -140,6 +142,6 @@ class InstallPython(InstallPackages):
 
 @frozen
 class RemovePython(RemovePackages):
-    """Remove the packages that `InstallPython` brought, unless others need them by now."""
+    """Uninstall the packages that `InstallPython` installed, unless other packages now depend on them."""
 
     listed_in = python.PYTHON_PACKAGES_FILE

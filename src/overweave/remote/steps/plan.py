@@ -21,10 +21,11 @@ which changes stay.
 class Stage:
     """A group of steps that must all finish before the plan continues.
 
-    The steps of one host run in order, and all hosts in parallel. The next stage waits for all of them.
-    Only steps on files don't wait for an image that comes directly before them.
+    Hosts work in parallel, and each runs its own steps in order. As an exception, `FileStep` steps that
+    directly follow an image transfer (`ProvideImage`) run during that transfer.
 
-    The steps of a ``guarded`` stage are rolled back unless their host passes a later `PassGate`.
+    If ``guarded`` is set, the steps are rolled back unless their host passes a later health check
+    (`PassGate`).
     """
 
     title: str

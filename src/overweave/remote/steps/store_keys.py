@@ -42,8 +42,8 @@ class KeyWrite:
 
 @frozen
 class PutKeys(Repair):
-    """Write keys of the store in this order, each only if its value has not changed. ``does`` describes that
-    in a few words."""
+    """Apply ``writes`` to the cluster store in order, each only if the key still has its expected old
+    value. ``does`` is the step's short description in the plan."""
 
     does: str
     writes: tuple[KeyWrite, ...] = field(repr=False)
@@ -68,8 +68,8 @@ class PutKeys(Repair):
 
 @frozen
 class GrantAccess(HostStep):
-    """Give the store the tokens of its agents and of the engines, and encrypt its agents' gossip with the
-    fleet's key."""
+    """Create Consul's ACL tokens for its agents and for the Docker engines, and set its gossip encryption
+    key, all from ``credentials``."""
 
     credentials: Credentials = field(repr=False)
 

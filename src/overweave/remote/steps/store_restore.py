@@ -55,10 +55,12 @@ class RestoreStore(Restore):
     credentials: Credentials | None = field(default=None, repr=False)
 
     def run(self, context: StepContext) -> None:
-        """Restore the snapshot, and wait until the store has a leader and the engines are registered again.
+        """Restore the snapshot, and wait until Consul has a leader and the Docker engines have registered
+        again.
 
-        Raises `StoreError` if the store refuses the snapshot, and `DeadlineExceeded` if it then elects no
-        leader. An engine that does not come back is only reported: the checkup after this deals with it.
+        Raises `StoreError` if Consul refuses the snapshot, and `DeadlineExceeded` if it then elects no
+        leader. An engine that does not register only causes a warning, and is left to the health check
+        that follows the restore.
         """
         context.consul().restore(self.snapshot)
         hint = f"see `{context.logs}` on the host"
@@ -80,16 +82,22 @@ class RestoreStore(Restore):
 
 @frozen
 class RestoreKeys(Restore):
-    """Replace all data in a store in etcd with these ``keys``, except for the registrations of engines. Keys
-    that have the right value are left alone."""
+    """Replace Docker's data in etcd with the ``keys`` of a backup. The engines' registration keys, and
+    keys that already have the right value, are left alone.
+
+    ``engines`` has, by host, the name under which its Docker engine should be registered afterwards.
+    """
 
     keys: Mapping[str, bytes] = field(repr=False)
     engines: Mapping[str, str] = field(repr=False)
 
     def run(self, context: StepContext) -> None:
-        """Write each key only if its value has not changed since it was read, and repeat that until all are
-        right: engines write at the same time. Raises `StoreError` if that never ends. An engine that does not
-        come back is only reported."""
+        """Write and delete keys by compare-and-swap until etcd matches the backup, then wait for the
+        Docker engines to register.
+
+        Engines write at the same time, so this may take several rounds. Raises `StoreError` after
+        `MAX_RESTORE_ROUNDS`. An engine that does not register only causes a warning.
+        """
         present = _read_restorable_keys(context)
         for _ in range(MAX_RESTORE_ROUNDS):
             if present == self.keys:

@@ -146,12 +146,12 @@ class JoinSwarm(HostStep):
         return UndoRecord("engine", render_undo_call("leave", "wait"))
 
     def undo_elsewhere(self) -> tuple[str, UndoRecord]:
-        """Return the manager's host ``via``, and the rollback script by which it drops this node from the
-        swarm.
+        """Return the manager's host ``via``, and the rollback script by which that manager removes this
+        node from the swarm.
 
-        That way the host on which a swarm was created leaves last. Engines that leave at the same time may
-        not hear each other, and then keep listening on the gossip port ("timeout waiting for leave
-        broadcast", 26.1).
+        The script waits for the node to leave, so that a new swarm's first manager leaves last in a
+        rollback. Engines that leave at the same time may miss each other's messages, and then keep
+        listening on the gossip port ("timeout waiting for leave broadcast", Docker 26.1).
         """
         return self.via, UndoRecord("engine", render_undo_call(f"forget {shlex.quote(self.address)}"))
 
@@ -228,6 +228,8 @@ class LabelNode(MoveStep):
 
 @frozen
 class LeaveSwarm(Removal):
+    """A plan step that makes a host's Docker engine leave its swarm."""
+
     destructive = True
 
     def __str__(self) -> str:

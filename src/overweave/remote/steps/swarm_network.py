@@ -96,15 +96,16 @@ class EndReservation(SwarmChange):
 
 @frozen
 class AwaitGossip(MeshStep):
-    """Wait until all engines of a swarm have heard of each other by gossip.
+    """Wait until the swarm's Docker engines, on the hosts ``engines``, have heard of each other by gossip.
 
-    An engine that joins a network exchanges its records with each engine there. One that has missed the
-    newcomer's arrival in the gossip does not answer, so the join hangs for 30 s, and a container's start
-    fails after 20 (networkdb, ``bulkSyncNode``).
+    Until then, containers may fail to start. An engine that joins a network syncs with every engine on it,
+    and gets no answer from those that have not heard of it. The join then hangs for 30 s, while a
+    container's start times out after 20 s (networkdb, ``bulkSyncNode``).
 
-    The ingress network is each engine's first. Either all engines list each other on it, or all have finished
-    their join in time. The second is enough, since the list also lacks an engine whose later news was lost.
-    Nothing but a leave of the swarm makes an engine announce itself again, so this can only wait.
+    The step watches the ingress network, which every engine joins first. It ends when all engines list
+    each other as peers there, or all have joined within `JOIN_SECONDS`. A quick join is enough because a
+    lost later message can keep a known engine off the peer list. The step can only wait, since an engine
+    repeats its announcement only after leaving the swarm.
     """
 
     engines: tuple[str, ...]

@@ -79,6 +79,8 @@ class RenewCa(Renewal):
 
 @frozen
 class RenewJoinTokens(Renewal):
+    """A plan step that rotates the tokens with which nodes join the swarm."""
+
     def __str__(self) -> str:
         return "renew the swarm's join tokens"
 
@@ -111,6 +113,8 @@ class ChangeAutolock(SwarmChange):
 
 @frozen
 class RenewUnlockKey(Renewal):
+    """A plan step that rotates the key that unlocks the managers of an autolocked swarm."""
+
     def __str__(self) -> str:
         return "renew the swarm's unlock key"
 

@@ -75,7 +75,7 @@ class InstallTunnel(HostStep):
 
 @frozen
 class RemoveTunnel(Removal):
-    """Remove the unit of the tunnel, with its keys."""
+    """Remove a host's WireGuard tunnel, with its systemd unit and its keys."""
 
     def __str__(self) -> str:
         return "remove the encrypted tunnel"

@@ -17,11 +17,12 @@ LOOPBACK = "127.0.0.1"
 
 @frozen
 class Listener:
-    """A port that the store listens on.
+    """A port on which the cluster store (Consul or etcd) listens.
 
-    - ``local``: it listens on loopback, and nowhere else unless it is ``reached`` from other hosts.
-    - ``vital``: other hosts need it.
-    - ``everywhere``: it is open on all hosts, not only on those with a server.
+    - ``local``: whether the port is bound on loopback.
+    - ``reached``: whether the port is bound on an address that other hosts can reach.
+    - ``vital``: whether other hosts must be able to connect to the port.
+    - ``everywhere``: whether the port is open on all hosts, not only on the store's servers.
     """
 
     protocol: str
@@ -51,12 +52,16 @@ def omit_bootstrap_settings(config: str, bootstrap_keys: Collection[str]) -> dic
 def build_container_spec(
     image: str, program: str, arguments: Sequence[str], volume: str, runtime_settings: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return the body of ``POST /containers/create`` for a store. ``volume`` is its name and mount point.
-    ``runtime_settings`` are other settings whose change requires a new container.
+    """Return the body of ``POST /containers/create`` for a Consul or etcd container.
 
-    The image's own entry point is not used. Consul's tries to change the owner of its configuration, which
-    belongs to root and is mounted read-only. The only privilege of root in the container is to read and write
-    files of others, such as a volume that an earlier container left.
+    - ``program``: replaces the image's entry point. The Consul image's entry point would try to chown the
+      configuration, which belongs to root and is mounted read-only.
+    - ``volume``: the data volume, as ``name:mount point``.
+    - ``runtime_settings``: settings that are only hashed into a label, so that changing them causes the
+      container to be replaced.
+
+    The container runs as root with only the capability DAC_OVERRIDE, so that it can use other users'
+    files, such as a volume that an earlier container left.
     """
     spec: dict[str, Any] = {
         "Image": image,

@@ -32,7 +32,8 @@ BOOTSTRAP_SETTINGS = ("retry_join", "bootstrap_expect")
 
 
 def has_grpc(versions: Iterable[str]) -> bool:
-    """Whether servers of one of these versions listen for gRPC. An unknown version is taken for a new one."""
+    """Whether any of these Consul versions opens a gRPC port on servers. A version that can't be parsed is
+    assumed to do so."""
     return any((parse_store_version(version) or MIN_GRPC_VERSION) >= MIN_GRPC_VERSION for version in versions)
 
 
@@ -72,7 +73,8 @@ def list_listeners(store: Store, server_count: int, *, grpc: bool = False) -> tu
 
 
 def format_store_url(address: str, port: int) -> str:
-    """Return the value of ``--cluster-store``. It has one address and no list, and does not mention TLS."""
+    """Return dockerd's ``--cluster-store`` URL for Consul. The URL takes only one address, and has the
+    same scheme with or without TLS."""
     return f"consul://{address}:{port}"
 
 
@@ -88,15 +90,18 @@ def render_config(
 ) -> str:
     """Render a host's Consul configuration file.
 
-    HTTP listens on loopback only, HTTPS also on a server's advertise address. Agents accept only certificates
-    of the fleet's CA, from each other and for HTTPS. The TLS settings have their names from before 1.12,
-    which newer versions also accept (agent/config/deprecated.go).
+    - ``address``: the address that the host advertises.
+    - ``servers``: the addresses of all Consul servers.
+    - ``server``: whether this host runs a server rather than a client agent.
+    - ``strangers``: whether clients without an ACL token get full access, even by plain HTTP from other
+      hosts. This is needed while some Docker engines have no token.
 
-    With ``raft_multiplier = 1`` the servers elect a leader in 1-2 s instead of 7-10 (measured). An agent that
-    stops with its engine does not leave, because a server that leaves takes itself out of the quorum.
+    By default HTTP listens only on loopback, and HTTPS also on a server's ``address``. HTTPS clients and
+    other agents need a certificate from the fleet's CA. The TLS options use their names from before Consul
+    1.12, which newer versions still accept (agent/config/deprecated.go).
 
-    With ``strangers``, clients without a token may do everything, also by HTTP. That is needed as long as
-    some engines have no token.
+    ``raft_multiplier = 1`` cuts a leader election from 7-10 s to 1-2 s (measured). Agents don't leave the
+    cluster on shutdown, or else stopping Docker would remove a server from the quorum.
     """
     settings: dict[str, Any] = {
         "server": server,
@@ -136,8 +141,8 @@ def render_config(
 
 
 def parse_server_addresses(config: str) -> tuple[str, ...]:
-    """Return the servers' addresses from a configuration file that was rendered for several servers, or
-    nothing for any other file."""
+    """Return the server addresses under ``retry_join`` in the text of a Consul configuration file. The
+    result is empty without a valid list, as in a single-server cluster."""
     addresses = common.parse_store_config(config).get("retry_join")
     if not isinstance(addresses, list) or not all(isinstance(address, str) for address in addresses):
         return ()
@@ -162,8 +167,11 @@ def extract_runtime_settings(config: str) -> dict[str, Any]:
 
 
 def build_container_spec(store: Store, config: str) -> dict[str, Any]:
-    """The body of ``POST /containers/create`` for a host with that configuration file. The container is not
-    replaced if only the list of servers changes: see `BOOTSTRAP_SETTINGS`."""
+    """Return the body of ``POST /containers/create`` for a host's Consul container.
+
+    ``config`` is the text of Consul's configuration file. It is hashed into a label, so that a change
+    causes the container to be replaced. The hash leaves out the server list (`BOOTSTRAP_SETTINGS`).
+    """
     return common.build_container_spec(
         store.image,
         "consul",

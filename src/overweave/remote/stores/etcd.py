@@ -37,8 +37,11 @@ def list_listeners(store: Store, server_count: int) -> tuple[Listener, ...]:
 
 
 def format_store_url(addresses: Iterable[str], port: int) -> str:
-    """The value of ``--cluster-store``. The engine uses HTTPS by itself if the store's options name the
-    certificate's files (measured on 20.10.24)."""
+    """Return dockerd's ``--cluster-store`` URL for these etcd servers.
+
+    The URL need not mention TLS: Docker uses HTTPS whenever its cluster store options name certificate
+    files (measured on 20.10.24).
+    """
     return "etcd://" + ",".join(f"{address}:{port}" for address in addresses)
 
 
@@ -50,14 +53,14 @@ def format_peer_url(address: str) -> str:
 def render_config(
     store: Store, *, name: str, servers: Mapping[str, str], joins_existing: bool = False
 ) -> str:
-    """The text of the configuration file of the server on host ``name``. ``servers`` has the addresses of
-    all.
+    """Render the etcd configuration file for the host ``name``. ``servers`` has every server's address, by
+    host name.
 
-    ``joins_existing``: the other servers already run. Once the server has data, its file is the same as if it
-    had been there from the start. So a server that has lost its data is not let in, where it would vote
-    without knowing anything.
+    Set ``joins_existing`` only for a new server's first start in a running cluster, and render the file
+    without it afterwards. A server that later loses its data is then refused, instead of voting with an
+    empty log.
 
-    Engines use version 2 of the API, which etcd 3.4 offers only if its configuration says so.
+    The file enables the v2 API, which Docker uses and etcd 3.4 disables by default.
     """
     address = servers[name]
     tls_settings = {
@@ -98,8 +101,11 @@ def parse_server_addresses(flags: str) -> tuple[str, ...]:
 
 
 def build_container_spec(store: Store, config: str) -> dict[str, Any]:
-    """The body of ``POST /containers/create`` for a host with that configuration file. The container is not
-    replaced if only the list of servers changes: see `BOOTSTRAP_SETTINGS`."""
+    """Return the body of ``POST /containers/create`` for a host's etcd container.
+
+    ``config`` is the text of etcd's configuration file. It is hashed into a label, so that a change causes
+    the container to be replaced. The hash leaves out the server list (`BOOTSTRAP_SETTINGS`).
+    """
     runtime_settings = common.omit_bootstrap_settings(config, BOOTSTRAP_SETTINGS)
     arguments = [f"--config-file={CONFIG}"]
     return common.build_container_spec(

@@ -37,7 +37,7 @@ class AddressMask:
     runs: tuple[tuple[int, int], ...]
 
     def is_assigned(self, number: int) -> bool:
-        """Whether the address with this number in its subnet is assigned."""
+        """Whether the address at offset ``number`` from the start of the subnet is assigned."""
         block = number // WORD_BITS
         for word, count in self.runs:
             if block < count:

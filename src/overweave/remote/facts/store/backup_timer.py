@@ -42,15 +42,15 @@ Each program takes time, so the script ends at once on most hosts, which have no
 
 @frozen
 class BackupUnit:
-    """The backup timer of a host.
+    """The state of a host's systemd timer that backs up the cluster store.
 
-    - ``files`` has the text of each file that exists, by path.
-    - ``runs``: systemd starts the timer at every boot, and the timer is active now.
-    - ``failed``: the last run made no backup.
-    - ``ended``: the timer started a run, and a run ended since the boot. Both are needed, because a timer
-      with ``Persistent=`` counts its own start at a boot as a run.
-    - ``folder`` has the backups, and ``newest`` is the last one there.
-    - ``now`` is the host's own time.
+    - ``files``: the text of each of the timer's files that exists, by path.
+    - ``runs``: whether the timer is enabled and active.
+    - ``failed``: whether the last backup job failed.
+    - ``ended``: whether the timer has fired and a backup job has finished since the boot. Firing alone
+      proves nothing, because a timer with ``Persistent=`` also reports its own start at boot that way.
+    - ``folder``, ``newest``: the backup folder, and the latest backup in it.
+    - ``now``: the time on the host's clock.
     """
 
     files: Mapping[str, str] = field(default_factory=dict)

@@ -60,7 +60,7 @@ class ConsulMember:
 
 @frozen
 class RaftPeer:
-    """A server in raft's configuration. ``address`` has a port."""
+    """A Consul server in the cluster's raft configuration. ``address`` has the form ``ip:port``."""
 
     id: str
     address: str

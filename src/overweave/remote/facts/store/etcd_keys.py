@@ -47,13 +47,16 @@ class KeyDump:
 
     @property
     def tree(self) -> dict[str, bytes]:
-        """The value of each key as bytes, in the form that `KeyValue` uses."""
+        """A flat mapping of each key to its value as bytes, as the `KeyValue` store clients return it."""
         return {key: stored.value.encode() for key, stored in self.kept.items()}
 
 
 def parse_key_dump(index: int, node: Any) -> KeyDump:
-    """Parse the keys below the ``node`` of an API response; ``node`` is None if the response has none. Raises
-    `ValueError`, or a similar error, if it is malformed."""
+    """Flatten the ``node`` tree of an etcd API response into a snapshot taken at the etcd index ``index``.
+
+    A ``node`` of None gives an empty snapshot. Raises `ValueError`, or a similar error, if the tree is
+    malformed.
+    """
     return KeyDump(require_uint(index), dict(sorted(_walk_leaf_keys(node)) if node else ()))
 
 
@@ -76,6 +79,7 @@ def decode_key_dump(data: bytes) -> KeyDump:
 
 
 def _walk_leaf_keys(node: Any) -> Iterator[tuple[str, StoredKey]]:
+    """Recursively yield the path and entry of each key in an etcd node tree, leaving out directories."""
     if not node.get("dir"):
         yield _validate_key(node["key"].strip("/")), _parse_stored_key(node, "createdIndex", "modifiedIndex")
     for child in node.get("nodes") or ():

@@ -47,12 +47,14 @@ engine's own file, because the engine may not answer about networks while its st
 
 @frozen
 class OverlayConnection:
-    """The connection of a running container to an overlay.
+    """The connection of a running container to an overlay network.
 
-    - ``created`` is a time such as ``2026-11-22T02:02:44.648Z``.
-    - ``ours``: Overweave created the container.
-    - ``outside``: it has egress, which a container that is only on internal networks lacks.
-    - ``networks`` is the number of its networks.
+    - ``network``, ``endpoint``, ``sandbox``: Docker's IDs of these objects.
+    - ``anonymous``: whether the container was created without a name.
+    - ``created``: the container's creation time, such as ``2026-11-22T02:02:44.648Z``.
+    - ``ours``: whether Overweave created the container.
+    - ``outside``: whether the container has egress. It has none if all its networks are internal.
+    - ``networks``: the number of networks that the container is on.
     """
 
     host: str
@@ -148,11 +150,11 @@ def parse_overlay_connections(
     anonymous_ids: frozenset[str] = frozenset(),
     egress_gateways: frozenset[str] = frozenset(),
 ) -> Iterator[OverlayConnection]:
-    """Yield a container's connections to the given overlays.
+    """Yield a container's connections to the given overlays, from its ``docker inspect`` data ``raw``.
 
-    ``raw`` is the engine's description of the container. ``anonymous_ids`` and ``egress_gateways`` are the
-    lines from `LIST_ANONYMOUS_SCRIPT` and `LIST_EGRESS_SCRIPT`. Raises `ValueError`, or a similar error, if
-    the description is malformed.
+    ``anonymous_ids`` are the containers that were created without a name. ``egress_gateways`` are the
+    ``gateway_<sandbox ID>`` endpoint names of the containers that have egress. Raises `ValueError`, or a
+    similar error, if ``raw`` is malformed.
     """
     id_ = _require_docker_id(raw["Id"])
     labels = require_text_map(get_nested(raw, "Config", "Labels"))

@@ -241,7 +241,8 @@ def derive_driver_options(
 
 
 def _make_empty_mask(id_: str, bits: int) -> AddressMask:
-    """Return an allocation bitmap in which all ``bits`` entries are free."""
+    """Return an allocation bitmap with ``bits`` entries, all free. ``id_`` is libnetwork's name for the
+    bitmap, such as ``vxlan-id``."""
     return AddressMask(id_, bits, bits, ((0, -(-bits // WORD_BITS)),))
 
 

@@ -159,7 +159,8 @@ def extract_ids(keys: Iterable[str], prefix: str, depth: int) -> frozenset[str]:
 
 
 def _parse_network_record(key_parts: list[str], raw: Any) -> tuple[str, str, str]:
-    """Return the id, name and driver of a network."""
+    """Return a network's ID, name and driver from its JSON in the cluster store. The ID is the first of
+    ``key_parts``, the path segments of the record's key after its prefix."""
     return require_text(key_parts[0]), require_text(raw["name"]), require_text(raw["networkType"])
 
 

@@ -36,13 +36,13 @@ PROGRAM_PATH_PATTERN = re.compile(r"/[A-Za-z0-9_./+-]{1,200}")
 
 @frozen
 class StoreService:
-    """The store's service on a host.
+    """The state of the systemd service that runs Consul on a host.
 
-    - ``program`` is the path of the host's Consul, "" without one.
-    - ``unit`` is the text of the unit's file, "" without one.
-    - ``made_from`` is the digest of the settings with which the process was started, "" if none runs.
-    - ``data``: the folder for its data exists.
-    - ``replaced``: the program was replaced after the process started.
+    - ``program``: the path of the Consul binary; "" if there is none.
+    - ``unit``: the text of the unit file; "" if there is none.
+    - ``made_from``: the digest of the settings with which Consul was started; "" if it is not running.
+    - ``data``: whether Consul's data folder exists.
+    - ``replaced``: whether the binary was replaced after the running process started.
     """
 
     program: str = ""

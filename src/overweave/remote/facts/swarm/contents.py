@@ -43,8 +43,8 @@ class ContainerAttachment:
     """A standalone container's attachment to a swarm network, as the managers list it. All fields but
     ``address`` are IDs.
 
-    Managers also keep the attachments of a node that is down, so the network can't be removed before that
-    node is.
+    Managers keep the attachments of a node that is down. These block the network's removal until the node
+    is removed.
     """
 
     container: str

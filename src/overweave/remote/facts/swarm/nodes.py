@@ -29,13 +29,18 @@ REACHABLE = "reachable"
 
 @frozen
 class SwarmMembership:
-    """An engine's place in a swarm.
+    """A Docker engine's swarm membership, as ``docker info`` reports it.
 
-    - ``state`` is the engine's own word: inactive, pending, active, error or locked. ``error`` is the reason.
-    - ``address`` is the one that it advertises.
-    - ``remotes`` are the managers that it knows, each as ``address:port``.
-    - ``cluster`` is the id of the swarm, and ``port`` the UDP port of its VXLAN, 0 for the usual one.
-      ``pools`` are as in `Cluster`. Only a manager knows them.
+    - ``state``: inactive, pending, active, error or locked.
+    - ``error``: the engine's swarm error message, if any.
+    - ``node``, ``address``: the engine's node ID and advertised address.
+    - ``remotes``: the managers that the engine knows, each as ``address:port``.
+
+    Only a manager reports these fields:
+
+    - ``cluster``: the swarm's ID.
+    - ``port``: the UDP port for VXLAN; 0 for the default.
+    - ``pools``: the address ranges from which new networks get their subnets.
     """
 
     state: str = INACTIVE
@@ -67,13 +72,14 @@ class SwarmMembership:
 
 @frozen
 class Node:
-    """A node as a manager lists it.
+    """A swarm node, as a manager lists it.
 
-    - ``state`` is ready, down, unknown or disconnected.
-    - ``manager`` is reachable, unreachable or unknown, and "" for a worker.
-    - ``authority`` is the CA that issued its certificate, and the one that it trusts, in the form of
-      `Cluster`. Engines before 17.06 don't report it.
-    - ``address`` is the one from which it calls the managers. A manager is called at its ``raft_address``.
+    - ``state``: ready, down, unknown or disconnected.
+    - ``manager``: a manager's status (reachable, unreachable or unknown); "" for a worker.
+    - ``authority``: the node's trust root and its certificate's issuer key, for comparison with
+      `Cluster.authority`. Engines before 17.06 don't report them.
+    - ``address``: the address from which the node connects to the managers.
+    - ``raft_address``: the address at which the node listens if it is a manager.
     """
 
     id: str
@@ -97,15 +103,15 @@ class Node:
 
 @frozen
 class Cluster:
-    """The swarm itself.
+    """The swarm-wide settings, from ``GET /swarm``.
 
-    - ``authority`` is the CA whose certificates all nodes should have.
-    - ``rotating``: the nodes are getting certificates of a new CA. The swarm reports that one when all
-      have them.
-    - ``external`` is the URL of a CA outside the swarm, "" if the managers issue the certificates.
-    - ``autolock``: managers wait for a key when they start.
-    - ``pools`` are the ranges from which new networks get their subnets. Before 18.09, it reports none.
-    - ``spec`` belongs to ``version``.
+    - ``spec``, ``version``: the swarm's raw specification, and the version at which it was read.
+    - ``authority``: the identity of the CA that should have issued every node's certificate.
+    - ``rotating``: whether a CA rotation is under way. ``authority`` stays the old CA until all nodes have
+      new certificates.
+    - ``external``: the URL of an external CA; "" if the managers issue the certificates.
+    - ``autolock``: whether managers wait for an unlock key when they start.
+    - ``pools``: the address ranges from which new networks get their subnets; empty before Docker 18.09.
     """
 
     version: int = 0
@@ -162,7 +168,8 @@ def parse_membership(info: Mapping[str, Json]) -> SwarmMembership:
 
 
 def fetch_membership(engine: EngineReader) -> SwarmMembership:
-    """Ask an engine about its place in a swarm. Raises `EngineError`, also if its answer makes no sense."""
+    """Ask a Docker engine for its swarm state and role. Raises `EngineError` if the request fails or the
+    answer is malformed."""
     info = engine.info()
     with translate_parse_errors("the engine's answer about its swarm can't be read", "`docker info`"):
         return parse_membership(info)

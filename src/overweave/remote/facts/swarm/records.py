@@ -84,11 +84,11 @@ def _parse_balancer_endpoints(answer: Json, network_id: str, locator: str) -> li
 
 
 def records(facts: FleetFacts, endpoints: tuple[EndpointRecord, ...] = ()) -> Records | None:
-    """Return a swarm's ready nodes and overlays as `Records`, the structure that also describes a cluster
-    store's contents; None without a known leader.
+    """Convert a swarm's ready nodes and its overlays to `Records`, the structure that describes a cluster
+    store's contents. Return None if ``facts``, the state gathered from the hosts, shows no swarm leader.
 
-    ``endpoints`` are only those without a container, because each engine lists its containers' endpoints
-    itself.
+    ``endpoints`` are included unchanged. Pass only endpoints without a container, such as load balancers:
+    each engine lists its containers' endpoints itself.
     """
     if facts.swarm is None or not facts.swarm.leader:
         return None

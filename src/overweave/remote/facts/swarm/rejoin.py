@@ -24,10 +24,11 @@ EndpointConfigs = Mapping[str, Mapping[str, Mapping[str, Any]]]
 
 @frozen
 class RejoinRecord:
-    """The state to restore when a host rejoins its swarm.
+    """The state that a host saves before it leaves its swarm, to restore when it joins again.
 
     - ``node``: the node ID that the host had; "" if it is unknown.
-    - ``stand_in``: the ID of a worker that manages the swarm meanwhile; "" if other managers do.
+    - ``stand_in``: the ID of the worker that is promoted to manager while the host is away; "" if the
+      swarm has other managers.
     - ``seats``: the network settings of the host's containers, by container and network.
     """
 

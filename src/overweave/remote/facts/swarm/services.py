@@ -83,8 +83,11 @@ class SwarmService:
         return {task.addresses[network]: task.name for task in self.running if network in task.addresses}
 
     def format_dns_name(self, network: str) -> str:
-        """Return the DNS name that resolves on this network, whichever other networks a client shares with
-        the service."""
+        """Return the service's DNS name ``<service>.<network name>`` for the network with the ID
+        ``network``.
+
+        The suffix selects that network even if a client shares several networks with the service.
+        """
         return f"{self.name}.{self.networks[network]}"
 
 

@@ -52,10 +52,10 @@ class Disk:
 
 
 def question(root: str, *, in_containerd: bool = False) -> Question[tuple[Disk, ...]]:
-    """Build the query and the parser for the free space in the folders that the engine and Overweave write
-    to.
+    """Build the query and the parser for the free space in the folders that Docker and Overweave write to.
 
-    ``root`` is the engine's folder. It has the images, unless they are ``in_containerd``.
+    ``root`` is Docker's data root. Set ``in_containerd`` if images are kept in containerd's folder instead
+    of there.
     """
     containerd = ("containerd",) if in_containerd else ()
     return Question(
@@ -75,7 +75,8 @@ def question(root: str, *, in_containerd: bool = False) -> Question[tuple[Disk, 
 
 
 def parse_disks(results: Sequence[CommandResult]) -> tuple[Disk, ...]:
-    """Parse the free space of all paths that the host could read. The first path is that of the images."""
+    """Parse the free-space query's output into one `Disk` per path, skipping paths that the host could not
+    read. The output's first path is marked as the one that holds container images."""
     lines = results[0].stdout.split("\n")
     disks = []
     paths = zip(lines[::3], lines[1::3], lines[2::3], strict=False)

@@ -88,14 +88,15 @@ class Nic:
 
 @frozen
 class Kernel:
-    """The abilities and settings of a kernel. A setting is None if the kernel does not have it.
+    """The network features and settings of a host's kernel. A setting is None if the kernel lacks it.
 
-    - ``links`` says for each kind of link why it could not be created, "" if it could. It is empty if the
-      test did not run.
-    - ``neighbours`` is the hard limit of the neighbour table.
-    - ``bridge_filter``: br_netfilter is loaded, or can be.
-    - ``unencrypted`` says why the kernel can't encrypt packets (ESP), "" if it can.
-    - ``lacks_addrtype``: xt_addrtype, which an engine's rules of iptables need, is not installed.
+    - ``links``: by link type, the error from creating a test link, or "" on success. Empty if the test did
+      not run.
+    - ``forwards``: whether IP forwarding is on.
+    - ``neighbours``: the hard limit on the size of the neighbour table.
+    - ``bridge_filter``: whether br_netfilter is loaded or can be loaded.
+    - ``unencrypted``: the reason why the kernel can't encrypt packets with ESP; "" if it can.
+    - ``lacks_addrtype``: whether xt_addrtype, which Docker's iptables rules need, is missing.
     """
 
     links: Mapping[str, str]

@@ -23,8 +23,8 @@ class UnitState:
 
 
 def build_unit_state_query(unit_file: str) -> Query:
-    """Build the query for a unit's state. A host without ``unit_file`` prints nothing, and need not wait for
-    systemd."""
+    """Build the ``systemctl show`` query for the unit at the path ``unit_file``. If that file is missing,
+    the query skips systemctl to save time, and prints nothing."""
     return query_file(f'systemctl show "$2" -p {STATE_PROPERTIES}', unit_file, basename(unit_file))
 
 
