@@ -46,12 +46,14 @@ def render_backup_timer_files(store: Store) -> dict[str, str]:
 
 
 def needs_backup_timer(fleet: Fleet, host: str) -> bool:
-    """Return whether a host needs the timer. Only Consul is backed up, not etcd."""
+    """Return whether a host needs the systemd timer for scheduled backups: they are enabled, and it runs a
+    Consul server. There are no scheduled backups of etcd."""
     return fleet.store.backup.on and host in fleet.servers and not fleet.store.is_etcd
 
 
 def plan_backup_timer(fleet: Fleet, host: str, backup_unit: BackupUnit) -> list[Step]:
-    """Return the step that installs, updates or removes a host's timer, or none if nothing differs."""
+    """Return the step, if needed, that installs, updates or removes a host's systemd timer for store
+    backups. ``backup_unit`` is the timer's current state."""
     if needs_backup_timer(fleet, host):
         return systemd_unit.plan_unit_install(
             host, _to_installed_unit(backup_unit), render_backup_timer_files(fleet.store), INSTALL_REASON

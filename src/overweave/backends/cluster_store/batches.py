@@ -23,10 +23,11 @@ def plan_batched_restarts(
     *,
     already_restarted: list[str],
 ) -> list[Stage]:
-    """Return the plan stages that restart the Docker engines in batches, with a health check after each.
+    """Split ``engine_steps``, which restart the Docker engines, into batches of hosts, and return them as
+    plan stages with a health check after each batch.
 
-    ``already_restarted`` are store hosts whose engines restarted earlier in the plan. With only one batch
-    they share its health check; otherwise they get their own.
+    ``already_restarted`` are store hosts whose engines restarted earlier in the plan. They get a health
+    check of their own, unless they fit into one batch with all the other hosts.
     """
     hosts = list(dict.fromkeys(step.host for step in engine_steps))
     # Nobody reaches a host at its new address before its restart, so no other gate could be passed.
@@ -102,11 +103,11 @@ def build_health_gates(
 def order_engine_and_store_steps(
     host: HostFacts, restart_steps: Sequence[Step], store_steps: Sequence[Step]
 ) -> list[Step]:
-    """Return the engine's restart and the store's start in the better order.
+    """Return a host's steps for restarting Docker and for starting the store: the store first if the host
+    has other containers, and Docker first otherwise.
 
-    An engine that starts waits 60 s for its store, and then goes on without the containers on an overlay
-    (measured). So the store starts first if the host has containers. Otherwise it starts after the engine,
-    and only once.
+    A starting engine waits 60 s for its store, and then goes on without its overlay containers (measured).
+    Without containers, restarting Docker first saves starting the store twice.
     """
     return (
         [*store_steps, *restart_steps]

@@ -114,7 +114,8 @@ class ClusterStoreChecks(Checks):
         return consul.SECRETS in host.credentials.files
 
     def vnis(self, facts: FleetFacts) -> Vnis:
-        """Return the VNIs that a new store would assign. Nothing is known of those of a running store."""
+        """Return the VXLAN ids that a newly created store would assign. The result is empty if a store
+        already runs, because Docker does not show the ids in use."""
         if facts.store:
             # Engines don't show the VNIs that a store has assigned.
             return Vnis()
@@ -152,8 +153,11 @@ class ClusterStoreChecks(Checks):
         return records.gather_store_records(session, live)
 
     def reported_entries(self, live: Live, places: Places) -> Mapping[str, set[str]]:
-        """Return, by host, the IP and MAC addresses of departed containers that its engine still remembers.
-        This backend reports them itself, so the shared checks can skip them."""
+        """Return, by host, the IP and MAC addresses of departed containers that the host's Docker engine
+        still remembers.
+
+        This backend's own check reports them, so the checks common to all backends can skip them.
+        """
         from .doctor.gossip import find_outdated_peer_entries
 
         return {

@@ -20,7 +20,8 @@ def get_store_host(session: Session) -> str:
 
 
 def set_store_host(session: Session, host: str) -> None:
-    """Reach the store through this host, until facts are gathered again."""
+    """Make the session connect to the cluster store through ``host``, until the fleet's state is next
+    gathered."""
     session.remember(replace(session.found, store_at=host))
 
 

@@ -71,7 +71,7 @@ class StorePlanner(StoreDeployContext):
 
     @cached_property
     def engines(self) -> list[Step]:
-        """The engine restarts, and the steps that go with them, that run in batches."""
+        """All hosts' steps for the phase that restarts the Docker engines in batches."""
         return [step for host in self.hosts for step in host.engine]
 
     @property
@@ -87,13 +87,13 @@ class StorePlanner(StoreDeployContext):
 
     @property
     def one_server_stops(self) -> bool:
-        """Whether exactly one store server is handled outside the rolling restarts. Its own steps then
-        include the wait for a leader, which needs no separate stage."""
+        """Whether `servers_stopping_together` is a single host. If so, the wait for a store leader follows
+        that host's configuration steps, and needs no plan stage of its own."""
         return len(self.servers_stopping_together) == 1
 
     @property
     def store_hosts_down(self) -> list[str]:
-        """Hosts of the store whose engines are down, so that nobody knows if the store exists."""
+        """The hosts that should run Consul or etcd, but can't be checked for it because Docker is down."""
         return [
             n for n in self.fleet.agents if not store_agent.can_inspect_agent(self.fleet, self.facts.hosts[n])
         ]
@@ -151,7 +151,8 @@ def pull_images(planner: StorePlanner) -> Stage:
 def configure_hosts_and_start_store(planner: StorePlanner) -> Stage:
     """Plan writing all hosts' configuration files and starting the store.
 
-    The engines of its servers restart first, if all of them may stop at once.
+    If all store servers may stop at once, this includes the Docker restarts on their hosts that need not
+    wait for the store.
     """
     steps = planner.configuration_steps
     if planner.one_server_stops:
@@ -215,10 +216,11 @@ def join_gossip(planner: StorePlanner) -> Stage:
 
 
 def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
-    """Plan restarting the engines whose idle anchor container was on the removed network.
+    """Plan restarting Docker on the hosts that were on an overlay which this plan removes.
 
-    Each of them has a stuck thread now (see `anchor`), and would sometimes fail to reach the store while the
-    new network is created.
+    When a host's last container leaves an overlay, an engine thread stays stuck in the overlay's namespace
+    (see the `anchor` module). The engine would then sometimes fail to reach the store while the new
+    network is created.
     """
     if not planner.removals:
         return
@@ -296,7 +298,10 @@ PHASES_WHILE_STORE_IS_DOWN = (start_engines_of_store,)
 
 
 def plan_store_deployment(facts: FleetFacts, batch: Batch = ALL_AT_ONCE) -> Plan:
-    """Plan the deployment of an overlay with a cluster store. While engines of the store's hosts are down,
-    plan only their start."""
+    """Plan the deployment of an overlay with a cluster store. ``batch`` limits how many Docker engines
+    restart at once.
+
+    If Docker is down on hosts that need it to run the store, the plan only starts Docker there.
+    """
     planner = StorePlanner(facts, batch)
     return make_plan_of(PHASES_WHILE_STORE_IS_DOWN if planner.store_hosts_down else PHASES, planner)

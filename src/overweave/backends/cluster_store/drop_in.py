@@ -8,8 +8,11 @@ from overweave.remote.steps import RemoveFile, WriteFile
 
 
 def plan_drop_in_write(host: HostFacts, unit: DockerUnit, why: str, content: str) -> WriteFile:
-    """Return the step that writes the engine's drop-in. A drop-in at an earlier version's path is removed,
-    since users' drop-ins may override it."""
+    """Return the step that writes ``content`` to Overweave's systemd drop-in for docker.service.
+
+    The step also removes a drop-in at the path that earlier Overweave versions used, where users' drop-ins
+    could override it.
+    """
     former = FORMER_DROP_IN if unit.drop_ins == (FORMER_DROP_IN,) else ""
     return WriteFile(
         host.name, why, DROP_IN, content, unit.drop_in, new_folder=not host.drop_in_folder, replaces=former

@@ -57,8 +57,13 @@ def gather_cluster_facts(session: Session, hosts: Mapping[str, HostFacts]) -> Fl
 
 
 def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
-    """Add the slower facts: hosts whose ports can't be reached, an external store's state, Consul's versions,
-    and what hosts know of overlays that the store has lost."""
+    """Return ``facts`` extended by what is slow to query:
+
+    - the hosts whose local ports can't be reached
+    - the state of an external store
+    - the installed Consul versions
+    - the hosts' local state of overlays that the store has lost
+    """
     facts = replace(facts, closed=_find_unreachable_port_hosts(session))
     if session.fleet.store.external:
         facts = replace(facts, external=_gather_external_store_views(session, skipped_hosts=facts.closed))

@@ -75,7 +75,12 @@ def plan_engine_configuration(
     *,
     store_is_new: bool,
 ) -> tuple[list[Step], list[Step]]:
-    """Return the steps that write the engine's files, and those that restart it if it needs that."""
+    """Return two lists of steps for a host: those that write ``wanted_flags`` to Docker's systemd drop-in,
+    and those that restart Docker if needed.
+
+    ``certificate`` is the TLS certificate that Docker should present to the store. ``store_is_new`` forces
+    a restart, so that Docker forgets what it knew of a lost store.
+    """
     assert isinstance(host.unit, DockerUnit)
     files = record_first_state(host)
     content = render_template(
@@ -196,8 +201,11 @@ def plan_certificate_write(fleet: Fleet, host: HostFacts, wanted: Secret | None)
 
 
 def plan_credential_writes(facts: FleetFacts, host: HostFacts, certificate: Secret | None) -> list[Step]:
-    """Return the steps that write the tokens and keys for a host's engine and its part of the store, and
-    remove those that it should not have."""
+    """Return the steps that write the tokens and keys which Docker and the store need on a host, and
+    remove unneeded credential files.
+
+    ``certificate`` is the host's TLS certificate; only its fingerprint is written here.
+    """
     fleet = facts.fleet
     if facts.credentials is None and not fleet.store.is_etcd:
         return []

@@ -48,8 +48,8 @@ class StoreDeployContext(Planner):
         """Whether the store has several servers and is live, so that only a minority of them may stop at
         once.
 
-        A store without its access control restarts all servers at once: servers with the gossip key and
-        servers without it would not find each other.
+        It is False while the store's access control is not set up yet. All servers must then restart
+        together, because those with the new gossip key would not find those without it.
         """
         store = self.facts.led_store
         return len(self.fleet.servers) > 1 and store is not None and store.admits
@@ -207,7 +207,10 @@ def _plan_quorum_wait(context: StoreDeployContext, name: str, store_steps: Seque
 
 
 def _needs_leader_to_start(fleet: Fleet, host: HostFacts) -> bool:
-    """Return whether the engine would hang until the store answers: because of its containers on an overlay,
-    or of etcd servers that don't run yet (46 s, measured)."""
+    """Return whether the host's Docker would hang at startup until the store answers.
+
+    That happens if it may have overlay containers to restore, or if it is given several etcd servers that
+    don't run yet (46 s, measured).
+    """
     waits_for_store = host.uses_store and cluster_host.has_non_store_containers(host)
     return waits_for_store or (fleet.store.is_etcd and len(fleet.servers) > 1)

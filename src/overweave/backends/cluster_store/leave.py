@@ -58,7 +58,8 @@ MAC_PATTERN = re.compile("[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 def plan_host_removal(
     live: Live, name: str, address: str, membership: StoreMembership, store_host: str
 ) -> Plan:
-    """Plan restoring a reachable host, and deleting its entries from the store and the other hosts.
+    """Plan removing the reachable host ``name`` from the fleet: undo its deployment, and delete its
+    entries from the store and the other hosts.
 
     ``live`` is the observed state of all hosts, including this one. ``address`` is what its engine
     advertises. ``store_host`` is a remaining host that runs the store.
@@ -131,8 +132,8 @@ class LeavingHost:
     def restore_steps(self) -> list[Step]:
         """The steps that remove the store and Docker's cluster flags from the host.
 
-        The engine's restart also starts containers without a restart policy again, and needs no rollback,
-        since the host leaves.
+        After Docker's restart, containers that were running are started again, even without a restart
+        policy. The restart needs no rollback, since the host is leaving.
         """
         steps = plan_host_restore(self.host)
         return [replace(step, same=True) if isinstance(step, RestartEngine) else step for step in steps]
@@ -234,8 +235,8 @@ def remove_registration(traces: HostTraces) -> Stage:
 def announce_removed_endpoints(traces: HostTraces) -> Stage:
     """Plan telling the other engines by gossip that the departed host's containers are gone.
 
-    An engine that leaves announces that of its own containers, but not the endpoints that other hosts remove
-    for it.
+    An engine announces only its own containers' removal. Nobody would announce the endpoints that other
+    hosts delete on its behalf.
     """
     removed_endpoints = list_endpoints_to_announce(traces)
     steps = (
@@ -325,10 +326,11 @@ def plan_boot_peer_update(live: Live) -> Stage:
 
 
 def plan_dead_server_removal(live: Live, address: str) -> Plan:
-    """Plan to remove a dead server from the other hosts' store settings, and to let another host take its
-    place if there is one.
+    """Plan to drop the dead Consul server at ``address`` from the remaining hosts' settings, and to start
+    a replacement if a host is available. The plan is empty if no host lists that server.
 
-    The plan is empty if no host lists the server. See `obstacles.check_only_settings_change`.
+    This is a full deployment plan, so check it for side effects with
+    `obstacles.check_only_settings_change`.
     """
     fleet = live.fleet
     server_lists = [consul.parse_server_addresses(host.store_config) for host in live.facts.hosts.values()]

@@ -15,10 +15,10 @@ from . import store_agent
 
 
 def find_unrecorded_attachments(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
-    """Return, by host, the attachments of running containers whose overlay or endpoint has no record in the
-    store. The result is empty while the store does not answer.
+    """Return, by host, the attachments of running containers whose overlay or endpoint has no record in
+    the store. The result is empty while the store does not answer.
 
-    An engine lists its own networks, and those that the store has.
+    A network that the store lacks but Docker still lists does not count: it is local, or in another store.
     """
     networks, endpoints = get_recorded_ids(facts)
     if networks is None or endpoints is None:

@@ -67,8 +67,11 @@ def check_no_unnamed_engines(live: Live, name: str, address: str) -> list[Refuse
 
 
 def check_server_not_moved(live: Live, name: str, address: str) -> list[Refused]:
-    """Return a refusal if the dead machine, whose replacement has another address, ran a store server: the
-    other servers know it by its address. ``live`` describes the other hosts."""
+    """Return a refusal if the dead host ``name``, formerly at ``address``, ran a Consul server.
+
+    Use this when the replacement machine has a new address, because the other servers know the server by
+    the old one. ``live`` describes the remaining hosts.
+    """
     if not any(
         address in consul.parse_server_addresses(host.store_config) for host in live.facts.hosts.values()
     ):
@@ -130,7 +133,8 @@ def check_not_etcd_server(live: Live, name: str, address: str) -> list[Refused]:
 
 
 def check_only_settings_change(plan: Plan) -> list[Refused]:
-    """Return a refusal for each step that would do more to another host than change its store settings."""
+    """Return a refusal for each step of ``plan`` that restarts Docker, or creates or removes a network.
+    Removing a host may change only the store's settings on the remaining hosts."""
     return [
         Refused(
             f"this would change another host: {s} ({s.why})", host=s.host, hint=overlay_plan.DEPLOY_FLEET_HINT

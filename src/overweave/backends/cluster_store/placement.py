@@ -15,7 +15,8 @@ from overweave.remote.stores import consul, etcd
 
 
 def list_configured_servers(host: HostFacts) -> tuple[str, ...]:
-    """Return the addresses of the store's servers from a host's files, so its engine may be down."""
+    """Return the addresses of the store's servers according to a host's configuration files. This works
+    even while Docker is down."""
     if addresses := etcd.parse_server_addresses(host.drop_in):
         return addresses
     match = re.search(r"--cluster-store=consul://([0-9.]+):", host.drop_in)
@@ -32,8 +33,11 @@ def collect_server_addresses(facts: FleetFacts) -> set[str]:
 
 
 def detect_store_kind(host: HostFacts) -> str:
-    """Return the kind of store that an engine uses, or will use after its next start; "" for none. An unknown
-    kind counts as Consul, and preflight reports the flags."""
+    """Return which store, Consul or etcd, the host's Docker uses or will use after its next start; "" for
+    none.
+
+    Any other ``--cluster-store`` counts as Consul here, and is left for the preflight checks to report.
+    """
     unit = host.unit
     if not isinstance(unit, DockerUnit) or not unit.will_use_store:
         return ""
@@ -43,9 +47,9 @@ def detect_store_kind(host: HostFacts) -> str:
 def mark_servers(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fleet:
     """Return the fleet with ``store`` set on each host that is to run a Consul or etcd server.
 
-    These are the hosts that the inventory marks, else the hosts that run a server now. The files on the hosts
-    say which: the order of ``-H`` must not move a store with all its networks. Other hosts are added only if
-    the inventory wants more servers.
+    These are the hosts that the inventory marks, or else the current servers according to the hosts'
+    files. So reordering the hosts on the command line never moves a store and its networks. Further hosts
+    are marked only to reach the wanted number of servers.
     """
     if fleet.store.external:
         return fleet

@@ -77,8 +77,12 @@ GIVE_ADDRESS_HINT = "give the address that the host had: --address ADDRESS"
 def find_foreign_engines(
     live: Live, members: Sequence[ConsulMember], host_names: Collection[str]
 ) -> dict[str, frozenset[str]]:
-    """Return the addresses and names of engines outside the hosts ``host_names``, as the store, the gossip
-    pools and those hosts know them."""
+    """Map the address of each Docker engine outside the hosts ``host_names`` to the names by which it is
+    known.
+
+    The sources are the store's records, Docker's gossip, Consul's ``members``, and the files on those
+    hosts.
+    """
     names_at: dict[str, set[str]] = {}
 
     def add_engine(address: str, name: str = "") -> None:

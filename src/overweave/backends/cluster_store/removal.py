@@ -110,12 +110,16 @@ class ClusterRemoval(Removal):
         return check_store_only_containers(facts, plan, lambda name: session.hosts[name].engine)
 
     def begin_destroy(self, session: Session) -> None:
-        """Do nothing before a teardown: the note that the network passed its connectivity test is deleted
-        with the store."""
+        """Do nothing. This backend need not delete the saved connectivity test result before a teardown,
+        because that result is in the store and is deleted with it."""
 
     def absent(self, facts: FleetFacts) -> dict[str, int]:
-        """Return where to probe for hosts that may be missing from the command: the address of every
-        registered engine and store server, each with a port. It is empty for an external store."""
+        """Map the address of every registered Docker engine and store server to a port that shows whether
+        it is alive.
+
+        This serves to find hosts that were not given to the command. The result is empty for an external
+        store.
+        """
         if facts.fleet.store.external:
             return {}
         engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
@@ -155,7 +159,8 @@ def _list_other_hosts(session: Session, name: str) -> list[str]:
 def _find_dead_host_address(
     session: Session, live: Live, membership: StoreMembership, name: str, host: Host | None, address: str
 ) -> str:
-    """Return the address that the dead host had, or "" if it is unknown."""
+    """Return the address that the dead host ``name`` advertised, or "" if it is unknown. ``host`` is its
+    inventory entry and ``address`` the address given by the user, if any."""
     is_replaced = name in session.fleet.names
     foreign_engines = remaining.find_foreign_engines(
         live, membership.members, _list_other_hosts(session, name)
@@ -172,7 +177,8 @@ def _require_forgettable(live: Live, others: Live, name: str, address: str) -> N
     """Refuse if the entries of the dead host at ``address`` can't safely be deleted from the store and the
     other hosts.
 
-    ``live`` includes the new machine if there is one; ``others`` are the hosts that stay.
+    ``others`` is the state of the remaining hosts. ``live`` also includes the machine that replaces the
+    dead host under the same ``name``, if there is one.
     """
     if owner := others.facts.host_at(address):
         raise Refused(
@@ -217,8 +223,11 @@ def _wait_until_declared_dead(session: Session, live: Live, name: str, address: 
 def check_store_only_containers(
     facts: FleetFacts, plan: Plan, get_engine: Callable[[str], EngineReader]
 ) -> list[Refused]:
-    """Return a refusal for containers that only the cluster store knows: an engine that died did not remove
-    its records. ``get_engine`` returns the engine of a host."""
+    """Return a refusal if ``plan`` removes the overlay while the store lists containers on it that none of
+    the fleet's hosts has, as after a host has died.
+
+    ``get_engine`` returns the Docker client for a host name.
+    """
     name = facts.fleet.network.name
     removed_by = next((s.host for s in plan.steps if isinstance(s, RemoveNetwork) and s.name == name), "")
     if not removed_by:

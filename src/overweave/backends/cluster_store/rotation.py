@@ -15,13 +15,11 @@ NEW_KEY_REASON = "the store's gossip gets a new key"
 
 
 def plan_gossip_key_rotation(facts: FleetFacts) -> Plan:
-    """Plan the rotation of the store's gossip key.
+    """Plan the rotation of Consul's gossip encryption key.
 
-    First all agents switch to the new key and forget the old one. Then each host's file gets it for later
-    starts.
-
-    With this order, an agent that doesn't answer stops the rotation before anything is written. After an
-    interruption the agents keep the new key by themselves, and the next run gives all another one.
+    First all running agents switch to the new key and forget the old one. Only then is it written to the
+    hosts' secrets files, so an agent that doesn't answer stops the rotation before any file changes. An
+    interruption is safe: the agents keep the new key themselves, and a rerun generates another.
 
     Raises `Refused` if the store has no leader, or no key yet.
     """

@@ -44,10 +44,9 @@ def _find_service(host: HostFacts) -> StoreAgent | None:
 
 
 def _find_container(host: HostFacts) -> StoreAgent | None:
-    """Return the store agent that runs as a container, if there is one.
+    """Return the host's Consul or etcd container as a `StoreAgent`, or None.
 
-    A container named etcd counts only if Overweave made it: to a fleet without etcd, the name means
-    nothing.
+    A container named etcd counts only if Overweave made it, because users may run an unrelated etcd.
     """
     if not isinstance(host.engine, Engine):
         return None
@@ -63,7 +62,8 @@ def _find_container(host: HostFacts) -> StoreAgent | None:
 
 
 def can_inspect_agent(fleet: Fleet, host: HostFacts) -> bool:
-    """Return whether we can see if a host has a store agent, and can run one there."""
+    """Return whether Consul or etcd can be inspected and started on the host. That needs a running Docker,
+    unless the store is installed as a systemd service."""
 
     return host.running or (not fleet.store.runs_as_container and bool(host.service.unit))
 

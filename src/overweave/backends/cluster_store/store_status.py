@@ -171,6 +171,7 @@ class StoreState:
 
 
 def summarize_consul(answers: ConsulAnswers) -> StoreState:
+    """Build the report of `fab store-status`, with its list of problems, from Consul's answers."""
     state = _build_store_state(
         answers,
         Store().title,
@@ -193,6 +194,7 @@ def summarize_consul(answers: ConsulAnswers) -> StoreState:
 
 
 def summarize_etcd(answers: EtcdAnswers) -> StoreState:
+    """Build the report of `fab store-status`, with its list of problems, from etcd's answers."""
     kept = answers.keys.kept if answers.keys else {}
     ttls = {
         key.removeprefix(NODES_PREFIX): entry.ttl
@@ -264,8 +266,8 @@ def _build_etcd_server_status(member: etcd.EtcdMember, answer: etcd.ServerState 
 
 
 def _list_consul_servers(answers: ConsulAnswers) -> tuple[ServerStatus, ...]:
-    """Return the servers in raft's configuration. Without a leader that is unknown, and the gossip lists
-    them."""
+    """Return the status of each Consul server in the Raft configuration or in Consul's gossip. Without a
+    leader, only the gossip is available."""
     by_id = {m.id: m for m in answers.members}
     rafts = {id_: agent.raft for id_, agent in answers.agents.items()}
     servers = [
@@ -304,7 +306,7 @@ def _list_engine_registrations(
 
 
 def format_gossip_state(state: str) -> str:
-    """A state of Consul's gossip as the end of a sentence: "is missing", "has failed"."""
+    """Turn a Consul member's state into a phrase for messages, such as "is missing" or "has failed"."""
     return "has failed" if state == "failed" else f"is {state}"
 
 

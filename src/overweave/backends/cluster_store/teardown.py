@@ -37,7 +37,7 @@ def plan_teardown(facts: FleetFacts, *, alone: bool = False) -> Plan:
 
 
 def remove_anchors_and_probes(facts: FleetFacts) -> Stage:
-    """Plan the removal of the idle anchor containers, and of probes left by connectivity tests."""
+    """Plan removing the idle containers that keep the hosts on the overlay, and leftover test containers."""
     probes = (step for host in facts.hosts.values() for step in remove_left_over_probes(host))
     return Stage("probes and anchors", (*remove_anchors(facts, TEARDOWN_REASON), *probes))
 
@@ -72,8 +72,8 @@ def must_keep_store(facts: FleetFacts) -> bool:
 
 
 def _store_has_other_networks(facts: FleetFacts) -> bool:
-    """Whether other networks need the store. It stays until the last of them is removed. An external store
-    always stays."""
+    """Return whether Overweave's own store holds overlays besides the fleet's network, and so must stay.
+    It is False for an external store, which is never removed anyway."""
     network_name = facts.fleet.network.name
     return not facts.fleet.store.external and any(
         network.name != network_name
@@ -83,11 +83,12 @@ def _store_has_other_networks(facts: FleetFacts) -> bool:
 
 
 def plan_host_restore(host: HostFacts, *, store_is_down: bool = False) -> list[Step]:
-    """Return the steps that remove what a deployment made on one host, except containers on networks, images,
-    and the record of the host's first state.
+    """Return the steps that remove Overweave's systemd units, the store, docker_gwbridge and Docker's
+    cluster flags from a host. Containers on networks, images and the note of the host's original state are
+    left.
 
-    With ``store_is_down``, the gateway bridge is removed last: without a store, the engine keeps the
-    endpoints of removed containers on it until it has restarted.
+    With ``store_is_down``, the bridge is removed after Docker's restart: without a store, the endpoints of
+    removed containers stay on the bridge until then.
     """
     bridge = remove_gateway_bridge(host, TEARDOWN_REASON)
     steps = [

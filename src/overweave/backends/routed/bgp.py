@@ -192,10 +192,11 @@ def plan_bgp_removal(host: HostFacts, why: str) -> Iterator[Step]:
 def add_bgp_stages(
     stages: Sequence[Stage], facts: FleetFacts, configs: Mapping[str, RoutedConfig]
 ) -> list[Stage]:
-    """Return the plan's ``stages`` with a stage that starts BGP before them, and a stage that removes
-    unwanted BGP after them.
+    """Return a deployment's ``stages``, preceded by a stage that starts BGP and followed by one that
+    removes it where it is no longer wanted. ``configs`` has each host's wanted settings.
 
-    In this order, containers go without NAT only while the routers can learn their subnets over BGP.
+    Containers that send without NAT need the routers to know their subnets. So BGP must start before NAT
+    is turned off, and stop only after NAT is back.
     """
     hosts, password = facts.hosts, _resolve_password(facts)
     start_steps = (

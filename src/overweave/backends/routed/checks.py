@@ -86,7 +86,8 @@ class RoutedChecks(Checks):
         return (RequiredPort(Port("tcp", PEER_PORT), PYTHON_PROCESS_NAMES, matters, everywhere=True),)
 
     def vnis(self, facts: FleetFacts) -> Vnis:
-        """Return the advice for a VXLAN conflict, which is to choose another port."""
+        """Return the input for the check of VXLAN id conflicts. It predicts no ids for a routed network,
+        and has only the advice to choose another UDP port."""
         return Vnis(other_port="give the network another port: `routed: {port: 8473}` in the inventory")
 
     def knows_all_members(self, facts: FleetFacts) -> bool:
@@ -103,7 +104,8 @@ class RoutedChecks(Checks):
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
     ) -> Plan:
-        """Plan the restarts of agents and BIRD that the faults call for, and that were not tried yet."""
+        """Plan the repairs that precede all others: restarting the routing agents and BIRD daemons that
+        ``faults`` call for. Restarts among ``done``, the steps already run, are not repeated."""
         from overweave.remote.steps.bgp import RunBgp
 
         remedies = (step for fault in faults for step in fault.remedies)

@@ -20,8 +20,11 @@ from .policy import resolve_wanted_rules
 
 
 def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-    """Add to each `SetPolicy` step the connections that it would cut. The hosts are queried only if the rules
-    change for some container."""
+    """Return the plan with each `SetPolicy` step annotated with the existing connections that the new
+    access policy would block.
+
+    The hosts are queried only if the rules change on a host with users' containers on the network.
+    """
     network, rules = facts.fleet.network.name, resolve_wanted_rules(facts.fleet, facts.hosts)
     config = slices.find_newest_config(facts.fleet, facts.hosts)
     hosts_in_use = [
@@ -50,15 +53,16 @@ def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan
 def _find_cut_connections(
     flows: tuple[Flow, ...], before: Mapping[str, Policy], after: Policy
 ) -> Iterator[tuple[str, BlockedConnections]]:
-    """Yield each connection that the old policy allows and the new one denies, with its host.
+    """Yield the connections that the old access policy allows and the new one, ``after``, denies. Each
+    comes with the server's host, or else the client's.
 
-    ``before`` has only the hosts whose rules change. An idle connection that an earlier policy has cut still
-    looks open.
+    ``before`` has the old policy of each host whose rules change. It is needed because an idle connection
+    still looks open even if that policy already blocks it.
     """
 
     def was_allowed(flow: Flow) -> bool:
-        """Return whether the old policy allowed the flow on all its hosts. False if the rules of one of them
-        don't change."""
+        """Return whether each host of the flow's containers gets new rules, and allowed the flow under its
+        old rules."""
         return all(
             host in before and not flow.with_policy_verdict(before[host]).denial for host in flow.hosts
         )

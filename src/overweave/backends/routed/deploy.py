@@ -76,7 +76,8 @@ def resolve_routed_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fle
 
 
 def uses_bgp(facts: FleetFacts) -> bool:
-    """Whether the inventory or a host has BGP. Only then are its modules imported."""
+    """Return whether BGP is configured in the inventory or on any host. Callers import the BGP modules
+    only if it is."""
     return any(facts.hosts[name].routed.bgp for name in facts.fleet.names)
 
 

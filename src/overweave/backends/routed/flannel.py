@@ -27,12 +27,16 @@ MAX_SUBNET_BITS = 16
 
 
 def collect_leases(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, FlannelLease]:
+    """Return the subnet lease that flannel has given each host, leaving out hosts without one."""
     return {name: lease for name in fleet.names if (lease := hosts[name].flannel.lease)}
 
 
 def is_flannel_detected(fleet: Fleet, hosts: Mapping[str, HostFacts], latest: RoutedConfig | None) -> bool:
-    """Return whether a network without an explicit mode runs on flannel. An existing network keeps its
-    mode."""
+    """Return whether to use flannel for a routed network whose mode the user has not set.
+
+    A deployed network keeps the mode in ``latest``, the newest settings on its hosts. Otherwise flannel is
+    used if it runs on any host, unless the network's bridge already exists with another address range.
+    """
     if latest:
         return latest.mode == FLANNEL
     ranges = {str(lease.whole) for lease in collect_leases(fleet, hosts).values()}
@@ -44,10 +48,11 @@ def is_flannel_detected(fleet: Fleet, hosts: Mapping[str, HostFacts], latest: Ro
 def adopt_flannel_settings(
     fleet: Fleet, hosts: Mapping[str, HostFacts], latest: RoutedConfig | None
 ) -> Fleet:
-    """Return the fleet with flannel's address range, per-host subnet size and MTU filled in.
+    """Return the fleet with flannel's address range, per-host subnet size and MTU filled in. If no host
+    has a flannel lease, range and size come from ``latest``, the newest deployed settings.
 
-    Values that the user has set are kept, for `check_preconditions` to compare. The default subnet counts as
-    unset, because `fab init` writes it into inventories.
+    A range or size that the user has set is kept, for `check_preconditions` to compare; of the MTUs, the
+    smallest wins. The default subnet counts as unset, because `fab init` writes it into inventories.
     """
     network, host_leases = fleet.network, collect_leases(fleet, hosts).values()
     shapes = Counter((lease.whole, lease.subnet.prefixlen) for lease in host_leases).most_common(1)
@@ -174,10 +179,10 @@ def _find_subnet_users(host: HostFacts, subnet: IPv4Network, network_name: str) 
 
 
 def _check_peer_routes(facts: FleetFacts) -> Iterator[Finding]:
-    """Yield an error for each host that lacks a route to a peer's subnet.
+    """Yield an error for each host that lacks a route to another host's flannel subnet.
 
-    Only flannel's VXLAN backend is checked, whose routes flanneld does not restore. Its cloud backends have
-    none on the hosts.
+    Only hosts on flannel's VXLAN backend are checked: there, flanneld does not restore lost routes.
+    Flannel's cloud backends put no routes on the hosts.
     """
     host_leases = {
         n: lease

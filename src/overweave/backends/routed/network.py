@@ -49,8 +49,8 @@ def _get_vxlan_overhead(fleet: Fleet) -> int:
 
 
 def compute_mtu_and_overhead(facts: FleetFacts) -> tuple[int, int]:
-    """Return the MTU of containers, and the bytes that it leaves for VXLAN. A new host gets the values of the
-    others."""
+    """Return the containers' MTU, and the bytes per packet reserved for VXLAN headers. If a matching
+    network exists, its values are kept, so that added hosts agree with the rest."""
     if kept := find_matching_overlay(facts):
         return compute_container_mtu(kept), compute_needed_underlay_mtu(kept) - compute_container_mtu(kept)
     return compute_mtu_option(facts, choose_new_underlay_mtu(facts)) - _get_vxlan_overhead(
@@ -65,7 +65,8 @@ def _build_driver_options(fleet: Fleet) -> dict[str, str]:
 
 
 def build_network_spec(fleet: Fleet, config: RoutedConfig, engine: Engine, overhead: int) -> dict[str, Any]:
-    """Build the body of ``POST /networks/create``."""
+    """Build the body of ``POST /networks/create`` for one host's bridge network. ``overhead``, the bytes
+    per packet reserved for VXLAN, is saved in a label."""
     pools = zip(config.slices(config.number), config.gateways(config.number), strict=True)
     gateway_options = {} if parse_docker_version(engine.version)[:1] == (27,) else UNPROTECTED_OPTIONS
     options_label = {OPTIONS_LABEL: " ".join(sorted(fleet.network.options))} if fleet.network.options else {}

@@ -61,7 +61,8 @@ def get_newest_revision(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> int:
 
 
 def _list_newest_policies(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[tuple[Rule, ...]]:
-    """List the hosts' policies of the highest revision: the most common first, and a damaged file's last."""
+    """List the distinct access policies on the hosts that have the highest revision, the most common
+    first. The deny-all policy, which stands in for a damaged file, comes last."""
     revision, agents = get_newest_revision(fleet, hosts), (hosts[name].routed for name in fleet.names)
     counts = Counter(
         agent.policy for agent in agents if agent.revision == revision and (agent.policy or revision)

@@ -74,8 +74,13 @@ def check_hosts(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_members(facts: FleetFacts) -> Iterator[Finding]:
-    """Yield problems with the assignment of subnets to hosts, with absent hosts that would miss a change, and
-    with direct routes, plus the results of earlier probes."""
+    """Check that the hosts can form the routed network. Yield:
+
+    - problems in assigning a container subnet to each host
+    - an error if member hosts left out of the command would miss a change
+    - in direct mode, obstacles to routing without VXLAN
+    - the findings that `gather_probe_findings` has collected
+    """
     if choose_advertise_addresses(facts)[1]:
         return
     planner = RoutedPlanner(facts)
@@ -93,10 +98,12 @@ def check_members(facts: FleetFacts) -> Iterator[Finding]:
 def _check_partial_change(
     planner: RoutedPlanner, latest: RoutedConfig, absent: list[RoutedMember]
 ) -> Iterator[Finding]:
-    """Yield an error if the planned change is unsafe while the ``absent`` member hosts are left out.
+    """Yield an error if it is unsafe to change the deployed settings, ``latest``, while the ``absent``
+    member hosts are left out.
 
-    Only the member list may change without them, and only with a majority of the hosts present. Any two
-    majorities share a host, which knows the subnets that the earlier run assigned.
+    Only the member list may change without them, and only with ``--skip-unreachable`` and a majority of
+    the hosts present. Any two majorities share a host, so two such runs can't assign the same subnet
+    twice.
     """
     names, wanted = abbreviate_names(member.name for member in absent), planner.shared
     fix = f"name all hosts; if one is gone: `fab remove-host {quote(absent[0].name)} --dead`"

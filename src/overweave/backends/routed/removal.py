@@ -125,7 +125,8 @@ class RoutedRemoval(Removal):
         ), dead_member.address
 
     def plan_readdress_all(self, facts: FleetFacts) -> Plan:
-        """Plan to move all hosts from the tunnel to VXLAN at their underlay addresses."""
+        """Plan switching the network from the WireGuard tunnel to VXLAN between the hosts' own addresses,
+        followed by a connectivity test. The plan is empty if no host is in tunnel mode."""
         configs, underlay = (
             slices.collect_configs(facts.fleet, facts.hosts),
             choose_underlay_addresses(facts)[0],

@@ -26,8 +26,8 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
     detached = session.each(created, lambda host: _plan_detaching(session, facts, created[host])).all()
 
     def expand_step(step: Step) -> list[Step]:
-        """Return the step, preceded by detaching containers if it removes the network, or followed by
-        reattaching them if it creates it."""
+        """Return ``step`` in a list, adding steps that detach the host's containers before a
+        `RemoveNetwork`, or reattach them after a `CreateNetwork`."""
         containers = detached.get(step.host, [])
         if isinstance(step, RemoveNetwork):
             return [*containers, step]
@@ -50,10 +50,11 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
 
 
 def _plan_detaching(session: Session, facts: FleetFacts, creation: CreateNetwork) -> list[DetachContainer]:
-    """Return the steps that detach a host's user containers from the network being replaced.
+    """Return the steps that detach a host's user containers from the network that ``creation`` replaces.
+    Raises `Refused` if one could not be reattached.
 
-    Containers with fixed addresses leave last. So they return first, also in a rollback, before the engine
-    gives those addresses to others.
+    Containers with fixed addresses come last. Reattachment and rollback run in reverse order, so they get
+    their addresses back before Docker can give them to other containers.
     """
     subnets = [ip_network(pool["Subnet"]) for pool in creation.spec["IPAM"]["Config"]]
     steps = []

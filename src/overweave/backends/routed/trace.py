@@ -233,7 +233,8 @@ def _build_route_hop(source: PathEnd, target: PathEnd, config: RoutedConfig) -> 
 
 
 def _build_host_interface_hop(end: PathEnd, config: RoutedConfig) -> Hop:
-    """Return the hop for the host's own interface, or for that of its tunnel."""
+    """Return the trace's hop for the interface that carries the packet between hosts at this end of the
+    path: the host's network interface, or its WireGuard device."""
     space, link = get_host_namespace(end.side), end.side.own.link(config.device) if end.side.own else None
     kind = HopKind.UNDERLAY if config.interface else HopKind.TUNNEL
     description = f"the packet passes it {'as it is' if config.interface else 'to and from WireGuard'}"
@@ -254,8 +255,11 @@ def _build_host_interface_hop(end: PathEnd, config: RoutedConfig) -> Hop:
 def _iter_allowed_ports(
     host_policy: Policy, client: policy.ConnectionEnd, server: policy.ConnectionEnd
 ) -> Iterator[Ports]:
-    """Yield the port ranges at which the client may call the server. The verdict can only change where the
-    ports of some entry begin or end."""
+    """Yield the port ranges at which the access policy lets the client connect to the server.
+
+    Only ports at the boundaries of the rules' port ranges are evaluated, since the result is constant
+    between them.
+    """
     allows = [
         *(host_policy.list_allowed_peers(EGRESS, client.terms) or ()),
         *(host_policy.list_allowed_peers(INGRESS, server.terms) or ()),

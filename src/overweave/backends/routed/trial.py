@@ -38,9 +38,10 @@ FILTERS = {
 
 @dataclass
 class FilterTrialReport:
-    """The result of test-loading the packet filters on a host, with its nft and kernel versions.
+    """The result of test-loading the packet filters on a host, with the host's nft and kernel versions.
 
-    ``failures`` has the error of each trial that failed. It is None until the program has reported.
+    ``failures`` maps the name of each filter that did not load to its error. It is None until the host has
+    answered.
     """
 
     failures: dict[str, str] | None = None
@@ -48,7 +49,8 @@ class FilterTrialReport:
     kernel: str = ""
 
     def read(self, words: list[str], /) -> None:
-        """Parse one line of the trial program's output; a malformed line is ignored."""
+        """Fill in this report from one split output line of the program that test-loads the filters. A
+        malformed line is ignored."""
         with contextlib.suppress(ValueError, TypeError, AttributeError):
             failures, nft, kernel = load_json_text(words[-1])
             self.nft, self.kernel = to_safe_line(nft, 20), to_safe_line(kernel, 60)
@@ -56,8 +58,11 @@ class FilterTrialReport:
 
 
 def try_filters(session: Session, facts: FleetFacts, name: str) -> list[Finding]:
-    """Test-load the packet filters on a host. A host without Python is skipped: its agent reports what
-    fails."""
+    """Test whether the host ``name`` can load the packet filters that the routed network needs, and return
+    findings for the failures.
+
+    A host without Python is skipped; there, the routing agent reports such failures once it is deployed.
+    """
     fleet, host = facts.fleet, facts.hosts[name]
     if host.python.missing:
         return []

@@ -67,7 +67,8 @@ class SwarmPlanner(Planner):
 
     @cached_property
     def control(self) -> dict[str, Advertise]:
-        """Each host's address for gossip and for the managers."""
+        """Each host's address for swarm management traffic and gossip, which may differ from its VXLAN
+        address."""
         return choose_control_addresses(self.facts)
 
     @cached_property
@@ -123,7 +124,7 @@ class SwarmPlanner(Planner):
     def is_fresh_swarm(self) -> bool:
         """Whether this plan creates both the swarm and the network, on Docker 18.09 or later.
 
-        Such a swarm has nothing else in it, and supports the extra steps around its first containers.
+        Only in such an empty swarm does the plan reserve the nodes' addresses and wait for the gossip.
         """
         oldest = min(parse_docker_version(engine.version) for engine in self.facts.engines.values())
         return not self.existing_manager and self.creates_network and oldest >= FIRST_WITH_NODE_ADDRESSES
@@ -133,8 +134,8 @@ class SwarmPlanner(Planner):
         """Whether the plan reserves each node's load balancer address on the overlay before any container
         starts.
 
-        This needs room in the subnet: for a moment, a host has addresses for its node, the reservation and
-        its idle anchor container.
+        The subnet must have room, because each host briefly takes three addresses: for its load balancer,
+        for the temporary service that makes the reservation, and for Overweave's idle container.
         """
         hosts = len(self.fleet.names)
         return self.is_fresh_swarm and hosts > 1 and self.fleet.network.subnet.num_addresses > 4 * hosts
@@ -145,7 +146,8 @@ class SwarmPlanner(Planner):
         return self.is_fresh_swarm and len(self.fleet.names) > MAX_DIRECT_GOSSIP_HOSTS
 
     def existing_networks(self) -> dict[str, NetworkFact]:
-        """Return the existing networks without local ones, which `remove_local_networks` removes earlier."""
+        """Return the existing networks that have the overlay's name, by host. Host-local networks are left
+        out, because `remove_local_networks` removes them earlier."""
         return {name: n for name, n in super().existing_networks().items() if n.scope != "local"}
 
     def _will_be_manager(self, name: str) -> bool:
@@ -269,10 +271,10 @@ def remove_lost_nodes(planner: SwarmPlanner) -> Stage:
 
 
 def join_managers(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Plan the joining of the other managers: one by one, unless the swarm is new.
+    """Plan the joining of additional managers: one by one, or all at once if the swarm is new.
 
-    Each one changes the size of the quorum. The leader admits them in turn anyway (swarmkit,
-    ``raft.Node.Join``), but a swarm in use must not get a second one while the first may still fail.
+    Joining at once works because the leader admits them in turn (swarmkit, ``raft.Node.Join``). But each
+    join changes the quorum, so in a swarm that is in use, one must succeed before the next begins.
     """
     steps = tuple(step for step in planner.join_steps if step.manager)
     if planner.existing_manager:
@@ -319,7 +321,10 @@ def await_gossip(planner: SwarmPlanner) -> Iterator[Stage]:
 
 
 def spread_names(planner: SwarmPlanner) -> Iterator[Stage]:
-    """Plan to make each engine of a large new swarm learn the names of all idle anchor containers."""
+    """Plan waiting until each engine of a large new swarm knows Overweave's idle container on every host.
+
+    A container whose gossip announcement was missed is restarted, which announces it again.
+    """
     fleet = planner.fleet
     if planner.may_miss_gossip:
         anchors = {name: anchor.make_anchor_name(fleet, name) for name in fleet.names}
@@ -375,6 +380,6 @@ def plan_deployment(facts: FleetFacts) -> Plan:
 
 
 def mark_joining_managers(fleet: Fleet, plan: Plan) -> Fleet:
-    """The fleet, with the hosts marked that join as managers by this plan."""
+    """Return the fleet with ``manager`` set on each host that ``plan`` joins to the swarm as a manager."""
     joined = {step.host for step in plan.steps if isinstance(step, JoinSwarm) and step.manager}
     return add_manager_marks(fleet, joined) if joined else fleet

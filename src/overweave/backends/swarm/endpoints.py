@@ -20,8 +20,8 @@ def find_manager_ports(facts: FleetFacts) -> dict[str, int]:
 
 
 def choose_control_addresses(facts: FleetFacts) -> dict[str, Advertise]:
-    """The address of each host for the gossip and the managers. It is the one for VXLAN, unless the swarm
-    keeps the two apart (``--data-path-addr``)."""
+    """Return each host's address for swarm management traffic and gossip. It is the host's VXLAN address,
+    unless the swarm separates the two with ``--data-path-addr``."""
     data_addresses, _ = choose_advertise_addresses(facts)
     hosts = {name: facts.hosts[name] for name in data_addresses}
     nodes = {

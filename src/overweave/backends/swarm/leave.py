@@ -64,8 +64,12 @@ def plan_host_removal(live: Live, name: str, *, disconnect: bool) -> Plan:
 
 
 def plan_dead_host_removal(live: Live, name: str, address: str) -> tuple[Plan, str]:
-    """Takes a dead host off the list of nodes; also returns its address. ``live`` describes the other hosts.
-    The plan is empty if nobody knows the host. Raises `Refused`."""
+    """Plan removing a dead host's node from the swarm, and return the plan with the host's address.
+
+    ``live`` describes the other hosts. The node is found by ``address``, or by ``name`` if that is ""; the
+    plan is empty if there is none. Raises `Refused` if the node still answers, the name is ambiguous, or
+    no manager can act.
+    """
     swarm_facts = live.facts.led_swarm
     if swarm_facts is None:
         raise Refused(NO_LEADER, host=name, hint="`fab doctor` shows what is wrong with the managers")
@@ -98,7 +102,11 @@ def plan_dead_host_removal(live: Live, name: str, address: str) -> tuple[Plan, s
 
 @frozen
 class DeadNode:
-    """A host that is gone for good. ``manager``: the host that removes its node."""
+    """The input for removing a permanently lost host from the swarm.
+
+    - ``manager``: the host that removes the node.
+    - ``succession``: the worker, if any, that becomes a manager in its place.
+    """
 
     name: str
     node: Node
@@ -271,8 +279,8 @@ def _find_host_node(live: Live, name: str) -> Node | None:
 
 
 def _find_node(swarm_facts: SwarmFacts, name: str, address: str) -> Node | None:
-    """Finds a node by its address, or by its name if the address is unknown. Prefers one that does not
-    answer."""
+    """Return the swarm node at ``address`` or, if that is "", the node called ``name``; None if there is
+    none. Among several matches, a node that is not ready wins."""
     nodes = swarm_facts.nodes.values()
     matching = [n for n in nodes if (n.address == address if address else name in (n.name, n.address))]
     # A rebuilt machine has the address and the name of the dead one.

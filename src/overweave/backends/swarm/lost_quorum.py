@@ -41,8 +41,8 @@ class Planned:
 
 
 def wanted(fleet: Fleet) -> Fleet:
-    """Return the fleet with an explicit number of managers: the inventory's, or that of a new fleet of its
-    size."""
+    """Return the fleet with ``swarm.managers`` set to the number of managers that it should have: the
+    inventory's number, or else the default for this many hosts."""
     marked_count = sum(host.manager for host in fleet.hosts)
     managers = fleet.swarm.managers or marked_count or choose_server_count(len(fleet.hosts))
     return replace(fleet, swarm=replace(fleet.swarm, managers=managers))
@@ -88,8 +88,11 @@ def proven(session: Session, host: str, *, again: bool) -> Matrix:
 
 
 def find_surviving_managers(facts: FleetFacts) -> dict[str, str]:
-    """Return the addresses of the hosts whose engines run and are managers. A manager that restarts while
-    there is no leader no longer calls itself one, but still lists itself among the managers."""
+    """Return the address of each running swarm manager, by host name.
+
+    This includes managers that restarted while there was no leader: Docker no longer reports the manager
+    role for them, but still has their address in its list of managers.
+    """
     managers, workers = {}, _find_worker_addresses(facts)
     for name in facts.fleet.names:
         member = facts.hosts[name].member
@@ -100,8 +103,11 @@ def find_surviving_managers(facts: FleetFacts) -> dict[str, str]:
 
 
 def _find_worker_addresses(facts: FleetFacts) -> set[str]:
-    """The addresses of hosts with a worker's certificate. One that was demoted just as the quorum was lost
-    may still be listed as a manager, but never votes again."""
+    """Return the addresses of the hosts whose swarm certificate has the worker role.
+
+    The certificate decides because a host demoted just as the quorum was lost may still be listed as a
+    manager, though it never votes again.
+    """
     hosts = facts.hosts.values()
     return {h.member.address for h in hosts if h.node_certificate and not h.node_certificate.manager}
 
@@ -201,14 +207,15 @@ def _check_missing_managers(
 
 
 def plan_recovery(facts: FleetFacts, host: str) -> Plan:
-    """Plan that ``host`` takes the swarm over.
+    """Plan recovering a swarm's lost quorum by making ``host`` its only manager.
 
-    The host becomes the only manager. The other remaining managers become workers by themselves, and their
-    containers keep running (measured).
+    The other surviving managers become workers by themselves, and their containers keep running
+    (measured).
 
-    The host's own engine restarts its gossip under another name and does not announce the containers that
-    already ran. The other hosts lose their names and FDB entries until this engine restarts (measured on
-    20.10.5; moby#36860). An engine that came up without a leader has no running containers.
+    Docker on ``host`` is then restarted. The recovery gives it a new gossip name without announcing its
+    running containers, so the other hosts lose those containers' names and FDB entries until a restart
+    (measured on 20.10.5; moby#36860). An engine that started without a leader has no such containers, and
+    is not restarted.
     """
     restart_stages = plan_engine_restart(facts, host) if facts.hosts[host].member.active else ()
     why, certificate = "too few managers are left for a quorum", facts.hosts[host].node_certificate
@@ -245,7 +252,7 @@ def plan_dead_node_removal(facts: FleetFacts, gone: Collection[str]) -> Plan:
 
 
 def _has_majority(swarm: SwarmFacts) -> bool:
-    """Whether a majority of the managers is reachable. A leader takes a while to notice that it has lost
-    it."""
+    """Return whether most of the managers are reachable. Having a leader does not prove that, because a
+    leader takes a while to notice a lost quorum."""
     managers = [node.manager for node in swarm.nodes.values() if node.manager]
     return managers.count(REACHABLE) > len(managers) // 2

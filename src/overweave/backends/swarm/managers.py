@@ -149,12 +149,11 @@ class ManagerSuccessor:
 
 
 def choose_successor(facts: FleetFacts, leaving: Node | None, name: str) -> ManagerSuccessor:
-    """Choose the worker that replaces a leaving manager, if the swarm needs one.
+    """Choose the worker to promote when the manager ``leaving``, on the host ``name``, is removed.
 
-    ``name`` is the host of the node that is ``leaving``.
-
-    An even number of managers tolerates no more failures than one fewer, so it needs no successor. That also
-    keeps a run that was interrupted after the promotion from promoting a second worker.
+    No worker is chosen if the inventory's number of managers remains or, without such a setting, if an odd
+    number remains: one more would tolerate no more failures. So a rerun after an interruption does not
+    promote a second worker.
     """
     if facts.swarm is None or leaving is None or not leaving.manager:
         return ManagerSuccessor()

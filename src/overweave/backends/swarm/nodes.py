@@ -80,9 +80,11 @@ def _has_host_name_and_address(node: Node, host: HostFacts) -> bool:
 
 
 def find_drained_hosts(facts: FleetFacts) -> dict[str, str]:
-    """Return "drain" or "pause" for each host with that availability and no container using the overlay.
+    """Return the hosts that a deployment can skip, each with its node's availability, "drain" or "pause".
+    Many swarms keep their managers drained.
 
-    Many swarms keep their managers drained. The result is empty if fewer than two other hosts would remain.
+    Hosts with containers that use the overlay don't count. The result is empty if skipping would leave
+    fewer than two hosts.
     """
     network = facts.fleet.network.name
     availabilities = {}

@@ -76,8 +76,8 @@ def plan_rejoin(facts: FleetFacts, name: str, record: RejoinRecord, why: str = R
 
 
 def simulate_host_left(facts: FleetFacts, name: str, state: str = "pending") -> FleetFacts:
-    """Return the facts as if the host had left and were just joining, so that it gets the address that a new
-    host would."""
+    """Return a copy of ``facts`` in which the host ``name`` has no swarm node, and has the local swarm
+    state ``state``. Planning with that copy chooses its address as for a new host."""
     host = facts.hosts[name]
     assert isinstance(host.engine, Engine)
     departed_host = replace(host, engine=replace(host.engine, member=SwarmMembership(state)))
@@ -95,7 +95,8 @@ def make_rejoin_record(facts: FleetFacts, name: str, attachments: EndpointConfig
     """Build the record of the node's role, labels and container attachments, from which a rejoin restores
     them.
 
-    Raises `Refused` unless the swarm keeps its leader without the host, and takes its containers back.
+    Raises `Refused` if the host is no node or is a clone, if the swarm would have no leader without it, or
+    if its containers could not be reconnected.
     """
     node = facts.node(name)
     if node is None or facts.swarm is None:

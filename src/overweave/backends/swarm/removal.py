@@ -103,8 +103,8 @@ class SwarmRemoval(Removal):
     def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
         """Plan the teardown of an overlay of which some hosts are dead.
 
-        If the majority of managers is dead, the first plan only gives the swarm a leader: before that, nobody
-        knows what users have in it.
+        If the swarm has lost its quorum but a manager survives, the plan only recovers the quorum, and the
+        caller must plan again. Without a leader, the users' resources in the swarm can't be listed.
         """
         if list_locked_managers(facts) or start_engines(facts):
             return dead.teardown(facts)

@@ -28,8 +28,11 @@ REJOIN_COST = (
 
 
 def plan_address_change(session: Session, facts: FleetFacts, name: str) -> Plan:
-    """Plan the host's rejoin with its new address. If the swarm already knows it by that address, only the
-    monitors are updated, where needed. Raises `Refused`."""
+    """Plan that the host ``name`` leaves the swarm and rejoins with its new address.
+
+    If the swarm already has that address, the plan only updates the addresses in the settings of
+    Overweave's monitoring service. Raises `Refused` if the host could not rejoin.
+    """
     if not facts.fleet.in_swarm:
         raise Refused(
             "these hosts are not in a swarm",

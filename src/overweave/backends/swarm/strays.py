@@ -87,10 +87,10 @@ def _explain_cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
 
 
 def find_clones(facts: FleetFacts) -> dict[str, str]:
-    """Map each host that shares another host's swarm node id to that original host.
+    """Map each cloned host to its original. Clones are recognized by sharing a swarm node id.
 
-    The original is the host that has the node's address, or else the host whose name is in the name of its
-    idle anchor container.
+    The original is the host that has the node's address, or else the host after which Overweave's idle
+    container, copied with the disk, is named.
     """
 
     def rank_as_original(name: str) -> tuple[bool, bool]:
@@ -115,9 +115,11 @@ def describe_clone(original: str) -> str:
 def recover_attachments(
     facts: FleetFacts, swarm: SwarmFacts, engine: Engine, record: Node
 ) -> EndpointConfigs:
-    """Return, by container, the networks and addresses that it lost when its engine left the swarm.
+    """Return, by container name, the networks and addresses that running containers lost when ``engine``
+    left the swarm.
 
-    The managers keep them for a day with the stale node, ``record``. Aliases can't be recovered.
+    The managers keep this data for a day under the host's stale node, ``record``. Network aliases can't be
+    recovered.
     """
     networks = {network.id: network.name for host in facts.hosts.values() for network in host.networks}
     users = {

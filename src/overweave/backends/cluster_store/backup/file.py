@@ -18,8 +18,8 @@ BACKUP_FILE_MODE = 0o600
 
 
 def check_backup_writable(path: Path, *, replace: bool = False) -> None:
-    """Check that a backup can be written to this path, and raise `UsageError` if not. Only another backup may
-    be replaced."""
+    """Check that a backup can be written to ``path``, and raise `UsageError` if not. An existing file is
+    accepted only with ``replace``, and only if it is a backup itself."""
     if path.exists() or path.is_symlink():
         try:
             read_backup(path)
@@ -69,8 +69,8 @@ def read_backup(path: Path) -> Backup:
 
 
 def write_automatic_backup(backup: Backup, before: str = "restore") -> Path:
-    """Write a backup to a new file in the state folder (`make_automatic_backup_path`), and return the file's
-    path."""
+    """Write a backup to a new file in Overweave's state folder, and return the file's path. ``before``
+    names the change that the backup precedes, such as "upgrade"."""
     path = make_automatic_backup_path(backup.about.made, before=before)
     write_backup(path, backup)
     return path

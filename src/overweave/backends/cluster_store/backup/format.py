@@ -90,7 +90,7 @@ class BackupMetadata:
 
     @property
     def summary(self) -> str:
-        """The date and the networks, in a few words."""
+        """The phrase "of DATE with NETWORKS", which follows the word "backup" in messages."""
         networks = ", ".join(network.name for network in self.networks) or "no network"
         return f"of {format_timestamp(self.made, ' ')} with {networks}"
 
@@ -112,7 +112,7 @@ class Backup:
 
     @property
     def keys(self) -> KeyDump:
-        """The keys of an etcd. Raises `UsageError` for a backup of Consul."""
+        """The keys and values in a backup of etcd. Raises `UsageError` for a backup of Consul."""
         return etcd_keys.decode_key_dump(self.snapshot)
 
 
@@ -164,10 +164,10 @@ def _build_metadata(records: Records, index: int, **fields: Any) -> BackupMetada
 
 
 def build_backup_from_snapshot(snapshot_data: bytes, consul: str = "") -> Backup:
-    """Build a backup from a bare Consul snapshot, such as the hosts keep. Its metadata is read out of the
-    snapshot.
+    """Wrap a bare Consul snapshot, such as a host's scheduled backup, in a `Backup` with metadata read
+    from the snapshot.
 
-    ``consul`` is the version that made it, or "" if unknown. Raises `UsageError` if the snapshot is
+    ``consul`` is the Consul version that made it, or "" if unknown. Raises `UsageError` if the snapshot is
     incomplete.
     """
     checked = snapshot.verify_snapshot(io.BytesIO(snapshot_data))

@@ -82,11 +82,11 @@ def restore_backup(
     save_backup: Callable[[Backup], Path],
     show_repair_plan: Callable[[Checkup, Plan], None],
 ) -> RestoreResult:
-    """Apply a restore plan, repair the records of containers that joined or left since the backup, and test
-    connectivity. Repairs that would stop something are not made.
+    """Apply a plan that restores the cluster store, repair the entries of containers that joined or left
+    since the backup, and test connectivity. Repairs that would cause downtime are not made.
 
-    ``save_backup`` saves a backup of the current store and returns its path. ``show_repair_plan`` is passed
-    on to doctor's repair.
+    ``save_backup`` first saves a backup of the current store, if that has a leader, and returns its path.
+    ``show_repair_plan`` displays each repair plan.
     """
     done, before = apply_after_backup(
         session, plan, save_backup if make_store_client(session).leader() else None
@@ -105,7 +105,8 @@ def restore_backup(
 
 
 def _refuse_disruptive_repairs(plan: Plan) -> bool:
-    """Raise `UsageError` instead of confirming repairs that would briefly stop something."""
+    """Always raise `UsageError`. This is the confirmation callback for repairs that would cause brief
+    downtime, which a restore must not make."""
     raise UsageError(
         "some repairs would briefly stop something, and are left undone", hint="run `fab repair` for them"
     )

@@ -58,7 +58,8 @@ def check_stale_endpoints(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def report_unchecked_endpoints(live: Live, places: Places) -> Iterator[Fault]:
-    """Report endpoints that could not be checked, because their engine was not asked."""
+    """Report container endpoints in the store that could not be verified, because their host is not in the
+    inventory or its Docker is down."""
     for locator, endpoints in places.unseen.items():
         where = _find_host_by_locator(locator, live) if locator else "hosts that are not in the inventory"
         count = f"{len(endpoints)} endpoint{'s' if len(endpoints) > 1 else ''}"
@@ -134,9 +135,9 @@ def _find_host_by_locator(locator: str, live: Live) -> str:
 
 
 def _find_host_without_container(name: str, live: Live) -> str:
-    """Return a host whose engine runs and has no container of this name, or "".
+    """Return a host on which to force-disconnect the stale endpoint ``name``; "" if there is none.
 
-    An engine that has such a container would disconnect it instead of the stale endpoint.
+    The host's Docker must run and have no container of that name, which it would disconnect instead.
     """
     engines = ((host, live.facts.engines.get(host)) for host in live.participating)
     return next((host for host, e in engines if e and e.running and e.container(name) is None), "")

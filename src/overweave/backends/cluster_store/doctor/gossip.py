@@ -76,12 +76,16 @@ def check_outdated_peer_entries(live: Live, places: Places) -> list[Fault]:
     findings are only informational: `forwarding.check_forwarding_entries` reports the error if traffic is
     broken.
 
-    An engine that gets an ARP request for an address without a neighbour entry asks the gossip, and files the
-    answer under the endpoint id "dummy". Two containers on one host are enough, since the engine has no
-    entries for its own containers. When the container goes, the engine removes only what it has under the
-    real id. An engine that misses the event of a container's end also keeps its entry. In both cases it
-    ignores every later container with the address on another host. Writing the kernel's entries helps only
-    until the address moves again; sending the missing event helps for good (measured on 20.10.5).
+    Such an engine ignores every later container with that address on another host. There are two causes:
+
+    - The engine missed the gossip event that the container had left.
+    - The engine got an ARP request for an address without a neighbour entry, asked the gossip, and filed
+      the answer under the endpoint id "dummy". When the container leaves, only the entry under its real id
+      is removed. Two containers on one host can cause this, since local containers have no neighbour
+      entries.
+
+    The repair sends the engine the missing event. Correcting the kernel's entries would help only until
+    the address moves again (measured on 20.10.5).
     """
     matters = "it can't reach a container that has this address on another host (moby#52661)"
     fix = "`fab repair` tells the engine that the container is gone"

@@ -31,7 +31,8 @@ def check_scheduled_backups(live: Live, places: Places) -> list[Fault]:
 
 
 def _find_backup_timer_problems(backup_unit: BackupUnit, period: int | None) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong with a host's backup timer, and the fix."""
+    """Yield what is wrong with a host's backup timer, and the fix. ``period`` is the seconds between
+    backups; with None, the newest backup's age is not checked."""
     if not backup_unit.runs:
         yield f"{UNIT} is not enabled, or does not run", "`fab deploy-overlay` fixes this"
     elif backup_unit.failed:

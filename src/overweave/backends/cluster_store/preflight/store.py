@@ -20,8 +20,8 @@ from overweave.remote.stores import consul, etcd
 
 
 def check_servers_in_fleet(facts: FleetFacts) -> list[Finding]:
-    """Return an error for each host whose store has a server outside the hosts given: only a part of that
-    overlay was named."""
+    """Return an error for each host that is configured to use a store server outside the hosts given to
+    this command. That means that the command names only part of an existing overlay."""
     fleet = facts.fleet
     fleet_addresses = facts.ipv4_addresses
     findings = []
@@ -91,8 +91,12 @@ def check_store_placement(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _runs_server(facts: FleetFacts, name: str) -> bool:
-    """Whether the host's store container, which is ours, runs a server. One without a configuration file
-    comes from an early version, which had only servers."""
+    """Return whether Overweave's store container on the host ``name`` is a server rather than a client
+    agent.
+
+    A container without a configuration file counts as a server: it comes from an early Overweave, which
+    ran only servers.
+    """
     config = facts.hosts[name].store_config
     return (
         consul.is_server(config) or not config or (facts.fleet.store.is_etcd and etcd.is_etcd_config(config))
@@ -100,8 +104,11 @@ def _runs_server(facts: FleetFacts, name: str) -> bool:
 
 
 def _check_etcd_member(facts: FleetFacts, name: str) -> Iterator[Finding]:
-    """Yield an error if a foreign container has etcd's name, or if the other servers don't know this host's
-    server: they have to be told about it before it starts."""
+    """Yield an error if an etcd server can't start on the host ``name``.
+
+    Either somebody else's container has the name that it needs, or the cluster already exists and this
+    host has no etcd data, so it must first be added as a member.
+    """
     fleet = facts.fleet
     host = facts.hosts[name]
     if not fleet.store.is_etcd or name not in fleet.servers or not host.running:
@@ -135,8 +142,12 @@ def check_store_kind(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def _make_name_taken_error(name: str, container: str, *, has_several_hosts: bool) -> Finding:
-    """Build the error that somebody else's container on the host ``name`` has the name that the store's
-    needs."""
+    """Build the error that the store's container name, ``container``, is already taken on the host
+    ``name``.
+
+    The fix suggests choosing another host, unless ``has_several_hosts`` says that the store runs on
+    several.
+    """
     message = f"a container named {container} exists that Overweave did not make"
     fix = f"rename it with `docker rename {container} other`"
     fix += "" if has_several_hosts else ", or choose another store host"

@@ -34,9 +34,9 @@ def plan_missing_records(
     """Plan writing the store keys that are missing for overlays in use. ``tree`` has the store's current
     keys.
 
-    Return the plan, and the reasons to refuse it; at least one of the two is empty. The plan overwrites only
-    counts, and lists, which get longer. It removes an endpoint's key only if its container has a new
-    endpoint.
+    Return the plan, and the reasons to refuse it; at least one of the two is empty. Existing values change
+    only to update endpoint counts, or to add VNIs, subnets and addresses that are in use. An endpoint's
+    key is removed only if its container has a new endpoint.
     """
     inputs = RebuildInputs(facts, hosts, tree, store_records.parse_records(tree))
     refused = check_all_engines_named(inputs)
@@ -101,9 +101,9 @@ def _plan_allocations(inputs: RebuildInputs, overlays: Iterable[RebuiltOverlay])
 def _plan_network_records(inputs: RebuildInputs, overlay: RebuiltOverlay) -> Iterator[PutKeys]:
     """Yield the step that writes the missing records of an overlay and its endpoints.
 
-    The network's own key comes last, because it makes all others visible. Its count comes just before
-    that: engines ignore a network without a count, and read the endpoints when the count changes
-    (measured).
+    The network's own key is written last, because it makes the other keys visible to Docker. The endpoint
+    count comes just before it: engines ignore a network without that count, and read the endpoints when it
+    changes (measured).
     """
     key = partial(keys.format_endpoint_key, overlay.id)
     recorded = {k: v for k, v in inputs.tree.items() if k.startswith(key("").rstrip("/") + "/") and v}

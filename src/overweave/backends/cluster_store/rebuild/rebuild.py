@@ -69,8 +69,12 @@ def gather_and_plan_rebuild(session: Session) -> tuple[Plan, FleetFacts]:
 
 
 def plan_start_and_rebuild(facts: FleetFacts, hosts: Mapping[str, LocalOverlayState]) -> Plan:
-    """Plan a rebuild when no store answers: the store has to start first. If it still has data, the next plan
-    compares them. Raises `Refused`."""
+    """Plan starting a store that does not answer, and rebuilding its records from the local state of
+    ``hosts``.
+
+    If the store may still have data, the plan only starts it, and a later plan adds what is missing.
+    Raises `Refused` if the store can't start, or the records can't safely be rebuilt.
+    """
     start = plan_store_start(facts)
     if not start:
         raise Refused(

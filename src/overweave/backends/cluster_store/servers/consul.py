@@ -46,8 +46,11 @@ way."""
 
 @frozen
 class ServerSetChange:
-    """The hosts of the fleet that get a server, and those that lose theirs. ``gone`` is a server to remove
-    whose host has left the fleet."""
+    """A change to which hosts run a server of the cluster store.
+
+    - ``add``, ``remove``: the fleet's hosts that gain or lose a server.
+    - ``gone``: a server to remove whose host is no longer in the fleet.
+    """
 
     add: tuple[str, ...] = ()
     remove: tuple[str, ...] = ()
@@ -290,7 +293,8 @@ def _check_remaining_servers(
 
 
 def _check_undeployed_changes(wanted: FleetFacts, change: ServerSetChange) -> Iterator[Finding]:
-    """Yield errors for differences from the inventory that a deployment has to resolve first."""
+    """Yield an error for each host outside ``change`` whose store needs more than file updates to match
+    ``wanted``, the fleet after the change. A deployment has to resolve that first."""
     for name, steps in plan_store_steps_by_host(wanted).items():
         non_file_steps = [step for step in steps if not isinstance(step, FILE_STEP_TYPES)]
         if non_file_steps and name not in (*change.add, *change.remove):

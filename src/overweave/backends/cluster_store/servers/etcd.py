@@ -139,8 +139,11 @@ def _make_remove_member_stage(coordinator: str, why: str, server: Server) -> Sta
 def _plan_server_addition(
     facts: FleetFacts, name: str, steps: Sequence[Step], coordinator: str, join_config: str
 ) -> list[Stage]:
-    """Return the stages that add a server. Everything is in place before it becomes a member, because from
-    then on it counts for the quorum."""
+    """Plan adding an etcd server on the host ``name``, using its deployment ``steps``.
+
+    ``join_config`` is the etcd configuration for its first start. The host ``coordinator`` adds it to the
+    member list only once its files are in place, because from then on it counts for the quorum.
+    """
     advertise, _ = choose_advertise_addresses(facts)
     start_steps = [step for step in steps if agent_steps.is_store_run_step(step)]
     setup_steps = [s for s in steps if not agent_steps.is_store_run_step(s) and not isinstance(s, WriteFile)]
@@ -192,8 +195,11 @@ def _plan_engine_restarts(
 def _plan_server_removal(
     facts: FleetFacts, host: HostFacts, server: Server | None, coordinator: str
 ) -> list[Stage]:
-    """Return the stages that remove a server's membership and then its data: a server that is no member exits
-    at each start."""
+    """Plan removing a host's etcd server: first from the member list, through the host ``coordinator``,
+    and then from its own host, with its data. Left there, it would exit at each start.
+
+    ``server`` is None if it is no longer a member.
+    """
     member_removal = [_make_remove_member_stage(coordinator, REMOVAL_REASON, server)] if server else []
     agent_removal = agent_steps.plan_store_agent_removal(host, REMOVAL_REASON)
     secrets = [s for s in cluster_host.plan_credential_writes(facts, host, None) if isinstance(s, RemoveFile)]

@@ -21,8 +21,11 @@ def make_change(
 ) -> Planned:
     """Plan adding, removing or replacing store servers, for runbooks written against Overweave 0.1.0.
 
-    ``add`` holds host names with commas between them. In ``add`` and ``replace_by``, "" lets Overweave choose
-    the host, and None means no host. ``gone`` has the names and addresses of a dead host.
+    - ``wanted``: the fleet as the inventory describes it.
+    - ``add``: comma-separated hosts that get a server; "" lets Overweave choose one.
+    - ``remove``: the host that loses its server.
+    - ``replace_by``: the host that takes over the removed server; "" lets Overweave choose.
+    - ``gone``: the names and addresses of a dead host, given in place of ``remove``.
     """
     return plan_change(
         session, wanted, build_request(add=add, remove=remove, replace_by=replace_by, gone=gone)

@@ -90,9 +90,10 @@ class Planned:
 
 
 def gather_servers(session: Session, at: str = "") -> tuple[FleetFacts, StoreCluster]:
-    """Gather the state of all servers, as the server on ``at`` sees it; "" asks any server that has a leader.
+    """Return the fleet's facts and the state of the store's servers. Changes nothing on the hosts.
 
-    Changes nothing on the hosts, and makes `get_store_host` return the host that answered.
+    ``at`` is the host whose Consul is asked; "" prefers any that knows a leader. If there is a leader,
+    `get_store_host` afterwards returns its host or the host that answered.
     """
     facts = gather_for_store(session)
     if session.fleet.store.is_etcd:
@@ -224,7 +225,8 @@ def gather_and_plan_upgrade(session: Session, wanted: Fleet, image: str) -> Plan
 
 
 def wanted_servers(fleet: Fleet) -> int:
-    """How many servers the inventory asks for; at least 2 if there are two hosts."""
+    """Return how many store servers the fleet should have: the inventory's number or the default for its
+    size, raised to 2 and then capped at the number of hosts."""
     marked_count = sum(host.store for host in fleet.hosts)
     wanted = max(
         fleet.store.servers or marked_count or choose_server_count(len(fleet.hosts)), change.MIN_SERVERS

@@ -111,7 +111,8 @@ def _drop_image_steps(steps: Sequence[Step]) -> list[Step]:
 
 
 def _plan_old_image_removal(facts: FleetFacts, old: str, image: str) -> Iterator[Step]:
-    """Yield steps that remove the store images of earlier deployments, except the new ``image``.
+    """Yield steps that remove the store's previous image, ``old``, and any other that it ran before the
+    upgrade to ``image``.
 
     They must go now, because `fab destroy-overlay` knows only the latest image.
     """

@@ -53,8 +53,11 @@ def _remove_leftover_vxlans(host: str, faults: Sequence[Fault]) -> Stage:
 
 
 def _plan_host_rejoin(session: Session, facts: FleetFacts, stray: StrayHost) -> Plan:
-    """Plan one host's return to the swarm. A clone leaves first, and joins without its containers'
-    attachments."""
+    """Plan the rejoining of a host whose swarm membership is broken.
+
+    A host cloned from another node's disk first leaves the swarm, and its containers are not reconnected
+    to the overlays.
+    """
     name = stray.host
     if stray.kind is not StrayKind.CLONE:
         return plan_rejoin(facts, name, _build_rejoin_record(session, facts, stray), why=stray.seen)
@@ -71,7 +74,8 @@ def _plan_host_rejoin(session: Session, facts: FleetFacts, stray: StrayHost) -> 
 
 
 def _build_rejoin_record(session: Session, facts: FleetFacts, stray: StrayHost) -> RejoinRecord:
-    """Reconstruct the role, labels and container attachments that a stray host should get back."""
+    """Reconstruct the role, labels and container attachments to restore when a host with a broken swarm
+    membership rejoins."""
     name, engine = stray.host, facts.engines[stray.host]
     assert facts.swarm is not None
     if stray.kind is StrayKind.UNDER_WAY:

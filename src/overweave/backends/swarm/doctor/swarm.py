@@ -52,8 +52,8 @@ ADVICE_BY_STRAY_KIND = {
 
 
 def check_locked_managers(live: Live, places: Places) -> Iterator[Fault]:
-    """Yield a fault for each manager that waits for the swarm's unlock key. Any manager that is not locked
-    knows the key."""
+    """Yield a fault for each manager that waits for the swarm's unlock key. The fault includes a repair if
+    an unlocked manager can supply the key."""
     message = "its manager is locked: it has waited for the swarm's unlock key since its engine started"
     for host in list_locked_managers(live.facts):
         try:
@@ -167,8 +167,8 @@ def check_stray_hosts(live: Live, places: Places) -> Iterator[Fault]:
 def check_node_availability(live: Live, places: Places) -> Iterator[Fault]:
     """Yield a fault for each drained or paused node.
 
-    Such a node refuses even `docker run`, because the container is a task of the swarm, too. That is only a
-    warning where a deployment has left the node out.
+    Such a node refuses even `docker run` on an overlay, because the attachment is a swarm task. The fault
+    is a warning if the deployment has skipped the node, and otherwise an error.
     """
     left_out = {
         n for n in find_drained_hosts(live.facts) if not find_anchors(live.fleet, live.facts.hosts[n].engine)
@@ -251,10 +251,11 @@ def check_network_gossip(live: Live, places: Places) -> list[Fault]:
 
 
 def _make_displaced_fault(live: Live, host: str) -> Fault:
-    """Build the fault of an engine that the gossip has dropped.
+    """Build the fault that a host's Docker engine was dropped from the network gossip; the repair restarts
+    it.
 
-    The gossip takes a new member at a known address for the old one after a restart. So a clone displaces
-    its original, which stays out when the clone is gone (measured with 28.5).
+    A cloned machine causes this: the gossip treats a new member at a known address as the old member
+    restarted. The original stays excluded even after the clone is gone (measured with 28.5).
     """
     message = "the gossip has dropped this engine, as it does when a clone comes with its address"
     finding = error(

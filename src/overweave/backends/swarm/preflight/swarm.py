@@ -80,10 +80,8 @@ def check_settings_supported(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_port_and_pool_support(host: HostFacts, *, port: int, pool: bool) -> Iterator[Finding]:
-    """Yield errors if the host's engine is too old for the swarm's VXLAN port or address pool.
-
-    ``port`` is that of VXLAN. ``pool``: the engine may have to keep to the pool of the inventory.
-    """
+    """Yield errors if the host's Docker is too old for a custom VXLAN ``port`` or, if ``pool`` is set, for
+    a custom default address pool."""
     if not isinstance(host.engine, Engine):
         return
     docker = f"Docker {host.engine.version}"

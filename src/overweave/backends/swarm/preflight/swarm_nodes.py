@@ -81,8 +81,8 @@ def check_containers_can_start(facts: FleetFacts, hosts: Collection[str]) -> lis
 
 
 def check_node_addresses(facts: FleetFacts) -> Iterator[Finding]:
-    """Yield errors for hosts that their swarm knows by an unusable address: loopback, a former one, that of
-    the host of which they are a clone, or one of the wrong family."""
+    """Yield an error for each host whose swarm address is loopback, no longer its own, or of the wrong IP
+    version. Hosts cloned from another node, and interrupted address changes, are errors too."""
     if len(facts.fleet.hosts) < 2:
         return
     original_by_clone = find_clones(facts)

@@ -42,11 +42,11 @@ class _CallerReport(StagedReport):
 def run_agent_callers(
     session: Session, nodes: Mapping[str, str], anchors: Mapping[str, str], replicas: Mapping[str, list[str]]
 ) -> Iterator[ServiceCaller]:
-    """Start a test program in the network namespace of each host's idle anchor container, and yield a
-    function that calls services from there.
+    """Start a test program on each host, and yield a function that makes it connect to swarm services.
 
-    ``nodes`` maps node ids to hosts; ``anchors`` and ``replicas`` map hosts to containers. Until the block
-    ends, the program also answers calls in the replicas' namespaces. Raises if it can't.
+    The program connects from the network namespace of the host's container in ``anchors``. Until the block
+    ends, it also acts as the server in the namespaces of the host's containers in ``replicas``. ``nodes``
+    maps node ids to hosts. Raises `OverweaveError` if a program fails or times out.
     """
     token = secrets.token_hex(8)
     programs: dict[str, AgentProgram[_CallerReport]] = {}

@@ -68,10 +68,11 @@ def describe_blocking_rules(
     ports: Mapping[str, Collection[PublishedHostPort]],
     no_mesh: Collection[str],
 ) -> tuple[str, ...]:
-    """Describe the firewall rules that drop the overlays' own ports, or the ``ports`` that each host
-    publishes.
+    """Return a message, with a fix, for each firewall rule that blocks overlay traffic or the service
+    ``ports`` that each host publishes.
 
-    ``no_mesh`` are hosts without IPVS. Their engines never open the mesh's ports, and no rule is to blame.
+    Routing mesh ports are ignored on the hosts ``no_mesh``: these lack IPVS, so Docker never opens such
+    ports there.
     """
     ports = {
         host: [p for p in host_ports if p.target or host not in no_mesh] for host, host_ports in ports.items()

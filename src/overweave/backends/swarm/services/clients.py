@@ -73,8 +73,10 @@ def _find_existing_clients(
     """
 
     def find_namespace(host: str) -> Netns | str:
-        """Return the namespace of the host's oldest running container on the network; else why none can
-        start, or "" if one can."""
+        """Return the network namespace of the host's oldest running container on the network.
+
+        Without such a container, return why the host accepts no swarm tasks, or "" if it does accept them.
+        """
         # The oldest first: it is the least likely to end meanwhile.
         for container in reversed(site.facts.hosts[host].containers):
             is_usable = (

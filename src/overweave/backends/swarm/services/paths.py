@@ -175,9 +175,11 @@ def find_task_port(task: ServiceTask, port: ServicePort) -> ServicePort | None:
 
 
 def build_probe_requests(paths: Sequence[PlannedPath], times: int) -> dict[Netns, SynRequest]:
-    """Merge the paths' attempts into one request for each network namespace.
+    """Group the DNS lookups and TCP SYN probes of the planned tests into one request for each network
+    namespace that sends them.
 
-    ``times``: how many SYN probes go to a balancer that must reach all tasks.
+    A load balancer that must reach all of a service's tasks gets ``times`` probes; any other destination
+    gets one.
     """
     all_attempts = (
         attempt for path in paths for attempt in path.attempts.values() if isinstance(attempt, ProbeAttempt)

@@ -56,9 +56,10 @@ def prove_temporary_services(session: Session) -> ServiceProof:
 
 
 def _gather_without_former_ingress(session: Session) -> FleetFacts:
-    """Gather facts, waiting until no engine has a removed ingress network.
+    """Gather the fleet's state, repeating until all Docker engines have dropped any ingress network that
+    was deleted from the swarm.
 
-    Raises `Refused` if engines keep a removed ingress network: their replicas would never run.
+    Raises `Refused` if an engine keeps one, because the test services' replicas would never run there.
     """
     latest: list[FleetFacts] = []
 

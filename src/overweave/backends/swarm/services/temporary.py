@@ -29,8 +29,12 @@ def build_service_spec(
     excluded_nodes: Iterable[str],
     programs: Sequence[str] = (),
 ) -> dict[str, Any]:
-    """Build the body of ``POST /services/create`` for a replica on every node not in ``excluded_nodes``. The
-    replica runs ``programs``, and ends by itself if it is never removed."""
+    """Build the body of ``POST /services/create`` for a test service with a replica on every node not in
+    ``excluded_nodes``, labelled with ``run_id``.
+
+    Each replica runs the shell commands ``programs`` in the background, and exits after a time limit in
+    case it is never removed.
+    """
     return {
         "Name": name,
         "Labels": {PROBE_LABEL: run_id},
@@ -55,8 +59,12 @@ def build_service_spec(
 def run_services(
     session: Session, manager: str, bodies: Iterable[Mapping[str, Json]], run_id: str
 ) -> Iterator[list[str]]:
-    """Create services for the length of the block, and yield their ids. First removes what a killed run has
-    left. Raises `EngineError` if the manager refuses."""
+    """Create temporary swarm services from the API specs ``bodies`` on the host ``manager``, yield their
+    ids, and remove them when the block ends.
+
+    ``run_id`` is the label value that identifies their containers. Test services left by a killed run are
+    removed first. Raises `EngineError` if the manager refuses.
+    """
     engine = session.hosts[manager].engine
     with session.turn():
         for service in engine.services():
