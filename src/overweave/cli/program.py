@@ -47,6 +47,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
     """Whether our tasks join those of the fabfile."""
 
     def core_args(self) -> list[Argument]:
+        """Return Fabric's global options, with some help texts replaced by Overweave's."""
         arguments: list[Argument] = super().core_args()
         for argument in arguments:
             argument.help = CORE_HELP.get(str(argument.name)) or argument.help
@@ -60,7 +61,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             super().run(argv, exit)
 
     def no_tasks_given(self) -> None:
-        """Show the featured tasks, on one screen."""
+        """Print the usage and a one-screen list of the main tasks, for a command line that names no task."""
         if self._remainder_only:
             return
         print(f"Usage: {self.binary} TASK [-H HOST1,HOST2] [--options]\n")
@@ -82,6 +83,7 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
         print(f"`{self.binary} --list` shows all tasks, `{self.binary} help TASK` explains one.")
 
     def list_flat(self) -> None:
+        """Print the tasks under their section headings: all for --list, otherwise the short list."""
         if self.list_root or self.list_depth:
             super().list_flat()
             return
@@ -113,10 +115,12 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
         print(f"`{self.binary} --help` lists the global options, such as -H HOSTS and -i KEY.")
 
     def create_config(self) -> None:
+        """Create Fabric's configuration, and report an unreadable file as a usage error."""
         with _explain_config_errors():
             super().create_config()
 
     def update_config(self) -> None:
+        """Apply the command line to Fabric's configuration, and prompt for the sudo password if requested."""
         # Invoke's prompt names a key of its configuration.
         asks = self.args[SUDO_PROMPT_OPTION].value
         self.args[SUDO_PROMPT_OPTION].set_value(False, cast=False)
@@ -128,11 +132,13 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
             self.config.sudo.password = password
 
     def parse_core(self, argv: list[str] | None) -> None:
+        """Parse the global options, with readable errors, and turn Python's bytecode cache back on."""
         with self._explain_parse_errors():
             super().parse_core(argv)
         cache_bytecode()
 
     def parse_tasks(self) -> None:
+        """Parse the tasks and their options, accepting forms that Invoke does not, such as `help TASK`."""
         self.core.command = _extract_shell_command(self.argv)
         if self.adds_tasks:
             # With `auto_dash_names: false`, users type our tasks with underscores.
@@ -160,6 +166,8 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
         }
 
     def parse_cleanup(self) -> None:
+        """Handle shell completion, --list and --help after parsing. Exit quietly if stdout is a closed
+        pipe."""
         if self.args.complete.value:
             self._complete_hosts()
         try:
@@ -210,8 +218,11 @@ class OverweaveProgram(Fab):  # type: ignore[misc]
 
 
 def _extract_shell_command(argv: Sequence[str]) -> str:
-    """Return what follows ``--`` as a shell command: several words are quoted, and a single one may be a
-    script. Invoke's ``remainder`` has lost the quotes."""
+    """Return the arguments after ``--`` as one shell command line.
+
+    A single argument is returned unchanged, so it may be a script; several are quoted and joined. Invoke's
+    ``remainder`` can't be used, because it loses the quoting.
+    """
     words = argv[argv.index("--") + 1 :] if "--" in argv else ()
     return words[0] if len(words) == 1 else shlex.join(words)
 
@@ -232,7 +243,8 @@ def _explain_config_errors() -> Iterator[None]:
 def _guard_password_prompts() -> Iterator[None]:
     """Silence getpass's warning in the block, and turn a missing password into a usage error.
 
-    Without a terminal, getpass reads a line of standard input, and warns of an echo that a pipe lacks.
+    Without a terminal, getpass reads standard input and warns that the password may be echoed, which is
+    not true of a pipe.
     """
     try:
         with warnings.catch_warnings():

@@ -102,10 +102,11 @@ class Step:
 
 
 def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> None:
-    """Run the steps in order, from ``begin`` on if it is given. An error gets a note that says where the
-    runbook stopped, and how to continue. A ``dry_run`` only prints the steps.
+    """Run a runbook's steps in order, starting at the step named ``begin`` if given. A ``dry_run`` only
+    prints them.
 
-    Raises what the step raises, and `UsageError` for a step that is none of these.
+    A step's error is re-raised with a note on where the runbook stopped and how to resume. Raises
+    `UsageError` if ``begin`` names no step.
     """
     from .execution.session import Progress
     from .report import terminal

@@ -70,12 +70,12 @@ class Command:
 class Query(Command):
     """A command that changes nothing on the host. A read-only connection (``Reader``) accepts only these.
 
-    Two optional fields save processes when many queries run in one batch, without changing the answer.
+    Two optional fields let a batch of queries start fewer processes, with the same results:
 
-    - ``needs``: a path without which the query would succeed and print nothing, so that the query can be
-      skipped if the path is missing; "" for none.
-    - ``shared``: the script's first line, which sets a shell variable unless that is set already; "" for
-      none.
+    - ``needs``: a path. If it is missing on the host, the query may be skipped, because it would succeed
+      without output.
+    - ``shared``: the script's first line, which sets a shell variable unless that is set already. A batch
+      runs the line up front, once for all queries that share it.
     """
 
     needs: str = ""

@@ -58,8 +58,10 @@ class OverweaveError(Exception):
         self.also: list[str] = []
 
     def name_step(self, step: str) -> None:
-        """Replace "a shell script" in the message's first line by the name of the plan step that ran the
-        script. The output below stays as it is."""
+        """Make the error name the plan step that failed, in place of the generic words "a shell script".
+
+        Only the message's first line changes, and not the script's output below it.
+        """
         headline, newline, output = self.message.partition("\n")
         self.message = headline.replace(UNNAMED_SCRIPT, f'the step "{step}"', 1) + newline + output
 
@@ -112,8 +114,8 @@ class SudoProblem(ConnectionProblem):
 
 
 class NoWayToPorts(ConnectionProblem):
-    """A host's ports can't be reached: its sshd forwards none, and it has no program that would do so
-    instead."""
+    """No TCP connection can be tunnelled through a host: its sshd forbids port forwarding, and it has no
+    program that could relay the connection."""
 
 
 class Refused(OverweaveError):
@@ -186,7 +188,7 @@ class Interrupted(OverweaveError):
 
 
 class FleetError(OverweaveError):
-    """Several errors at once. The highest of their exit codes counts."""
+    """An error that combines several errors, and has the highest of their exit codes."""
 
     def __init__(self, failures: Sequence[OverweaveError]) -> None:
         self.failures = tuple(failures)

@@ -23,7 +23,8 @@ def write_atomically(path: Path, content: str | bytes, mode: int = 0o644) -> Non
 
 
 def check_file_writable(path: Path) -> None:
-    """Raise the `OSError` that `write_atomically` would raise in an existing folder. Leaves no file."""
+    """Raise `OSError` unless a temporary file can be created beside ``path``, as `write_atomically` needs.
+    The folder must exist; no file is left behind."""
     temporary = _make_temporary_path(path)
     temporary.touch()
     temporary.unlink()

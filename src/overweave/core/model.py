@@ -437,8 +437,12 @@ class Fleet:
 
     @cached_property
     def store_hosts(self) -> tuple[Host, ...]:
-        """The hosts that have a server of the store: those marked in the inventory, otherwise the first host.
-        For an external store: a host that uses it. In a swarm: the managers."""
+        """The hosts that run a Consul or etcd server: those marked in the inventory, or else the first
+        host.
+
+        If the cluster store is external, these hosts are only its clients. In a swarm, the result is the
+        managers.
+        """
         if self.in_swarm:
             return tuple(self.host(name) for name in self.managers)
         return tuple(host for host in self.hosts if host.store) or self.hosts[:1]
@@ -462,15 +466,21 @@ class Fleet:
 
     @property
     def agents(self) -> tuple[str, ...]:
-        """The names of the hosts that run the store as a server or an agent. With several Consul servers that
-        is every host, and each engine uses the agent on its own host, because it accepts only one address."""
+        """The names of the hosts that run Consul or etcd, as a server or as a client agent.
+
+        With several Consul servers, that is every host: Docker accepts only one store address, so each
+        engine uses a local agent.
+        """
         return self.names if len(self.servers) > 1 and not self.store.is_etcd else self.servers
 
     @property
     def https(self) -> bool:
-        """Whether engines use HTTPS for the store. A single server is on another host, so without HTTPS the
-        engines' token would cross the network in clear. etcd has no tokens, and identifies engines by their
-        certificates."""
+        """Whether Docker engines connect to the cluster store over HTTPS. They do in three cases:
+
+        - With etcd, which has no tokens and identifies engines by their certificates.
+        - With a single server, since the engines' token would otherwise cross the network in clear.
+        - If the inventory sets ``tls`` for a store that Overweave runs.
+        """
         return (
             (self.store.is_etcd and self.has_store)
             or len(self.servers) == 1

@@ -41,5 +41,6 @@ def is_valid_swarm_name(network: str) -> bool:
 
 
 def make_container_name(prefix: str, host: str) -> str:
-    """Return the name of a container that belongs to a host. The colons of an IPv6 address become hyphens."""
+    """Return ``PREFIX-HOST`` as a valid container name. If ``host`` is an IPv6 address, its colons become
+    hyphens."""
     return make_valid_name(f"{prefix}-{host.replace(':', '-')}")

@@ -81,9 +81,10 @@ def find_unresponsive_hosts(error: OverweaveError) -> dict[str, OverweaveError]:
 
 
 def collect_connection_errors(outcome: ParallelResults[str, None]) -> Mapping[str, OverweaveError]:
-    """Return the errors of hosts that could not be connected to.
+    """Return the error of each host that could not be connected to, so that a task can continue without
+    those hosts.
 
-    Raises these errors instead if no host is left, or if a host has a different kind of problem.
+    Raises the errors instead if no host connected, or if any error is not a `ConnectionProblem`.
     """
     errors = outcome.errors.values()
     if not outcome.values or not all(isinstance(error, ConnectionProblem) for error in errors):
@@ -92,9 +93,10 @@ def collect_connection_errors(outcome: ParallelResults[str, None]) -> Mapping[st
 
 
 def require_all_connected(outcome: ParallelResults[str, None]) -> None:
-    """Fail with the errors of any hosts that could not be connected to.
+    """Raise the errors of any hosts that could not be connected to.
 
-    If these hosts may stay off for long, the error says how to continue without them.
+    If some hosts connected and the rest did not answer at all, the error says how to continue without the
+    rest.
     """
     try:
         outcome.all()

@@ -101,10 +101,11 @@ def run_parallel(
     width: int = MAX_PARALLEL_HOSTS,
     ending_seconds: float = MAX_SHUTDOWN_SECONDS,
 ) -> ParallelResults[K, V]:
-    """Do ``work`` for all items, ``width`` at a time. The results have the order of the items.
+    """Call ``work`` for each item on up to ``width`` threads, and return each item's value or
+    `OverweaveError`, in the items' order.
 
-    Ctrl-C cancels the run, waits at most ``ending_seconds`` for unfinished work, and raises `Interrupted`. A
-    second Ctrl-C does not wait. An error outside the error tree is a bug, and is raised as it is.
+    Any other exception is a bug, and propagates. Ctrl-C sets ``cancel``, waits at most ``ending_seconds``
+    for unfinished work, and raises `Interrupted`. A second Ctrl-C does not wait.
     """
     futures: dict[K, Future[V]] = {item: Future() for item in items}
     try:
@@ -127,8 +128,10 @@ def run_parallel(
 
 
 def compute_probe_concurrency(host_count: int) -> int:
-    """Return how many hosts may probe all others at once. If hosts share processors, more would miss their
-    deadlines."""
+    """Return how many hosts may run their connectivity probes at the same time.
+
+    Each probes all other hosts, so without a limit, probes would time out on hosts that share processors.
+    """
     return min(
         MAX_PARALLEL_HOSTS,
         max(MAX_PARALLEL_PAIRS // max(host_count, 1), math.ceil(host_count / MAX_PROBE_ROUNDS)),

@@ -94,8 +94,8 @@ class _DirectedRules:
     def find_gains(
         self, subject: Selector, before: _DirectedRules, added: Mapping[Selector, PortsByPeer]
     ) -> PortsByPeer:
-        """Return the ports, by peer, that these rules allow the containers selected by ``subject`` and the
-        rules ``before`` did not.
+        """Return the access that the containers matching ``subject`` gain when these rules replace
+        ``before``, as ports by peer.
 
         ``added`` has each selector's new or changed allow entries; unchanged entries can't allow more.
         """
@@ -113,8 +113,8 @@ class _DirectedRules:
         return {peer: spans for peer, spans in gains.items() if spans}
 
     def find_added(self, selector: Selector, before: _DirectedRules) -> PortsByPeer:
-        """Return a container selector's allowed peers that are new, or have other ports than in the rules
-        ``before``, each with its ports."""
+        """Return the allow entries of ``selector`` that are new or changed since the older rules
+        ``before``, as ports by peer."""
         old = before.grants[selector].ports if selector in before.grants else {}
         return {peer: spans for peer, spans in self.grants[selector].ports.items() if old.get(peer) != spans}
 

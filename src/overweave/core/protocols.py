@@ -118,7 +118,8 @@ class EngineReader(Protocol):
         """Inspect a service of the swarm. Raises `EngineError` (404) if it does not exist."""
 
     def tasks(self, service: str = "") -> list[Json]:
-        """List the tasks that are supposed to run, each on its node: those of one service, or of all."""
+        """List the swarm tasks whose desired state is running, for one ``service`` or, by default, for
+        all."""
 
     def secrets(self) -> list[Json]:
         """List the swarm's secrets, without their values. Raises like `nodes`."""
@@ -180,8 +181,12 @@ class Engine(EngineReader, Protocol):
         not "", is the CIDR range for networks that are created without a subnet."""
 
     def take_over_swarm(self, address: str, *, port: int = MANAGER_PORT, data_path: str = "") -> None:
-        """Make this manager the only one of its swarm, with all the state that it has
-        (``docker swarm init --force-new-cluster``). An engine outside any swarm would create a new one."""
+        """Make this manager the only one of its swarm, keeping the swarm's state (``docker swarm init
+        --force-new-cluster``).
+
+        The node advertises ``address``, listens on ``port``, and receives VXLAN at the address
+        ``data_path`` (by default ``address``). On an engine outside any swarm, this creates a new swarm.
+        """
 
     def join_token(self, *, manager: bool) -> Secret:
         """Return the token with which an engine joins this manager's swarm."""
@@ -196,9 +201,11 @@ class Engine(EngineReader, Protocol):
         data_path: str = "",
         availability: str = "",
     ) -> None:
-        """Join the swarm of the managers at ``remotes``, and wait until that is done. As a manager, the
-        engine listens at ``port``. It takes VXLAN at ``data_path``, or at ``address`` without one. Without an
-        ``availability``, it is active."""
+        """Join the swarm of the managers at ``remotes``, and wait until that is done.
+
+        The node advertises ``address``, listens on ``port`` if it is a manager, and receives VXLAN at the
+        address ``data_path`` (by default ``address``). Its ``availability`` defaults to active.
+        """
 
     def leave_swarm(self) -> None:
         """Leave the swarm, even as its last manager. It is no error if the engine is in no swarm."""
@@ -217,8 +224,10 @@ class Engine(EngineReader, Protocol):
         join_tokens: bool = False,
         unlock_key: bool = False,
     ) -> None:
-        """Change the swarm's specification, if it still has that version. ``join_tokens`` and ``unlock_key``
-        also replace these secrets."""
+        """Update the swarm's specification, provided that ``version`` is still its current version.
+
+        ``join_tokens`` rotates the join tokens, and ``unlock_key`` the managers' unlock key.
+        """
 
     def unlock_key(self) -> Secret:
         """Return the key that unlocks the swarm's managers after a restart. It is empty without autolock."""
@@ -227,7 +236,8 @@ class Engine(EngineReader, Protocol):
         """Unlock this manager. Raises `EngineError` if the key is wrong."""
 
     def create_service(self, spec: Mapping[str, Json]) -> str:
-        """Create from a body of ``POST /services/create``, without asking a registry; returns the id."""
+        """Create a swarm service from a body of ``POST /services/create``, and return its ID. No image
+        registry is contacted."""
 
     def remove_service(self, id_: str) -> None:
         """Remove a service. It is no error if the service is already gone."""
@@ -253,10 +263,11 @@ class Reader(Protocol):
         address."""
 
     def start(self, command: Query) -> Stream:
-        """Start a program as root and stay connected to its standard input and output.
+        """Start a program as root, and return a stream to its standard input and output. Its standard
+        error is dropped.
 
-        The program's input ends with the stream, with this process and with the connection, so a program that
-        reads its input to the end stops with them. Its standard error is dropped.
+        The program gets end-of-file when the stream is closed, this process exits or the ssh connection
+        drops. So a program that exits at end-of-file is never left running.
         """
 
     @property

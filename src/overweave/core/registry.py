@@ -41,7 +41,7 @@ def find_backend_path(name: str) -> str:
 
 
 def list_data_paths() -> list[str]:
-    """Return the import path, as ``module:name``, of the ``DATA_PATH`` object in each built-in backend that
-    has a data_path.py."""
+    """Return the ``module:name`` import paths of the built-in backends' ``DATA_PATH`` objects. Each
+    describes one way to carry container packets between hosts."""
     files = sorted(Path(__file__).parents[1].glob("backends/*/data_path.py"))
     return [f"overweave.backends.{file.parent.name}.data_path:DATA_PATH" for file in files]

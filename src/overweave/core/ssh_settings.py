@@ -45,8 +45,9 @@ def build_include_config(files: Sequence[Path]) -> str:
 def resolve_ssh_config(
     name: str, configuration: str, options: tuple[str, ...] = ()
 ) -> Mapping[str, list[str]]:
-    """Return a host's settings as `ssh -G` prints them, by lower-case keyword.
+    """Return the settings that `ssh -G` prints for the host ``name``, by lower-case keyword.
 
+    ``configuration`` is the text of an ssh config file, and ``options`` are extra arguments for ssh.
     Raises `UsageError` if ssh refuses the configuration, and `FileNotFoundError` if there is no ssh.
     """
     refuse_shell_unsafe_names(name)
@@ -91,7 +92,8 @@ def split_known_hosts_paths(line: str) -> list[str]:
 
 
 def expand_ssh_tokens(text: str, name: str, settings: Mapping[str, str]) -> str:
-    """Replace ssh's tokens (`man ssh_config`, TOKENS). Others stay as they are."""
+    """Expand tokens such as %h and %p (`man ssh_config`, TOKENS) for the host ``name`` with its ssh
+    ``settings``. Unsupported tokens stay unchanged."""
     local = socket.gethostname()
     tokens = {
         "%": "%",
@@ -110,7 +112,8 @@ def expand_ssh_tokens(text: str, name: str, settings: Mapping[str, str]) -> str:
 
 
 def expand_ssh_path(text: str, name: str, settings: Mapping[str, str]) -> str:
-    """Replace ssh's tokens and the variables of the environment in a path, but not a ~ at its beginning."""
+    """Expand environment variables and tokens such as %h in a path, for the host ``name`` with its ssh
+    ``settings``. A leading ~ stays unchanged."""
     return expand_ssh_tokens(
         VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text), name, settings
     )

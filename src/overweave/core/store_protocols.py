@@ -30,9 +30,9 @@ class KeyValue(Protocol):
 
 
 class ClusterStore(KeyValue, Protocol):
-    """A store in Consul with everything besides its keys: servers, agents, sessions, snapshots.
+    """A Consul client: the key-value operations, plus those on servers, agents, sessions and snapshots.
 
-    Objects have the form that Consul documents.
+    JSON results have the form that Consul's API documents.
     """
 
     def agent(self) -> Json:
@@ -69,7 +69,7 @@ class ClusterStore(KeyValue, Protocol):
         """Replace everything in the store. Its leader restarts, and accepts no writes meanwhile."""
 
     def admits(self, token: Secret) -> bool:
-        """Return whether Consul knows an ACL token. This is also False if it requires no tokens."""
+        """Return whether Consul knows this ACL token; always False if Consul's ACLs are off."""
 
     def grant(self, name: str, rules: str, token: Secret) -> None:
         """Add a Consul ACL token that allows only what the ``rules`` say. It replaces all other tokens of
@@ -94,7 +94,7 @@ class ClusterStore(KeyValue, Protocol):
 
 
 class EtcdStore(KeyValue, Protocol):
-    """A store in etcd with everything besides its keys, like `ClusterStore` for Consul. Objects have the form
+    """An etcd client: the key-value operations, plus those on cluster members. JSON results have the form
     of etcd's API version 2."""
 
     def members(self) -> list[Json]:
@@ -105,8 +105,11 @@ class EtcdStore(KeyValue, Protocol):
         raft's ``term`` and commit ``index``."""
 
     def add_member(self, url: str) -> None:
-        """Add a server without data, which the others reach at this URL. Raises `StoreError`, for example
-        until all other servers have been connected for some seconds."""
+        """Register a new, empty etcd server with the peer URL ``url``.
+
+        Raises `StoreError` if etcd refuses, as it does until all existing servers have been connected for
+        some seconds.
+        """
 
     def move_member(self, id_: str, url: str) -> None:
         """Change the peer URL at which the other etcd servers reach the member ``id_``. Raises `StoreError`
@@ -116,8 +119,8 @@ class EtcdStore(KeyValue, Protocol):
         """Remove a server by its id. Raises `StoreError` like `add_member`."""
 
     def dump(self, prefix: str) -> Json:
-        """Read all keys under a prefix, as a quorum had them at one moment.
+        """Return a consistent snapshot of all keys under a prefix, by a quorum read.
 
-        The result has ``node`` with the whole content, or None if there is nothing, and the store's ``index``
-        at that moment.
+        In the result, ``node`` is etcd's tree of keys and values, or None if the prefix does not exist.
+        ``index`` is etcd's index at the time of the read.
         """

@@ -44,8 +44,11 @@ DETACH_STORE_COMMAND = (
 
 
 def gather_teardown_facts(session: Session) -> FleetFacts:
-    """Read the state of all hosts before the overlay is destroyed. If Docker hangs on a host that uses a
-    cluster store, the error says how to run it without the store."""
+    """Read the state of all hosts before the overlay is destroyed.
+
+    If Docker hangs on a host that uses a cluster store, the raised error says how to run Docker without
+    the store.
+    """
     try:
         return gather_facts(session)
     except OverweaveError as e:
@@ -100,10 +103,11 @@ def format_dead_hosts_hint(network: str, dead: Sequence[str], remaining: Sequenc
 
 
 def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) -> Plan:
-    """Join the plans that remove monitors, networks, tunnel, firewall rules and the rest, or return the
-    backend's preparatory plan if it has one.
+    """Build one plan that removes the monitors, networks, tunnel, firewall rules and all else that was
+    deployed.
 
-    ``alone`` means that the overlay's other hosts are known to be dead.
+    If the backend must do something first, such as start stopped Docker engines, return only the plan for
+    that. ``alone`` means that the overlay's hosts that the command did not name are known to be dead.
     """
     backend_removal = backend_of(session.fleet).removal
     if first_plan := backend_removal.prepare_destroy(facts, alone=alone):
@@ -130,7 +134,8 @@ def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) ->
 def _plan_firewall_removal(facts: FleetFacts, teardown: Plan) -> Plan:
     """Plan the removal of the firewall rules that the deployment added.
 
-    Engines that stay in the swarm or the store of the deployment, for other networks, keep the rules.
+    The rules stay if, after the ``teardown`` plan, a Docker engine still uses the deployment's swarm or
+    cluster store for other networks.
     """
     hosts = [facts.hosts[name] for name in facts.fleet.names]
     leaving = {step.host for step in teardown.steps if isinstance(step, LeaveSwarm | RestartEngine)}
@@ -143,10 +148,11 @@ def _plan_firewall_removal(facts: FleetFacts, teardown: Plan) -> Plan:
 
 
 def _plan_declared_networks_removal(session: Session, facts: FleetFacts) -> tuple[Plan, FleetFacts]:
-    """Return the plan that removes the inventory's networks, and the facts without them.
+    """Return the plan that removes the networks made for the inventory's `networks:` list, and the hosts'
+    state without these networks.
 
-    The plan is empty while an engine is down; the next plan removes them. Raises `Refused` if these networks
-    have containers that Overweave did not connect.
+    While a Docker engine is down, the plan is empty, and the removal is left to the teardown's next round
+    of planning. Raises `Refused` if the networks have containers that Overweave did not connect.
     """
     deployed = any(map(has_declared_networks, facts.hosts.values()))
     if not deployed or not all(host.running for host in facts.hosts.values()):
@@ -197,9 +203,11 @@ class _DeadHostsTeardown:
         return Plan(tuple(stage for plan in plans for stage in plan.stages))
 
     def refuse_unless_gone(self, facts: FleetFacts) -> None:
-        """Raise `Refused` unless all overlay members that are missing from the command's host list are dead.
+        """Raise `Refused` unless all overlay members that are missing from the command's host list are
+        dead.
 
-        ssh may know the dead hosts by other addresses than the overlay does, so they are counted and probed.
+        They must not outnumber the --dead hosts, and none may answer a probe. The two lists can't be
+        matched by address, because ssh and the overlay may use different addresses for a host.
         """
         missing, dead_count = find_unnamed_members(facts), len(self.hosts)
         if len(missing) > dead_count:

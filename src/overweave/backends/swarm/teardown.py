@@ -70,12 +70,16 @@ class SwarmTeardown:
 
     @property
     def last(self) -> str:
-        """The manager that leaves last, or stays. So there is always a leader, and an interrupted teardown
-        can go on."""
+        """The name of a manager that stays in the swarm, or else of the one that leaves last.
+
+        Keeping it until the end gives the swarm a leader throughout, so an interrupted teardown can
+        resume.
+        """
         return self.manager_that_stays or self.manager
 
     @cached_property
     def leaving_hosts(self) -> list[str]:
+        """The hosts that a deployment joined to the swarm, except those that users still need in it."""
         stays = find_staying_hosts(self.facts)
         return [name for name in list_hosts_joined_by_deploy(self.facts) if name not in stays]
 

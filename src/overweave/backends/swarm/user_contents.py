@@ -19,7 +19,8 @@ from .managers import list_active_managers
 
 
 def check_hosts_can_leave(facts: FleetFacts) -> list[Refused]:
-    """Return the refusals that keep hosts from leaving the swarm that they joined by a deployment."""
+    """Return errors that say why the hosts which a deployment joined to the swarm can't leave it; none if
+    they can."""
     joined = list_hosts_joined_by_deploy(facts)
     if not joined:
         return []
@@ -35,7 +36,10 @@ def check_hosts_can_leave(facts: FleetFacts) -> list[Refused]:
 
 
 def _make_unknown_use_refusal(facts: FleetFacts, joined: Sequence[str]) -> Refused:
-    """Build the refusal for a teardown when no manager can say what users have in the swarm."""
+    """Build the error that refuses a teardown because no manager can list what users have in the swarm.
+
+    ``joined`` names the hosts that a deployment joined to the swarm.
+    """
     managers = [name for name in facts.fleet.names if facts.hosts[name].member.manager]
     if not managers:
         return Refused(
@@ -51,10 +55,12 @@ def _make_unknown_use_refusal(facts: FleetFacts, joined: Sequence[str]) -> Refus
 
 
 def find_staying_hosts(facts: FleetFacts) -> dict[str, str]:
-    """Return the hosts that stay in the swarm after a teardown, each with the reason.
+    """Map each host that a deployment joined to the swarm, but that must stay after a teardown, to a
+    clause that says why.
 
-    If the swarm is older than the deployment, or its managers are dead, all hosts leave it on which no user
-    needs it. If a deployment has created the swarm, no host leaves while users have anything in it.
+    If the swarm predates the deployment, or its managers are dead, a host stays only if users' containers
+    there need the swarm. If a deployment created the swarm, all hosts stay while users have anything in
+    it.
     """
     joined = list_hosts_joined_by_deploy(facts)
     if list_preexisting_managers(facts) or not any(host.member.manager for host in facts.hosts.values()):
@@ -96,7 +102,8 @@ def list_contents(contents: SwarmContents, networks: Sequence[str], nodes: Seque
 
 
 def list_user_networks(facts: FleetFacts) -> list[str]:
-    """The names of the swarm's networks, without ours and the swarm's own."""
+    """Return the names of the swarm-scoped networks, except the fleet's main network and the ingress
+    network."""
     networks = (network for host in facts.hosts.values() for network in host.networks)
     return sorted(
         {n.name for n in networks if n.scope == "swarm" and not n.is_ingress} - {facts.fleet.network.name}
@@ -126,7 +133,8 @@ def _list_user_contents(facts: FleetFacts) -> list[str]:
 
 
 def _list_swarm_containers(host: HostFacts) -> list[str]:
-    """Users' containers on one host that need the swarm: tasks of services, and those on its networks."""
+    """Return the names of users' containers on a host that need the swarm: running service tasks, and
+    standalone containers on swarm-scoped networks."""
     networks = {network.name for network in host.networks if network.scope == "swarm"}
     return [
         c.name
@@ -137,8 +145,8 @@ def _list_swarm_containers(host: HostFacts) -> list[str]:
 
 
 def check_network_unused(facts: FleetFacts, network: str) -> list[Refused]:
-    """Return refusals for what keeps a swarm's network in use: services, and nodes that are down or were not
-    named."""
+    """Return errors for what blocks the removal of a swarm network: attached services, and containers on
+    nodes that are down or missing from the command's host list."""
     contents = facts.swarm.contents if facts.swarm else None
     if contents is None:
         return []
@@ -153,7 +161,7 @@ def check_network_unused(facts: FleetFacts, network: str) -> list[Refused]:
 def _check_no_services_attached(
     network: str, ids: frozenset[str], contents: SwarmContents
 ) -> Iterator[Refused]:
-    """Yield a refusal if services are on the network.
+    """Yield an error if swarm services are attached to the network, whose name and IDs are in ``ids``.
 
     A service keeps the network in use even while none of its tasks runs.
     """
@@ -169,9 +177,11 @@ def _check_no_services_attached(
 def _check_no_nodes_attached(
     facts: FleetFacts, network: str, ids: frozenset[str], contents: SwarmContents
 ) -> Iterator[Refused]:
-    """Yield a refusal for each down or unnamed node with containers on the network.
+    """Yield an error for each swarm node that has containers on the network, and is down or missing from
+    the command's host list.
 
-    The managers remember the containers of a node that is down, and keep their network.
+    ``ids`` has the network's name and IDs. A node that is down counts because the managers remember its
+    containers, and keep the network for them.
     """
     holding = {joined.node for joined in contents.joined if joined.network in ids}
     nodes = facts.nodes

@@ -37,6 +37,7 @@ def backends(c: FleetContext, options: Options = READING) -> None:
 
 
 def _make_no_backend_refusal(abilities: FleetBackendSupport) -> Refused:
+    """Build the error that no backend works on all hosts, naming the hosts at fault and the remedies."""
     blocking_hosts = [host.host for host in abilities.hosts if abilities.chosen in host.cannot]
     reasons = [host.cannot[abilities.chosen] for host in abilities.hosts if abilities.chosen in host.cannot]
     settings = {

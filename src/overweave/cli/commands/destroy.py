@@ -96,8 +96,11 @@ def _resolve_dead_host(c: FleetContext, options: Options, name: str, progress: P
 
 @contextlib.contextmanager
 def _suggest_dead_option(wanted: Fleet, dead: Sequence[str], inventory: str | None) -> Iterator[None]:
-    """If the block fails on unreachable hosts, replace the error's per-host hints by one command that names
-    them all in --dead."""
+    """If the block fails on unreachable hosts, make its error suggest one `destroy-overlay --dead` command
+    instead of a hint per host.
+
+    The suggested command also repeats the ``dead`` hosts and the ``inventory`` that the user already gave.
+    """
     try:
         yield
     except OverweaveError as e:

@@ -165,8 +165,13 @@ def _parse_gone_addresses(words: Iterable[str]) -> frozenset[str]:
 
 
 class GoneHosts:
-    """Hosts that won't come back: those that ``--gone`` names, and those that somebody confirms when
-    asked, after ``report`` has shown the findings. Raises `UsageError` for a wrong address."""
+    """A callback that tells `fab repair` which hosts are lost for good: those in --gone, and those that
+    the user confirms at a prompt.
+
+    - ``words``: the values of --gone. An invalid address raises `UsageError`.
+    - ``yes``: whether --yes was given. If so, nobody is asked, and only --gone counts.
+    - ``report``: shows the findings before the first prompt.
+    """
 
     def __init__(self, words: Iterable[str], *, yes: bool, report: Callable[[Checkup], None]) -> None:
         self.named, self._yes, self._report = _parse_gone_addresses(words), yes, report

@@ -229,6 +229,8 @@ def _check_address(address: str, *, dead: bool) -> None:
 
 
 def _format_removal_prompt(name: str, plan: Plan, *, dead: bool) -> str:
+    """Return the warning to confirm before the host ``name`` is removed. ``dead`` means that the user has
+    declared it lost for good."""
     parts = [f"This removes {name} from the overlay."]
     if dead:
         parts = [f"Continue only if the old machine {name} does not come back."]
@@ -240,7 +242,11 @@ def _format_removal_prompt(name: str, plan: Plan, *, dead: bool) -> str:
 
 
 def _format_inventory_edit_hint(file: Path | None, removed_host: Host | None) -> str:
-    """Says which lines of the inventory name a removed host. We never edit a user's YAML."""
+    """Return a clause that tells the user where to delete a removed host from the inventory ``file``; ""
+    without a file or a host.
+
+    That is left to the user because Overweave never edits a user's YAML.
+    """
     if file is None or removed_host is None:
         return ""
     lines = find_host_lines(decode_text(file.read_bytes()), removed_host.name) if file.is_file() else None

@@ -117,14 +117,20 @@ def _remove_store(run: TaskRun) -> None:
 
 
 def move(session: Session, to: str, progress: Progress, json: str | None = None, **options: Any) -> None:
-    """Migrate the hosts to the backend ``to``. Kept for runbooks of 0.1.0, which have a session of their
-    own."""
+    """Migrate the hosts of an open session to the backend ``to``. Kept for runbooks written for version
+    0.1.0.
+
+    ``json`` is the report's path, and ``options`` are further fields of `Options`.
+    """
     _migrate_hosts(TaskRun(session, progress, Options(json=json, **options)), to)
 
 
 def take_away(session: Session, progress: Progress, json: str | None = None, **options: Any) -> None:
-    """Remove the cluster store after a migration to Swarm mode. Kept for compatibility with runbooks written
-    for version 0.1.0."""
+    """Remove the cluster store after a migration to Swarm mode. Kept for runbooks written for version
+    0.1.0.
+
+    ``json`` is the report's path, and ``options`` are further fields of `Options`.
+    """
     _remove_store(TaskRun(session, progress, Options(json=json, **options)))
 
 

@@ -112,8 +112,11 @@ def deploy_overlay(
 
 
 def show_deployment(run: TaskRun, batch: Batch, then: Plan | None = None) -> None:
-    """Run preflight and show a deployment's plan without applying it. ``then`` is a further plan to show
-    after it."""
+    """Run the preflight checks, and show a deployment's plan without applying it.
+
+    ``batch`` limits how many Docker engines restart at once. The steps of ``then`` are appended to the
+    plan.
+    """
     replaces = run.options.replace_network
     checked, facts = deploy.run_preflight(run.session, replace_network=replaces)
     if not checked.passed:
@@ -137,8 +140,11 @@ def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any)
 
 
 def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], None]:
-    """Return a callback that shows a plan, and asks for confirmation if it stops or disconnects containers,
-    or changes who may reach them."""
+    """Return a callback that prints a plan, and asks for confirmation if the plan stops or disconnects
+    containers, or changes who may reach them.
+
+    ``yes`` skips the questions, and ``stderr`` prints the plan there instead of on stdout.
+    """
 
     def confirm_plan(plan: Plan) -> None:
         """Print the plan, and ask before restarts, disconnections, and policy changes that allow more or cut
@@ -173,8 +179,12 @@ def conclude(
     missing: UnreachableHosts | None = None,
     **extra_json: Any,
 ) -> None:
-    """Print a connectivity test's results and write its reports, noting the ``missing`` hosts. Raises `Exit`
-    if the test failed."""
+    """Print a connectivity test's results, and write the report ``files``. Raises `Exit` if the test
+    failed.
+
+    ``missing`` are the unreachable hosts that the test skipped. ``extra_json`` is added to the JSON
+    report.
+    """
     if matrix.alone and not missing and not matrix.failed:
         files.show_no_proof(matrix.summary, data.proof_to_json(matrix) | extra_json)
     else:

@@ -50,6 +50,8 @@ def store_rebuild(c: FleetContext, options: Options = CHANGING) -> None:
             return
 
         def confirm_rebuild(plan: Plan) -> bool:
+            """Show the planned writes and have the user confirm them. Return False if --yes skipped the
+            prompt; declining raises `UsageError`."""
             return run.ask(run.render_plan(plan), "This will be written to the store.")
 
         result = write_lost_records(session, changes.step_context(session), confirm_rebuild)
@@ -65,6 +67,7 @@ def store_rebuild(c: FleetContext, options: Options = CHANGING) -> None:
 
 
 def _has_network_on_all_hosts(facts: FleetFacts) -> bool:
+    """Return whether Docker lists the fleet's main network on every host."""
     engines = [host.engine for host in facts.hosts.values()]
     return all(isinstance(engine, Engine) and engine.network(facts.fleet.network.name) for engine in engines)
 
@@ -104,6 +107,7 @@ def store_backup(c: FleetContext, file: str, options: Options = READING, force: 
     """
 
     def back_up(session: Session) -> Backup:
+        """Inspect the hosts, and take a backup of their cluster store."""
         gather_for_store(session)
         return save.take_store_backup(session)
 

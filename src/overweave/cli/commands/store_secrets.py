@@ -135,7 +135,7 @@ def rotate_agent_keys(c: FleetContext, inventory: str | None = None, *, tunnel: 
 def apply_secret_plan(run: TaskRun, plan: Plan, message: str) -> None:
     """Apply a plan that replaces or uses a secret, and print ``message``. A dry run only shows the plan.
 
-    Nobody is asked, because nothing restarts.
+    There is no confirmation prompt, because these plans restart nothing.
     """
     if run.options.dry_run:
         run.show_plan(plan)

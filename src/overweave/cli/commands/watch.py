@@ -117,6 +117,8 @@ def _await_results(run: TaskRun, watching: FleetWatcher) -> None:
 
 
 def _print_events_forever(run: TaskRun, watching: FleetWatcher, write: Callable[[Event], None]) -> None:
+    """Pass each past and new event of `fab watch` to ``write``, and print it as a line unless stdout
+    carries JSON."""
     # The journals of all hosts are printed together, in the order of their times.
     _await_results(run, watching)
     events, console = watching.view.events, terminal.console()
@@ -150,6 +152,8 @@ def _run_live_screen(watching: FleetWatcher, console: Console, write: Callable[[
 
 
 def _create_json_event_writer(target: str | None) -> Callable[[Event], None]:
+    """Return a function that appends an event to the file ``target`` as a line of JSON, or does nothing if
+    there is no target."""
     if not target:
         return lambda event: None
     add = output_files.open_report_stream("json", target)

@@ -52,8 +52,11 @@ def insert_program_name_styled(text: Text) -> Text:
 
 
 def format_for_stderr(message: str) -> str:
-    """Make an error or a question safe to print, since much of it may come from hosts, and wrap it for a
-    terminal."""
+    """Prepare an error or a prompt for stderr: sanitise it, replace `fab` by the program's actual name,
+    and wrap it on a terminal.
+
+    It needs sanitising because much of it may be untrusted output from hosts.
+    """
     safe = insert_program_name(to_safe_text(message))
     if not sys.stderr.isatty():
         return safe
@@ -61,7 +64,8 @@ def format_for_stderr(message: str) -> str:
 
 
 def wrap_line(line: str, width: int) -> str:
-    """Breaks a line between words, but never inside a command, or between a label and its path."""
+    """Wrap a line at ``width`` columns, without splitting a shell command or a two-word line such as
+    ``log: PATH``."""
     if len(line) <= width or len(line.split()) <= 2 or BARE_COMMAND.search(QUOTED.sub("", line)):
         return line
     joined = QUOTED.sub(lambda command: command[0].replace(" ", "\0"), line)

@@ -89,11 +89,11 @@ class Section(StrEnum):
 
 
 class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
-    """A task for the whole fleet.
+    """A Fabric task that runs once for all hosts, instead of once per host.
 
-    It has the options of `OUTPUT_OPTIONS`, and with an inventory also that of `VAGRANT_OPTION`. Fabric's
-    ``--dry`` means its ``--dry-run``. A task that has none refuses to run with ``--dry``, unless it is
-    ``read_only``.
+    Every such task gets the flags in `OUTPUT_OPTIONS`, such as --quiet, and gets --vagrant if it takes
+    --inventory. Fabric's global --dry turns on the task's --dry-run. A task without --dry-run refuses
+    --dry, unless the task is ``read_only``.
     """
 
     help: dict[str, str]
@@ -165,7 +165,7 @@ class ClusterTask(fabric.tasks.Task):  # type: ignore[misc]
             return self._run_with_shared_options(c, *args, **kwargs)
 
     def _is_dry_run(self, c: Context) -> bool:
-        """Whether Fabric's ``--dry`` keeps this task from changing something."""
+        """Return whether Fabric's --dry was given and this task is not read-only."""
         return isinstance(c, Context) and c.config.run.dry and not self.read_only
 
     def _run_with_shared_options(
@@ -234,12 +234,15 @@ def _refuse_plain_context(name: str) -> NoReturn:
 
 
 def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
-    """Like `fabric.task`, for a task that takes the whole fleet at once. Its first parameter is a
-    `FleetContext`.
+    """Declare a task that runs once for all hosts; a decorator like `fabric.task`. The task's first
+    parameter is a `FleetContext`.
 
-    ``section`` is its heading in ``--list``. ``featured`` puts it on the first screen, at this position in
-    its section. A ``read_only`` task also runs with Fabric's ``--dry``. Options get
-    no short forms from their names, because these would hide Fabric's own, such as -i for a key.
+    - ``section``: the heading under which ``--list`` shows the task.
+    - ``featured``: if not 0, the task's position under that heading in the short list that a bare `fab`
+      prints.
+    - ``read_only``: the task changes nothing, so it may run under Fabric's ``--dry``.
+
+    Options get no automatic short flags, which would hide Fabric's own, such as -i for a key.
     """
     kwargs.setdefault("auto_shortflags", False)
     decorator: Callable[..., Any] = fabric.task(*args, klass=ClusterTask, **kwargs)
@@ -247,9 +250,12 @@ def cluster_task(*args: Any, **kwargs: Any) -> Callable[..., Any]:
 
 
 class FleetExecutor(Executor):  # type: ignore[misc]
-    """Fabric's executor with cluster tasks. It turns our errors into messages and exit codes."""
+    """Fabric's task executor, extended to run a `ClusterTask` once for all hosts, and to turn Overweave's
+    errors into messages and exit codes."""
 
     def expand_calls(self, calls: list[Any], apply_hosts: bool = True) -> list[Any]:
+        """Return the calls to execute: one for each `ClusterTask`, with its pre- and post-tasks, and
+        Fabric's usual per-host calls for ordinary tasks."""
         names = tuple(split_comma_list(self.core[0].args.hosts.value or ""))
         # Fabric runs what follows -- on every host. With a cluster task, it belongs to the task.
         expanded: list[Any] = [] if calls else super().expand_calls([], apply_hosts)
@@ -271,6 +277,8 @@ class FleetExecutor(Executor):  # type: ignore[misc]
         return expanded
 
     def execute(self, *tasks: Any) -> Any:
+        """Run the tasks, and turn an `OverweaveError` or Ctrl-C into an `Exit` with a message and an exit
+        code."""
         install_interrupt_handlers()
         try:
             return super().execute(*tasks)
@@ -285,4 +293,5 @@ class FleetExecutor(Executor):  # type: ignore[misc]
 
 
 def _format_with_notes(message: str, error: BaseException) -> str:
+    """Return ``message`` followed by the exception's ``__notes__``, ready to print on stderr."""
     return called_as.format_for_stderr("\n".join(filter(None, [message, *getattr(error, "__notes__", ())])))

@@ -61,14 +61,18 @@ def load_fleet(
     open_firewall: bool = False,
     without: str = "",
 ) -> Fleet:
-    """Load the fleet for a command, and apply the command's options to it.
+    """Load a command's hosts and settings from its inventory, and override the settings with its
+    command-line options.
 
-    The inventory is ``file``, or else the one that ``OVERWEAVE_INVENTORY`` names, or else that of a running
-    lab, if ``may_be_lab`` and ``hosts`` names one of its hosts or none at all. Without ``hosts`` it may also
-    be the one that `fab init` wrote. ``without`` has the names or addresses of hosts to leave out, with
-    commas.
+    ``hosts`` are the entries of -H. ``without`` has comma-separated names or addresses of hosts to leave
+    out. The inventory is the first of:
 
-    Raises `UsageError` and `InventoryError`, and like `vagrant.read_ssh_access`.
+    - ``file``;
+    - the one that ``OVERWEAVE_INVENTORY`` names;
+    - the local test lab's, if ``may_be_lab`` is set and ``hosts`` is empty or names a lab host;
+    - the one that `fab init` wrote, if ``hosts`` is empty.
+
+    Raises `UsageError`, `InventoryError`, and the errors of `vagrant.read_ssh_access`.
     """
     chosen = read_inventory(hosts, file, may_be_lab=may_be_lab).choose(hosts)
     if excluded := set(split_comma_list(without)):
@@ -159,9 +163,11 @@ def parse_batch(text: str) -> Batch:
 
 
 def _read_source(source: str, hosts: Sequence[str], *, from_option: bool) -> Inventory:
-    """Read an inventory from Vagrant, a file or standard input.
+    """Read an inventory from Vagrant, a file or standard input, as ``source`` says. ``hosts`` selects
+    Vagrant's machines.
 
-    ``from_option``: an option names the source, and not the environment.
+    ``from_option`` is false if ``source`` came from $OVERWEAVE_INVENTORY; the error for a missing file
+    then says so.
     """
     if source.startswith(VAGRANT_PREFIX):
         return Inventory(

@@ -116,8 +116,11 @@ class Reports:
 
 
 def wanted(**files: str | None) -> Reports:
-    """Check and return the report files that options name. Raises `UsageError` if one can't be written, or
-    two are the same."""
+    """Validate the report paths of the command line, given by option name as in ``json="out.json"``, and
+    return those that are set.
+
+    Raises `UsageError` if a file can't be written, or two options name the same file.
+    """
     chosen = {option: target for option, target in files.items() if target}
     option_by_path: dict[str, str] = {}
     for option, target in chosen.items():
@@ -149,12 +152,16 @@ def format_json(report_data: Mapping[str, Any]) -> str:
 
 
 def write_json(report_data: Mapping[str, Any], target: str | None) -> None:
+    """Write the JSON report to the file ``target``, to stdout for "-", or nowhere if there is no target."""
     if target:
         write_report("json", target, format_json(report_data))
 
 
 def write_report(option: str, target: str, content: str) -> None:
-    """Write a report; "-" is stdout. Raises `UsageError` if it can't be written."""
+    """Write a report to the file ``target``, or to stdout for "-". Raises `UsageError` if that fails.
+
+    ``option`` is the command-line option that asked for the report, such as json.
+    """
     if pending := PENDING_REPORTS.get():
         pending.files.pop(option, None)
     if target == STDOUT:

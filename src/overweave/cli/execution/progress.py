@@ -21,8 +21,12 @@ MAX_LINE_LENGTH = 2000
 
 
 class Progress:
-    """Prints a line on stderr for each event, with the seconds since the start. --quiet and --verbose decide
-    how much it shows. ``also`` gets every event, shown or not."""
+    """A callback that prints progress messages on stderr, each with its host and the seconds since the
+    start.
+
+    --quiet and --verbose decide how much is printed. The attribute ``also`` is a hook that receives every
+    host and message, even with --quiet.
+    """
 
     def __init__(self) -> None:
         self._console = terminal.console(stderr=True)

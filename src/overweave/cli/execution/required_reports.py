@@ -29,8 +29,9 @@ METRICS_TAIL_BYTES = 4096
 def ensure_reports_written(task: str, files: Mapping[str, str], options: Mapping[str, Any]) -> Iterator[None]:
     """Make sure that every requested report file is written, however the block ends.
 
-    ``files`` maps options to paths, which are checked first. A report that the block does not write gets the
-    reason instead of a result. Raises `UsageError` if a file can't be written.
+    ``files`` maps option names to paths, which are checked first; ``options`` has the task's option
+    values. A report that the block does not write is filled with the reason why there is no result. Raises
+    `UsageError` if a file can't be written.
     """
     # A dry run tests nothing, so it must not turn the last proof's files red.
     pending = PendingReports(
@@ -109,10 +110,11 @@ def _get_message_and_exit_code(error: BaseException) -> tuple[str, int]:
 
 
 def _read_last_network_name(files: Mapping[str, str]) -> str:
-    """Return the network's name from the previous run's Prometheus file, or else the default name.
+    """Return the network name in the previous run's Prometheus report, or else the default name. ``files``
+    maps option names to report paths.
 
-    A run with a broken inventory needs it to set the series that alerts watch to 0, instead of letting it
-    vanish.
+    With this name, a run that can't read its inventory can still set the network's metric to 0. Otherwise
+    the series that alerts watch would vanish.
     """
     path = Path(files.get("prometheus", ""))
     with contextlib.suppress(OSError):

@@ -36,7 +36,8 @@ REPEAT_WINDOW = timedelta(hours=1)
 class LogKind(StrEnum):
     """The suffix of a log's file name, which says how the run went.
 
-    `OPEN` means that the run is still going, was killed, or is of an earlier version.
+    `REPEATED` marks a further failure of a task that failed recently. `OPEN` marks a run that is still
+    going or was killed, and logs from older Overweave versions.
     """
 
     CHANGED = ".changed.log"
@@ -105,8 +106,8 @@ class RunLog:
         self._write_entry(host, f"# {_truncate_output(text)}", "")
 
     def end(self, *, failed: bool) -> None:
-        """Close the log, and name its file as failed or successful, unless it is already named as a run that
-        changed hosts."""
+        """Close the log, and rename its file to show whether the run failed. A file that already ends in
+        .changed.log keeps its name."""
         self._rename_to_kind(LogKind.FAILED if failed else LogKind.ROUTINE)
         self.close()
 
@@ -132,6 +133,8 @@ class RunLog:
             _prune_old_logs(self.path, kind)
 
     def _write_entry(self, host: str, text: str, output: str) -> None:
+        """Log a line with the elapsed time, the host and ``text``, with a call's ``output`` indented below
+        it."""
         body = "".join(f"\n  | {line}" for line in output.split("\n")) if output else ""
         elapsed = time.monotonic() - self._started
         self._write(f"{elapsed:8.3f} s  {host or '-'}  {text}{body}")
@@ -171,6 +174,7 @@ def _list_logs(log_folder: Path, kind: LogKind) -> list[re.Match[str]]:
 
 
 def _has_failed_recently(log_folder: Path, task: str) -> bool:
+    """Return whether the folder has a .failed.log of this task from within `REPEAT_WINDOW`."""
     since = (datetime.now(UTC) - REPEAT_WINDOW).strftime("%Y%m%dT%H%M%S")
     return any(
         name["task"] == task and name["began"] > since for name in _list_logs(log_folder, LogKind.FAILED)
@@ -209,9 +213,10 @@ def _truncate_output(text: str) -> str:
 
 @contextlib.contextmanager
 def open_run_log(task: str, warn: Progress, *, may_change: bool = False) -> Iterator[RunLog]:
-    """Yield a log for the run, and record how the run ended.
+    """Yield a new log file for a run of ``task``, and record in it how the block ended.
 
-    Any error except a usage error gets a note with the log's path.
+    ``warn`` is told if the log can't be written. ``may_change`` says whether the run may change hosts. Any
+    error except a usage error gets a note with the log's path.
     """
     header = f"overweave {__version__}, in {os.getcwd()}: {shlex.join(sys.argv)}"
     log = RunLog(task, header, lambda message: warn("", message), may_change=may_change)

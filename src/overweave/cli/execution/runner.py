@@ -31,7 +31,11 @@ T = TypeVar("T")
 
 @frozen
 class TaskRun:
-    """A task's session, with its options. ``skipped`` are the hosts that ``--skip-unreachable`` left out."""
+    """One run of a task: its connections to the hosts, its command-line options, and methods to ask the
+    user and report results.
+
+    ``skipped`` are the hosts that ``--skip-unreachable`` left out.
+    """
 
     session: Session
     progress: Progress
@@ -49,7 +53,8 @@ class TaskRun:
         return output_files.Reports(self.options.files)
 
     def gather(self, work: Callable[Concatenate[Session, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Do read-only work in the session. If hosts stop answering, it is repeated without them."""
+        """Return ``work(session, *args, **kwargs)``. The call must be read-only: if hosts stop answering,
+        it is repeated without them."""
         return self.session.read_only(lambda: work(self.session, *args, **kwargs))
 
     def render_plan(self, plan: Plan, findings: Iterable[Finding] = ()) -> RenderableType:
@@ -76,17 +81,21 @@ class TaskRun:
         self.show(self.render_plan(plan), data.plan(plan))
 
     def ask(self, preview: RenderableType, question: str = "") -> bool:
-        """Print what is about to happen, and `confirm` it if there is a question. Return whether somebody had
-        to answer."""
+        """Print the ``preview`` of a change, and have the user confirm ``question``, if there is one.
+
+        Returns whether a prompt was shown. Raises `UsageError` if the user declines or can't be asked.
+        """
         self.print(preview)
         return bool(question) and confirm(question, yes=self.options.yes)
 
     def confirm_plan(
         self, plan: object, question: str, preview: RenderableType, values: Mapping[str, Any]
     ) -> bool:
-        """Show a plan, ask for confirmation, and return whether to apply it.
+        """Print the plan's ``preview``, have the user confirm ``question``, and return whether to apply
+        the plan.
 
-        In a dry run, or if the plan is empty, the plan is reported as the task's result instead.
+        In a dry run, or if the plan is empty, report ``preview`` and the JSON ``values`` as the task's
+        result instead, and return False.
         """
         if self.options.dry_run or not plan:
             self.show(preview, values)

@@ -56,10 +56,13 @@ def open_session(
 ) -> Iterator[Session]:
     """Connect to the hosts that the command line names, and yield the session.
 
-    ``task`` is the name of a task that no change may disturb: it locks the hosts, together with other readers
-    if it is ``read_only``. ``wait_lock`` is how many seconds to wait for another run. With
-    ``skip_unreachable``, the task continues without hosts that don't answer, and ends with
-    `UNREACHABLE_EXIT_CODE`. ``among`` replaces the fleet of the command line.
+    - ``task``: if given, the hosts are locked under this task name, so that no other run changes them.
+    - ``read_only``: share that lock with other read-only runs.
+    - ``wait_lock``: how many seconds to wait for another run's lock.
+    - ``skip_unreachable``: continue without hosts that don't answer, and then exit with
+      `UNREACHABLE_EXIT_CODE`.
+    - ``among``: a fleet to use instead of the command line's.
+    - ``changes``: options that override the inventory's settings, as in `load_fleet`.
     """
     from overweave.overlay.session import connect
     from overweave.remote.apply.containers import report_unstarted_on_exit
@@ -116,8 +119,11 @@ def load_task_fleet(c: FleetContext, inventory: str | None, progress: Progress, 
 
 @contextlib.contextmanager
 def report_unreachable_on_exit(opened: Session) -> Iterator[None]:
-    """End with `UNREACHABLE_EXIT_CODE` if the task continued without some hosts, and name them in its
-    error."""
+    """If the session skipped unreachable hosts, make the block end with an exit code of at least
+    `UNREACHABLE_EXIT_CODE`.
+
+    An `OverweaveError` from the block gets a line for each skipped host that it does not yet name.
+    """
     try:
         yield
     except Exit as e:
@@ -165,8 +171,12 @@ def show_report(report: RenderableType, data: Mapping[str, Any], json_file: str 
 
 
 def confirm(question: str, *, yes: bool, otherwise: str = "nothing was changed") -> bool:
-    """Ask for a yes, unless ``--yes`` was given. Returns whether somebody had to answer. Raises `UsageError`
-    for a no, with ``otherwise`` at its end, and if nobody can be asked."""
+    """Have the user confirm ``question``. Return True after a yes at the prompt, and False if ``yes``
+    (--yes) skipped the prompt.
+
+    Raises `UsageError` if there is no terminal, or if the user declines. ``otherwise`` tells a user who
+    declined in what state the hosts are left.
+    """
     if yes:
         return False
     if not sys.stdin.isatty():
@@ -191,9 +201,10 @@ def prompt_yes_no(question: str) -> bool:
 
 
 def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progress, *, hint: str) -> None:
-    """Check that a host which is said to be dead accepts no login, and raise `Refused` if it does.
+    """Raise `Refused`, with ``hint`` as its advice, if a host that the user declared dead can be connected
+    to over ssh.
 
-    A living host can be cleaned up. If we only forgot it, everything would stay on it.
+    Such a host should be cleaned up: treating it as dead would leave everything installed on it.
     """
     from overweave.overlay.session import connect
 

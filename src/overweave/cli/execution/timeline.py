@@ -40,7 +40,11 @@ class Timeline:
         self._of_fleet: Span | None = None
 
     def begin(self, host: str, activity: str, now: float) -> None:
-        """Begin a span for a progress line, unless the line continues a step, as in "upload: 25 %"."""
+        """Record that ``host`` starts an activity, ``now`` seconds into the run. The host "" is the whole
+        fleet.
+
+        An update of an unfinished activity, such as "upload: 25 %" after "upload", starts no new one.
+        """
         with self._lock:
             if self._of_fleet:
                 self._of_fleet.end = now
@@ -50,10 +54,11 @@ class Timeline:
             self._of_fleet = None if host else lane[-1]
 
     def record_answer(self, host: str, now: float, *, finished_step: str = "") -> None:
-        """Extend a host's current span to the time of its answer.
+        """Record that a call to ``host`` returned, by extending the host's current activity to the time
+        ``now``.
 
-        ``finished_step`` names a step that is now done. The host's later answers, such as a join token, serve
-        other hosts and don't extend that step.
+        ``finished_step`` names a plan step to mark as done. Later calls don't extend that step, since they
+        serve other hosts, for example by fetching a join token.
         """
         with self._lock:
             if fleet_span := self._of_fleet:

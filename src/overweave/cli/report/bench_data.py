@@ -49,11 +49,14 @@ def benchmark_to_json(result: Benchmark) -> JsonObject:
 
 
 def tuning_to_json(before: Benchmark, trials: Sequence[Trial], after: Benchmark) -> JsonObject:
+    """Return the JSON report of --tune: the benchmarks before and after, and the measurements of each
+    setting that was tried (``trials``)."""
     return benchmark_to_json(after) | {"before": benchmark_to_json(before), "trials": to_json_value(trials)}
 
 
 def _ratios_to_json(ratio_of: Callable[[str], float | None]) -> JsonObject:
-    """The overlay's figures divided by the underlay's, null if one was not measured."""
+    """Return the ratio of overlay speed to underlay speed for each measurement, or null if unknown.
+    ``ratio_of`` looks one up by the measurement's name."""
     return {name: None if (ratio := ratio_of(name)) is None else round(ratio, 3) for name in RATIO_FIGURES}
 
 

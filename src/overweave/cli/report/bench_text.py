@@ -104,8 +104,8 @@ def _make_pair_table(*columns: str) -> Table:
 
 
 def _format_pair_label(pair: MeasuredPair, plane: str = PLANES[0]) -> str:
-    """Return "source -> target" for the row of a host pair's first network layer (``plane``), and "" for its
-    other rows."""
+    """Return a table row's label: "source -> target" if ``plane`` is the underlay, and "" for the
+    overlay's row below it."""
     return f"{pair.source} -> {pair.target}" if plane == PLANES[0] else ""
 
 
@@ -126,7 +126,8 @@ def _render_ratio_cell(name: str, values: Iterable[float | None], ratio: float |
 
 
 def format_figure(name: str, value: float | None) -> str:
-    """Format a measurement as requests per second or Gbit/s; a dash if it is missing."""
+    """Format the value of the measurement ``name`` without a unit: requests per second as a whole number,
+    bits per second as Gbit/s, and None as a dash."""
     if value is None:
         return "-"
     if name == REQUESTS:

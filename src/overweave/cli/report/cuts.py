@@ -19,8 +19,11 @@ def format_rule_numbers(numbers: Sequence[int]) -> str:
 
 
 def _collect_cuts(plan: Plan) -> tuple[list[BlockedConnections], dict[str, list[str]]]:
-    """Return the connections that the plan's access policy would block, open ones first, and the hosts whose
-    connections could not be read, by reason."""
+    """Return the connections that the plan's access policy would block, and the hosts whose connections
+    could not be read.
+
+    Connections that are still open come first. The hosts are grouped by why reading failed.
+    """
     steps = [step for step in plan.steps if isinstance(step, SetPolicy)]
     cuts = sorted((cut for step in steps for cut in step.cuts), key=lambda cut: -cut.open)
     return cuts, group_by_key((step.unread, step.host) for step in steps if step.unread)

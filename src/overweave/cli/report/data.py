@@ -93,6 +93,7 @@ def plan(result: Plan, **extra_keys: object) -> JsonObject:
 
 @to_json_value.register
 def _stage_to_json(stage: Stage) -> JsonObject:
+    """Convert one titled group of a plan's steps to JSON."""
     return {"title": stage.title, "steps": [_step_to_json(step) for step in stage.steps]}
 
 
@@ -129,6 +130,8 @@ def applied_plan_to_json(planned: Plan, proof: Matrix | None, seconds: float) ->
 
 
 def store_rebuild_to_json(written: Plan, seconds: float, proof: Matrix | None = None) -> JsonObject:
+    """Return the JSON report of `fab store-rebuild`. ``written`` is the applied plan, and ``proof`` the
+    connectivity test after it, if one ran."""
     return build_json_report("store-rebuild", **applied_plan_to_json(written, proof, seconds))
 
 
@@ -151,10 +154,10 @@ def preflight_to_json(result: Preflight) -> JsonObject:
 
 @to_json_value.register
 def finding_to_json(item: Finding) -> JsonObject:
-    """Convert a finding to JSON.
+    """Convert a check's finding to JSON.
 
-    The key ``peer`` is "" if the finding is not about a direction between two hosts. The entries of
-    ``effects`` have no fix.
+    The key ``peer`` names the second host if the finding is about traffic between two, and is ""
+    otherwise. The key ``effects`` lists the finding's symptoms, with their ``fix`` left empty.
     """
     effects = [replace(effect, fix="") for effect in item.effects]
     return pick_attributes(
@@ -177,10 +180,10 @@ def checkup_to_json(result: Checkup) -> JsonObject:
 def repair_to_json(
     before: Checkup, planned: Plan, done: Done, after: Checkup, seconds: float, error: object = None
 ) -> JsonObject:
-    """Return the JSON report of a repair.
+    """Return the JSON report of `fab repair`, with the faults found ``before`` and ``after`` it.
 
-    ``seconds`` covers the whole run, ``islands`` are the partitions that the gossip had, and ``error`` is
-    what ended the run, if anything did.
+    ``done`` records the applied steps and the gossip partitions found (the key ``islands``). ``seconds``
+    is the whole run's duration, and ``error`` what aborted the run, if anything did.
     """
     return build_json_report(
         "repair",

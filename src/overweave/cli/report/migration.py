@@ -24,6 +24,8 @@ SPLIT_NETWORK_WARNING = (
 def render_migration_plan(
     findings: Sequence[Finding], moves: Sequence[MigrationTurn], host_order: Sequence[str]
 ) -> RenderableType:
+    """Render the findings, then each host's part of a backend migration (``moves``): its steps, what it
+    stops, and what is tested after it."""
     parts = text.findings(findings)
     hosts = [turn.host for turn in moves if turn.host]
     for turn in moves:
@@ -43,6 +45,7 @@ def render_migration_plan(
 def migration_plan_to_json(
     to: str, findings: Sequence[Finding], moves: Sequence[MigrationTurn]
 ) -> JsonObject:
+    """Return the JSON report of a planned migration to the backend ``to``. ``moves`` has each host's part."""
     return build_json_report("migration-plan", to=to, findings=findings, turns=moves)
 
 

@@ -51,15 +51,17 @@ YAML_KEYWORDS = {"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 
 
 def format_new_inventory(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> str:
-    """Return the commented YAML inventory for a fleet.
+    """Return the commented YAML inventory that `fab init` writes.
 
-    ``wanted`` is the fleet as it was requested, without listed networks. ``resolved`` is the same fleet after
-    gathering facts, with its backend, its servers and its managers.
+    ``wanted`` is the fleet as requested, without a `networks:` list. ``facts`` is the state read from its
+    hosts. ``resolved`` is the same fleet with its backend, store servers and swarm managers chosen.
     """
     return HEADER + "\n".join(_format_inventory_lines(wanted, resolved, facts)) + "\n"
 
 
 def _format_inventory_lines(wanted: Fleet, resolved: Fleet, facts: FleetFacts) -> Iterator[str]:
+    """Yield the YAML lines of a new inventory. ``wanted`` is the fleet as requested, and ``resolved`` has
+    the automatic choices filled in."""
     backends = assess_backend_support(wanted, facts.hosts)
     common = find_common_values([access_to_inventory_keys(host.access) for host in wanted.hosts])
     if common:
@@ -286,6 +288,8 @@ def _format_images_section(images: Images) -> Iterator[str]:
 
 
 def _describe_other_overlays(host: str, facts: FleetFacts, wanted: Fleet) -> Iterator[str]:
+    """Yield a line for each overlay network on the host, except the fleet's main network and the swarm's
+    ingress network."""
     for network in facts.hosts[host].networks:
         if network.driver == "overlay" and network.name != wanted.network.name and not network.is_ingress:
             yield to_safe_line(f"{network.name} {', '.join(network.subnets)} ({network.scope})", 200)

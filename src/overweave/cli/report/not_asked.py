@@ -38,7 +38,8 @@ def add_hosts_to_proof(result: Matrix, missing: UnreachableHosts) -> Matrix:
 
 
 def not_asked_to_json(missing: UnreachableHosts) -> dict[str, Any]:
-    """Return the key that lists unreachable hosts, which every read-only report has."""
+    """Return the ``not_asked`` entry of a JSON report, which lists each unreachable host with the reason
+    and the fix. All reports of read-only tasks have it."""
     return {
         "not_asked": [{"host": host, "why": why, "fix": fix} for host, why, fix in missing.list_reasons()]
     }

@@ -22,6 +22,8 @@ JsonObject = dict[str, Any]
 
 @singledispatch
 def to_json_value(value: Any) -> Any:
+    """Convert enums, times, collections and dataclasses to plain JSON data, recursively. Report modules
+    register converters for their own types."""
     match value:
         case Enum():
             return value.value
@@ -54,8 +56,11 @@ def dataclass_to_json(source: Any, /, **values: object) -> JsonObject:
 
 
 def build_json_report(kind: str, source: object = None, names: str = "", /, **values: object) -> JsonObject:
-    """Return a report: its version and kind, then what `pick_attributes` picks. The key ``seconds`` is
-    rounded to milliseconds."""
+    """Build a JSON report from the format's version, ``kind``, the attributes of ``source`` in the
+    space-separated ``names``, and ``values``.
+
+    The key ``seconds`` is rounded to milliseconds.
+    """
     document: JsonObject = {"version": VERSION, "kind": kind} | pick_attributes(source, names, **values)
     if document.get("seconds") is not None:
         document["seconds"] = round(document["seconds"], 3)

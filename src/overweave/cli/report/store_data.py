@@ -17,11 +17,12 @@ from .serialise import JsonObject, build_json_report, dataclass_to_json
 
 
 def store_status_to_json(result: StoreState) -> JsonObject:
-    """Return the JSON report of the store's state.
+    """Return the JSON report of `fab store-status`. Some of its keys have special values:
 
-    ``last_contact`` is in seconds. It is null if there was none, and for etcd, which does not report it;
-    for the leader it means nothing. ``host`` of a certificate is "" for the CA, and ``ends`` is null
-    if no certificate works.
+    - A server's ``last_contact`` is in seconds, and meaningless for the leader. It is null if there was no
+      contact, and for etcd, which does not report it.
+    - A certificate's ``host`` is "" for the CA.
+    - A certificate's ``ends`` is its expiry time, or null if no certificate works.
     """
     return build_json_report("store-status", healthy=result.healthy, **dataclass_to_json(result))
 
@@ -31,8 +32,10 @@ def backup_to_json(metadata: BackupMetadata, path: str) -> JsonObject:
 
 
 def backup_list_to_json(by_host: Mapping[str, Sequence[StoredBackup]], folder: str) -> JsonObject:
-    """Return the JSON list of the hosts' backups. ``index`` is the raft index, and ``size`` is in bytes, or
-    null if unknown."""
+    """Return the JSON report of the cluster store backups in each host's ``folder``.
+
+    In each entry, ``index`` is the Raft index, and ``size`` is in bytes, or null if unknown.
+    """
     listed = [
         {"host": host, **dataclass_to_json(stored)} for host, backups in by_host.items() for stored in backups
     ]
@@ -70,10 +73,10 @@ def restore_result_to_json(
 def server_change_to_json(
     task: str, planned: Planned, after: StoreState | None = None, seconds: float | None = None
 ) -> JsonObject:
-    """Return the JSON report of a change of the store's servers.
+    """Return the JSON report of a ``task`` that changes the cluster store's servers.
 
-    ``inventory`` is what to write into the inventory, or "" for nothing. ``store`` is the state after the
-    change, or null if nothing was done.
+    The key ``inventory`` says what the user must write into the inventory; "" for nothing. The key
+    ``store`` has the store's state ``after`` the change, or null if nothing was done.
     """
     return build_json_report(
         task,

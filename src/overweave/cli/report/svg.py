@@ -19,6 +19,7 @@ text { font: 13px system-ui, -apple-system, "Segoe UI", "DejaVu Sans", sans-seri
 
 
 def escape_svg_text(text: object, limit: int) -> str:
+    """Return untrusted text as one XML-escaped line, cut to ``limit`` characters before escaping."""
     return escape(to_safe_line(text, limit))
 
 

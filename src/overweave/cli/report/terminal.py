@@ -21,10 +21,11 @@ less."""
 
 
 class SafeConsole(Console):
-    """Prints text as it is: no markup, no emoji codes, and no control characters except Rich's own. A
-    character that the terminal lacks becomes ``?``.
+    """A Rich console that treats all text as untrusted, since any line or table may contain output from
+    hosts.
 
-    Everything that is printed may contain text from hosts, also inside tables and lines.
+    It interprets no markup or emoji codes, and emits no control characters except Rich's own. A character
+    that the terminal can't encode becomes ``?``.
     """
 
     def __init__(self, **kwargs: Any) -> None:
@@ -34,6 +35,7 @@ class SafeConsole(Console):
         super().print(*(map(_indent_wrapped_part, objects) if self.is_terminal else objects), **more)
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
+        """Render as Rich does, but sanitise the text, and replace `fab` by the program's actual name."""
         if isinstance(renderable, str):
             renderable = Text(renderable)
         if isinstance(renderable, Text):

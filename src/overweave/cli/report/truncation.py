@@ -32,12 +32,13 @@ def split_at_limit(items: Sequence[T], limit: int = MAX_ITEMS) -> tuple[Sequence
 def split_worst_first(
     rows: Sequence[T], health_key: Callable[[T], tuple[int, ...]]
 ) -> tuple[Sequence[T], Sequence[T]]:
-    """Return the least healthy rows to show, and the omitted rest. The rows keep their order if all are
-    shown."""
+    """Split rows into those to show and those to omit, keeping the least healthy, which have the lowest
+    ``health_key``. If all fit, their order is unchanged."""
     return split_at_limit(sorted(rows, key=health_key) if split_at_limit(rows)[1] else rows)
 
 
 def join_truncated(items: Sequence[str], separator: str = ", ") -> str:
+    """Join the first items and count the rest, as in ``a, b and 3 more``. With --verbose, join all."""
     return join_first_items(items, len(split_at_limit(items)[0]), separator)
 
 

@@ -27,7 +27,8 @@ ARGUMENT_FIELDS = ("names", "default", "help", "positional", "optional", "increm
 class CatalogueEntry(TypedDict):
     """One task's help and options, as stored in tasks.jsonl so that listing tasks needs no imports.
 
-    ``part`` is its module, or its runbook's key from `compute_runbook_key`.
+    ``part`` says where the task is defined: a module's name, or a runbook script's key from
+    `compute_runbook_key`.
     """
 
     name: str
@@ -39,8 +40,11 @@ class CatalogueEntry(TypedDict):
 
 
 class LazyTask(ClusterTask):
-    """A placeholder for a task whose module is not imported. It has options only if the command line names
-    it, because Invoke copies all options of all tasks several times."""
+    """A placeholder for a task, which imports the real task only when it is called.
+
+    To save time, it declares the task's options only if the task is on the command line: Invoke copies all
+    options of all tasks several times.
+    """
 
     def __init__(self, entry: CatalogueEntry, load: Callable[[], Collection], *, names: bool) -> None:
         """Build the placeholder from a stored task description. ``load`` imports the real tasks, and
@@ -67,8 +71,7 @@ def compute_runbook_key(runbook: Path) -> str:
     """Return the key of a runbook script in the pre-generated task list: its file name and the CRC of its
     content.
 
-    People edit the runbooks of a checkout. The key then no longer matches, so they see their own help instead
-    of the stored help.
+    The CRC keeps an edited script from matching its stored entry, whose help may be out of date.
     """
     return f"{runbook.name} {zlib.crc32(read_source(runbook)):08x}"
 
@@ -91,7 +94,8 @@ def list_tasks_by_module() -> dict[str, list[str]]:
 
 
 def format_catalogue(parts: Mapping[str, Collection]) -> str:
-    """Return the content of the catalogue file: a line of JSON for each task."""
+    """Return the content of tasks.jsonl: a line of JSON for each task. ``parts`` has the tasks of each
+    module or runbook script."""
     entries = (
         CatalogueEntry(
             name=name,

@@ -12,10 +12,11 @@ HOST_FLAGS = ("-H", "--hosts")
 
 
 def complete_hosts(words: Sequence[str]) -> list[str]:
-    """Completions of the last word of a command line, if it is a list of hosts; else nothing.
+    """Return shell completions for the -H host list at the end of the command line ``words``; none if it
+    ends otherwise.
 
-    Shells leave out an empty last word. So a list that has only known hosts counts as finished, and the next
-    word as begun.
+    A list made up of known host names gets none either. Shells omit an empty last word, so the user may
+    already be on the next argument.
     """
     previous_word, typed = ("", "", *words)[-2:]
     if typed in HOST_FLAGS:

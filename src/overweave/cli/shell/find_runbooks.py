@@ -43,8 +43,11 @@ def list_candidate_files(folder: Path) -> list[Path]:
 
 
 def load_runbooks(paths: Iterable[Path]) -> Collection:
-    """A collection ``runbook`` with the tasks of all runbooks among these files. A runbook that can't be
-    loaded is in it, too, and says why when it is called."""
+    """Import the runbook scripts among these files, and return their tasks as the Invoke collection
+    ``runbook``.
+
+    A script that fails to load gets placeholder tasks, which raise the reason when called.
+    """
     collection = Collection("runbook")
     broken: dict[str, UsageError] = {}
     for path in paths:

@@ -23,9 +23,11 @@ LabelledLine = tuple[str, str]
 
 @frozen
 class CheckEntry:
-    """One failure, finding or accepted rule in the report of `fab check`.
+    """One item in the report of `fab check`: a failure, a finding, or problems that the inventory says to
+    tolerate.
 
-    ``word`` is `FAILED`, `ACCEPTED` or the severity of a finding. All text is safe to print.
+    ``word`` is its status label: `FAILED`, `ACCEPTED` or the severity of a finding. All text is safe to
+    print.
     """
 
     word: str
@@ -37,6 +39,7 @@ class CheckEntry:
 
 
 def _make_printable_entry(status: str, title: str, lines: Iterable[LabelledLine]) -> CheckEntry:
+    """Build a report entry whose untrusted text is sanitised and cut to length, without empty lines."""
     safe = tuple(
         (label, called_as.insert_program_name(to_safe_line(line, MAX_LINE_LENGTH)))
         for label, line in lines
@@ -46,6 +49,7 @@ def _make_printable_entry(status: str, title: str, lines: Iterable[LabelledLine]
 
 
 def _truncate_lines(sentences: Sequence[str], label: str = "") -> list[LabelledLine]:
+    """Return (label, sentence) for the first sentences, then a line that counts any omitted ones."""
     shown, omitted = split_at_limit(sentences, MAX_LINES)
     return [(label, line) for line in (*shown, *([f"… and {len(omitted)} more"] if omitted else []))]
 
@@ -100,10 +104,10 @@ def make_proof_entry(network: str, problems: Sequence[str]) -> CheckEntry:
 
 
 def list_proof_problems(proof: Matrix) -> Iterator[tuple[str, str]]:
-    """Yield the host and a description for each failed pair, unencrypted sender and isolation breach of a
+    """Yield (host, description) for each failed pair, unencrypted sender and isolation breach of a
     connectivity test.
 
-    The check's findings don't explain all of these.
+    `fab check` lists these separately, because its other findings don't cover them all.
     """
     for pair in proof.red:
         yield pair.source, f"{pair.source} -> {pair.target} fails {', '.join(pair.failed)}"

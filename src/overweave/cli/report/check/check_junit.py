@@ -29,6 +29,7 @@ JunitCase = tuple[str, Sequence[CheckEntry], str]
 def render_check_junit(
     result: CheckVerdict, network: str, timestamp: datetime, not_asked: Sequence[str] = ()
 ) -> str:
+    """Return the result of `fab check` as JUnit XML. ``not_asked`` names the unreachable hosts."""
     root = junit.create_testsuites_root(network, result.seconds)
     suites = {kind: _list_probe_cases(result, kind, not_asked) for kind in result.kinds} | {
         "proof": _list_proof_cases(result),
@@ -43,6 +44,8 @@ def render_check_junit(
 
 
 def _add_test_case(suite: Element, name: str, entries: Sequence[CheckEntry], skip_reason: str) -> None:
+    """Add a JUnit test case: failed if there are problem ``entries``, else skipped if there is a
+    ``skip_reason``, else passed."""
     case = junit.add_test_case(suite, name, failure=entries[0].title if entries else "")
     if entries:
         shown, omitted = split_at_limit(entries, MAX_ENTRIES)

@@ -42,7 +42,7 @@ def _format_ports(ports: Sequence[int]) -> str:
 
 
 def build_legend(cells: Iterable[str]) -> list[str]:
-    """Return an explanation of each mark that occurs in the cells."""
+    """Return a legend line for each symbol that occurs in these cell texts of the reachability matrix."""
     used_marks = {word for cell in cells for word in re.split("[ ,]", cell)}
     return [f"{mark or 'blank'}: {meaning}" for mark, meaning in LEGEND.items() if mark in used_marks]
 
@@ -94,6 +94,7 @@ def render_reach_matrix(reach: ReachMatrix, width: int) -> Iterator[Text]:
     columns = [group for group in rows if group in worst[:fitting]]
 
     def render_row(label: tuple[str, str], cells: Iterable[tuple[str, str]]) -> Text:
+        """Render one table row, padded to the column widths. The label and each cell are (text, style)."""
         row_text = Text.assemble(label, " " * (margin - cell_len(label[0])))
         for group, (text, style) in zip(columns, cells, strict=True):
             row_text.append(" " * COLUMN_GAP).append(text, style).append(

@@ -16,7 +16,8 @@ from overweave.overlay.proof.matrix import Matrix
 
 
 def render_reconciliation(reconciliation: Reconciliation, host_order: Sequence[str]) -> RenderableType:
-    """Render each network's drift, the reasons to refuse the plan, the plan, and the missing containers."""
+    """Render the preview of `fab apply-networks`: how networks differ from the inventory, any reasons to
+    refuse, the plan, and listed containers that don't exist."""
     parts: list[RenderableType] = []
     for drift in reconciliation.drift:
         parts.append(Text.assemble((f"{drift.host}: ", "bold"), f"network {drift.network} differs"))

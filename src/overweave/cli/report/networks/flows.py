@@ -63,6 +63,8 @@ def _format_watch_duration(result: NetworkFlows) -> str:
 def _render_flow_table(
     flows: Sequence[Flow], columns: Sequence[str], values: Sequence[tuple[object, ...]]
 ) -> list[RenderableType]:
+    """Render a table of connections by client, server and port. ``values`` has each row's cells for the
+    extra ``columns``."""
     table = create_plain_table("client", "server", overflow="fold")
     for column in ("port", *columns):
         table.add_column(column, no_wrap=True, justify="left" if column in ("port", "by") else "right")
@@ -97,7 +99,10 @@ def _party_to_json(party: FlowParty) -> JsonObject:
 
 
 def format_suggested_policy(result: NetworkFlows, not_asked: Mapping[str, str]) -> str:
-    """Return, as YAML for an inventory, a policy that allows the observed flows."""
+    """Return, as YAML for an inventory, an access policy that allows the observed connections.
+
+    ``not_asked`` maps each unreachable host to the reason, for a comment on what the policy may miss.
+    """
     return "".join(
         f"{line}\n"
         for line in (

@@ -167,4 +167,5 @@ def _format_link_name(device: Device) -> str:
 
 
 def _format_down_flag(device: Device) -> tuple[str, ...]:
+    """Return ("DOWN",) for a network interface that is down, and () otherwise."""
     return () if device.up else ("DOWN",)

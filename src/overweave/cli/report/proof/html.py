@@ -64,8 +64,10 @@ def _encode_embedded_json(page_data: Mapping[str, Any]) -> str:
 
 
 def _build_page_data(result: Matrix, ended_at: datetime) -> dict[str, Any]:
-    """Return the data for the page's script. Pairs refer to hosts by index, because there are thousands of
-    pairs."""
+    """Convert a connectivity test's results to the data for the HTML report's JavaScript.
+
+    Host pairs refer to hosts by index to save space, since there may be thousands of pairs.
+    """
     trouble = TroubleCounts(result)
     ranked = list(dict.fromkeys((*trouble.worst, *result.hosts)))
     shows_all_hosts = len(result.hosts) <= MAX_FULL_GRID_HOSTS
@@ -119,7 +121,7 @@ def _build_page_data(result: Matrix, ended_at: datetime) -> dict[str, Any]:
 
 
 def _compute_fleet_totals(result: Matrix, trouble: TroubleCounts) -> dict[str, Any]:
-    """Return statistics over all pairs, including those that the grid does not show."""
+    """Return the HTML report's statistics over all host pairs, including those left out of its grid."""
     worst = find_slowest_pair(result)
     losses = [share for pair in result.pairs if (share := get_packet_loss(pair)) is not None]
     return {

@@ -104,6 +104,8 @@ def _list_all_pairs(result: Matrix) -> Iterable[tuple[str, str]]:
 
 
 def add_test_suite(root: Element, name: str, package: Iterable[str], ended_at: datetime) -> Element:
+    """Add a JUnit test suite to ``root``, and return it. ``package`` has the parts of its dotted package
+    name."""
     suite = SubElement(
         root, "testsuite", name=to_safe_line(name), timestamp=format_timestamp(ended_at).removesuffix("Z")
     )
@@ -145,6 +147,8 @@ def _build_suite_properties(result: Matrix, plane: str, check: str) -> Mapping[s
 
 
 def add_test_case(suite: Element, name: str, verdict: Verdict | None = None, failure: str = "") -> Element:
+    """Add a JUnit test case to ``suite``, and return it. A ``failure`` message marks it as failed;
+    ``verdict`` only supplies its duration."""
     round_trip_ms = sanitise_measurement(verdict.milliseconds) if verdict else None
     name, package = to_safe_line(name, 2 * MAX_UNTRUSTED_LENGTH), suite.attrib["package"]
     case = SubElement(

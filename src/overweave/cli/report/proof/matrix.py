@@ -105,7 +105,8 @@ def matrix(result: Matrix, width: int = DEFAULT_WIDTH, not_asked: Sequence[str] 
 
 
 def shorten_names(hosts: Sequence[str]) -> dict[str, str]:
-    """Cut the hosts' names for the grid. Names that begin alike show the part where they differ."""
+    """Map each host name to a short label for the result grid. Names that would be equal when truncated
+    keep the part where they differ."""
     short = {}
     for truncated, alike in group_by_key(
         (to_safe_line(host, MAX_NAME_LENGTH), host) for host in hosts
@@ -152,7 +153,8 @@ def _render_word_cell(result: Matrix, source: str, target: str) -> Text:
 
 
 def _format_cell_detail(cell: PairState, pair: PairResult) -> str:
-    """Return the text after a cell's word: the failed checks, the loss or the round-trip time."""
+    """Return the text that follows the status, such as "ok", in a host pair's grid cell: the failed
+    checks, the packet loss or the round-trip time."""
     if cell in (PairState.OVERLAY, PairState.FAILS):
         # If all checks failed, the word already says so.
         return " ".join(pair.failed) if len(pair.failed) <= 4 else ""
@@ -296,7 +298,8 @@ def _render_underlay_only_failures(result: Matrix) -> Iterator[Text]:
 
 
 def _render_causes(causes: Sequence[Cause]) -> Iterator[Text]:
-    """Yield each cause with its fix. Causes that differ only in their place are shown once."""
+    """Yield lines for each diagnosed cause of failures and its fix. A cause found in several places is
+    shown once, with all of them."""
     alike = group_by_key(((cause.seen, cause.fix, cause.issues), cause.place) for cause in causes)
     for (seen, fix, issues), places in list(alike.items())[:MAX_SHOWN]:
         known_issues = f" ({to_safe_line(', '.join(issues))})" if issues else ""
@@ -321,6 +324,7 @@ def _render_skipped_checks(result: Matrix) -> Iterator[Text]:
 
 
 def _render_no_python_warning(result: Matrix) -> Iterator[Text]:
+    """Yield a warning about any checks that could not run because hosts have no Python."""
     if result.impossible:
         yield Text(
             f"not checked: {', '.join(map(to_safe_line, result.impossible))}, and the underlay of these "

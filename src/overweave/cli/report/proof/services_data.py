@@ -18,7 +18,8 @@ from overweave.overlay.proof.matrix import Verdict
 def service_proof_to_json(result: ServiceProof) -> JsonObject:
     """Return the JSON report of a reachability test with temporary swarm services.
 
-    The key ``checks`` has the result for each host and way of reaching them, or null if that was not tested.
+    The key ``checks`` has, for each host, a result for each way of calling the services, or null for a way
+    that was not tested.
     """
 
     def host_checks_to_json(verdicts: Mapping[str, Verdict]) -> JsonObject:

@@ -11,7 +11,8 @@ from overweave.overlay.probing.syn_verdicts import MAX_LISTED_NAMES, format_sort
 
 
 def describe_alias(alias: ResolvedAlias) -> Iterator[str]:
-    """Yield lines that say which containers the target's name leads to, and what the client's DNS returns."""
+    """Yield lines that say which containers have the DNS name given as a trace's target, and where the
+    source container's DNS answer differs."""
     followed, *others = alias.backends
     if not others:
         yield f"{alias.name} is {followed}"
@@ -47,9 +48,9 @@ def describe_port_check(check: PortCheck) -> str:
 
 
 def format_port_verdict(check: PortCheck, *, pinged: bool = True) -> str:
-    """Explain why a port fails although pings pass.
+    """Return the one-sentence conclusion of a packet trace whose --port test did not pass.
 
-    ``pinged`` is false if the policy drops pings and allows the port.
+    ``pinged`` is true if pings arrived, and false if the access policy drops pings but allows the port.
     """
     firewall_hint = "look for a firewall rule in the containers or on their hosts"
     if not check.listens and (pinged or check.arrives or check.answer):

@@ -167,7 +167,11 @@ def _draw_namespaces(nodes: list[PlacedHop], turning_hop: Hop | None) -> Iterato
 def _draw_namespace(
     space: NamespaceRef, x: float, first_y: float, width: float, last_y: float, *, title_offset: float = PAD
 ) -> str:
-    """Draw the box of a namespace. ``title_offset`` is where its name begins, clear of the path's line."""
+    """Return the SVG box of a network namespace, around the hops whose top edges run from ``first_y`` to
+    ``last_y``.
+
+    ``title_offset`` indents the title, to keep it clear of the packet's line.
+    """
     height = last_y - first_y + NODE_HEIGHT + TITLE_HEIGHT + PAD
     y = first_y - TITLE_HEIGHT
     return (
@@ -208,7 +212,8 @@ def _find_connection_point(node: PlacedHop, nodes: list[PlacedHop]) -> tuple[flo
 
 
 def _draw_node(node: PlacedHop, nodes: list[PlacedHop], *, lost: bool) -> Iterator[str]:
-    """Draw the box of one hop. ``lost`` means that the packet does not get this far."""
+    """Yield the SVG box of one hop. ``nodes`` are all hops of the drawing, and ``lost`` means that the
+    packet does not get this far."""
     hop, x, y = node.hop, node.x, node.y
     bad_class = "" if hop.ok else " bad"
     dot_x, dot_y = _find_connection_point(node, nodes)
@@ -231,7 +236,7 @@ def _draw_node(node: PlacedHop, nodes: list[PlacedHop], *, lost: bool) -> Iterat
 
 
 def _fit_hop_details(hop: Hop) -> str:
-    """Join as many of the hop's details as fit into a node."""
+    """Join as many of the hop's details as fit on one line of its box in the drawing."""
     details = ""
     for detail in hop.shows:
         longer = f"{details} · {detail}" if details else detail

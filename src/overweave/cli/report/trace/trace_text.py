@@ -114,8 +114,11 @@ def _render_trace_lines(result: Trace, glyphs: Glyphs, width: int) -> Iterator[T
 
 
 def _render_broken_hops(result: Trace) -> Iterator[Text]:
-    """Yield the cause, or else the first broken hop with all its problems, then a line for each other
-    problem."""
+    """Yield lines that say why a packet trace failed, and how to fix it.
+
+    The diagnosed root cause comes first or, without one, the first broken hop. The remaining problems
+    follow.
+    """
     hops = [hop for path in result.ways for hop in path.hops]
     if cause := result.cause:
         yield _render_labelled_line("cause", f"{cause.where}: {cause.seen}", "bold red")
@@ -285,7 +288,8 @@ def _add_side_borders(content: Text, glyphs: Glyphs, inner_width: int) -> Text:
 
 
 def _render_return_path(path: TracedPath, glyphs: Glyphs, width: int) -> Iterator[Text]:
-    """Render the return path briefly, because only its route and its FDB and neighbour entries differ."""
+    """Render the reply's path as a compact chain of hops. It needs no full drawing: only its route and its
+    FDB and neighbour entries differ from the forward path."""
     pieces: list[tuple[str, bool]] = []
     host = ""
     for hop in path.hops:

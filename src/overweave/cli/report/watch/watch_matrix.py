@@ -50,9 +50,11 @@ WORD_WIDTH = max(len(cell.value[1]) for cell in WatchCell)
 
 
 def render_watch_matrix(view: FleetView, width: int, height: int) -> list[Text]:
-    """Render the grid of host-to-host probe results in at most ``height`` lines, or in none if no host fits.
+    """Render the grid of host-to-host probe results in at most ``height`` lines; no lines if not even one
+    host fits.
 
-    The last column may exceed ``width``. The other columns stay in place when a result changes.
+    Columns have fixed widths, so they don't shift when a result changes. Only the last, the host's overall
+    state, may run past ``width``.
     """
     names = [to_safe_line(row.name, MAX_NAME_LENGTH) for row in view.rows]
     widths = [
@@ -85,7 +87,8 @@ def _compute_row_cells(row: WatchedHost, targets: Sequence[str]) -> Iterator[Wat
 
 
 def _render_host_state(row: WatchedHost) -> Text:
-    """Render a host's overall state. Egress and port failures have no cells, and show only here."""
+    """Render a host's overall health for the last column of the `fab watch` grid. Only this column shows
+    failed egress and port probes."""
     if not row.state:
         return Text("NO RESULT", BAD_STYLE) if row.problem else Text("waiting", "dim")
     if row.state.why:
@@ -103,8 +106,11 @@ def _format_failure_kind(result: Result) -> str:
 
 
 def _render_word_row(row: WatchedHost, view: FleetView, *, details: bool) -> Iterator[Text]:
-    """Yield a host's grid row with a status word for each peer. ``details`` adds its container count and who
-    measured it."""
+    """Yield the cells of a host's grid row, with a status word for each target host.
+
+    ``details`` adds the host's container count, and whether its monitor service or `fab watch` ran the
+    probes.
+    """
     yield Text(to_safe_line(row.name, MAX_NAME_LENGTH), "bold")
     yield from (
         Text(*cell.value[1:]) for cell in _compute_row_cells(row, [other.name for other in view.rows])

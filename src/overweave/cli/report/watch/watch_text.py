@@ -28,9 +28,9 @@ LabelledText = tuple[Text, str]
 
 
 def render_watch_screen(view: FleetView, width: int, height: int, scroll_offset: int = 0) -> list[Text]:
-    """Render the live screen in exactly ``height`` lines.
+    """Render the live screen of `fab watch` in exactly ``height`` lines.
 
-    Changes are listed newest first, without the newest ``scroll_offset``.
+    Events are listed newest first; ``scroll_offset`` is how many of them the user has scrolled past.
     """
     head, entries = _render_verdict(view, width), list(_list_failure_entries(view))
     failing = [line for entry in entries[:height] for line in _wrap_entry(entry, width)]
@@ -81,7 +81,8 @@ def _render_verdict(view: FleetView, width: int) -> list[Text]:
 
 
 def _list_failure_entries(view: FleetView) -> Iterator[LabelledText]:
-    """Yield the hosts without a result, then one failed probe for each check and pair of hosts."""
+    """Yield (label, text) for the current failures in `fab watch`: first the hosts that deliver no
+    results, then one example of a failed probe for each check and host pair."""
     for problem, hosts in group_by_key((row.problem, row.name) for row in view.rows if row.problem).items():
         yield Text.assemble(("NO RESULT ", BAD_STYLE), (f"{format_host_ranges(hosts)}  ", "bold")), problem
     failed = (result for state in view.states for result in state.failures if result.state == FAILED)
