@@ -32,7 +32,8 @@ CHOICE_MESSAGES = {
 
 
 def resolve_auto_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None) -> Fleet:
-    """Return the fleet with the backend that ``auto`` stands for, and report the choice."""
+    """Return the fleet with ``backend: auto`` replaced by a concrete backend, and report the choice to
+    ``progress``. If the hosts run a routed network in place of the default network, use that network."""
     if network := _find_replacement_network(fleet, hosts):
         fleet = replace(fleet, network=network)
         if progress:
@@ -112,8 +113,11 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
 
 
 def suggest_swarm_backend(requested_fleet: Fleet, hosts: Mapping[str, HostFacts]) -> str:
-    """Return the hint that a swarm needs no engine restarts, if ``auto`` would create a new store where a
-    swarm would work, too. Otherwise return ""."""
+    """Return a hint that ``--backend swarm`` avoids Docker restarts, or "" if it does not apply.
+
+    It applies if ``backend: auto`` would set up a new Consul or etcd store on hosts that all support
+    Swarm.
+    """
     if requested_fleet.backend != AUTO or requested_fleet.store.external or requested_fleet.store.decided:
         return ""
     host_support = [_assess_host_support(host) for host in hosts.values()]
@@ -189,8 +193,11 @@ class FleetBackendSupport:
 def assess_backend_support(
     fleet: Fleet, hosts: Mapping[str, HostFacts], known: Sequence[Finding] = ()
 ) -> FleetBackendSupport:
-    """Return the backends that each host can use, whatever the inventory wants, together with the host's
-    advisories."""
+    """Return the network backends that each host can use, regardless of the configured one, and the
+    backend that ``auto`` would choose.
+
+    ``known`` are findings about known faults, which become the ``advisories`` of the affected hosts.
+    """
     chosen, why = choose_backend(fleet, hosts)
     sources = group_by_key((finding.host, finding.matters) for finding in known)
     host_support = (

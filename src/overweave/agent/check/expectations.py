@@ -78,8 +78,12 @@ class PolicyExpectations:
         )
 
     def find_outbound_denial(self, client: Endpoint, address: str, port: int) -> Denial | None:
-        """Return the expected denial of a container's SYN to a host or to a target of the inventory, or None
-        if it is allowed. Port 0 means a ping."""
+        """Return why the policy forbids a container to connect to an address outside the network, or None
+        if it is allowed. Port 0 means a ping, and any other a TCP connection.
+
+        Return `UNTESTED` if no probe should be sent: for an address inside the network, and for a
+        forbidden ping or DNS connection.
+        """
         if ip_address(address) in self._range:
             return UNTESTED
         denial = self.find_denial(client, address, port, TCP if port else ICMP)
@@ -89,10 +93,12 @@ class PolicyExpectations:
     def find_published_port_denial(
         self, server: Endpoint, port: int, address: str, is_proxy_running: Callable[[], object]
     ) -> Denial | None:
-        """Return the expected denial of a host's SYN to a container ``port`` that the same host publishes at
+        """Return why the policy forbids this host to reach the container ``port`` that it publishes at
         ``address``, or None if it is allowed.
 
-        If docker-proxy runs, it connects from the gateway. It serves loopback, and IPv6 before Docker 27.
+        The policy sees the gateway as the client if docker-proxy relays the connection, and ``address``
+        otherwise. A running proxy relays loopback connections, and before Docker 27 also IPv6. Return
+        `UNTESTED` if the verdict would depend on the Docker version.
         """
         by_proxy, by_nat = (
             self.find_denial(self.host(""), server, port),
@@ -114,10 +120,11 @@ class PolicyExpectations:
     def _list_rule_ports(
         self, direction: str, terms: tuple[str, ...], peer_terms: tuple[str, ...], protocol: str = TCP
     ) -> list[int]:
-        """Return a few ports that the rules for one container allow, starting with those allowed for its
-        peer. Port 0 stands for all of UDP or ICMP.
+        """Return a few ports that a container's ingress or egress rules allow. Port 0 stands for all of
+        UDP or ICMP.
 
-        ``terms`` and ``peer_terms`` are the names and labels by which rules select the two containers.
+        ``terms`` are the container's name and labels, and ``peer_terms`` those of the container at the
+        other end. Ports that are allowed only for containers other than that peer come last.
         """
         allows = sorted(
             self.policy.list_allowed_peers(direction, frozenset(terms)) or (),
@@ -133,10 +140,10 @@ class PolicyExpectations:
 
 
 def find_policy_endpoint(endpoints: Iterable[Endpoint], address: str) -> Endpoint | None:
-    """Return the endpoint with this address if a policy covers it, or else None.
+    """Return the endpoint with this address if its network has a firewall policy, or else None.
 
-    A container may use another network for egress, and have its published ports there. No policy applies
-    then.
+    A container's egress and published ports may use its address on a different network, to which the
+    policy does not apply.
     """
     return next((endpoint for endpoint in endpoints if endpoint.policy and endpoint.address == address), None)
 

@@ -77,8 +77,8 @@ class HostSurveyor:
     def survey(self, networks: Mapping[str, Any], running: Collection[str]) -> HostSurvey:
         """Ask Docker for the host's routing mesh ports, failed container starts and address pool usage.
 
-        ``networks`` are the engine's descriptions of those that span the fleet, by id. ``running`` has the
-        ids and the names of their containers.
+        ``networks`` has Docker's inspect data of the multi-host networks, by id. ``running`` has the ids
+        and names of the containers that run on these networks.
         """
         now, skipped = time.monotonic(), []
         self._cache = {path: entry for path, entry in self._cache.items() if entry[0] > now}
@@ -163,6 +163,7 @@ def _find_start_error(container: Any) -> str:
 
 
 def _count_used_addresses(network: Any) -> int:
+    """Count the distinct addresses of containers, Swarm tasks and services in a network's inspect data."""
     services = (network.get("Services") or {}).values()
     addresses = {
         container["IPv4Address"].partition("/")[0] for container in (network.get("Containers") or {}).values()

@@ -38,9 +38,11 @@ class CheckRequestHandler:
     """The handler of a check's requests on one host. Each request names the method to call."""
 
     def start(self, settings: Any, label: str, kinds: list[str]) -> object:
-        """Find the host's containers, and return their endpoints and ports, and what was skipped and why.
+        """Begin a connectivity check by inspecting the host's containers. Return their `Listing`, and what
+        will not be probed, with the reasons.
 
-        The check makes only these ``kinds`` of measurement, from the containers that have this ``label``.
+        ``settings`` are `ProbeSettings` as JSON data. The check is limited to these ``kinds`` of
+        measurement and, unless ``label`` is empty, to the containers with that label.
         """
         decoded = ProbeSettings.decode(settings)
         self._surveyor, self._rounds = (
@@ -83,8 +85,10 @@ class CheckRequestHandler:
         return [answers[probe].kind for probe in sent]
 
     def expect(self, run: int) -> None:
-        """Start watching for SYN probes, tagged with the id ``run``, to this host's published ports. Each
-        probe carries its port as its number."""
+        """Start capturing SYN probes to this host's published ports, for `missed` to evaluate.
+
+        A probe is recognised by its TCP sequence number, which is ``run`` plus the published port.
+        """
         self._run, self._watchers = run, {}
         for path in (
             HOST_NAMESPACE,
@@ -98,7 +102,8 @@ class CheckRequestHandler:
                 self._watchers[path] = open_syn_watcher(socket.AF_INET, run)
 
     def missed(self) -> list[int]:
-        """Return the published ports whose SYN has reached neither their container nor docker-proxy."""
+        """End the capture that `expect` began, and return the published ports whose SYN probe reached
+        neither the container nor docker-proxy."""
         seen = {}
         for path, sock in self._watchers.items():
             with sock:

@@ -79,8 +79,9 @@ def run_measurements(measurements: Sequence[Measurement]) -> list[MeasurementOut
 def measure_peer_reach(source: Endpoint, target: Endpoint) -> Measurement:
     """Measure whether one container reaches another, over IPv4 and, if both have it, IPv6.
 
-    A full-size SYN must get the answer that the target's sockets would give. Unlike a ping, that also
-    shows a fault that only TCP has, and no firewall needs to allow it besides the application's port.
+    The probe is a TCP SYN padded to the MTU. A port at which the target is known to listen must accept it;
+    otherwise a reset suffices. Unlike a ping, a SYN reveals faults that affect only TCP, and passes any
+    firewall that allows the application's port.
     """
     ports = target.ports or (DISCARD_PORT,)
     outcome = yield from measure_tcp_reach(
@@ -119,11 +120,12 @@ def measure_tcp_reach(
 
 
 def measure_forbidden_probe(probe: Probe, denial: Denial, *, reset_is_hole: bool = True) -> Measurement:
-    """Measure that a probe which the firewall policy forbids does not get through.
+    """Verify that a probe which the firewall policy forbids is blocked. Send nothing if ``denial`` names
+    no rules.
 
-    If the probe's destination is being captured, its arrival is a hole in the policy, even if the answer is
-    dropped. Otherwise an answer is a hole. With ``reset_is_hole``, so is a TCP reset, because no firewall on
-    the path would send one.
+    If ``probe.watch`` names namespaces to capture in, the measurement fails when the probe arrives, even
+    if the answer is dropped. Otherwise it fails when the probe is answered. A TCP reset counts as an
+    answer only with ``reset_is_hole``, which is for paths where no firewall would send one.
     """
     if not denial.numbers:
         return MeasurementOutcome("")
@@ -153,10 +155,12 @@ def measure_allowed_probe(probe: Probe) -> Measurement:
 def measure_egress_to_hosts(
     namespace: str, hosts: Sequence[Host], find_denial: Outward | None = None
 ) -> Measurement:
-    """Measure whether a container gets the same answer from another host as its own host does.
+    """Measure a container's outbound connectivity: probe one of ``hosts`` from both the container's
+    ``namespace`` and this host, and expect the same answer.
 
-    The comparison keeps the other host's firewall from causing a false alarm. Pings come last, because they
-    would miss a fault that affects only TCP.
+    The comparison keeps the remote host's firewall from causing a false alarm. Pings are only a fallback,
+    because they would miss a fault that affects only TCP. An address and port are skipped if
+    ``find_denial`` says that the policy forbids them.
     """
     nearest_hosts = hosts[:MAX_EGRESS_HOSTS]
     choices = [
@@ -226,10 +230,11 @@ def _compare_with_host_answer(large_probe: Probe, answer: ProbeAnswer, expected:
 def measure_local_port(
     address: str, published: Published, namespace: str, find_proxy_target: Callable[[], Target | None]
 ) -> Measurement:
-    """Measure whether a SYN from the host to one of its published ports arrives in the container.
+    """Measure whether a SYN from this host to a port published at ``address`` arrives in the container's
+    ``namespace``.
 
-    If the host's own stack answers, docker-proxy must hold the port, and the address that it forwards to must
-    lead to the container.
+    If a process on the host accepts the SYN instead, it must be docker-proxy. The proxy's destination,
+    from ``find_proxy_target``, is then probed, and must lead to the container.
     """
     port = published.port
     probe = Probe(HOST_NAMESPACE, address, port, watch=(namespace, HOST_NAMESPACE))
@@ -285,4 +290,5 @@ def describe_failure(probe: Probe, answer: ProbeAnswer) -> str:
 
 
 def _describe_mtu_loss(answer: ProbeAnswer) -> str:
+    """Return the message that packets of this probe's size are lost while small ones arrive."""
     return f"packets of {answer.size} bytes are lost, and small ones arrive"

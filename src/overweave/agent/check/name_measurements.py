@@ -127,7 +127,11 @@ def _is_final_answer(answer: ProbeAnswer) -> bool:
 def query_name_servers(
     namespace: str, resolvers: Sequence[str], name: str, *, by_tcp: bool = False
 ) -> Generator[Sequence[Probe], Sequence[ProbeAnswer], tuple[str, ProbeAnswer]]:
-    """Ask the name servers in turn, and return the last one with its answer."""
+    """Look up ``name`` from a network namespace, moving on to the next of ``resolvers`` when one refuses
+    or reports SERVFAIL.
+
+    Yield the probes to send, and return the last server asked with its answer.
+    """
     for resolver in resolvers:
         probe = Probe(namespace, resolver, RESOLVER[1], name, by_tcp=by_tcp)
         (answer,) = yield [probe]

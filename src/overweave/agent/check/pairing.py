@@ -31,10 +31,10 @@ def compute_pair_budget() -> int:
 
 
 def build_covering_pairs(sources: Sequence[Endpoint], targets: Sequence[Endpoint]) -> list[Pair]:
-    """Return the fewest pairs in which each source and each target occurs.
+    """Return the fewest (source, target) pairs that include every source and every target.
 
-    An answer needs the FDB entries of both ends, so these pairs use all entries that two hosts have for each
-    other.
+    A probe and its reply use the forwarding (FDB) entries of both containers, so these pairs test all
+    entries that two hosts have for each other.
     """
     count = max(len(sources), len(targets)) if sources and targets else 0
     return [(sources[i % len(sources)], targets[i % len(targets)]) for i in range(count)]
@@ -88,8 +88,11 @@ def choose_peer_pairs(
 
 
 def choose_name_pairs(local_listing: Listing, others: Iterable[Listing]) -> list[Pair]:
-    """Choose pairs for DNS lookups, so that each container resolves a name of each other host, and each name
-    is resolved."""
+    """Choose (source, target) pairs of containers in which the source looks up the target's DNS name.
+
+    On each network, every local container looks up a container of each remote host, and every remote
+    container is looked up. If there are no remote names, the local containers look up each other.
+    """
     local, *remote = (
         _group_by_network(e for e in listing.endpoints if e.name) for listing in (local_listing, *others)
     )

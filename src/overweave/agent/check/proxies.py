@@ -59,9 +59,10 @@ def _scan_docker_proxies() -> dict[tuple[str, int], Target]:
 
 
 def _is_in_host_network(pid: str) -> bool:
-    """Return whether a process is in the host's network namespace.
+    """Return whether a process is in the host's network namespace, to exclude the docker-proxy processes
+    of Docker in Docker.
 
-    Tell the host's proxies from those of an engine inside a container. Each network namespace has its
-    own inode for this file, which needs no right to trace the process, as /proc/PID/ns/net would.
+    This compares /proc/PID/net/dev, which has one inode per namespace. Using /proc/PID/ns/net would need
+    the right to trace the process.
     """
     return os.path.samefile(f"/proc/{pid}/net/dev", "/proc/thread-self/net/dev")

@@ -90,9 +90,9 @@ class RoundRunner:
     ) -> list[Result]:
         """Run one round of measurements from this host's containers, and return the results.
 
-        ``others`` has the other hosts' current endpoints and ports. ``more`` are the caller's own results,
-        which also count as failures only if they last. ``briefly`` names a host that gets only a few probes
-        (see `choose_peer_pairs`).
+        - ``others``: the other hosts' current endpoints and published ports.
+        - ``more``: extra results to include. Their failures get a grace period like the measured ones.
+        - ``briefly``: the name of a host that gets only a few probes (see `choose_peer_pairs`).
         """
         started = time.monotonic()
         planned = [
@@ -166,8 +166,12 @@ class RoundRunner:
     def _add_failing_pairs(
         self, kind: str, pairs: list[Pair], endpoints: Mapping[str, Endpoint]
     ) -> list[Pair]:
-        """Return the pairs plus those that failed in the last round. When containers come and go, the others
-        pair up differently, but a failing pair must stay."""
+        """Return ``pairs`` plus the container pairs whose measurement of this ``kind`` failed in the last
+        round.
+
+        The pairing changes as containers come and go, but a failing pair must be probed again.
+        ``endpoints`` has the current endpoints by id.
+        """
         ends = (
             (endpoints.get(source_id), endpoints.get(target_id))
             for failed_kind, source_id, target_id, _ in self._grace.failing
@@ -242,8 +246,12 @@ class RoundRunner:
     def _plan_remote_ports(
         self, others: Mapping[str, Listing], expected: PolicyExpectations | None
     ) -> Iterator[PlannedMeasurement]:
-        """Plan probes of the published ports of the next host in the ring. Ports bound to another address
-        than that host's own are skipped, since the address may also exist on this host."""
+        """Plan probes of the published ports of one remote host: the next in the host list that has an
+        address.
+
+        Only ports bound to that address or to all addresses are probed, since any other address may also
+        exist on this host.
+        """
         local_address = self._settings.local_host.address
         for host in self._outside[:1]:
             listing = others.get(host.name, Listing())

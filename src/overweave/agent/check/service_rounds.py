@@ -35,8 +35,8 @@ def plan_service_calls(
     among the ``known`` endpoints."""
 
     def rank_endpoint(endpoint: Endpoint) -> tuple[bool, bool, str]:
-        """Return a sort key that puts the preferred endpoints last: those that have run for a while and are
-        not tasks."""
+        """Return a sort key that is highest for the endpoints best suited for probing: those that have not
+        just started, and among them those that are not Swarm tasks."""
         return not endpoint.young, not endpoint.service, endpoint.id
 
     callers = {candidate.network_id: candidate for candidate in sorted(local_endpoints, key=rank_endpoint)}

@@ -120,7 +120,13 @@ class _NetworkInfo(NamedTuple):
 
 
 class _InspectedContainer(NamedTuple):
-    """The facts about a container that stay valid for as long as it has the same name and endpoints."""
+    """A container's `docker inspect` data, cached for as long as its name and endpoints stay the same.
+
+    - ``resolv_conf``, ``hosts_file``: the paths of these files on the host.
+    - ``declared``: the names that Docker itself writes into the container's /etc/hosts.
+    - ``own_kernel``: whether a sandboxing runtime gives the container its own kernel.
+    - ``terms``: its name and labels, as policy rules match them.
+    """
 
     container: SurveyedContainer
     pid: int
@@ -285,10 +291,11 @@ class ContainerSurveyor:
 
 
 def choose_dns_name(name: str, container_id: str, network: str, *, knows_all_names: bool) -> str:
-    """Return the name to resolve for a container, or "" if it has no valid one.
+    """Return the DNS name by which to look up a container, or "" if it has no valid one.
 
-    The network is appended where possible, so that no container elsewhere can shadow the name. Before Docker
-    25, a container with a generated name is known only by its short id.
+    The network is appended where possible, so that no container elsewhere can shadow the name.
+    ``knows_all_names`` says that Docker resolves auto-generated container names, as it does from version
+    25. Otherwise such a container is looked up by its short id.
     """
     if not knows_all_names and GENERATED_NAME.fullmatch(name):
         name = container_id[:12]
@@ -364,10 +371,12 @@ def _add_live_state(
     *,
     new_policy: bool,
 ) -> SurveyedContainer:
-    """Return an inspected container with its current listening ports, resolver settings, /etc/hosts entries
-    and the policy selectors that it matches.
+    """Return an inspected container with its current listening ports, resolver settings, /etc/hosts
+    entries and the policy selectors that it matches.
 
-    With ``new_policy``, the policy has just changed, so the container is treated as just started.
+    - ``inactive_tasks``: the endpoint ids of Swarm tasks that have no DNS name at present.
+    - ``upstream``: the name servers to which Docker forwards for a container without ``--dns``.
+    - ``new_policy``: whether the policy has just changed, so that the container counts as just started.
     """
     listening: list[tuple[str, int]] = []
     udp_ports: tuple[int, ...] = (UNKNOWN_PORTS,)

@@ -83,9 +83,11 @@ class PolicyTrialPlanner:
     def find_policy_mismatches(
         self, local_listing: Listing, others: Mapping[str, Listing], now: float
     ) -> list[Result]:
-        """Return a failure for each host whose policy has differed from ours for longer than a rollout takes.
+        """Return a failure for each host whose firewall policy has differed from this host's for longer
+        than a rollout takes.
 
-        No pair is probed whose hosts have different rules, so that must not last unnoticed.
+        Containers on hosts with different policies don't probe each other, so a lasting difference would
+        hide faults.
         """
         digests = {endpoint.network_id: endpoint.policy for endpoint in local_listing.endpoints}
         self._differing = {

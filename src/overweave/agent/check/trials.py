@@ -146,8 +146,8 @@ def choose_round_trials(
 def _group_by_terms(expected: PolicyExpectations, endpoints: Iterable[Endpoint]) -> list[Group]:
     """Group the containers that the policy treats alike, because they match the same names and labels.
 
-    Containers of a host with other rules are left out: it reports other names and labels, so nothing is known
-    of them.
+    Containers on a host with a different policy are left out. A host reports only the names and labels
+    that its own rules use, so their group is unknown.
     """
     groups: dict[tuple[str, ...], list[Endpoint]] = {}
     for endpoint in endpoints:
@@ -168,11 +168,11 @@ def _select_rotating_window(count: int, limit: int, turn: int) -> Iterable[int]:
 def _extend_trial_to_members(
     trial: PolicyTrial, clients: Group, servers: Group, covered: set[tuple[str, str, str]]
 ) -> list[PolicyTrial]:
-    """Return copies of a test connection for the other containers that have the same rights as its client or
-    server.
+    """Return copies of the test connection ``trial`` for the remaining containers in ``clients`` and
+    ``servers``, two groups whose members the policy treats alike.
 
-    ``covered`` has each container, role and verdict that is already tested. These are skipped, and new ones
-    are added.
+    ``covered`` records which container was tested in which role and with which expected verdict.
+    Combinations in it are skipped, and new ones are added to it.
     """
     # The other host would hide a hole.
     if trial.denial and trial.client.host != trial.server.host:

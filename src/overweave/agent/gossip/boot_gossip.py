@@ -35,7 +35,8 @@ ENDPOINT_KEY_PREFIX = "docker/network/v1.0/endpoint/"
 
 
 def exchange_gossip_state(address: str, push: Iterable[GossipMember] = ()) -> GossipState | None:
-    """Do a memberlist push/pull with an engine, and return its state, or None if it does not answer."""
+    """Send the member records ``push`` to the gossip port of the Docker engine at ``address``. Return that
+    engine's member list and Serf state, or None without a valid answer."""
     port = int(os.environ.get("OVERWEAVE_GOSSIP_PORT") or PORT)
     with contextlib.suppress(OSError, ValueError):  # noqa: SIM117
         with socket.create_connection((address, port), CONNECT_SECONDS) as connection:
@@ -50,7 +51,10 @@ def index_members_by_address(state: GossipState | None) -> dict[str, GossipMembe
 def announce_endpoints(
     local_address: str, state: GossipState, action: str, endpoints: Iterable[SerfEndpoint]
 ) -> None:
-    """Send a Serf join or leave event for each endpoint to this host's engine, ignoring errors."""
+    """Send a Serf event for each endpoint to this host's Docker engine, ignoring errors.
+
+    ``action`` is "join" or "leave". The engine's gossip ``state`` supplies the events' Lamport time.
+    """
     with contextlib.suppress(OSError, ValueError), socket.socket(type=socket.SOCK_DGRAM) as datagrams:
         time = parse_event_clock(state)
         for endpoint in endpoints:
@@ -130,7 +134,8 @@ def read_etcd_records(servers: Iterable[str], certificate: str) -> dict[str, str
 
 
 def read_stored_endpoints(store: str, certificate: str) -> dict[SerfEndpoint, str]:
-    """Return the endpoints in the store, each with its container's name; none if it does not answer."""
+    """Return the container name of each overlay endpoint in the cluster store, or nothing if the store
+    does not answer. ``store`` is a consul:// or etcd:// URL."""
     records = {}
     if url := re.match(r"consul://([0-9.]+:\d+)", store):
         records = read_consul_records(url[1], certificate)
@@ -159,15 +164,16 @@ def select_peer_endpoints(stored: Collection[SerfEndpoint], peers: Collection[st
 
 
 def merge_split_gossip(store: str, certificate: str, local_address: str, *peers: str) -> int:
-    """Join this Docker engine and its reachable peers into one gossip cluster, and return an exit code.
+    """Join this Docker engine and the reachable engines at ``peers`` into one gossip cluster. Return
+    `EXIT_MERGED` if it was split, 0 if not, and `EXIT_SILENT` if the local engine does not answer.
 
-    An engine joins the gossip through one neighbour, once, so engines that start together end up in islands
-    (moby#35807).
+    An engine joins the gossip only once, through one neighbour, so engines that start together can form
+    separate clusters (moby#35807).
 
-    If there is no split, announce to the cluster again this host's endpoints, read from standard input, and
-    those of the peers that it sees. An engine that puts a container on an overlay before it is in the gossip
-    announces nothing, and answers all later queries for it with "vtep:<nil>" (measured with 20.10, after
-    reboots).
+    If there is no split, announce the overlay endpoints again: this host's, read from standard input, and
+    the live peers', read from the cluster store at the URL ``store``. An engine never announces a
+    container that it attached before joining the gossip, and answers queries for that container with
+    "vtep:<nil>" (measured with 20.10, after reboots).
     """
     state = exchange_gossip_state(local_address)
     known = index_members_by_address(state)

@@ -8,8 +8,11 @@ MAX_UNPACKED_BYTES = 4 << 20
 
 
 def decompress(data: bytes) -> bytes:
-    """Decompress LZW data. Raises `ValueError` for bad data, with a message that is worded to follow "the
-    answer"."""
+    """Decompress LZW data.
+
+    Raises `ValueError` for bad data. The message, such as "is not LZW", lacks a subject, which the caller
+    adds.
+    """
     out = bytearray()
     table: list[bytes] = []
     previous = b""

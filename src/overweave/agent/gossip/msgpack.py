@@ -31,8 +31,8 @@ def pack(value: Mapping[str, int | str | bytes] | int | str | bytes) -> bytes:
 class Unpacker:
     """A msgpack decoder for untrusted bytes.
 
-    It raises `Truncated` for incomplete data, and for bad data a `ValueError` that is worded to follow "the
-    answer".
+    It raises `Truncated` for incomplete data, and `ValueError` for bad data. The message, such as "is not
+    msgpack", lacks a subject, which the caller adds.
     """
 
     def __init__(self, data: bytes) -> None:

@@ -44,8 +44,8 @@ def parse_event_clock(state: GossipState) -> int:
 
 
 def encode_serf_event(action: str, endpoint: SerfEndpoint, time: int, *, tcp: bool) -> bytes:
-    """Build the message that announces an endpoint's ``join`` or ``leave``. Over TCP it has a header with its
-    length."""
+    """Build the gossip message that announces an endpoint's ``action``, "join" or "leave", at the Lamport
+    time ``time``. With ``tcp``, include a length header."""
     name, payload = (
         f"jl {endpoint.vtep} {endpoint.network} {endpoint.endpoint}",
         f"{action} {endpoint.address} {endpoint.mask} {endpoint.mac}",

@@ -59,10 +59,10 @@ def match_none_of(*values: int) -> Filter:
 
 
 def match_ip(version: int, *protocols: int) -> Filter:
-    """Return a filter for IP packets of these protocols.
+    """Return BPF instructions that pass only packets of this IP version and these protocols.
 
-    It drops all fragments but the first, because their bytes may look like any port. IPv6 fragments have a
-    protocol number of their own.
+    IPv4 fragments after the first are dropped, because their data could be mistaken for port numbers. IPv6
+    fragments need no such test, since they have their own protocol number.
     """
     tests = load_header(0, 1) + apply_mask(0xF0) + match_one_of(version << 4)
     if version == 4:
@@ -102,11 +102,11 @@ def open_packet_socket(*filters: Filter) -> socket.socket:
 def open_raw_socket(
     family: int, protocol: int, tests: Filter, *, before_traffic: bool = False
 ) -> socket.socket:
-    """Open a socket that gets copies of matching packets that the firewall has let in. Read it with
-    `sockets.read_pending_payloads`.
+    """Open a raw socket that gets a copy of each incoming packet that passes the firewall and the BPF
+    instructions ``tests``. Read it with `sockets.read_pending_payloads`.
 
-    Set ``before_traffic`` if no matching packet can have arrived yet. That saves attaching a temporary
-    filter, which the kernel is slow to compile.
+    Set ``before_traffic`` if no matching packet can have arrived yet. That skips the temporary drop-all
+    filter under which the new socket is emptied; the kernel is slow to compile a filter.
     """
     sock = socket.socket(family, socket.SOCK_RAW, protocol)
     program = build_filter_program([_SKIP_HEADER[4], *tests] if family == socket.AF_INET else tests)
@@ -117,8 +117,8 @@ def open_raw_socket(
 
 
 def _discard_unfiltered(sock: socket.socket, program: Filter | None = None) -> None:
-    """Attach a filter and empty the socket's queue, because a new socket gets all packets until it has a
-    filter."""
+    """Attach the BPF ``program``, by default one that drops everything, and discard the packets that the
+    new socket queued while it had no filter. Enlarge its receive buffer, too."""
     attach_filter(sock, program or [_DROP])
     enlarge_receive_buffer(sock)
     for _ in read_pending_packets(sock):

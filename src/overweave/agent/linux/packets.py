@@ -32,11 +32,12 @@ def build_echo_request(body: bytes, size: int, identifier: int = 0) -> bytes:
 
 
 def build_empty_datagram(source: str, target: str, port: int, *, deliverable: bool) -> bytes:
-    """Return a UDP header from `PROBE_PORT`, for IPv4.
+    """Build an empty UDP datagram from `PROBE_PORT` to ``port``, for IPv4 and without the IP header.
 
-    One that is not ``deliverable`` passes packet filters, and reaches no program. It has two bytes more than
-    its header says, and a checksum that counts them. Connection tracking sums up the whole packet, whereas
-    the receiver's UDP cuts it to size first, and then drops it.
+    If ``deliverable`` is false, the datagram passes firewalls but reaches no program. It then has two
+    extra bytes, which its checksum covers but its length field omits. Conntrack checksums the whole packet
+    and accepts it. The receiver's UDP stack first cuts off those bytes, finds the checksum wrong, and
+    drops it.
     """
     head, padding = struct.pack("!HHH", PROBE_PORT, port, UDP_HEADER), b"" if deliverable else b"ow"
     addresses = socket.inet_aton(source) + socket.inet_aton(target)

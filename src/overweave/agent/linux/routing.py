@@ -24,10 +24,11 @@ def find_source_and_mtu(address: str) -> tuple[str, int]:
 
 
 def check_tcp_route(sock: socket.socket, address: str, port: int) -> None:
-    """Check that a TCP connection to this address and port has a route.
+    """Ask the kernel, through the netlink socket ``sock``, whether it can route TCP to this IPv4 address
+    and port. If not, raise the `OSError` that connecting would give.
 
-    Raises the `OSError` that a TCP connection to an IPv4 address would get from the routing. An `ip rule`
-    may select by port, and the kernel routes a raw socket's packets without theirs.
+    A probe from a raw socket can't show this: it is routed without regard to its port, which an `ip rule`
+    may match.
     """
     body = (
         struct.pack("BB10x", socket.AF_INET, 32)

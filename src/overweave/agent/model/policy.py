@@ -87,8 +87,8 @@ class Allow(NamedTuple):
 
 
 class Rule(NamedTuple):
-    """One rule of a policy. In its ``direction``, the containers that it selects may have only the
-    connections that some rule allows."""
+    """A firewall rule that restricts the ingress or egress (``direction``) of the containers that match
+    ``selector``. They may then talk only to the peers in the ``allow`` of a rule that selects them."""
 
     direction: str
     selector: tuple[str, ...]
@@ -218,11 +218,12 @@ class Policy:
         return [allow for number in numbers for allow in self.rules[number - 1].allow] if numbers else None
 
     def list_host_addresses(self, direction: str, names: Collection[str]) -> list[str]:
-        """Return the addresses that stand for the named hosts in a rule, or for all hosts if none is named.
+        """Return the addresses by which an ingress or egress rule matches the named hosts, or all hosts if
+        ``names`` is empty.
 
-        A host connects to containers from the gateway address of its container subnet. Its own address counts
-        only for egress, since it does not prove that the host is the caller: its containers also have that
-        address when they call a published port.
+        These are the gateway addresses of the hosts' container subnets, from which hosts connect to
+        containers. For egress, the hosts' own addresses are added. For ingress they are not, because a
+        container that calls a published port also appears under its host's address.
         """
         hosts = [member for member in self.config.members if not names or member.name in names]
         underlay_addresses = [

@@ -15,6 +15,8 @@ INTERFACE_NAME = re.compile(r"[\w.-]{1,15}", re.ASCII)
 
 
 class Router(NamedTuple):
+    """A router with which hosts peer over BGP, and its autonomous system number."""
+
     address: str
     asn: int
 

@@ -96,8 +96,11 @@ class Monitor:
         return reply
 
     def _reload_changed_settings(self) -> None:
-        """Reload the settings if their file has changed. Hosts can thus be added and removed without a
-        restart, during which health would be unknown."""
+        """Reload the probe settings if the configuration file has changed.
+
+        This lets the host list change without restarting the monitor, which would leave a gap in its
+        health reports.
+        """
         if (change_time := os.stat(self._config_path).st_ctime_ns) != self._written:
             self._written = change_time
             self._prober.apply_settings(_read_config(self._config_path).settings)
@@ -165,6 +168,7 @@ def _read_config(path: str) -> MonitorConfig:
 def _listen_or_exit(
     loop: EventLoop, address: str, port: int, answer: Callable[[bytes], bytes | None]
 ) -> None:
+    """Serve TCP requests with the ``answer`` callback, or exit with a message if the port can't be opened."""
     try:
         RequestServer(loop, address, port, answer)
     except OSError as e:

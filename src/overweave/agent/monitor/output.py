@@ -28,10 +28,10 @@ HOLD_SECONDS = 20
 
 
 class VerdictPublisher:
-    """Holds the monitor's state, and publishes each change to the journal, the state file and the metrics
-    file.
+    """Holds the monitor's health state, and publishes each change to the journal, the state file and the
+    metrics file.
 
-    It is timed by a monotonic ``clock``. The time of day may jump, so it only dates the rounds.
+    Timeouts use the monotonic ``clock``. Wall-clock time may jump, so it is used only for timestamps.
     """
 
     def __init__(
@@ -89,8 +89,10 @@ class VerdictPublisher:
             self._write_atomically(self._textfile, format_monitor_metrics(state))
 
     def _write_atomically(self, path: str, text: str) -> None:
-        """Replace a file atomically, or remove it if that fails. The folder may belong to node_exporter, so
-        no link is followed."""
+        """Replace a file atomically, or remove the outdated file if that fails.
+
+        Symlinks are not followed, because the folder may belong to node_exporter's user.
+        """
         temporary_path = f"{path}.new"
         try:
             with contextlib.suppress(FileNotFoundError):

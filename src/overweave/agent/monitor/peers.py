@@ -39,8 +39,11 @@ def _compute_hmac(key: bytes, *parts: bytes) -> bytes:
 def answer_listing_request(
     key: bytes, host: str, get_listing: Callable[[int], Listing | None], request: bytes
 ) -> bytes | None:
-    """Return this host's signed list of containers and ports for another monitor, or None while the request
-    is incomplete. A client without the shared ``key`` gets an empty answer."""
+    """Answer another monitor's request with this host's signed list of containers and ports.
+
+    Return None while the request is incomplete, and empty bytes unless it is signed with the shared
+    ``key``. ``get_listing`` supplies the list, given the maximum age in seconds that the request allows.
+    """
     if b"\n" not in request:
         return None
     signed_part, _, mac = request.rstrip(b"\n").rpartition(b" ")
@@ -92,8 +95,8 @@ def fetch_peer_listing(
 class PeerRotation:
     """Chooses the hosts to probe in each round, so that a host's work does not grow with the fleet.
 
-    Each round has the next `RING_NEIGHBOURS` hosts, and one of the others in turn. A few of those others are
-    kept for later rounds: while probes to them fail, or while they alone share one of this host's networks.
+    Every round has the `RING_NEIGHBOURS` hosts that follow this one in the host list, and one extra host,
+    chosen round-robin. Up to `MAX_KEPT_HOSTS` extra hosts stay for later rounds (see `advance`).
     """
 
     def __init__(self, others: Sequence[Host]) -> None:
@@ -115,8 +118,11 @@ class PeerRotation:
     def advance(
         self, local_listing: Listing, others: Mapping[str, Listing], failing: Collection[str]
     ) -> None:
-        """Choose the next round's hosts: rotate to the next extra host, and keep those that are ``failing``
-        or that alone share one of this host's networks."""
+        """Choose the next round's hosts by moving on to the next extra host.
+
+        An earlier extra host stays if it is named in ``failing``, or if it is needed to test a local
+        network on which the hosts chosen before it have no containers.
+        """
         uncovered_networks = {endpoint.network_id for endpoint in local_listing.endpoints}
         kept = []
         for host in self.now:

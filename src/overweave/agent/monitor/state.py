@@ -92,9 +92,9 @@ class MonitorState(NamedTuple):
     ) -> MonitorState:
         """Return the monitor's state after a round of probes that ended at ``now`` and took ``seconds``.
 
-        With ``holding``, an unconfirmed failure keeps an unhealthy host unhealthy, because one fault may show
-        next as another failure. Set it only for a while: a busy host may have an unconfirmed failure in every
-        round.
+        With ``holding``, an unhealthy host stays unhealthy while any failure is within its grace period,
+        because the same fault may now be failing a different probe. Pass it only for a limited time: a
+        busy host may have such a failure in every round.
         """
         # Only `fab check` can tell a firewall that closes a port from a fault: it reads the rules.
         closed = sum(r.check == REMOTE_PORT and r.state == FAILED for r in results)

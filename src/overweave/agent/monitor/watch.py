@@ -53,8 +53,8 @@ class WatchRequestHandler:
         return time.time(), os.path.exists(self._unit_file), None if same else text
 
     def journal(self, seconds: float) -> tuple[list[tuple[float, int, str]], str]:
-        """Return the monitor's journal lines of the last ``seconds``, newest first, and the reason if some
-        are missing."""
+        """Return the monitor's journal entries of the last ``seconds`` as (time, priority, message),
+        newest first, and a text that says why some are missing, or "" if none are."""
         # With --since, older versions of journalctl take the first lines, and newer ones the last.
         options = ("--priority=notice", f"--lines={MAX_JOURNAL_LINES + 1}", "--reverse", "--output=json")
         try:

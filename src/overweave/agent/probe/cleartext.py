@@ -98,8 +98,12 @@ def find_interfaces_to_skip(links: str, *names: str) -> list[int]:
 def build_underlay_filters(
     port: int, vnis: list[int], tunnel_port: int, peers: tuple[str, ...], skipped_interfaces: list[int]
 ) -> list[Filter]:
-    """Return three filters for outgoing packets: encrypted traffic, unencrypted VXLAN (of all VNIs if none is
-    given), and gossip."""
+    """Return three BPF filters for packets sent to other hosts: encrypted traffic, unencrypted VXLAN, and
+    gossip.
+
+    VXLAN is matched by its UDP ``port`` and by ``vnis``, if any are given. Encrypted traffic is WireGuard
+    from ``tunnel_port``, or ESP if that is 0.
+    """
     ipv6 = any(":" in peer for peer in peers)
     version, family = (6, socket.AF_INET6) if ipv6 else (4, socket.AF_INET)
     outgoing = load_header(DIRECTION) + match_one_of(socket.PACKET_OUTGOING)
@@ -152,10 +156,12 @@ def build_routed_filters(subnets: list[str], skipped_interfaces: list[int]) -> l
 
 def main(token: str, port: str, vnis: str, tunnel_port: str, tunnel: str, ranges: str, *peers: str) -> None:
     """Count the encrypted and unencrypted overlay packets that this host sends to ``peers``, and print
-    examples of unencrypted ones.
+    examples of unencrypted ones, marked with ``token``.
 
-    ``vnis`` are separated by commas, and the ``ranges`` of a routed network by blanks. ``tunnel_port`` is
-    0 where the engines encrypt with ESP.
+    - ``port``, ``vnis``: VXLAN's UDP port, and the comma-separated VNIs to watch.
+    - ``tunnel_port``, ``tunnel``: WireGuard's port and interface. The port is 0 if Docker encrypts with
+      ESP.
+    - ``ranges``: the space-separated address ranges of a routed network.
     """
     try:
         links = run_command("ip", "-o", "-d", "link")

@@ -62,8 +62,8 @@ def main(token: str) -> None:
         report(token, "bye")
 
     def handle_command(command: str, *words: str) -> None:
-        """Schedule the final report for ``end``, or else a few copies of the probe that ``words``
-        describe."""
+        """Handle an input line. ``end`` schedules the final report. Any other command sends a probe a few
+        times, with ``words`` as its source, target and next hop."""
         if command == "end":
             return loop.call_later(LINGER_SECONDS, report_arrivals)
         for delay in SEND_DELAYS:

@@ -35,14 +35,20 @@ INNER_TCP_OFFSETS = {ETHER_IPV4: 50, ETHER_IPV6: 70}
 
 
 def compute_trace_sequence(run: int, trace: int) -> int:
-    """Return the TCP sequence number by which a capture recognizes a SYN probe. It combines the ``run`` id
-    with the probe's index ``trace`` (below 16), and leaves room for the 64 KiB that an answer may add."""
+    """Return the TCP sequence number by which a capture recognizes a SYN probe, made of the ``run`` id and
+    the probe's index ``trace`` (below 16).
+
+    The numbers are 65536 apart, so that a reply still identifies its probe if it acknowledges the SYN's
+    data.
+    """
     return run + (trace << 16)
 
 
 class HopCapture:
-    """A capture of marked SYNs and their answers on all interfaces of the host, of its overlays, and of the
-    containers at ``paths``."""
+    """A packet capture that shows how far the SYN probes with the id ``run``, and their replies, travel.
+
+    It covers all interfaces in the network namespaces of the host, of Docker's overlays, and at ``paths``.
+    """
 
     def __init__(self, run: int, paths: Iterable[str]) -> None:
         self._run = run

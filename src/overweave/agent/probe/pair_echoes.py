@@ -97,7 +97,8 @@ class ReceivedEchoes:
 
 
 def build_echo_schedule(mtu: int) -> list[tuple[float, int, int]]:
-    """Return the delay, sequence number and size in bytes of each request that a peer may get."""
+    """Return the schedule of pings to one peer, as (delay in seconds, sequence number, size in bytes). It
+    includes the retries and the MTU search, which are sent only if needed."""
     sizes = [mtu, *(size for size in COMMON_MTUS if size < mtu)]
     extra_requests = range(COUNT_ON_LOSS - FIRST_COUNT)
     return [
@@ -173,8 +174,11 @@ class HostPairPinger:
         self._loop.on_readable(self._sock, self._on_readable)
 
     def _on_readable(self) -> None:
-        """Read the waiting ICMP packets. If this host is not pinging and its buffer is large, pause reading
-        briefly."""
+        """Read the waiting ICMP packets.
+
+        While this host only counts its peers' pings, and the receive buffer is large enough, pause reading
+        briefly afterwards to avoid waking up for each packet.
+        """
         self.read()
         # Outside its own turn it only counts, and need not wake up for each packet.
         if self._may_rest and not self._series:
@@ -189,7 +193,8 @@ class HostPairPinger:
     def _prepare_requests(
         self, sequence: int, size: int
     ) -> Iterator[tuple[PeerEchoSeries, Callable[[], object]]]:
-        """Yield a request for each peer that still needs it. Its round trip begins when it is yielded."""
+        """For each peer that still needs the ping numbered ``sequence``, yield the peer's ping record and
+        a function that sends the ping. Call it at once: the send time is already recorded."""
         for peer, series in self._series.items():
             if series.should_send(sequence):
                 body = ECHO_BODY.pack(sequence, self._token, self._number, peer)

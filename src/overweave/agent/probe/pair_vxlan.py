@@ -28,7 +28,8 @@ def derive_mac_address(number: int) -> str:
 
 
 def build_link_batch(number: int, peers: Mapping[int, str], mtu: int) -> str:
-    """Return the ``ip -batch`` commands that bring the device up and add a neighbour entry for each peer."""
+    """Return the ``ip -batch`` commands that bring up the test VXLAN device of the host with this
+    ``number``, and add a neighbour entry for each peer."""
     return f"""\
 link set lo up
 link set {DEVICE_NAME} address {derive_mac_address(number)} mtu {mtu} up
@@ -59,8 +60,11 @@ class ProbeVxlanDevice:
         self._type = ("type", "vxlan", "id", vni, "dstport", port, "nolearning")
 
     def open(self, number: int, peers: Mapping[int, str]) -> socket.socket:
-        """Create the device, and return an ICMP socket behind it. Raises `OSError`, whose message begins
-        with the step that failed."""
+        """Create the VXLAN device, and return a raw ICMP socket in its namespace.
+
+        ``number`` identifies this host, and ``peers`` has the other hosts' addresses by number. Raises
+        `OSError`, whose message begins with the step that failed.
+        """
         with _prefix_errors_with("namespace"):
             self._namespace = create_namespace()
         with _prefix_errors_with("device"):

@@ -23,10 +23,10 @@ SOL_RAW, ICMP_FILTER = 255, 1
 
 
 class Pinger:
-    """Sends the echo requests of every `PingSeries` in a network namespace through one socket. Their data
-    begins with the token's bytes.
+    """Sends the pings of any number of `PingSeries` through one raw socket, and records the replies.
 
-    ``on_error`` gets the sender and the bytes of each ICMP error message.
+    Each ping's payload begins with the bytes of the hexadecimal ``token``. ``on_error`` gets the sender
+    and the bytes of each ICMP error message.
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class Pinger:
 
 
 class PingSeries:
-    """Requests of one size to one address. ``trips`` has the seconds that each reply took."""
+    """The record of pings of one size to one address. ``trips`` has the round-trip times in seconds."""
 
     def __init__(
         self, address: str, size: int = SMALL_PING_BYTES, on_first_reply: Callable[[], object] | None = None

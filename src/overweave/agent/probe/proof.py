@@ -57,8 +57,8 @@ def compute_warm_up_delays(timeout: float) -> list[float]:
 class ProofPeer:
     """A remote container in the connectivity test, with the checks to run against it and its ping results.
 
-    The pings to a peer begin with a warm-up. The first packets may wait until the engines have looked up each
-    other's FDB entries, for a second after a restart. That is neither loss nor a round trip.
+    The first pings (``warm_up``) count towards neither loss nor latency. They may be delayed, by a second
+    after a restart, while the Docker engines look up each other's forwarding (FDB) entries.
     """
 
     def __init__(self, mtu: int, address: str, name: str, tcp: str, udp: str, *checks: str) -> None:

@@ -62,8 +62,11 @@ def call_service(token: str, name: str, address: str) -> None:
 
 
 def call_all_services(token: str, services: list[tuple[str, int]], replicas: int) -> None:
-    """Wait briefly until all replicas of each service resolve, then call each of its addresses the given
-    number of times, in parallel."""
+    """Connect to every address of each Swarm service in parallel, and report which nodes answer.
+
+    ``services`` has each service's name and the number of connections per address. For each, first wait
+    briefly until DNS lists ``replicas`` tasks.
+    """
     calls = []
     for name, times in services:
         # An engine hears of new replicas with the next rounds of gossip.

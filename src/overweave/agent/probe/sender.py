@@ -359,8 +359,8 @@ class _ProbeBatch:
             self._mark_queries_refused(queries)
 
     def _mark_queries_refused(self, queries: dict[int, Probe]) -> None:
-        """Record "connection refused" for the unanswered DNS queries. Only a container's UDP queries are
-        retried."""
+        """Record "connection refused" for the unanswered DNS queries, and give up on those sent by the
+        host or over TCP. A container's UDP queries stay pending, since its resolver may be just starting."""
         for probe in self._unanswered.keys() & queries.values():
             # Only a container's resolver may be just starting, and only a datagram can be sent again.
             if probe.namespace == HOST_NAMESPACE or probe.by_tcp:

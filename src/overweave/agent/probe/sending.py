@@ -38,10 +38,12 @@ def send_with_retries(
     waits: Sequence[float],
     on_error: Callable[[Key, OSError], object] | None = None,
 ) -> None:
-    """Run the loop, and send the unanswered probes before each of the waits, which are in seconds.
+    """Run the event loop while sending probes with retries: for each of ``waits``, call the send functions
+    in ``unanswered``, and then wait that many seconds.
 
-    The caller removes a probe from ``unanswered`` when its answer comes, and stops the loop after the last.
-    Each wait begins when all is sent. On a busy host, sending alone may take as long as the waits.
+    The caller removes a probe from ``unanswered`` when its answer comes, and stops the loop when none is
+    left. A wait begins only after all probes are sent, because on a busy host sending alone could use it
+    up.
     """
 
     def send_and_wait(seconds: float, *later: float) -> None:

@@ -79,7 +79,8 @@ class SynSocket:
     def prepare_probe(
         self, number: int, source: tuple[str, int], target: tuple[str, int], sequence: int, size: int = 0
     ) -> Callable[[], object]:
-        """Expect the answer to a SYN, and return the function that transmits the SYN."""
+        """Register a SYN probe, and return the function that sends it, padded to ``size`` bytes. Its
+        answer is reported to ``on_answer`` under ``number``."""
         self._numbers[sequence if self._match_by_sequence else (*target, source[1])] = number
         return lambda: self._raw.sendto(
             build_syn_segment(source, target, sequence, size), socket.MSG_DONTWAIT, (target[0], 0)

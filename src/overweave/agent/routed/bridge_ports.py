@@ -36,8 +36,11 @@ def list_bridge_ports() -> dict[bytes, str]:
 
 
 def find_namespace_id(*, pid: int = 0, descriptor: int = -1) -> bytes:
-    """Return the id of a process's network namespace, or of an open one. Ask after `list_bridge_ports`, which
-    makes the kernel give namespaces their ids. Raises `OSError`."""
+    """Return the netlink id of a network namespace, given by a process's ``pid`` or an open file
+    ``descriptor``.
+
+    Call `list_bridge_ports` first, which makes the kernel assign these ids. Raises `OSError`.
+    """
     kind, number = (PID, pid) if pid else (DESCRIPTOR, descriptor)
     with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
         (answer,) = send_netlink_request(

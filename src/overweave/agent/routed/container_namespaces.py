@@ -91,14 +91,18 @@ class NamespaceFollower:
         self._events.setsockopt(SOL_NETLINK, LISTEN_TO_ALL_NAMESPACES, 1)
 
     def start(self) -> None:
-        """Take over the sockets of the previous agent, and attach to all containers that run."""
+        """Take over the DNS sockets from before the agent's restart, set up routes and DNS in the running
+        containers, and start watching for changes."""
         self._adopt_sockets()
         self._loop.on_readable(self._events, self._read_events)
         self._resync_periodically()
 
     def _adopt_sockets(self) -> None:
-        """Pass the previous agent's sockets to the main process. This comes before anything slow, because
-        queries are waiting in them."""
+        """Pass the containers' DNS sockets that systemd kept across a restart to the agent's main process,
+        and release those of containers that are gone.
+
+        Call this before anything slow, because queries are waiting in the sockets.
+        """
         by_id: dict[bytes, dict[int, socket.socket]] = {}
         for sock in take_inherited_sockets(lambda sock: sock.getsockname()[0] == RESOLVER[0]):
             namespace = fcntl.ioctl(sock, SIOCGSKNS)
@@ -187,7 +191,8 @@ class NamespaceFollower:
             self._send(f"error {error}", ())
 
     def _attach(self, port: str, path: str) -> None:
-        """Add the routes, the DNS sockets and the redirect in a new container's namespace."""
+        """Set up a new container's network namespace at ``path``: add routes, open DNS sockets, and
+        redirect its DNS queries to them. ``port`` names the container's veth on the bridge."""
         with enter_namespace(path):
             self._add_routes()
             udp, tcp = open_redirect_listener(socket.SOCK_DGRAM), open_redirect_listener(socket.SOCK_STREAM)
@@ -210,7 +215,8 @@ class NamespaceFollower:
         self.attachments[port] = attachment
 
     def _detach(self, port: str) -> None:
-        """Remove a container's redirect, and release its sockets and its namespace."""
+        """Stop redirecting the DNS queries of the container at this bridge ``port``, and release its DNS
+        sockets and its network namespace."""
         attachment = self.attachments.pop(port)
         self._send(f"detach {port}", ())
         with contextlib.suppress(OSError), enter_namespace(attachment.path):

@@ -72,9 +72,10 @@ class _RunningContainer(NamedTuple):
 
 
 class ContainerWatcher:
-    """Watches the engine, and reports each change of this host's containers to a callback.
+    """Watches Docker, and reports each change of this host's containers to the callback ``tell``.
 
-    Containers that outlive their engine, as with live-restore, keep their names.
+    Containers that keep running while Docker is down, as with live-restore, stay listed, so their DNS
+    names still resolve.
     """
 
     def __init__(self, network: str, tell: Callable[[LocalState], None]) -> None:
@@ -254,7 +255,8 @@ def parse_signal(text: str) -> int:
 
 
 def _find_endpoints(container: Any) -> dict[str, Any]:
-    """Return a container's endpoints by network, but for the default bridge, which has no names."""
+    """Return a container's endpoints by network name. Docker's default bridge is left out, because it has
+    no DNS names."""
     networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
     return {
         name: endpoint for name, endpoint in networks.items() if endpoint["EndpointID"] and name != "bridge"
@@ -267,7 +269,8 @@ def _list_dns_names(container: Any, endpoint: Any) -> tuple[str, ...]:
 
 
 def _parse_links(network: str, endpoint: Any) -> Iterator[tuple[str, str, str]]:
-    """Yield alias, network and name of each link. The engine writes NAME:ALIAS or /NAME:/OWN/ALIAS."""
+    """Yield (alias, network, target container) for each ``--link`` of an endpoint. Docker lists a link as
+    TARGET:ALIAS or /TARGET:/CONTAINER/ALIAS."""
     for link in endpoint.get("Links") or ():
         names = select_valid_names(part.rpartition("/")[2] for part in link.split(":"))
         if len(names) == 2:

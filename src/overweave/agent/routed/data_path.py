@@ -158,10 +158,12 @@ def _diff_entries(
     add_template: str,
     delete_template: str,
 ) -> Iterator[Drift]:
-    """Yield one batch of commands that turns the found entries into the wanted entries, if they differ.
+    """Yield one fix that turns the ``found`` kernel entries, such as routes, into the ``wanted`` ones, if
+    they differ.
 
-    An old entry with the same address as a new entry is not deleted, because adding the new entry replaces
-    it.
+    The fix runs the batch command ``tool`` with a line per entry, formatted by one of the templates.
+    ``entry_kind`` names the entries in its description. An old entry with the same address as a new one is
+    not deleted, because adding the new one replaces it.
     """
 
     def find_address(entry: str) -> str:
@@ -230,6 +232,7 @@ def _find_xfrm_policy_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _lacks_xfrm() -> bool:
+    """Return whether IPsec policies (``ip xfrm``) are unavailable on this host."""
     return not _read_command_output("ip", "xfrm", "policy", "count")
 
 
@@ -240,8 +243,11 @@ def _list_iptables_rules(tool: str, chain: str) -> list[str] | None:
 
 
 def _split_at_user_jump(forward: list[str]) -> tuple[list[str], list[str]]:
-    """Return the rules of FORWARD up to its jump to DOCKER-USER, and those after it. Without that jump, all
-    count as after it: an engine that starts puts it first."""
+    """Split the rules of the FORWARD chain just after the jump to DOCKER-USER.
+
+    If that jump is missing, the first part is empty, because Docker inserts the jump at the top when it
+    starts.
+    """
     end = forward.index(USER_JUMP) + 1 if USER_JUMP in forward else 0
     return forward[:end], forward[end:]
 
@@ -256,10 +262,11 @@ def _find_iptables_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _find_forward_chain_drift(tool: str, wanted: list[str]) -> Iterator[Drift]:
-    """Yield the fixes for our chain and the jump to it, in iptables or ip6tables.
+    """Yield the fixes that give `IPTABLES_CHAIN` the ``wanted`` rules and make FORWARD jump to it, or that
+    remove the chain if no rules are wanted. ``tool`` is iptables or ip6tables.
 
-    FORWARD jumps to our chain after DOCKER-USER, so that the user's rules come first. A misplaced rule is
-    deleted only when its successor exists, so no packet is lost.
+    The jump comes after DOCKER-USER, so that the user's rules apply first. A misplaced rule is deleted
+    only once its replacement exists, so no packet is lost.
     """
 
     def make_drift(description: str, words: str) -> Drift:
@@ -296,7 +303,8 @@ def _find_forward_chain_drift(tool: str, wanted: list[str]) -> Iterator[Drift]:
 def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     """Yield the fixes for the source ranges of firewalld's zones.
 
-    firewalld rejects what is forwarded from one zone to another. Only its running state changes.
+    Without these ranges, firewalld would reject container traffic as forwarded between zones. The fixes
+    change only its runtime configuration, not the permanent one.
     """
     recorded = read_run_file(FIREWALLD_RECORD_FILE).split()
     for zone, wanted in build_firewalld_sources(config).items() if os.path.isdir("/etc/firewalld") else ():
@@ -313,9 +321,11 @@ def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
-    """Yield the fix for the gateway addresses on the loopback interface.
+    """Yield the fix that keeps the gateway addresses of this host's container subnets on the loopback
+    interface.
 
-    They are the host's source towards containers. The bridge has them too, but only while the engine runs.
+    The host uses them as source addresses to reach containers. The bridge has the same addresses, but only
+    while Docker runs.
     """
 
     def format_address_entry(address: str) -> str:
@@ -393,8 +403,8 @@ def _find_fdb_neighbour_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _find_allowed_ips_drift(config: RoutedConfig | None) -> Iterator[Drift]:
-    """Yield a reload of WireGuard's peers if their allowed IPs lack a host's container subnet. Each reload
-    adds those subnets."""
+    """Yield a fix if a remote host's container subnet is missing from WireGuard's allowed IPs. The fix
+    reloads the tunnel's peers, which adds the subnets."""
     if (
         config
         and config.mode == TUNNEL

@@ -123,11 +123,11 @@ def install_divert_table(config: RoutedConfig, parts: set[bytes]) -> None:
 
 
 def update_diverted_names(installed: set[bytes], parts: set[bytes]) -> None:
-    """Change which container names nftables diverts to the agent's DNS server, from the name chunks in
-    ``installed`` to those in ``parts``.
+    """Update the nftables sets of container names whose DNS queries are diverted to the agent.
 
-    This uses netlink: each host does it for each container of the fleet, and `nft` would first read all
-    rules. Raises `OSError`.
+    ``installed`` is their current content and ``parts`` the wanted content, both from `split_name_parts`.
+    This runs for each container change in the fleet, so it uses netlink: `nft` would first read all rules.
+    Raises `OSError`.
     """
     for kind, changed in ((NEW_ELEMENTS, parts - installed), (DELETE_ELEMENTS, installed - parts)):
         for size, same_size in _group_by_size(changed).items():

@@ -51,7 +51,7 @@ class DnsQuestion(NamedTuple):
 
 
 def encode_name(name: str) -> bytes:
-    """Encode a name as in a question, in lower case and without the last zero."""
+    """Encode a name in DNS wire format, in lower case and without the terminating zero byte."""
     return b"".join(bytes([len(label)]) + label for label in name.lower().encode().split(b"."))
 
 
@@ -109,7 +109,8 @@ def serve_stream(client: socket.socket, answer: Callable[[bytes], bytes]) -> Non
 
 
 def forward_query(sock: socket.socket, server: tuple[str, int], query: bytes) -> bytes:
-    """Ask another server through a new UDP or TCP socket, and close that. Raises `OSError`."""
+    """Send a DNS query to ``server``, and return the reply. ``sock`` is an unconnected UDP or TCP socket,
+    and is closed afterwards. Raises `OSError`."""
     with sock:
         sock.settimeout(CLIENT_SECONDS)
         sock.connect(server)

@@ -53,7 +53,8 @@ def get_current_errors() -> dict[str, str]:
 
 
 def on_errors_changed(listener: Callable[[], None]) -> None:
-    """Call ``listener`` after each change, in the thread that made it."""
+    """Register ``listener`` to be called whenever the agent's current errors change, in the thread that
+    changed them."""
     _listeners.append(listener)
 
 

@@ -73,7 +73,11 @@ class _Guard:
             self._families.append(_FamilyAddresses(ip, subnet, str(local_slice), gateway, bgp))
 
     def render_prerouting(self) -> Iterator[str]:
-        """Yield the rules that mark the packets which the IPsec policies must let in."""
+        """Yield the rules that mark permitted packets to local containers: from allowed BGP networks, to
+        published ports, and of established connections.
+
+        The mark lets them pass the IPsec policies that otherwise block senders outside the network.
+        """
         for ip, _, local_slice, _, bgp in self._families:
             if bgp.arriving:
                 yield f"{bgp.arriving} {ip} daddr {local_slice} {SET_MARK}"
@@ -153,7 +157,8 @@ class _FlannelGuard(_Guard):
         self._container_frames = f'iifname "{BRIDGE}" udp dport {config.port}'
 
     def render_prerouting(self) -> Iterator[str]:
-        """Yield the base marking rules, and a reverse-path check for packets from flannel's range."""
+        """Yield the rules of `_Guard.render_prerouting`, and one that drops packets from flannel's range
+        to our containers if they fail a reverse-path check."""
         yield from super().render_prerouting()
         # Only flannel's routes say by which interface another subnet arrives.
         yield f"ip saddr {self._ipv4.subnet} ip daddr {self._fleet} fib saddr . iif oif missing drop"
@@ -242,8 +247,10 @@ def build_iptables_accepts(config: RoutedConfig, family_index: int) -> list[str]
 def build_firewalld_sources(config: RoutedConfig | None) -> dict[str, tuple[str, ...]]:
     """Return the source ranges that each firewalld zone should have.
 
-    firewalld forwards from anywhere into Docker's zone. Trusting the admitted networks instead would open the
-    host itself to them. Whether to trust flannel's range is not our decision.
+    - "trusted" gets the network's ranges, except with flannel, where that is the administrator's decision.
+    - "docker" gets this host's container subnets if BGP is configured, since firewalld forwards from
+      anywhere into that zone. Trusting the allowed outside networks instead would open the host itself to
+      them.
     """
     announced = config.slices(config.number) if config and config.bgp else ()
     trusted = config.ranges if config and config.mode != FLANNEL else ()

@@ -42,8 +42,12 @@ PING_SECONDS, ANSWER_SECONDS = 10, 30
 
 
 class PrivilegedHelper:
-    """The main process's handle on the privileged process. Read ``events`` with `receive_message`. Any thread
-    may call the methods."""
+    """A handle on the forked child process that keeps the privileges to enter containers' namespaces,
+    which the agent's main process drops.
+
+    Read the child's notifications from the socket ``events`` with `receive_message`. Any thread may call
+    the methods.
+    """
 
     def __init__(self, config: RoutedConfig) -> None:
         """Fork the helper, and drop this process's capabilities. Call it before any thread starts."""
@@ -106,7 +110,8 @@ def receive_message(channel: socket.socket) -> tuple[str, list[socket.socket]]:
 
 
 def _drop_capabilities() -> None:
-    """Keep only what routes and packet filters need. The bounding set limits the commands that we run."""
+    """Drop all capabilities except CAP_NET_ADMIN and CAP_NET_RAW, which routes and packet filters need.
+    Drop them from the bounding set too, so that child commands can't regain them."""
     for capability in set(range(LAST_CAPABILITY + 1)) - {NET_ADMIN, NET_RAW}:
         # The kernel does not know all of these numbers.
         with contextlib.suppress(OSError):

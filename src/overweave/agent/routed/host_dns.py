@@ -70,7 +70,8 @@ class HostResolver:
                     self._listen(address, kind)
 
     def _listen(self, address: str, kind: socket.SocketKind) -> None:
-        """Open a DNS server socket, and have systemd keep it across restarts. A host may lack ::1."""
+        """Open a DNS server socket, and have systemd keep it across restarts. Raises `OSError`, except if
+        ``address`` is ::1 and the host lacks IPv6."""
         try:
             sock = open_server_socket(address, DNS_PORT, kind)
         except OSError as e:
@@ -85,9 +86,9 @@ class HostResolver:
     def start(self, loop: EventLoop, *, is_upgrade: bool) -> None:
         """Start answering the host's DNS queries.
 
-        ``is_upgrade`` means that the previous agent was of the older version (format 1), under which
-        containers asked through Docker's resolver. Their last queries are still waiting, so Docker's queries
-        are briefly answered too.
+        With ``is_upgrade``, queries from dockerd are answered too for a short time, instead of being
+        relayed. Set it when replacing an older agent (format 1): containers reached that agent through
+        Docker's resolver, and some of their queries may still be waiting.
         """
         if is_upgrade:
             self._answers_engine_until = time.monotonic() + ENGINE_WAIT_SECONDS
@@ -118,8 +119,12 @@ class HostResolver:
         return partial(serve_stream, client, partial(self._answer_tcp_query, client, address[1]))
 
     def _answer_tcp_query(self, client: socket.socket, port: int, query: bytes) -> bytes:
-        """Answer a TCP query for a known name, and forward any other to its original server. A connection is
-        diverted before its query is known."""
+        """Return the answer to a DNS query over TCP from the client's source ``port``.
+
+        Queries from dockerd, and those for anything but a container, are relayed to the server that they
+        were meant for. They arrive here because nftables must divert a connection before it can see the
+        query.
+        """
         question = parse_question(query)
         records = self._zone.find_for_host(question.name) if question else []
         if question and records and not self._find_engine_upstream(client.family, socket.IPPROTO_TCP, port):

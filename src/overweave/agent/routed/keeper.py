@@ -154,8 +154,8 @@ class DataPathKeeper:
         clear_error("names")
 
     def _affects_routing(self, kind: int, message: bytes) -> bool:
-        """Return whether a netlink notification may concern our device or our routes. Each container brings
-        links and IPv6 routes, which don't."""
+        """Return whether a netlink notification may concern the network's VXLAN device or routes. This
+        filters out the link and IPv6 route events that every container start causes."""
         if kind in LINK_MESSAGES:
             return message[4:8] == self._device_index or f"{DEVICE}\0".encode() in message
         if kind in NEIGHBOUR_MESSAGES:
@@ -171,9 +171,11 @@ class DataPathKeeper:
 
 
 def _affects_filters(kind: int, message: bytes) -> bool:
-    """Return whether a change of nftables may have removed one of our rules, or changed the order in FORWARD.
+    """Return whether an nftables notification may mean that one of our rules was removed, or that the
+    order in FORWARD changed.
 
-    A policy's rules don't count: they change with its containers, and the enforcer restores them.
+    Deletions in the network policy's tables are ignored: those rules change as containers come and go, and
+    `PolicyEnforcer` restores them.
     """
     if kind & 0xFF == NEW_RULE:
         return b"FORWARD\0" in message

@@ -114,7 +114,8 @@ class RoutedAgent:
         self._enforcer = PolicyEnforcer(self._get_policy_snapshot, self._keeper.wake)
 
     def run(self) -> None:
-        """Serve until SIGTERM. Queries are answered before the data path is checked, which takes longer."""
+        """Run the daemon until SIGTERM. Routes and firewall rules are set up in a separate thread, so that
+        DNS answers need not wait for that slower work."""
         loop = self._loop
         loop.on_readable(self._woken, self._run_queued_calls)
         loop.on_readable(self._helper.events, self._handle_helper_event)
@@ -146,8 +147,9 @@ class RoutedAgent:
             self._calls.get()()
 
     def _keep_data_path(self) -> None:
-        """Set up the data path, start the policy enforcer, tell systemd that the agent is ready, and then
-        repair drift forever."""
+        """Set up the network's routes, devices and firewall rules, start the policy enforcer, and tell
+        systemd that the agent is ready. Then keep repairing that setup forever. Exit if the first setup
+        fails."""
         try:
             close_policy_gate(self._policy[1])
             # In an upgrade, the containers need their old way to the agent until they have the new one.
@@ -237,8 +239,11 @@ class RoutedAgent:
         self._apply_policy(self._read_policy())
 
     def _apply_policy(self, policy: tuple[str, Policy]) -> None:
-        """Switch to a policy, given with its digest: match the peers' containers against it, and send ours to
-        the peers again."""
+        """Switch to a firewall policy, given as (file digest, policy).
+
+        The policy decides which names and labels matter, so the other hosts' container lists are parsed
+        again, and this host's list is sent again.
+        """
         # The enforcer must not see the new rules with the terms of the old ones.
         with self._view_lock:
             self._policy, self._digests = policy, TermDigests(self._keys, policy[1].terms)
@@ -261,8 +266,8 @@ class RoutedAgent:
         self._set_host_containers(self._config.number, containers)
 
     def _get_policy_snapshot(self) -> PolicySnapshot | None:
-        """Return the current policy and containers, or None until the warm-up is over and the local
-        containers are known."""
+        """Return the current policy and all hosts' containers, or None while the starting agent still
+        waits for the container lists of Docker or of other hosts."""
         with self._view_lock:
             policy, containers = self._policy, self._containers
         is_complete = self._is_warm and self._config.number in containers

@@ -182,8 +182,12 @@ class NameDirectory:
         self.local_names: Mapping[str, frozenset[bytes]] = {}
 
     def resolve(self, client: RoutedContainer, question: DnsQuestion) -> list[Record]:
-        """Return the records of a name, or none if the engine is to answer. The order is Docker's: the
-        client's links, the name on each of its networks, and then NAME.NETWORK."""
+        """Return the records that answer a DNS question of the container ``client``, or an empty list to
+        leave the question to Docker's resolver.
+
+        The search order is Docker's: the container's ``--link`` aliases, the plain name on each of the
+        container's networks, and then NAME.NETWORK.
+        """
         name, networks = question.name, client.networks
         for alias, network, target in client.links:
             if name in (encode_name(alias), encode_name(f"{alias}.{network}")):

@@ -49,8 +49,11 @@ HOST_ALIVE_ERRNOS = (0, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE)
 
 
 def _compute_hmac(key: bytes, purpose: bytes, publisher: int, *parts: bytes) -> bytes:
-    """Compute the HMAC of a message. Its parts need no separators, because they have fixed sizes for each
-    purpose."""
+    """Return the HMAC-SHA256 of the message type ``purpose``, the host number ``publisher`` and the
+    ``parts``.
+
+    They are joined without separators, which is safe because each message type has parts of fixed sizes.
+    """
     return hmac.digest(key, b"".join((purpose, struct.pack("!H", publisher), *parts)), "sha256")
 
 
@@ -240,8 +243,12 @@ class PeerSubscription:
         self.problem = "it has not answered yet"
 
     def connect(self) -> None:
-        """Start a new attempt to connect, unless the peer has already answered. Also call this at a sign of
-        life from the peer, because a pending attempt may wait for long."""
+        """Start connecting to the peer, in place of any pending attempt. Do nothing if the peer has
+        already answered.
+
+        Call this as soon as the peer is known to be up, rather than wait for a pending attempt to time
+        out.
+        """
         if self._stream:
             return
         if self._socket:
@@ -309,6 +316,7 @@ class PeerSubscription:
         self._loop.call_later(seconds, partial(self._expire_list, self._lists))
 
     def _expire_list(self, list_count: int) -> None:
-        """Drop the peer's container list if the number of lists received is still ``list_count``."""
+        """Drop the peer's container list unless a newer one has arrived. ``list_count`` is how many lists
+        had been received when this call was scheduled."""
         if list_count == self._lists:
             self._tell(None)

@@ -43,8 +43,11 @@ class TermDigests:
         )
 
     def reveal(self, announced: Sequence[str]) -> tuple[str, ...]:
-        """Return the name and labels that another host sent for a container: those in clear, and those of the
-        local policy that match one of its digests."""
+        """Decode the name and labels that another host ``announced`` for a container.
+
+        Clear-text entries are kept. An HMAC digest is replaced by the matching name or label from the
+        local policy's selectors, or dropped if none matches.
+        """
         terms = {term for term in announced if not term.startswith(DIGEST_TERM_PREFIX)}
         for packed in (term for term in announced if self._terms and term.startswith(DIGEST_TERM_PREFIX)):
             starts = range(len(DIGEST_TERM_PREFIX), len(packed), DIGEST_CHARACTERS)

@@ -142,8 +142,12 @@ class PolicyEnforcer:
             self._done()
 
     def _enable_bridge_netfilter(self) -> None:
-        """Pass bridged packets through the inet table. Otherwise that table would not see traffic between
-        this host's containers, and the bridge table would drop it."""
+        """Make the bridge pass its packets through the IP firewall (``nf_call_iptables``), ignoring
+        errors.
+
+        Otherwise traffic between local containers would skip the policy's inet table, and the policy's
+        bridge table would drop it as unchecked.
+        """
         with contextlib.suppress(OSError):
             if (bridge := socket.if_nametoindex(BRIDGE)) != self._bridge:
                 run_command(
@@ -161,10 +165,10 @@ class PolicyEnforcer:
                 self._bridge = bridge
 
     def _flush_reused_addresses(self, snapshot: PolicySnapshot) -> None:
-        """Delete the tracked connections within the network that involve a new container's address.
+        """Delete the conntrack entries within the network that involve a new container's address.
 
-        A peer that keeps sending to an address would count as the server of its previous owner's connection.
-        A new container has no connections of its own in the network yet.
+        They belong to the address's previous owner, since the new container has no such connections yet.
+        If they stayed, a peer's packets could reach the new container as replies on an old connection.
         """
         config = snapshot.policy.config
         local = snapshot.containers.get(config.number, ()) if self._loaded else ()

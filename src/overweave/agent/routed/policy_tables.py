@@ -177,7 +177,8 @@ class _FamilyRules:
         """Yield the rules that apply the client's egress and the server's ingress policy, and mark allowed
         packets.
 
-        ``jumps`` maps the nftables expression for each side's address to the chain name for each address.
+        ``jumps`` has an entry for each side of the connection. The key is the nftables expression that
+        reads that side's address, and the value maps container addresses to the chains that check them.
         """
         yield from self.build_boundary_rules()
         yield f"meta mark & {UNKNOWN_MARK:#x} != 0 drop"
@@ -188,8 +189,8 @@ class _FamilyRules:
         yield f"{self.to_slice} {_format_set_mark(JUDGED_MARK)}"
 
     def _add_container_chains(self, direction: str) -> dict[str, str]:
-        """Add the chains for the containers that rules select, and return the chain's name for each
-        address."""
+        """Append to ``chains`` the nftables chains that check the ingress or egress of the containers that
+        the policy restricts. Return the chain name for each container address."""
         names: dict[tuple[int, ...], str] = {}
         jumps: dict[str, str] = {}
         for terms, addresses in self._alike.items():
@@ -204,8 +205,8 @@ class _FamilyRules:
         return jumps
 
     def _build_allow_rules(self, direction: str, allows: Iterable[Allow]) -> Iterator[str]:
-        """Yield a rule for each allowed peer and port range. Containers come first, because their connections
-        are the fast ones."""
+        """Yield an nftables rule for each allowed peer and port range. Rules for outside address ranges
+        come last, so that the faster traffic between containers passes fewer rules."""
         by_peer: dict[str, list[Allow]] = {}
         for allow in sorted(allows, key=lambda allow: allow.kind == RANGES):
             if (test := self._build_peer_match(direction, allow)) is not None:
@@ -262,8 +263,12 @@ class _FamilyRules:
                     yield f'iifname != "lo" {address_match}{protocol} dport {port} ct direction original drop'
 
     def build_gate_rule(self, end: str, interface: str, condition: str = "") -> str:
-        """Return the bridge rule that accepts packets whose bridge port and address belong to the same known
-        container."""
+        """Return the bridge rule that accepts packets whose bridge port and address belong to the same
+        known container, or "" if no container is known.
+
+        ``end`` and ``interface`` are "saddr" and "iifname" to check the sender, or "daddr" and "oifname"
+        for the receiver. ``condition`` is an additional nftables match.
+        """
         pairs = _format_set(f'"{port}" . {address}' for address, port in self.bound.items())
         return f"{condition} {interface} . {self.ip} {end} {pairs} accept" if self.bound else ""
 

@@ -20,6 +20,8 @@ MAX_BURST = 64
 
 
 class EventLoop:
+    """A single-threaded loop, based on poll(2), that runs callbacks for sockets, input lines and timers."""
+
     def __init__(self) -> None:
         self._poll = select.poll()
         self._actions: dict[int, dict[int, Action]] = {}

@@ -33,8 +33,11 @@ def parse_name_servers(resolv_conf: bytes) -> tuple[str, ...]:
 
 
 def read_host_name_servers(files: Iterable[str] = HOST_RESOLV_CONFS) -> list[str]:
-    """Return the host's name servers, which an engine asks for outside names. Up to Docker 27, it asks from
-    the container's namespace."""
+    """Return the name servers in the host's resolv.conf ``files``.
+
+    Docker forwards containers' queries for outside names to these servers. Up to Docker 27, it sends those
+    queries from the container's network namespace.
+    """
     servers: set[str] = set()
     for path in files:
         with contextlib.suppress(OSError), open(path, "rb") as file:
@@ -62,8 +65,12 @@ class ResolverOptions(NamedTuple):
 
 
 def parse_resolver_options(resolv_conf: bytes, upstream: Iterable[str]) -> ResolverOptions:
-    """Parse a container's resolv.conf. The engine forwards to ``upstream``, unless its comment in that file
-    names other servers."""
+    """Parse the search domains and options in a container's resolv.conf, and determine whether its queries
+    stay off public name servers.
+
+    ``upstream`` are the servers to which Docker is assumed to forward, unless the file lists them in
+    Docker's ``# ExtServers:`` comment.
+    """
     text = resolv_conf.decode("ascii", "replace")
     options = " ".join(re.findall(r"(?m)^options[ \t](.*)", text)).split()
     ndots = [int(option[6:]) for option in options if re.fullmatch(r"ndots:\d{1,3}", option)]

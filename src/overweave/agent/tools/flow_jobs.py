@@ -41,8 +41,12 @@ def _hold_namespaces(events: socket.socket, held: dict[int, Any]) -> None:
 def _read_ended_containers(
     held: dict[int, Any], network: str, ranges: list[str], host_addresses: list[str]
 ) -> list[object]:
-    """Return the connections of each exited container whose namespace is kept open in ``held``, and close
-    that namespace. Each entry has the form that `flows.read_host_flows` returns."""
+    """Return the connection counts of each exited container in ``held``, in the form that
+    `flows.read_host_flows` returns.
+
+    ``held`` maps the descriptors of open network namespaces to their containers' inspect data. Those of
+    exited containers are closed and removed.
+    """
     answers: list[object] = []
     for descriptor, inspected in list(held.items()):
         if not os.path.exists(f"/proc/{inspected['State']['Pid']}"):

@@ -68,11 +68,13 @@ class AddressOwner(NamedTuple):
 class FlowCount(NamedTuple):
     """The number of connections from one client to one port of a server.
 
-    - ``connections``: how many connections were seen; 0 if the entry only identifies the sender.
+    - ``connections``: how many connections were seen; 0 if the client sent packets that are not known to
+      have arrived.
     - ``open``: how many of them are still open.
     - ``witnesses``: a bit mask of the sides (client, server) that track the flow in their own network
       namespace.
-    - ``last``: the highest address, if the side outside the network stands for many addresses; otherwise "".
+    - ``last``: if many outside addresses were merged into this entry, the highest of them, with the lowest
+      in ``client`` or ``server``; otherwise "".
     """
 
     client: str
@@ -191,8 +193,9 @@ class FlowCollector:
         def select_container_groups(
             table: dict[ConnectionGroup, int],
         ) -> Iterator[tuple[ConnectionGroup, int, int]]:
-            """Yield the container's connections with others, under its address on the network, each with its
-            count and the side that saw it."""
+            """Yield (group, count, `SEEN_BY_CLIENT` or `SEEN_BY_SERVER`) for the connections in which this
+            container is either client or server. Its end is rewritten to its address on the observed
+            network."""
             for group, count in table.items():
                 if group.client in network_addresses and group.server in network_addresses:
                     continue
@@ -238,13 +241,16 @@ class FlowCollector:
                 )
 
     def _counts_as_delivered(self, group: ConnectionGroup) -> bool:
-        """Return whether the client's side may count these connections as delivered. Only a container's own
-        host knows whether unanswered datagrams reach it."""
+        """Return whether connections seen at the client count as having reached the server.
+
+        They do if they were answered, or went to this host or out of the network. Whether unanswered
+        datagrams reached a container is known only on that container's host.
+        """
         return group.answered or group.server in self._own or not self.is_in_network(group.server)
 
     def is_in_network(self, address: str) -> bool:
-        """Return whether an address is in the network's ranges, or stands for docker-proxy or the routing
-        mesh."""
+        """Return whether an address is in the network's ranges, or is the placeholder for docker-proxy
+        (`PROXY`) or for Swarm's routing mesh (`MESH`)."""
         return address in (PROXY, MESH) or any(self._parsed(address) in subnet for subnet in self._ranges)
 
     def is_policy_relevant(self, flow: FlowCount) -> bool:
@@ -290,9 +296,10 @@ class FlowCollector:
 
 
 def _list_swarm_owners(engine: EngineClient, network: str) -> Iterator[AddressOwner]:
-    """Yield the network's load balancers and swarm services as address owners.
+    """Yield the network's Swarm services and load balancers, with their addresses.
 
-    A client calls a service's virtual address, and the task sees that of a load balancer.
+    Both appear in connections: a client connects to the service's virtual address, and the task sees a
+    load balancer's address as the client.
     """
     raw = engine.get(f"/networks/{network}?verbose=true") or {}
     for key, endpoint in (raw.get("Containers") or {}).items():
@@ -308,8 +315,13 @@ def _list_swarm_owners(engine: EngineClient, network: str) -> Iterator[AddressOw
 def read_host_flows(
     network: str, ranges: list[str], host_addresses: list[str], boundary_ranges: list[str], has_policy: bool
 ) -> object:
-    """Return the owners of addresses, the flows, the flows that the policy dropped, and how many flows are
-    left out."""
+    """Collect the connection counts (flows) of this host's containers on ``network``, whose subnets are
+    ``ranges``.
+
+    Return the `AddressOwner` list, the busiest `MAX_FLOWS` flows, the flows that the policy dropped, and
+    the number of flows over that limit. For ``boundary_ranges``, see
+    `FlowCollector.fold_outside_addresses`.
+    """
     collector = FlowCollector(network, ranges, host_addresses)
     flows = sorted(
         collector.fold_outside_addresses(collector.collect_flows(), boundary_ranges),

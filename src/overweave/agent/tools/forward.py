@@ -47,7 +47,8 @@ class ContainerPortRelay:
         self.link = MultiplexLink(lambda size: os.read(0, size), _write_to_stdout)
 
     def on_frame(self, kind: int, number: int) -> None:
-        """Handle a control frame: a ping restarts the idle timer, and an open request starts a connection."""
+        """Handle a control frame: `PING` restarts the idle timer, and `OPEN` connects a new channel with
+        this ``number`` to the container's port."""
         if kind == PING:
             signal.alarm(IDLE_SECONDS)
         elif kind == OPEN:

@@ -28,11 +28,11 @@ from . import store_agent
 
 
 def plan_store_agent(fleet: Fleet, host: HostFacts, config: str, *, force_restart: bool) -> list[Step]:
-    """Return the steps that run Consul or etcd on a host with the configuration text ``config``, or none if
-    it already does.
+    """Return the steps that make a host run Consul or etcd with the configuration text ``config``, or none
+    if it already does.
 
-    ``force_restart`` restarts it anyway, for when it has read outdated secrets. A container needs a running
-    engine.
+    ``force_restart`` restarts an unchanged store process, so that it reads new secrets. If the store runs
+    as a container, Docker must be running on the host.
     """
     part = store_agent.find_managed_agent(host)
     wanted = fleet.store.run_as
@@ -96,7 +96,8 @@ def _build_run_service_step(host: HostFacts, config: str, why: str, *, moved: bo
 
 
 def build_store_start_step(host: str, why: str, run_as: str, container: str = consul.CONTAINER) -> Step:
-    """Return the step that starts the store's stopped service or container."""
+    """Return the step that starts a stopped Consul or etcd, as a systemd service or as a container
+    according to ``run_as``. ``why`` is the reason shown in the plan."""
     return StartService(host, why, UNIT) if run_as == SERVICE else StartContainer(host, why, container)
 
 
@@ -115,8 +116,11 @@ def plan_store_agent_removal(host: HostFacts, why: str) -> list[Step]:
 
 
 def list_unused_store_images(host: HostFacts, *former: str) -> list[str]:
-    """Return the store's images that Overweave brought to the host and no other container uses. The
-    candidates are the image of Consul's container, and ``former``, those that the store ran before."""
+    """Return the cluster store's Docker images that can be removed with it: those that Overweave brought
+    to the host, and that no container but Consul's uses.
+
+    The candidates are the image of Consul's container, and the store's earlier images, ``former``.
+    """
     if host.before is None or not isinstance(host.engine, Engine):
         return []
     store_images = (c.image for c in host.containers if c.name == consul.CONTAINER)
