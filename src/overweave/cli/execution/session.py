@@ -18,7 +18,7 @@ from rich.console import RenderableType
 
 from overweave import __version__
 from overweave.cli.report import terminal
-from overweave.core.errors import ConnectionProblem, OverweaveError, Refused, UsageError
+from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError, Refused, UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import find_unresponsive_hosts
 from overweave.core.protocols import CallRecord
@@ -214,6 +214,8 @@ def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progre
     try:
         with connect(replace(wanted, hosts=(host,)), config):
             pass
+    except Interrupted:
+        raise
     except OverweaveError:
         return
     raise Refused("the host is not dead: it answers by ssh", host=host.name, hint=hint)
