@@ -25,6 +25,11 @@ from .endpoints import gather_aliases
 from .fault import Checkup, Fault, fold_fault_effects
 from .lower_layers import find_hanging_host_outages, probe_for_dead_paths
 
+CHANGING_ERROR_SECONDS = 20.0
+"""For how long a host may go from one error to the next, as it does while its engine starts."""
+CONTAINER_CHECKS = ("containers.", "endpoints.", "rows.", "vxlan.")
+"""Checks whose errors come and go with containers. A busy, healthy host may have another one in each pass."""
+
 
 def examine(session: Session, facts: FleetFacts | None = None) -> tuple[Checkup, Live]:
     """Run the checks of `fab doctor`, and return the faults with the gathered state of the hosts. Changes
@@ -68,13 +73,25 @@ def keep_persistent_faults(
 
     Only root causes set the waiting time, not the faults that they cause. To tell these apart, ``relays``
     maps host pairs to the host that forwards their tunnel traffic.
+
+    A host that has an error in every pass is not healthy, even if the error changes, as that of an engine in
+    a crash loop does. Its last errors are kept, but without repair steps, since none was seen to last.
     """
     suspects = {fault.key for fault in latest if _needs_recheck(fault)}
+    never_healthy = {fault.finding.host for fault in latest if _is_host_error(fault)}
     started, longest = clock.monotonic(), max((fault.moment for fault in latest), default=0)
+
+    def list_changing_errors() -> list[Fault]:
+        """List the last errors of the hosts that were never healthy. A lasting error explains them."""
+        if any(fault.key in suspects and fault.finding.severity is Severity.ERROR for fault in latest):
+            return []
+        return [fault for fault in latest if _is_host_error(fault) and fault.finding.host in never_healthy]
 
     def compute_grace_seconds() -> float:
         """Return how long the remaining root-cause faults must last before all of them count as
         persistent."""
+        if list_changing_errors():
+            return CHANGING_ERROR_SECONDS
         causes = fold_fault_effects((fault for fault in latest if fault.key in suspects), relays)
         return max((fault.moment for fault in causes), default=0)
 
@@ -84,11 +101,17 @@ def keep_persistent_faults(
         nonlocal latest
         latest = recheck()
         suspects.intersection_update(fault.key for fault in latest)
+        never_healthy.intersection_update(fault.finding.host for fault in latest if _is_host_error(fault))
         return compute_grace_seconds() <= clock.monotonic() - started
 
     if compute_grace_seconds():
         holds_within(longest, recheck_suspects, clock, interval=0.3)
-    return tuple(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault))
+    if list_changing_errors():
+        holds_within(CHANGING_ERROR_SECONDS, recheck_suspects, clock, interval=0.3)
+    return (
+        *(replace(fault, remedies=()) for fault in list_changing_errors()),
+        *(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault)),
+    )
 
 
 def gather_live_state(session: Session, facts: FleetFacts | None = None, *, quiet: bool = False) -> Live:
@@ -112,3 +135,8 @@ def _needs_recheck(fault: Fault) -> bool:
     """Return whether a fault must be seen again before it is reported: true for errors and for faults with
     repair steps. Other faults are not transient."""
     return bool(fault.remedies) or fault.finding.severity is Severity.ERROR
+
+
+def _is_host_error(fault: Fault) -> bool:
+    """Return whether a fault is an error about a host or the fleet, as opposed to single containers."""
+    return fault.finding.severity is Severity.ERROR and not fault.finding.check.startswith(CONTAINER_CHECKS)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import cycle
+
 import pytest
 from tests.contract.fakes import FakeClock
 
@@ -41,3 +43,17 @@ def test_only_faults_persisting_through_every_recheck_are_reported(first, ends, 
 def test_fault_absent_from_first_inspection_is_not_reported():
     looks = iter([[STALE], [STALE, FDB_FAULT], [STALE]])
     assert keep_persistent_faults([FDB_FAULT], lambda: next(looks, [FDB_FAULT]), FakeClock()) == ()
+
+
+PANIC = Fault(error("engines.running", "it died with a panic", host="c"))
+PENDING = Fault(error("swarm.node", "its node is down", host="c"), moment=10.0)
+
+
+def test_host_that_alternates_between_errors_is_not_healthy():
+    passes = cycle([[PENDING], [PANIC]])
+    assert keep_persistent_faults([PANIC], lambda: next(passes), FakeClock()) in ((PANIC,), (PENDING,))
+
+
+def test_host_that_passes_through_errors_while_it_starts_is_healthy():
+    passes = iter([[PENDING]] * 12)
+    assert keep_persistent_faults([PANIC], lambda: next(passes, []), FakeClock()) == ()
