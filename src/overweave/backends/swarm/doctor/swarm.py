@@ -24,6 +24,8 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import LOCKED, REACHABLE
 
 LOCKED_IMPACT = "it takes no part in the swarm, and no container on the swarm's networks starts there"
+UNKNOWN_PEER = "unknown"
+"""What Docker shows in place of the address of a network's peer that is no member of the gossip."""
 SPLIT_GOSSIP_IMPACT = "containers that start while it is split can't reach each other"
 NODE_GRACE_SECONDS = 10.0
 """For how many seconds a node may be away: an engine that starts finds its managers in that time."""
@@ -217,17 +219,22 @@ def check_network_gossip(live: Live, places: Places) -> list[Fault]:
 
     Each network of a swarm has its own gossip, between the engines that have containers on it.
     """
-    faults, displaced = [], {}
+    faults, displaced, unaware = [], {}, {}
     for network in live.networks.values():
         # Engines gossip at the address that they joined with, which may not be the one that takes VXLAN.
         hosts = {place.host for place in places.list_on_network(network.id) if place.vtep}
         joined_at = {host: live.facts.hosts[host].member.address for host in live.hosts if host in hosts}
         for host, at in joined_at.items():
-            if (peers := live.hosts[host].peers.get(network.id)) and at not in peers:
+            if not (peers := live.hosts[host].peers.get(network.id)) or at in peers:
+                continue
+            views = (live.hosts[other].peers.get(network.id) for other in joined_at if other != host)
+            if UNKNOWN_PEER in peers and all(view is None or at in view for view in views):
+                unaware[host] = _make_unaware_note(host)
+            else:
                 displaced[host] = _make_displaced_fault(live, host)
         joined_at = {host: address for host, address in joined_at.items() if host not in displaced}
         unseen = {
-            host: [other for other, address in joined_at.items() if address not in peers]
+            host: [other for other, address in joined_at.items() if other != host and address not in peers]
             for host in joined_at
             if (peers := live.hosts[host].peers.get(network.id)) is not None
         }
@@ -247,7 +254,20 @@ def check_network_gossip(live: Live, places: Places) -> list[Fault]:
                     missing
                 )
                 faults.append(Fault(fault, moment=NODE_GRACE_SECONDS))
-    return [*displaced.values(), *faults]
+    return [*(unaware | displaced).values(), *faults]
+
+
+def _make_unaware_note(host: str) -> Fault:
+    """Build the note that an engine takes part in the gossip, but no longer lists itself as a member.
+
+    An engine that is back from a crash before the others have missed it hears of its former self, and takes
+    that for its successor. This happens before it joins any network, so names and traffic work, also for new
+    containers and networks (measured with 28.5).
+    """
+    message = "since a crash and a quick restart, the engine does not list itself in the gossip"
+    matters = "its containers work, but after a split of the gossip it does not call the managers again"
+    fix = "`systemctl restart docker` there, when its containers may restart"
+    return Fault(note("swarm.gossip", message, matters=matters, fix=fix, host=host))
 
 
 def _make_displaced_fault(live: Live, host: str) -> Fault:

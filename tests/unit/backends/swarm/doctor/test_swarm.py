@@ -280,6 +280,23 @@ def test_gossip_partition_is_reported_from_both_sides(overlay):
     assert {fault.finding.fix.split()[-1] for fault in overlay.faults()} == {"host3"}, "one engine restarts"
 
 
+def test_engine_that_forgot_itself_after_a_quick_restart_is_not_restarted(overlay):
+    overlay.peers[3] = {NETWORK: frozenset({vtep(1), vtep(2), "unknown"})}
+    fault = get_only_fault(overlay)
+    assert (get_finding_fields(fault)[:3], fault.remedies) == (("note", "swarm.gossip", "host3"), ())
+
+
+@pytest.mark.parametrize(
+    ("own_entry", "seen_by_host1"), [(set(), {vtep(3)}), ({"unknown"}, set())], ids=["by itself", "by others"]
+)
+def test_engine_that_was_dropped_from_a_network_is_restarted(overlay, own_entry, seen_by_host1):
+    overlay.peers[1] = {NETWORK: frozenset({vtep(1), vtep(2), *seen_by_host1})}
+    overlay.peers[3] = {NETWORK: frozenset({vtep(1), vtep(2), *own_entry})}
+    fault = get_only_fault(overlay)
+    assert get_finding_fields(fault)[:3] == ("error", "swarm.gossip", "host3")
+    assert [str(step) for step in fault.remedies] == ["restart the engine"]
+
+
 def test_only_hosts_with_containers_are_expected_gossip_peers(overlay):
     detach_host3_containers(overlay)
     for n in (1, 2):
