@@ -15,11 +15,26 @@ in=$2 device=$3
 [ -e "$in" ] || exit 0
 inside() { nsenter --net="$in" "$@" < /dev/null; }
 unless_gone() { inside "$@" 2> /dev/null || true; }
+# The device answers ARP from its entries, so containers have learned the wrong MAC, and keep it for a while.
+forget_in_containers() { # ADDRESS MAC
+  for space in *; do
+    case $(nsenter --net="$space" ip neigh show to "$1" 2> /dev/null) in
+      *" lladdr $2 "*) nsenter --net="$space" ip neigh flush to "$1" ;;
+    esac
+  done < /dev/null
+}
+former=" $(inside ip neigh show dev "$device" | tr '\\n' ' ')"
 while IFS= read -r what && IFS= read -r address && IFS= read -r mac && IFS= read -r vtep; do
   case $what in
     write)
       inside bridge fdb replace "$mac" dev "$device" dst "$vtep" self permanent || exit
-      inside ip neigh replace "$address" lladdr "$mac" dev "$device" nud permanent || exit ;;
+      inside ip neigh replace "$address" lladdr "$mac" dev "$device" nud permanent || exit
+      case $former in
+        *" $address lladdr $mac "*) ;;
+        *" $address lladdr "*)
+          wrong=${former#*" $address lladdr "}
+          forget_in_containers "$address" "${wrong%% *}" || true ;;
+      esac ;;
     neighbour) unless_gone ip neigh del "$address" dev "$device" ;;
     *) unless_gone bridge fdb del "$mac" dev "$device" dst "$vtep" self ;;
   esac

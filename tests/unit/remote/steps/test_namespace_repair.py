@@ -80,6 +80,7 @@ def test_fdb_repair_writes_and_deletes_fdb_and_neighbour_entries(kernel):
     )
     step.run(make_context(kernel))
     assert kernel.calls() == [
+        "ip neigh show dev vxlan0",
         "bridge fdb replace 02:02 dev vxlan0 dst 10.0.0.2 self permanent",
         "ip neigh replace 10.9.0.2 lladdr 02:02 dev vxlan0 nud permanent",
         "ip neigh del 10.9.0.3 dev vxlan0",
@@ -92,7 +93,7 @@ def test_fdb_repair_handles_entries_beyond_argument_size_limit(kernel):
     make_fdb_repair(drop_neighbours=tuple(f"10.211.100.{n:0100}" for n in range(1500))).run(
         make_context(kernel)
     )
-    assert len(kernel.calls()) == 1500
+    assert sum(" del " in call for call in kernel.calls()) == 1500
 
 
 def test_fdb_repair_skips_missing_namespace(kernel):
