@@ -21,6 +21,9 @@ REUSE_PID = """\
 go_back() { unshare --mount-proc sh -c 'echo 30000 > /proc/sys/kernel/ns_last_pid'; }
 go_back
 for _ in $(seq 200); do logger an earlier process; done
+# As a reboot does, this empties journald's cache of PIDs, which would label the engine's lines as logger's.
+journalctl --sync
+systemctl restart systemd-journald
 go_back
 systemctl restart docker
 journalctl --sync
