@@ -13,6 +13,11 @@ from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 PING_ALL_APPS = ("sh", "-ec", "for n in 1 2 3; do ping -c 1 -w 1 app-host$n; done")
+MISDIRECT_FDB_ENTRY = """\
+systemctl stop overweave-boot
+space=/run/docker/netns/1-$(docker network inspect -f '{{{{.Id}}}}' overweave | head -c 10)
+nsenter --net=$space bridge fdb replace {mac} dev vxlan0 dst {vtep} self permanent
+"""
 
 
 @pytest.mark.parametrize(
@@ -50,3 +55,10 @@ def test_containers_restart_and_reconnect_after_fleet_power_loss(engine, manager
             )
             bed.prove(ALL_PAIRS_GREEN)
         assert bed.do("host2", "docker ps -qf name=stopped") == ""
+
+        # A power loss causes this only rarely.
+        mac = bed.do("host2", "docker exec app-host2 cat /sys/class/net/eth0/address").strip()
+        bed.do("host3", MISDIRECT_FDB_ENTRY.format(mac=mac, vtep=bed.hosts[0].address))
+        assert not all_talk()
+        bed.do("host3", "systemctl restart overweave-boot")
+        wait_for(all_talk, 60, "the corrected FDB entry")

@@ -232,6 +232,32 @@ repair_fdb() { # OVERLAYS, ADDRESS...
   done
 }
 
+# When the hosts of a swarm start together, an address can move while its first announcement is under way, and an
+# engine may keep the FDB entry to the first host (moby#52661). The gossip's list of containers has the right one.
+redirect_fdb() { # OVERLAYS
+  places='{{range .Services}}{{range .Tasks}}{{println .EndpointIP (index .Info "Host IP")}}{{end}}{{end}}'
+  echo "$1" | while read -r id name; do
+    space=$(ls -t "$spaces"/*-"$(echo "$id" | head -c 10)" 2> /dev/null | head -n 1)
+    [ "$space" ] || continue
+    {
+      nsenter --net="$space" ip neigh show nud permanent
+      nsenter --net="$space" bridge fdb show
+      timeout 20 docker network inspect --verbose --format "$places" "$id"
+    } 2> /dev/null | awk '
+      $4 == "lladdr" { mac[$1] = $5; device[$1] = $3 }
+      $4 == "dst" && /permanent/ { vtep[$1] = $5; is_vtep[$5] = 1 }
+      NF == 2 { host[$1] = $2; owners[$1]++ }
+      END {
+        # A host may take VXLAN at another address than the gossip. Then no entry leads to the latter.
+        for (a in host) if (owners[a] == 1 && is_vtep[host[a]] && vtep[mac[a]] && vtep[mac[a]] != host[a])
+          print a, mac[a], device[a], host[a]
+      }' | while read -r address mac device vtep; do
+      nsenter --net="$space" bridge fdb replace "$mac" dev "$device" dst "$vtep" self permanent &&
+        echo "corrected the FDB entry of $address on $name: it points to $vtep"
+    done
+  done
+}
+
 if [ -e "$no_store" ]; then
   echo "restarting the engine with its store"
   rm "$no_store"
@@ -264,5 +290,5 @@ while [ "$good" -lt 2 ]; do
   fi
   sleep 2
 done
-[ "$swarm" ] || repair_fdb "$overlays" "$@"
+if [ "$swarm" ]; then redirect_fdb "$overlays"; else repair_fdb "$overlays" "$@"; fi
 [ "$did" ] && echo "all there" || echo "all there: nothing was to be done"
