@@ -220,8 +220,7 @@ at_boot() { # TEXT of the unit that writes rules which no file of the firewall h
     [ ! "$1" ] || systemctl --quiet is-enabled $unit 2> /dev/null || echo "the units for the boot"
   elif [ "$1" ]; then
     [ "$1" = "$(cat $file 2> /dev/null)" ] && systemctl --quiet is-enabled $unit && return
-    (umask 022 && save $file "$1")
-    systemctl --quiet enable $unit
+    install_unit $unit $file "$1$IFS"
   elif [ -e $file ]; then
     systemctl --quiet --no-reload disable $unit
     rm $file

@@ -67,7 +67,7 @@ def render_transition_script(former: Openings, wanted: Openings) -> str:
     """
     kept = {place for place, _ in wanted.places}
     lines = [
-        read_bundled_script("remote/firewall/firewall.sh"),
+        _read_shell_functions(),
         f"(umask 022 && mkdir -p {FOLDER})",
         _format_shell_call("save", RECORD, (former | wanted).text()),
         *(
@@ -86,7 +86,7 @@ def render_transition_script(former: Openings, wanted: Openings) -> str:
 def _render_rules_script(openings: Openings) -> str:
     """Render rules.sh, which adds Overweave's accept rules to a host's firewall. It also installs a systemd
     unit if nothing else would restore them at boot."""
-    lines = [read_bundled_script("remote/firewall/firewall.sh")]
+    lines = [_read_shell_functions()]
     places = group_by_key(sorted(openings.places, key=lambda entry: (entry[0].words, entry[1])))
     for place, kinds in places.items():
         rules = (rule for traffic in kinds for rule in _render_accept_rules(place, traffic, openings))
@@ -99,6 +99,11 @@ def _render_rules_script(openings: Openings) -> str:
         )
     )
     return "\n".join(lines)
+
+
+def _read_shell_functions() -> str:
+    """Return the shell functions that change a firewall, and the one that installs its unit."""
+    return read_bundled_script("remote/firewall/firewall.sh") + read_bundled_script("remote/install-unit.sh")
 
 
 def _format_shell_call(*words: str) -> str:

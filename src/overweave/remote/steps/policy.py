@@ -24,6 +24,7 @@ from overweave.remote.facts.installed.routed import (
 from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
 
 from .files import FileStep, write_file
+from .units import INSTALL_UNIT
 
 REMOVE_GATE = f"""\
 if [ -e {GATE_FILE} ]; then
@@ -62,12 +63,10 @@ def _render_enforce_script() -> str:
     """Return shell code that makes the host enforce its policy file, or no policy if there is no file."""
     return f"""\
 set +e
-if [ -e {POLICY} ]; then
+{INSTALL_UNIT}if [ -e {POLICY} ]; then
 {_REQUIRE_BR_NETFILTER}  unit={shlex.quote(render_gate_unit())}
   if ! printf %s "$unit" | cmp -s - {GATE_FILE} || ! systemctl --quiet is-enabled {GATE}; then
-    (umask 022 && printf %s "$unit" > {GATE_FILE}.new) && sync {GATE_FILE}.new &&
-      mv {GATE_FILE}.new {GATE_FILE} && systemctl --quiet --no-reload enable {GATE} &&
-      systemctl daemon-reload || exit
+    install_unit {GATE} {GATE_FILE} "$unit" || exit
   fi
 else
 {REMOVE_GATE}fi

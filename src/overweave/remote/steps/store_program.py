@@ -24,6 +24,7 @@ from overweave.remote.undo import (
 from .base import HostStep, Removal, make_start_error
 from .context import StepContext
 from .unit_start import START_UNIT
+from .units import INSTALL_UNIT
 
 CRASH_LOOP_RESTARTS = 3
 _DOCKER = 'docker() { command docker -H unix:///var/run/docker.sock "$@"; }\n'
@@ -59,10 +60,7 @@ systemctl stop "$1"
 RUN_SERVICE_SCRIPT = f"""\
 # A running store is not stopped for settings that Consul refuses.
 said=$(consul validate "$4" "$5" 2>&1) || {{ printf '%s\\n' "$said"; exit 1; }}
-umask 022
-printf %s "$3" > "$2.new" && mv "$2.new" "$2" || exit
-sync "$2" 2> /dev/null
-systemctl daemon-reload && systemctl --quiet enable "$1" || exit
+{INSTALL_UNIT}install_unit "$1" "$2" "$3" || exit
 {START_UNIT}start_unit restart "$1" 60
 """
 START_SERVICE_SCRIPT = f'{START_UNIT}start_unit start "$1" 60'
@@ -107,8 +105,7 @@ systemctl reset-failed {unit} 2> /dev/null
 true
 """
 _RESTORE_SERVICE_TEMPLATE = """\
-printf %s {text} > {path}.new && mv {path}.new {path} && systemctl daemon-reload || exit
-systemctl --quiet enable {unit}
+install_unit {unit} {path} {text} || exit
 systemctl reset-failed {unit} 2> /dev/null
 # One that has run since before this note never got the new settings.
 since=$(TZ=UTC systemctl show -p ActiveEnterTimestamp --value {unit})
@@ -173,9 +170,8 @@ class RunService(HostStep):
             return UndoRecord("service", _REMOVE_SERVICE_TEMPLATE.format(unit=self.unit, files=files))
         path, text = shlex.quote(self.path), shlex.quote(self.previous)
         verb = "restart" if self.replace else "stop"
-        return UndoRecord(
-            "service", _RESTORE_SERVICE_TEMPLATE.format(unit=self.unit, path=path, text=text, verb=verb)
-        )
+        restore = _RESTORE_SERVICE_TEMPLATE.format(unit=self.unit, path=path, text=text, verb=verb)
+        return UndoRecord("service", INSTALL_UNIT + restore)
 
 
 @frozen

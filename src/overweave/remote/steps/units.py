@@ -1,11 +1,7 @@
 """Installs and removes systemd units. A step describes its unit to `build_unit_install`.
 
-Four units are installed by shell code of their own:
-
-- The policy's gate and the firewall's unit: the host decides whether it needs them, also in a rollback that
-  runs without the tool.
-- The unit that rolls back at boot: it comes with the undo records, before any step runs.
-- The store's service: it reloads systemd before it enables the unit, and its removal also deletes the data.
+Where the host decides whether it needs a unit, its script calls the same shell function, `INSTALL_UNIT`. Only
+the unit that rolls back at boot is apart: it is written with the undo records, without a reload of systemd.
 """
 
 from __future__ import annotations
@@ -17,6 +13,7 @@ from posixpath import basename
 
 from overweave.core.command import Change, Secret, change_script
 from overweave.core.frozen import frozen
+from overweave.core.render import read_bundled_script
 from overweave.remote.undo import UndoRecord, render_restore_files, render_rewrite_files
 
 from .base import Removal
@@ -24,26 +21,8 @@ from .context import StepContext
 from .files import FileStep, write_file
 from .unit_start import START_UNIT
 
-_ENABLE_UNIT = """\
-set -e
-umask 022
-unit=$1
-shift
-while [ $# -gt 0 ]; do
-  [ -d "${1%/*}" ] || mkdir -p "${1%/*}"
-  printf %s "$2" > "$1.new"
-  chmod 644 "$1.new"
-  sync "$1.new" 2>/dev/null || true
-  mv "$1.new" "$1"
-  shift 2
-done
-systemctl --quiet --no-reload enable "$unit"
-systemctl daemon-reload
-"""
-"""Shell code that writes a unit's files and enables it.
-
-Arguments: the unit, then the path and the text of each of its files.
-"""
+INSTALL_UNIT = read_bundled_script("remote/install-unit.sh")
+"""Defines the shell function ``install_unit UNIT PATH TEXT...``."""
 _START_AT_ONCE = """\
 case $unit in
 *.timer)
@@ -104,7 +83,7 @@ def build_unit_install(
     ``stdin_file`` is written first. ``start`` is shell code that runs last, under ``set -e``. It can use
     ``$unit`` and ``start_unit VERB UNIT SECONDS``.
     """
-    script = _ENABLE_UNIT + START_UNIT + start
+    script = f'set -e\numask 022\n{INSTALL_UNIT}{START_UNIT}unit=$1\ninstall_unit "$@"\n{start}'
     arguments = (unit, *(word for file in files.items() for word in file))
     if stdin_file is None:
         return change_script(script, *arguments)

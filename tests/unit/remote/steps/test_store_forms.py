@@ -107,7 +107,12 @@ def write_store_data(folder):
 def test_store_service_unit_is_written_enabled_and_started(place):
     place.do(RUN_SERVICE_STEP)
     assert place.unit.read_text() == "[Unit]\nnew\n"
-    assert place.log == ["daemon-reload", f"--quiet enable {UNIT}", f"reset-failed {UNIT}", f"restart {UNIT}"]
+    assert place.log == [
+        f"--quiet --no-reload enable {UNIT}",
+        "daemon-reload",
+        f"reset-failed {UNIT}",
+        f"restart {UNIT}",
+    ]
     place.do(StartService("h", "why", UNIT))
     assert place.log[-1] == f"start {UNIT}"
 

@@ -12,6 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.remote.facts.base.parsing import require_text_map
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
+from overweave.remote.facts.system.unit_state import STATE_PROPERTIES, parse_unit_state
 
 CONNECTED_FILE = f"{STATE_FOLDER}/connected.json"
 UNITS_FOLDER = "/etc/systemd/system"
@@ -48,27 +49,32 @@ class DeclaredState:
     ),
     query_script(
         'for unit in "$1/$2"*.service; do [ -f "$unit" ] || continue; '
-        'systemctl -q is-active "${unit##*/}" && echo "${unit##*/}"; done; true',
+        'printf "\\0%s\\n" "${unit##*/}"; systemctl show "${unit##*/}" -p "$3"; done; true',
         UNITS_FOLDER,
         SHIM_UNIT_PREFIX,
+        STATE_PROPERTIES,
     ),
 )
-def question(recorded: CommandResult, units: CommandResult, active: CommandResult) -> DeclaredState:
+def question(recorded: CommandResult, units: CommandResult, states: CommandResult) -> DeclaredState:
     """Read which containers Overweave has attached to networks on a host, and the systemd units of the host's
     own macvlan or ipvlan interfaces (shims).
 
     An unreadable list of containers counts as empty.
     """
-    shims = {}
-    for part in units.stdout.split("\0")[1:]:
-        name, _, text = part.partition("\n")
-        shims[parse_shim_network_name(name)] = text
     return DeclaredState(
         connected=_parse_connected_record(recorded.stdout),
         text=recorded.stdout,
-        shims=shims,
-        run=frozenset(parse_shim_network_name(name) for name in active.stdout.split()),
+        shims=_split_by_network(units),
+        run=frozenset(
+            network for network, text in _split_by_network(states).items() if parse_unit_state(text).active
+        ),
     )
+
+
+def _split_by_network(result: CommandResult) -> dict[str, str]:
+    """Split output that has a section for each shim's unit into the sections' texts, by network name."""
+    sections = (section.partition("\n") for section in result.stdout.split("\0")[1:])
+    return {parse_shim_network_name(unit): text for unit, _, text in sections}
 
 
 def make_shim_unit_name(network: str) -> str:

@@ -37,6 +37,6 @@ def test_host_side_macvlan_interfaces_are_discovered_from_their_systemd_unit_fil
     (tmp_path / "other.service").write_text("three\n")
     words = [str(tmp_path) if w == "/etc/systemd/system" else w for w in question.queries[1].words]
     stdout = subprocess.run(words, capture_output=True, text=True, check=True).stdout
-    assert parse_declared_state("", stdout, "overweave-shim-lan.service\n") == DeclaredState(
-        shims={"lan": "[Unit]\nDescription=x\n", "b.c": "two\n"}, run=frozenset({"lan"})
-    )
+    assert parse_declared_state(
+        "", stdout, "\0overweave-shim-lan.service\nActiveState=active\n"
+    ) == DeclaredState(shims={"lan": "[Unit]\nDescription=x\n", "b.c": "two\n"}, run=frozenset({"lan"}))
