@@ -15,7 +15,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 CORRUPT_RAFT_LOG = """\
 systemctl stop docker.socket docker
 truncate -s 20001 /var/lib/docker/swarm/raft/wal-v3-encrypted/*.wal
-systemctl start --no-block docker
+# Depending on where the cut falls, the first start only repairs the file, and the second one panics.
+systemctl start docker || :
+systemctl reset-failed docker
+systemctl restart --no-block docker
 """
 COUNT_PANICS = "journalctl -u docker -o cat | grep -c level=panic || :"
 CREATE_STALE_VXLAN_DEVICE = """\

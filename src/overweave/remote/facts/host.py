@@ -252,7 +252,9 @@ def _query_host_and_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
         if engine_facts.running and not unit.active:
             answers = _run_host_queries(reader)
         elif unit.active and not (engine_facts.running or engine_facts.hangs or engine_facts.last_words):
-            return answers, engine.gather_engine(reader.engine, dockerd)
+            # It may also have crashed during the first call, before its journal had the reason.
+            second_call = start_in_background(lambda: engine.fetch_engine_facts(reader.engine))
+            engine_facts = await_engine(second_call, reader, active=False)
     return answers, engine.add_dockerd_facts(engine_facts, dockerd)
 
 

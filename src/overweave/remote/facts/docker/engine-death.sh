@@ -21,6 +21,8 @@ if [ ! "$up" ] && journalctl -b -u "$1" -o cat --no-pager -n 3 2> /dev/null | gr
       END { if (cause == "") exit 1; print "loops\n" substr(cause, 1, 2000) }' && exit
   done
 fi
+# Our call fails as soon as the engine dies, which may be before journald has read its last lines.
+timeout 5 journalctl --sync > /dev/null 2>&1
 # After a fatal error Go prints the stacks of all goroutines.
 journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1" -v again="$again" -v up="$up" '
   /^Starting / { fatal = last = ""; next }
