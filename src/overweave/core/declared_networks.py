@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Network
 
 from .frozen import frozen
 
 DECLARED_NETWORK_LABEL = "io.overweave.network"
 """Marks networks that Overweave created from an inventory's list. It never removes others."""
+COMPOSE_LABEL = "io.overweave.compose"
+"""Names the Compose project for which Overweave created a network. It stays until it is removed by name."""
 
 OVERLAY, BRIDGE, MACVLAN, IPVLAN = "overlay", "bridge", "macvlan", "ipvlan"
 PARENT_INTERFACE_DRIVERS = (MACVLAN, IPVLAN)
@@ -48,7 +50,7 @@ class WantedAttachment:
 
 @frozen
 class WantedNetwork:
-    """A Docker network as the inventory declares it.
+    """A Docker network as the inventory or a Compose file declares it.
 
     - ``hosts``: the names of the hosts that have the network.
     - ``mtu``: the underlay's MTU for an overlay, and the containers' MTU for a bridge, in bytes; None lets
@@ -59,6 +61,9 @@ class WantedNetwork:
     - ``mode``: the macvlan or ipvlan mode; "" for the driver's default.
     - ``shim``: whether each host gets an extra interface through which it reaches its own containers.
     - ``containers``: the containers that are to be connected to the network.
+    - ``subnet6``: the IPv6 subnet, if ``ipv6`` is set; None lets the deployment choose.
+    - ``fixed``: the static addresses of a Compose file's services.
+    - ``kept``: whether the network is only wanted because it exists. Its settings are then not compared.
     """
 
     name: str
@@ -75,10 +80,25 @@ class WantedNetwork:
     mode: str = ""
     shim: bool = False
     containers: tuple[WantedAttachment, ...] = ()
+    ipv6: bool = False
+    subnet6: IPv6Network | None = None
+    fixed: tuple[IPv4Address, ...] = ()
+    kept: bool = False
+
+    @property
+    def project(self) -> str:
+        """The Compose project that the network is for; "" for a network of the inventory."""
+        return self.labels.get(COMPOSE_LABEL, "")
+
+    @property
+    def static_addresses(self) -> set[IPv4Address]:
+        """The addresses that no engine may assign by itself."""
+        listed = (IPv4Address(container.address) for container in self.containers if container.address)
+        return {*self.fixed, *listed, *(a for subnet in self.subnets for a in subnet.reserved.values())}
 
     @property
     def is_fleet_wide(self) -> bool:
-        """Whether it is a single network for all hosts, which is created only once."""
+        """Whether it is a single network for all hosts."""
         return self.driver == OVERLAY
 
     @property

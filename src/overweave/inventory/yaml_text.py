@@ -72,11 +72,13 @@ def compose_yaml(text: str) -> yaml.Node | None:
 
 def node_to_value(node: yaml.Node | None) -> Any:
     """Convert a node to a mapping, a list, a text, or None for nothing. Raises `InventoryError`."""
-    return None if node is None else _NodeConverter().convert(node, 0)
+    return None if node is None else NodeConverter().convert(node, 0)
 
 
-class _NodeConverter:
+class NodeConverter:
     """Converts YAML nodes to values, and limits their depth and their number with aliases expanded."""
+
+    noun = "inventory"
 
     def __init__(self) -> None:
         self._count = 0
@@ -137,7 +139,7 @@ class _NodeConverter:
         bombs."""
         self._count += count
         if self._count > VALUES_LIMIT:
-            raise BadInventory(f"has more than {VALUES_LIMIT} values, which no inventory has")
+            raise BadInventory(f"has more than {VALUES_LIMIT} values, which no {self.noun} has")
 
 
 def _convert_scalar(node: yaml.ScalarNode) -> str | None:

@@ -1,0 +1,1 @@
+"""Reads the networks and services of Compose projects."""

@@ -1,0 +1,149 @@
+"""Resolves a project's files as `docker compose config` does, for machines that have no Compose."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from .normalize import (
+    NETWORK_KEYS,
+    PLACEMENT_KEYS,
+    interpolate_values,
+    merge_values,
+    normalize_network,
+    normalize_service,
+    require_list,
+    require_mapping,
+)
+from .text import INSTALL_HINT, ComposeError, Replacement, get_location, read_document
+from .variables import Variables, get_variable, read_variables
+
+MAX_FILES, MAX_DEPTH = 1000, 50
+"""How many files a project may load, and how deeply `include` and `extends` may nest."""
+REMOTE_PATH = re.compile(r"[a-z][a-z0-9+]*://|git@")
+
+
+def list_default_env_files(folder: Path) -> list[Path]:
+    return [path for path in (folder / ".env",) if path.is_file()]
+
+
+class ProjectLoader:
+    """Merges the files of one project, with those that they include and extend."""
+
+    def __init__(self) -> None:
+        self._documents: dict[Path, dict[str, Any]] = {}
+        self._loaded_count = 0
+
+    def resolve_project(
+        self, files: Sequence[Path], name: str, variables: Variables, profiles: Sequence[str]
+    ) -> dict[str, Any]:
+        """Return the project's name, networks and active services. Raises `ComposeError`."""
+        name = name or get_variable(variables, "COMPOSE_PROJECT_NAME") or self._derive_name(files, variables)
+        model = self._load_files(files, files[0].parent, {**variables, "COMPOSE_PROJECT_NAME": name}, 0)
+        active = {
+            word.strip()
+            for word in profiles or (get_variable(variables, "COMPOSE_PROFILES") or "").split(",")
+        }
+        services = {}
+        for key, service in model.get("services", {}).items():
+            needed = set(map(str, require_list(service.get("profiles"), f"{files[0]}: {key}: profiles")))
+            if not needed or "*" in active or needed & active:
+                has_choice = any(service.get(choice) for choice in ("networks", "network_mode", "provider"))
+                services[key] = service if has_choice else service | {"networks": {"default": None}}
+        return {"name": name, "services": services, "networks": {"default": {}} | model.get("networks", {})}
+
+    def _derive_name(self, files: Sequence[Path], variables: Variables) -> str:
+        """Return the last `name:` of the files, or else the name of the first one's folder."""
+        written = next(filter(None, (self._read(path).get("name") for path in reversed(files))), "")
+        name = str(interpolate_values(written, variables)) or files[0].parent.name
+        return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
+
+    def _read(self, path: Path) -> dict[str, Any]:
+        if path not in self._documents:
+            self._documents[path] = read_document(path)
+        return self._documents[path]
+
+    def _load_files(
+        self, files: Sequence[Path], folder: Path, variables: Variables, depth: int
+    ) -> dict[str, Any]:
+        """Merge the services and networks of files whose relative paths begin at ``folder``."""
+        self._loaded_count += len(files)
+        if depth > MAX_DEPTH or self._loaded_count > MAX_FILES:
+            raise ComposeError(f"{files[0]} includes itself, or the project has more than {MAX_FILES} files")
+        model: dict[str, Any] = {}
+        for path in files:
+            document = self._read(path)
+            for entry in interpolate_values(
+                require_list(document.get("include"), f"{path}: include"), variables
+            ):
+                model = merge_values(model, self._load_included(entry, folder, variables, depth))
+            services = {
+                name: self._load_service(path, name, folder, variables, 0)
+                for name in require_mapping(document.get("services"), f"{path}: services")
+            }
+            networks = _normalize_networks(interpolate_values(document.get("networks"), variables), path)
+            model = merge_values(model, {"services": services, "networks": networks})
+        return model
+
+    def _load_included(self, entry: Any, folder: Path, variables: Variables, depth: int) -> dict[str, Any]:
+        """Load an entry of `include`, which has its own folder and its own env files."""
+        settings = entry if isinstance(entry, dict) else {"path": entry}
+        if not (files := _resolve_paths(settings.get("path"), folder)):
+            raise ComposeError(f"{folder}: an entry of `include:` has no `path:`")
+        own_folder, *_ = *_resolve_paths(settings.get("project_directory"), folder), files[0].parent
+        env_files = _resolve_paths(settings.get("env_file"), folder) or list_default_env_files(own_folder)
+        return self._load_files(files, own_folder, read_variables(env_files, variables), depth + 1)
+
+    def _load_service(self, path: Path, name: str, folder: Path, variables: Variables, depth: int) -> Any:
+        """Return a service of a file, merged into the one that it extends."""
+        what, services = (
+            f"{path}: service {name}",
+            require_mapping(self._read(path).get("services"), str(path)),
+        )
+        if name not in services or depth > MAX_DEPTH:
+            raise ComposeError(f"{get_location(name, path)}: service {name} is missing, or extends itself")
+        if (written := services[name]) == Replacement(None):
+            return written
+        body = require_mapping(written.value if isinstance(written, Replacement) else written, what)
+        kept = {
+            key: interpolate_values(body[key], variables, strict=key in NETWORK_KEYS)
+            for key in (*NETWORK_KEYS, *PLACEMENT_KEYS)
+            if key in body
+        }
+        service = normalize_service(kept, folder, what)
+        if extends := service.pop("extends", None):
+            extends = {"service": extends} if isinstance(extends, str) else require_mapping(extends, what)
+            for other in _resolve_paths(extends.get("file"), folder):
+                path, folder = other, other.parent
+            if not isinstance(base_name := extends.get("service"), str):
+                raise ComposeError(f"{what}: `extends:` names no `service:`")
+            base = self._load_service(path, base_name, folder, variables, depth + 1)
+            service = merge_values(merge_values(None, base), service)
+        return Replacement(service) if isinstance(written, Replacement) else service
+
+
+def _normalize_networks(section: Any, path: Path) -> Any:
+    """Normalise each network of a file's `networks:`, and keep the tags that replace earlier values."""
+
+    def normalize_entry(entry: Any, what: str) -> Any:
+        if isinstance(entry, Replacement):
+            return Replacement(entry.value and normalize_entry(entry.value, what))
+        return normalize_network(require_mapping(entry, what), what)
+
+    if isinstance(section, Replacement):
+        return Replacement(_normalize_networks(section.value, path))
+    entries = require_mapping(section, f"{path}: networks").items()
+    return {key: normalize_entry(entry, f"{path}: network {key}") for key, entry in entries}
+
+
+def _resolve_paths(value: Any, folder: Path) -> list[Path]:
+    """Return the paths of a value that is one path, a list of them, or None."""
+    texts = value if isinstance(value, list) else [value] if value else []
+    for text in texts:
+        if REMOTE_PATH.match(str(text)):
+            raise ComposeError(
+                f"{get_location(text, folder)}: this file is on another machine", hint=INSTALL_HINT
+            )
+    return [folder / str(text) for text in texts]

@@ -1,0 +1,104 @@
+"""Reads the files of a Compose project, and remembers the line of each value for messages."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+
+from overweave.core.errors import InventoryError, UsageError
+from overweave.inventory.decode import decode_text
+from overweave.inventory.yaml_text import TAG_BY_NODE_TYPE, NodeConverter, compose_yaml
+
+MAX_FILE_BYTES = 4 << 20
+INSTALL_HINT = "install Docker Compose on this machine, and Overweave lets it read the project"
+NULL_WORDS = ("null", "Null", "NULL", "~")
+
+
+class LocatedText(str):
+    """A text of a file. ``where`` is the file and the line."""
+
+    where = ""
+
+
+class Replacement(NamedTuple):
+    """A value with the tag ``!override`` or, as None, ``!reset``. It is not merged with an earlier value."""
+
+    value: Any
+
+
+class ComposeError(UsageError):
+    """A Compose project can't be read, or can't span hosts. Messages never quote the value of a variable."""
+
+    usual_hint = "correct the file; `docker compose config` checks it"
+
+
+def locate_text(text: str, where: str) -> LocatedText:
+    located = LocatedText(text)
+    located.where = where
+    return located
+
+
+def get_location(value: object, default: object) -> str:
+    """Return the file and line of a value, or ``default`` if they are not known."""
+    return value.where if isinstance(value, LocatedText) else str(default)
+
+
+def read_project_file(path: Path) -> str:
+    """Return the text of a Compose file or an env file. Raises `ComposeError`."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(MAX_FILE_BYTES + 1)
+        if len(data) > MAX_FILE_BYTES:
+            raise ComposeError(f"{path} is larger than {MAX_FILE_BYTES >> 20} MB", hint="split the project")
+        return decode_text(data)
+    except OSError as e:
+        hint = "the project's files must be on this machine, too"
+        raise ComposeError(f"{path} can't be read: {e.strerror}", hint=hint) from e
+    except InventoryError as e:
+        raise _adapt_error(path, e) from e
+
+
+def read_document(path: Path) -> dict[str, Any]:
+    """Parse a Compose file, without interpolation. Raises `ComposeError`."""
+    try:
+        node = compose_yaml(read_project_file(path))
+        document = _LocatingConverter(path).convert(node, 0) if node else {}
+    except InventoryError as e:
+        raise _adapt_error(path, e) from e
+    if not isinstance(document, dict):
+        raise ComposeError(f"{path} is no Compose file: it has no key `services:`")
+    return document
+
+
+def _adapt_error(path: Path, error: InventoryError) -> ComposeError:
+    """Turn an error of the inventory's YAML reader into one about a Compose file."""
+    if "another document" in error.message:
+        line = error.message.partition(":")[0]
+        return ComposeError(f"{path}, {line}: the file has several documents", hint=INSTALL_HINT)
+    return ComposeError(f"{path}: {error.message}", hint="" if error.hint == error.usual_hint else error.hint)
+
+
+class _LocatingConverter(NodeConverter):
+    """Converts YAML nodes to values whose texts know their line, and accepts Compose's tags."""
+
+    noun = "Compose file"
+
+    def __init__(self, path: Path) -> None:
+        super().__init__()
+        self._path = path
+
+    def convert(self, node: yaml.Node, depth: int) -> Any:
+        if node.tag == "!reset":
+            return Replacement(None)
+        if node.tag == "!override":
+            node.tag = TAG_BY_NODE_TYPE[type(node)]
+            value, node.tag = self.convert(node, depth), "!override"
+            return Replacement(value)
+        value = super().convert(node, depth)
+        if not isinstance(node, yaml.ScalarNode):
+            return value
+        if value is None or (value in NULL_WORDS and not node.style):
+            return None
+        return locate_text(value, f"{self._path}, line {node.start_mark.line + 1}")

@@ -1,0 +1,102 @@
+"""Compose's variables: env files, and their interpolation into values."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from .text import ComposeError, read_project_file
+
+Variables = Mapping[str, str | ComposeError]
+"""A variable that could not be resolved holds its error, which counts only if a network needs the value."""
+
+MAX_VALUE_LENGTH, MAX_NESTING = 1 << 16, 50
+TOKEN = re.compile(
+    r"\$(?:\$|(?P<bare>[A-Za-z_]\w*)|\{(?:(?P<name>[A-Za-z_]\w*)(?P<rule>\}|:?[-+?]))?)|[{}]", re.A
+)
+ASSIGNMENT = re.compile(
+    r"""[ \t]*+(?:(?:export[ \t]++)?(?P<name>[\w.\[\]-]++)[ \t]*+
+        (?:[=:][ \t]*+(?:'(?P<literal>(?:[^'\\]|\\.)*+)'|"(?P<quoted>(?:[^"\\]|\\.)*+)"
+            |(?!["'])(?P<plain>[^\n]*+)))?
+        )?[ \t]*+(?:\#[^\n]*+)?(?:\n|\Z)""",
+    re.VERBOSE | re.DOTALL,
+)
+ESCAPES = {"n": "\n", "r": "\r", "t": "\t", "\\": "\\", '"': '"', "$": "$$"}
+
+
+class UnsetVariable(ComposeError):
+    """A value needs a variable that is not set here. On the hosts it may be, so its value is unknown."""
+
+
+def read_variables(env_files: Iterable[Path], environment: Variables) -> Variables:
+    """Return the variables of the env files, overridden by ``environment``. Raises `ComposeError`."""
+    variables = dict(environment)
+    for path in env_files:
+        text, position, line = read_project_file(path), 0, 1
+        while position < len(text):
+            where = f"{path}, line {line}"
+            if not (match := ASSIGNMENT.match(text, position)):
+                raise ComposeError(f"{where}: this is not NAME=VALUE", hint="correct it, or close its quotes")
+            position, line = match.end(), line + match[0].count("\n")
+            if match.lastgroup not in (None, "name") and match["name"] not in environment:
+                try:
+                    variables[match["name"]] = _parse_value(match, variables, where)
+                except ComposeError as e:
+                    variables[match["name"]] = e
+    return variables
+
+
+def _parse_value(assignment: re.Match[str], variables: Variables, where: str) -> str:
+    if assignment["literal"] is not None:
+        return assignment["literal"].replace("\\'", "'")
+    if assignment["plain"] is not None:
+        return interpolate(assignment["plain"].partition(" #")[0].rstrip(), variables, where)
+    unescaped = re.sub(r"\\(.)", lambda match: ESCAPES.get(match[1], match[0]), assignment["quoted"])
+    return interpolate(unescaped, variables, where)
+
+
+def get_variable(variables: Variables, name: str) -> str | None:
+    """Return a variable's value, or None if it is not set. Raises `ComposeError` if it is unresolved."""
+    if isinstance(value := variables.get(name), ComposeError):
+        raise value
+    return value
+
+
+def interpolate(text: str, variables: Variables, where: str, depth: int = 0) -> str:
+    """Replace ``$NAME``, ``${NAME}``, ``${NAME:-DEFAULT}`` and their relatives. Raises `ComposeError`."""
+    result, position = "", 0
+    while match := TOKEN.search(text, position):
+        result, position = result + text[position : match.start()], match.end()
+        if match[0] in ("$$", "{", "}"):
+            result += match[0][0]
+            continue
+        name, rule, operand = match["bare"] or match["name"], match["rule"] or "}", ""
+        if rule != "}":
+            end = _find_closing_brace(text, position)
+            operand, position = text[position:end], end + 1
+        if not name or position > len(text) or depth > MAX_NESTING:
+            raise ComposeError(
+                f"{where}: `${{` begins no valid variable", hint="write `$$` for a dollar sign"
+            )
+        value = get_variable(variables, name)
+        is_set = bool(value) if rule[0] == ":" else value is not None
+        if rule[-1] == ("+" if is_set else "-"):
+            value = interpolate(operand, variables, where, depth + 1)
+        elif not is_set and rule[-1] != "+":
+            hint = "give it the value that it has on the hosts, in the environment or in the project's .env"
+            raise UnsetVariable(f"{where}: the variable {name} is not set", hint=hint)
+        result += value or ""
+        if len(result) > MAX_VALUE_LENGTH:
+            raise ComposeError(f"{where}: the value has more than {MAX_VALUE_LENGTH} characters")
+    return result + text[position:]
+
+
+def _find_closing_brace(text: str, start: int) -> int:
+    """Return the position of the brace that closes an open one, or the text's length if there is none."""
+    depth = 1
+    for position in range(start, len(text)):
+        depth += {"{": 1, "}": -1}.get(text[position], 0)
+        if not depth:
+            return position
+    return len(text)
