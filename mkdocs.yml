@@ -24,6 +24,8 @@ nav:
       - logins.md
       - fabfile.md
       - containers.md
+      - compose.md
+      - compose-tutorial.md
       - differences.md
       - inventories.md
       - backends.md

@@ -15,11 +15,16 @@ from tests.unit.agent.model.test_policy import MEMBERS, parse_rules
 from overweave.agent.model.policy import Policy, build_container_terms
 from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink
 from overweave.agent.model.routed_config import RoutedConfig
+from overweave.agent.model.segments import Segment
 from overweave.agent.routed import guard, policy_tables
 from overweave.agent.routed.names import RoutedContainer
 
 CONFIG = RoutedConfig("net", "10.211.0.0/16", "fd4f:5700::/48", 24, "vxlan", 8472, 1450, 1, MEMBERS, number=1)
 BGP = BgpConfig(65001, (Router("10.0.0.254", 65000),), ("192.0.2.0/24",), (Uplink(1, ("eth0",), ()),))
+SEGMENTS = (
+    Segment(1, "front", "10.77.1.0/24", "fd77::/64", "10.77.1.0/24", 27, (), False, 1370),
+    Segment(3, "back", "10.77.3.0/24", "", "10.77.3.0/24", 27, (), True, 1370),
+)
 POLICY = [
     {
         "to": {"name": "db"},
@@ -52,6 +57,13 @@ def render_policy(*names):
     return policy_tables.render_policy_tables(Policy(parse_rules(POLICY), CONFIG), containers, ["10.0.0.53"])
 
 
+def render_policy_on_segment():
+    """Render the policy tables for a container on a segment, while the other host is not heard."""
+    db = RoutedContainer(("10.77.3.2",), ("db",), tuple(build_container_terms("db", {})), "veth0", segment=3)
+    config = CONFIG._replace(subnet6="", segments=SEGMENTS)
+    return policy_tables.render_policy_tables(Policy(parse_rules(POLICY), config), {1: [db]})
+
+
 def render_tunnel_guard():
     """Render the tunnel guard's rules.
 
@@ -73,6 +85,8 @@ RULESETS = {
     "routed-direct-with-bgp": partial(render_routed_guard, mode="direct", interface="eth0", bgp=BGP),
     "routed-tunnel": partial(render_routed_guard, mode="tunnel", subnet6=""),
     "routed-flannel": partial(render_routed_guard, mode="flannel", subnet6=""),
+    "routed-tunnel-with-segments": partial(render_routed_guard, mode="tunnel", subnet6="", segments=SEGMENTS),
+    "policy-with-segments": render_policy_on_segment,
     "policy": partial(render_policy, "db", "web"),
     "policy-at-boot": render_policy,
     "tunnel": render_tunnel_guard,

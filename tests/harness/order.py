@@ -19,7 +19,8 @@ MIXED_STATE_FILES = (
 )
 """Files that have tests on clean hosts and on deployed ones. The latter come last, and share a deployment."""
 LONGEST_FILES = (
-    "campaign other_swarms conformance differential routed_procedures tunnel_move store_servers released"
+    "compose campaign other_swarms conformance differential routed_procedures tunnel_move store_servers "
+    "released"
 )
 CHAINS = (
     (CURRENT_ID, "check campaign monitor alerts watch flows"),

@@ -17,8 +17,9 @@ NETWORK = "overweave"
 
 
 class Container(Namespace):
-    def __init__(self, stack, name, addresses, labels, aliases):
+    def __init__(self, stack, name, addresses, labels, aliases, network=NETWORK):
         super().__init__(stack)
+        self.network = network
         self.id, self.name, self.labels, self.aliases = os.urandom(32).hex(), name, labels, aliases
         self.address, self.address6 = self.addresses = addresses
         self.port, self.health = f"veth{self.id[:7]}", ""
@@ -27,7 +28,7 @@ class Container(Namespace):
     def describe(self):
         """Return the fields of both the list of containers and the inspection of one."""
         endpoint = {
-            "NetworkID": NETWORK,
+            "NetworkID": self.network,
             "EndpointID": self.id[::-1],
             "IPAddress": self.address,
             "GlobalIPv6Address": self.address6,
@@ -54,7 +55,7 @@ class Container(Namespace):
                     f"{inner}/tcp": [{"HostIp": "0.0.0.0", "HostPort": str(outer)}]
                     for outer, inner in self.published.items()
                 },
-                "Networks": {NETWORK: endpoint},
+                "Networks": {self.network: endpoint},
             },
         }
 

@@ -119,20 +119,25 @@ class Host(Namespace):
         if self.agent:
             self.agent.send_signal(signal.SIGHUP)
 
-    def run(self, name, labels=None, *, aliases=(), addresses=(), health=""):
+    def run(self, name, labels=None, *, aliases=(), addresses=(), health="", segment=None):
         """Start a container, in the order in which an engine does that."""
         number = next(self.numbers)
-        addresses = addresses or tuple(str(subnet[number]) for subnet in self.slices)
-        container = Container(self.stack, name, addresses, labels or {}, aliases)
+        network, bridge, blocks = NETWORK, BRIDGE, self.slices
+        if segment:
+            network, bridge, blocks = segment.network, segment.bridge, segment.list_blocks(self.config.number)
+        gateways = [str(block[1]) for block in blocks]
+        if segment:
+            self.sh(_make_interface_script(bridge, gateways).replace(" add ", " replace "))
+        addresses = addresses or tuple(str(block[number]) for block in blocks)
+        container = Container(self.stack, name, addresses, labels or {}, aliases, network)
         container.health, path = health, container.sandbox
         self.connect(container.port, container, "eth0")
         self.sh(
             f"touch {path}; mount --bind /proc/{container.pid}/ns/net {path}\n"
-            f"ip link set {container.port} master {BRIDGE}; ip neigh flush dev {BRIDGE}"
+            f"ip link set {container.port} master {bridge}; ip neigh flush dev {bridge}"
         )
         container.sh(
-            f"ip link set eth0 mtu {self.config.mtu}\n"
-            + _make_interface_script("eth0", addresses, self.gateways)
+            f"ip link set eth0 mtu {self.config.mtu}\n" + _make_interface_script("eth0", addresses, gateways)
         )
         self.engine.containers.append(container)
         self.engine.announce("start", container)
@@ -148,13 +153,15 @@ class Fleet:
     """Two routed hosts and an outsider, which is their default router and routes container addresses to
     host1."""
 
-    def __init__(self, stack, mode=VXLAN):
+    def __init__(self, stack, mode=VXLAN, segments=()):
         self.outsider = Namespace(stack)
         self.outsider.address = OUTSIDER
         routers = (MEMBERS[0].address, MEMBERS[0].address6)
         bridge = "ip link add lan up address 02:00:00:00:00:09 type bridge\n"
         self.outsider.sh(bridge + _make_interface_script("lan", (OUTSIDER, OUTSIDER6), routers))
-        config = RoutedConfig(NETWORK, *RANGES, 24, mode, VXLAN_PORT, 1450, 1, MEMBERS, interface="eth0")
+        config = RoutedConfig(
+            NETWORK, *RANGES, 24, mode, VXLAN_PORT, 1450, 1, MEMBERS, interface="eth0", segments=segments
+        )
         self.hosts = [Host(stack, config._replace(number=one.number), self.outsider) for one in MEMBERS]
         self.host1, self.host2 = self.hosts
 

@@ -33,7 +33,7 @@ def open_connection(client, address, server):
 
 def read_flows(host, apart=()):
     """Return the flows of a host's containers, and those that the policy has dropped."""
-    _, *tables, _ = host.start_program("flows").ask("read", NETWORK, RANGES, [host.address], apart, True)
+    _, *tables, _ = host.start_program("flows").ask("read", [NETWORK], RANGES, [host.address], apart, True)
     return [[FlowCount(*row) for row in table] for table in tables]
 
 

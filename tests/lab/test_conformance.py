@@ -163,6 +163,55 @@ def test_apply_networks_is_idempotent_with_engine_default_network_options(tmp_pa
         assert diff_full_state(state, bed.state()) == []
 
 
+def make_ipam(*subnets):
+    return {"ipam": {"config": [{"subnet": subnet} for subnet in subnets]}}
+
+
+BIND_TO_LOOPBACK = {"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}
+COMPOSE_FEATURES = {
+    "several networks": ({}, {}, '"Internal": false'),
+    "`internal`": ({"internal": True}, {}, '"Internal": true'),
+    "`ipam` and `ipv4_address`": (make_ipam("10.77.1.0/24"), {"ipv4_address": "10.77.1.2"}, "10.77.1.2/24"),
+    "`enable_ipv6`": ({"enable_ipv6": True}, {}, '"IPv6Address": "fd'),
+    "several IPv4 subnets": (make_ipam("10.77.2.0/24", "10.77.3.0/24"), {}, ""),
+    "bridge options in `driver_opts`": ({"driver_opts": BIND_TO_LOOPBACK}, {}, '_ipv4": "127.0.0.1"'),
+    "another IPAM driver": ({"ipam": {"driver": "infoblox"}}, {}, ""),
+}
+"""For each row of the manual's table: a network, a service's settings on it, and what the engine shows."""
+
+
+@pytest.mark.parametrize("backend", ["routed", "swarm"])
+def test_compose_features_work_or_are_refused_as_documented(backend, tmp_path):
+    page = (CHECKOUT / "docs/compose.md").read_text()
+    rows = re.finditer(r"^\| (.*) \| (?P<routed>works|refused) \| (?P<swarm>works|refused) \|$", page, re.M)
+    cells = {row[1]: row[backend] for row in rows}
+    assert cells.keys() == COMPOSE_FEATURES.keys()
+    with create_varied_bed(backend, tmp_path) as bed:
+        fleet, before = variety.name_by_fqdn(bed), bed.state()
+
+        def deploy_features(features):
+            networks, endpoints = (
+                {f"n{n}": COMPOSE_FEATURES[f][i] for n, f in enumerate(features)} for i in (0, 1)
+            )
+            service = {"image": bed.image, "command": "sleep 1d", "networks": endpoints}
+            file = bed.write(
+                "compose.yaml", {"name": "all", "services": {"app": service}, "networks": networks}
+            )
+            return fleet.fab("deploy-overlay", "--yes", "--backend", backend, "--compose", str(file))
+
+        for feature in (feature for feature, cell in cells.items() if cell == "refused"):
+            refused = deploy_features([feature])
+            assert (refused.status in (2, 4), "n0" in refused.said) == (True, True), refused
+        assert diff_full_state(before, bed.state()) == []
+        working = [feature for feature, cell in cells.items() if cell == "works"]
+        assert deploy_features(working).ok().out.count("6 of 6 directed pairs green on all_") == len(working)
+        variety.load_image(bed, bed.image, bed.image)
+        bed.do("host2", f"docker compose -f - up -d <<'END'\n{(tmp_path / 'compose.yaml').read_text()}END")
+        for number, feature in enumerate(working):
+            assert COMPOSE_FEATURES[feature][2] in bed.do("host2", f"docker network inspect all_n{number}")
+        fleet.fab("check").ok()
+
+
 def succeeds_in_container(bed, host, container, script):
     return bed.lab.host(host).run(("docker", "exec", container, "sh", "-c", script)).ok
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.bed import ALL_PAIRS_GREEN, SLOT, create_fresh_lab, open_bed
-from tests.lab.differential import runs, table
+from tests.lab.differential import projects, runs, table
 from tests.lab.marks import CURRENT
 
 pytestmark = pytest.mark.lab
@@ -36,7 +36,7 @@ def backend(request):
 
 @pytest.fixture(scope="module")
 def across_hosts(hosts, on_bridge, backend):
-    assert ALL_PAIRS_GREEN in hosts.deploy("--backend", backend).ok().out
+    assert ALL_PAIRS_GREEN in hosts.deploy("--backend", backend, *projects.write_files(hosts)).ok().out
     yield runs.run_across_hosts(hosts, on_bridge.values | table.read_column(backend))
     hosts.fab("destroy-overlay", "--yes").ok()
 

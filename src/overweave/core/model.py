@@ -12,12 +12,14 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from overweave.agent.model.policy import Rule
+from overweave.agent.model.records import ANCHOR_PREFIX as ANCHOR_PREFIX
 from overweave.agent.model.records import PROBE_LABEL as PROBE_LABEL
 from overweave.agent.model.records import ROUTED_LABEL as ROUTED_LABEL
 from overweave.agent.model.records import Accept, Target
 from overweave.agent.model.routed_bgp import BgpConfig
 
 from .command import Secret
+from .compose import ComposeSource
 from .declared_networks import WantedNetwork
 from .frozen import frozen
 from .image_names import normalise_image_name
@@ -30,7 +32,6 @@ SPEC_LABEL = "io.overweave.spec"
 ANCHOR_LABEL = "io.overweave.anchor"
 """Labels of Overweave's containers: the run of a probe, the digest of the spec, and the network of an anchor.
 Names can't identify them, because the next inventory may call the host something else."""
-ANCHOR_PREFIX = "overweave-anchor-"
 OWN_PREFIXES = (ANCHOR_PREFIX, "overweave-probe-")
 """The name prefixes that mark endpoints of Overweave's containers, since an endpoint has a name but no
 labels."""
@@ -397,6 +398,7 @@ class Fleet:
     - ``policy``: the network policy's rules; None keeps what the hosts have.
     - ``bgp``: the BGP settings; None keeps what the hosts have.
     - ``skip_unreachable``: whether a change may leave out some of the network's hosts.
+    - ``compose``: the inventory's Compose projects. Only tasks that create networks read their files.
     """
 
     hosts: tuple[Host, ...]
@@ -416,6 +418,7 @@ class Fleet:
     bgp: BgpConfig | None = None
     bgp_password: Secret | None = None
     skip_unreachable: bool = False
+    compose: tuple[ComposeSource, ...] = ()
 
     @property
     def in_swarm(self) -> bool:

@@ -20,6 +20,7 @@ from overweave.overlay.changes import apply_plan
 from overweave.overlay.converge import converge
 from overweave.overlay.engines import python
 from overweave.overlay.firewall import plans as firewall
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning.leaving import list_reachable_addresses
@@ -75,6 +76,11 @@ def make_teardown(session: Session, facts: FleetFacts, *, alone: bool = False) -
     containers are on the overlay.
     """
     raise_refusals(findings_to_refusals(migration.check_no_migration_running(facts)))
+    if (name := facts.fleet.network.name) in find_fleet_networks(facts):
+        hint = (
+            f"`fab apply-networks --remove {name}` removes only that one; without --network, all are removed"
+        )
+        raise Refused(f"{name} is a further network of the fleet, and not its main one", hint=hint)
     try:
         return _build_teardown_plan(session, facts, alone=alone)
     except (Refused, FleetError) as e:

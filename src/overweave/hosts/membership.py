@@ -35,6 +35,8 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan, Stage
 
+from .deployment import deploy_all_networks
+
 MAX_REMOVAL_ROUNDS = 4
 """How many plans may follow each other until no host knows the removed one: a late packet can bring FDB
 entries back."""
@@ -73,7 +75,7 @@ def plan_add_hosts(session: Session, names: Collection[str], after: Plan | None 
 def add_hosts(session: Session, names: Collection[str], before_apply: BeforeApply) -> MembershipChange:
     """Deploy the network to the named hosts only, then test connectivity between all hosts. A fault of
     another host is only a warning."""
-    deployment = deploy.deploy(session, about=names, before=before_apply)
+    deployment = deploy_all_networks(session, about=names, before=before_apply).whole
     if deployment.plan:
         # An engine writes no FDB entry for a new container if it still remembers an earlier one with the same
         # address and VTEP, even one on another machine (measured). The first packets hide that.

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from overweave.core import model
+from overweave.core.compose import ComposeSource
 from overweave.core.errors import InventoryError
 from overweave.core.model import (
     CONSUL,
@@ -28,7 +29,7 @@ from .hosts_option import split_ssh_target
 from .monitor import build_monitor
 from .networks import build_wanted_networks, make_swarm_only_error, refuse_unknown_hosts
 from .policy import build_policy
-from .schema import GivenArchive, GivenHost, GivenInventory, GivenSsh, GivenStore
+from .schema import GivenArchive, GivenHost, GivenInventory, GivenProject, GivenSsh, GivenStore
 
 
 def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
@@ -67,6 +68,7 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         check=replace(build_check_settings(wanted.check, tuple(wanted.hosts)), decided=True),
         monitor=build_monitor(wanted.monitor) if wanted.monitor else None,
         open_firewall=wanted.open_firewall,
+        compose=tuple(_build_compose_source(project, folder) for project in wanted.compose),
     )
     if wanted.bgp:
         path = wanted.bgp.password_file
@@ -80,6 +82,14 @@ def build_fleet(wanted: GivenInventory, folder: Path) -> model.Fleet:
         )
     refuse_unsupported_encryption(fleet)
     return fleet
+
+
+def _build_compose_source(project: GivenProject, folder: Path) -> ComposeSource:
+    (file,), overrides, env_files = (
+        tuple(_resolve_path(folder, text, "compose") for text in texts)
+        for texts in ([project.file], project.overrides, project.env_files)
+    )
+    return ComposeSource(file, overrides, project.project or "", env_files, tuple(project.profiles))
 
 
 def _build_host(name: str, host: GivenHost, ssh: GivenSsh, folder: Path) -> model.Host:

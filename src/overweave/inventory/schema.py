@@ -311,6 +311,26 @@ class GivenImages(Model):
     archives: dict[_Image, str | GivenArchive] = {}
 
 
+class GivenProject(Model):
+    """An entry of the inventory's ``compose``: a project's files, and the options that Compose gets."""
+
+    file: Text
+    overrides: list[Text] = []
+    project: Name | None = None
+    env_files: list[Text] = []
+    profiles: list[Name] = []
+
+
+def _expand_project_shorthand(value: object) -> object:
+    """Turn a path on its own into a mapping whose only key is ``file``."""
+    return {"file": value} if isinstance(value, str) else value
+
+
+_Project = Annotated[
+    GivenProject, BeforeValidator(_expand_project_shorthand, json_schema_input_type=GivenProject | str)
+]
+
+
 class GivenInventory(Model):
     """The content of an inventory file: the Docker hosts, and the networks and settings that they should
     have."""
@@ -330,6 +350,7 @@ class GivenInventory(Model):
     bgp: FalseOrBgp | None = None
     images: GivenImages = GivenImages()
     networks: dict[Name, GivenNetwork] | None = None
+    compose: list[_Project] = []
     underlay: Annotated[GivenTunnel, _Underlay] | None = None
     check: GivenCheck = GivenCheck()
     monitor: FlagOrMonitor | None = None
@@ -370,6 +391,7 @@ MODEL_BY_SECTION: dict[str, type[BaseModel]] = {
     "monitor": GivenMonitor,
     "images": GivenImages,
     "images.archives": GivenArchive,
+    "compose": GivenProject,
     "networks": GivenNetwork,
     "networks.subnets": GivenSubnet,
     "networks.containers": GivenContainer,

@@ -39,7 +39,12 @@ def count_address_use(facts: FleetFacts) -> list[AddressUse]:
             network.name,
             host if network.scope == "local" else "",
             used[network.id],
-            sum(subnet.num_addresses - RESERVED_ADDRESSES for subnet in parse_ipv4_subnets(network.subnets)),
+            sum(
+                subnet.num_addresses - RESERVED_ADDRESSES
+                for subnet in parse_ipv4_subnets(
+                    [pool.range or pool.subnet for pool in network.pools] or network.subnets
+                )
+            ),
         )
         for host, engine in facts.engines.items()
         for network in engine.networks

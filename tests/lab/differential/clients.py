@@ -19,14 +19,14 @@ from overweave.lab.spec import cache_root
 IMAGE = "clients:1"
 PACKAGES = (
     *("busybox-static", "libc-bin", "bind9-dnsutils", "dnsmasq-base", "socat"),
-    *("nginx", "haproxy", "postgresql-15"),
+    *("nginx", "haproxy", "postgresql-15", "keepalived"),
     # Only for the build: ldd, readlink and a compiler.
     *("bash", "coreutils", "musl-tools"),
 )
 POSTGRESQL = "/usr/lib/postgresql/15"
 PROGRAMS = (
     *("/usr/bin/getent", "/usr/bin/dig", "/usr/bin/socat"),
-    *("/usr/sbin/dnsmasq", "/usr/sbin/nginx", "/usr/sbin/haproxy"),
+    *("/usr/sbin/dnsmasq", "/usr/sbin/nginx", "/usr/sbin/haproxy", "/usr/sbin/keepalived"),
     *(f"{POSTGRESQL}/bin/{name}" for name in ("postgres", "initdb", "psql")),
     *(f"{POSTGRESQL}/lib/{name}.so" for name in ("dict_snowball", "plpgsql")),
 )

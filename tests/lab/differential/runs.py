@@ -8,12 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 from tests.lab.bed import Bed, CommandOutcome
-from tests.lab.differential import clients, proxies, scenarios
+from tests.lab.differential import clients, projects, proxies, scenarios
 from tests.lab.differential.stage import NETWORK, Stage
 
 BATCHES = ("options", "proxies")
 MAX_PARALLEL_SCENARIOS = 6
-ALL_SCENARIOS = (scenarios.start_shared_containers, *scenarios.SCENARIOS, *proxies.STEPS)
+PARALLEL_SCENARIOS = (*projects.SCENARIOS, *scenarios.SCENARIOS)
+ALL_SCENARIOS = (scenarios.start_shared_containers, *PARALLEL_SCENARIOS, *proxies.STEPS)
 
 
 @dataclass
@@ -76,7 +77,7 @@ def run_scenarios(stage: Stage) -> Results:
 
     run(scenarios.start_shared_containers)
     with ThreadPoolExecutor(MAX_PARALLEL_SCENARIOS) as pool:
-        list(pool.map(run, scenarios.SCENARIOS))
+        list(pool.map(run, PARALLEL_SCENARIOS))
     finish("options")
     for step in proxies.STEPS:
         run(step)

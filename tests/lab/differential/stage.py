@@ -22,6 +22,8 @@ NETWORK = "overweave"
 ATTACHED = f"--network {NETWORK}"
 LABEL = "differential"
 """The label of each container that a scenario starts."""
+DEPLOYED_PROJECTS = ("tiers-", "cluster_")
+"""How the names of the other networks that span the hosts begin."""
 HERE, THERE, ELSEWHERE = range(3)
 """The places of containers: three hosts, or three times the same."""
 NOT_FOUND, NO_ANSWER, REFUSED = "not found", "no answer", "refused"
@@ -194,7 +196,7 @@ class Stage:
                     if network == NETWORK:
                         roles[endpoint["IPAddress"]] = role
                         roles[endpoint["GlobalIPv6Address"]] = f"{role}/IPv6"
-                    elif host == self.hosts[place]:
+                    elif host == self.hosts[place] or network.startswith(DEPLOYED_PROJECTS):
                         roles[endpoint["IPAddress"]] = f"{role}@{network}"
         return variable.sub(lambda match: roles.get(match[0], match[0]), text).strip()
 

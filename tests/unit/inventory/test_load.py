@@ -13,6 +13,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from overweave.agent.model.records import Accept
+from overweave.core.compose import ComposeSource
 from overweave.core.declared_networks import Subnet, WantedAttachment, WantedNetwork
 from overweave.core.errors import InventoryError, UsageError
 from overweave.core.model import (
@@ -45,6 +46,7 @@ def add_default_hint(message):
 
 def test_example_inventory_parses_to_documented_fleet():
     key, known = Path("~/.ssh/id_ed25519").expanduser(), Path("~/.ssh/known_hosts").expanduser()
+    shop = EXAMPLE.parent / "shop"
     assert load_fleet(EXAMPLE) == Fleet(
         hosts=(
             Host("web1", Access("10.0.0.11", "ops", 22, key, known), store=True, manager=True),
@@ -91,6 +93,15 @@ def test_example_inventory_parses_to_documented_fleet():
                 parents={"web1": "eth1.50", "web2": "bond0.50"},
                 mode="bridge",
                 shim=True,
+            ),
+        ),
+        compose=(
+            ComposeSource(
+                shop / "compose.yaml",
+                (shop / "staging.yaml",),
+                "staging",
+                (shop / "staging.env",),
+                ("metrics",),
             ),
         ),
     )

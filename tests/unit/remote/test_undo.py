@@ -42,6 +42,7 @@ from overweave.remote.steps import (
 from overweave.remote.steps.base import HostStep
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.engine import _REMOVE_IMAGE
+from overweave.remote.steps.units import INSTALL_UNIT
 from overweave.remote.undo import UndoRecord
 
 HOSTILE = 'it\'s $(a) `b`\n"c" \\ ü'
@@ -133,8 +134,7 @@ FORMER_NETWORK = {
             RunService("h", "w", "u.service", "/a/u", "new", "old\n", replace=True),
             UndoRecord(
                 "service",
-                "printf %s 'old\n' > /a/u.new && mv /a/u.new /a/u && systemctl daemon-reload || exit\n"
-                "systemctl --quiet enable u.service\n"
+                f"{INSTALL_UNIT}install_unit u.service /a/u 'old\n' || exit\n"
                 "systemctl reset-failed u.service 2> /dev/null\n"
                 "# One that has run since before this note never got the new settings.\n"
                 "since=$(TZ=UTC systemctl show -p ActiveEnterTimestamp --value u.service)\n"

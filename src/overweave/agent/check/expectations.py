@@ -6,7 +6,7 @@ import os
 import time
 from binascii import crc32
 from functools import lru_cache
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.policy import (
@@ -41,17 +41,20 @@ class PolicyExpectations:
 
     def __init__(self, policy: Policy) -> None:
         self.policy, self.digest = policy, f"{crc32(repr(policy.rules).encode()):08x}"
-        self._range = ip_network(policy.config.subnet)
+        self.networks = tuple(policy.config.networks.values())
         # Only its terms give a container rights, so one verdict serves all that have the same.
-        self._anywhere = str(self._range.network_address)
+        self._anywhere = policy.config.subnet.partition("/")[0]
         self._denial = lru_cache(maxsize=1 << 14)(policy.find_denial)
         self.named = lru_cache(maxsize=1 << 12)(self._list_rule_ports)
 
-    def host(self, name: str) -> Endpoint:
-        """Return an endpoint for this host as its containers see it, with the gateway addresses."""
+    def host(self, name: str, network: str = "") -> Endpoint:
+        """Return an endpoint for this host as its containers on a network see it, with the gateway addresses.
+        The default is the main network."""
         config = self.policy.config
-        address, address6, *_ = (*config.gateways(config.number), "")
-        return Endpoint(name, name, network=config.network, address=address, address6=address6)
+        segment = config.find_segment(network)
+        gateways = segment.list_gateways(config.number) if segment else config.gateways(config.number)
+        address, address6, *_ = (*gateways, "")
+        return Endpoint(name, name, network=network or config.network, address=address, address6=address6)
 
     def filter_selector_terms(self, container_terms: Iterable[str]) -> tuple[str, ...]:
         """Return those of a container's terms (its name and labels) that a selector of the policy uses. Only
@@ -84,7 +87,7 @@ class PolicyExpectations:
         Return `UNTESTED` if no probe should be sent: for an address inside the network, and for a
         forbidden ping or DNS connection.
         """
-        if ip_address(address) in self._range:
+        if self.policy.is_inside(address):
             return UNTESTED
         denial = self.find_denial(client, address, port, TCP if port else ICMP)
         # A dropped ping would be among the policy's drops, and name servers may be exempt.
@@ -113,7 +116,7 @@ class PolicyExpectations:
         """Return whether a container may query these name servers, judging by their addresses."""
         remote_servers = (server for server in servers if not ip_address(server).is_loopback)
         return not any(
-            ip_address(address) in self._range or self.find_denial(client, address, DNS_PORT, UDP)
+            self.policy.is_inside(address) or self.find_denial(client, address, DNS_PORT, UDP)
             for address in remote_servers
         )
 

@@ -141,7 +141,8 @@ class HostSurveyor:
     def _count_pool_usage(self, networks: Mapping[str, Any]) -> Iterator[PoolUse]:
         """Yield the used and total IPv4 addresses of each network that is small enough to count."""
         for network_id, network in networks.items():
-            subnets = (pool.get("Subnet", ":") for pool in (network.get("IPAM") or {}).get("Config") or ())
+            pools = (network.get("IPAM") or {}).get("Config") or ()
+            subnets = (pool.get("IPRange") or pool.get("Subnet", ":") for pool in pools)
             size = sum(
                 ip_network(subnet, False).num_addresses - RESERVED_ADDRESSES
                 for subnet in subnets

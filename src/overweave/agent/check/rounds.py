@@ -30,6 +30,7 @@ from overweave.agent.runtime.resolv_conf import HOST_RESOLV_CONFS, is_public_add
 
 from .expectations import UNTESTED, PolicyExpectations, find_policy_endpoint
 from .grace import GracePeriodTracker
+from .isolation import plan_isolation_probes
 from .measurements import (
     DISCARD_PORT,
     measure_egress_to_hosts,
@@ -79,6 +80,8 @@ class RoundRunner:
     ) -> None:
         self._kinds, self._proxies, self._grace = kinds, DockerProxyCache(), GracePeriodTracker()
         self._trials = PolicyTrialPlanner(settings.host, in_turns=in_turns)
+        # On an overlay these probes leave by the default route, so a monitor does not keep sending them.
+        self._proves_isolation = not in_turns
         self.apply_settings(settings)
 
     def apply_settings(self, settings: ProbeSettings) -> None:
@@ -147,6 +150,7 @@ class RoundRunner:
                     network=source.network
                 )
                 yield PlannedMeasurement(subject, measurement, source.young or target.young)
+        yield from plan_isolation_probes(survey.containers) if self._proves_isolation else ()
         yield from plan_service_calls(local_listing.endpoints, endpoints.values())
         yield from plan_mesh_calls(
             self._settings.host,
@@ -180,7 +184,7 @@ class RoundRunner:
         failing = [
             (source, target)
             for source, target in ends
-            if source and target and (kind == PEERS or target.name)
+            if source and target and source.network_id == target.network_id and (kind == PEERS or target.name)
         ]
         return [
             (source, target) for source, target in dict.fromkeys(pairs + failing) if source.id != target.id

@@ -394,7 +394,7 @@ def _add_live_state(
             sorted(ports, key=lambda port: (port not in inspected.exposed, port))[:MAX_PROBED_PORTS]
         )
         name = "" if endpoint.id in inactive_tasks else endpoint.name
-        if expected and endpoint.network == expected.policy.config.network:
+        if expected and endpoint.network in expected.networks:
             endpoint = endpoint._replace(
                 policy=expected.digest, terms=expected.filter_selector_terms(inspected.terms)
             )

@@ -52,14 +52,33 @@ class PolicyTrialPlanner:
     ) -> Iterable[PlannedMeasurement]:
         """Plan this round's policy probes, and repeat those that failed. ``failing`` has the key
         (`get_result_key`) of each failure of the last round."""
-        host, remote = expected.host(self._host), [e for listing in others for e in listing.endpoints]
-        chosen = choose_round_trials(expected, host, local_listing.endpoints, remote, self._turn)
+        remote, planned = [e for listing in others for e in listing.endpoints], []
+        for network in expected.networks:
+            planned += self._plan_on_network(
+                expected,
+                expected.host(self._host, network),
+                [endpoint for endpoint in local_listing.endpoints if endpoint.network == network],
+                [endpoint for endpoint in remote if endpoint.network == network],
+                failing,
+            )
+        if self._turn is not None:
+            self._turn += 1
+        return planned
+
+    def _plan_on_network(
+        self,
+        expected: PolicyExpectations,
+        host: Endpoint,
+        local: list[Endpoint],
+        remote: list[Endpoint],
+        failing: Collection[tuple[str, ...]],
+    ) -> list[PlannedMeasurement]:
+        """Plan the probes between this host and the containers of one network."""
+        chosen = choose_round_trials(expected, host, local, remote, self._turn)
         planned = {
             get_result_key(item.subject): item for trial in chosen for item in _plan_trial_measurements(trial)
         }
-        if self._turn is not None:
-            self._turn += 1
-        known = {e.id: e for e in (*local_listing.endpoints, *remote) if e.policy == expected.digest}
+        known = {e.id: e for e in (*local, *remote) if e.policy == expected.digest}
         known[host.id] = host
         unplanned_failures = (key[1:3] for key in failing if key[0] == POLICY and key not in planned)
         pairs = dict.fromkeys(
@@ -78,7 +97,7 @@ class PolicyTrialPlanner:
             for item in repeated
             if get_result_key(item.subject) in failing
         )
-        return planned.values()
+        return list(planned.values())
 
     def find_policy_mismatches(
         self, local_listing: Listing, others: Mapping[str, Listing], now: float

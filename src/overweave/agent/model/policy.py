@@ -194,7 +194,7 @@ class Denial(NamedTuple):
 
 
 class Policy:
-    """The firewall rules of one network, which decide whether a connection is allowed.
+    """The firewall rules of a routed fleet's networks, which decide whether a connection is allowed.
 
     ``terms`` are the container names and labels that any rule selects by; others don't matter.
     """
@@ -202,8 +202,14 @@ class Policy:
     def __init__(self, rules: tuple[Rule, ...], config: RoutedConfig) -> None:
         self.rules, self.config = rules, config
         self.terms = frozenset(term for selector in iter_selectors(rules) for term in selector)
-        self._ranges = [ip_network(one) for one in config.ranges]
+        self._ranges = [ip_network(one) for one in config.all_ranges]
+        self._list_gateways = lru_cache(maxsize=None)(config.list_all_gateways)
         self.selecting = lru_cache(maxsize=4096)(self._find_selecting_rules)
+
+    def is_inside(self, address: str) -> bool:
+        """Return whether an address is on one of the fleet's networks."""
+        parsed = ip_address(address)
+        return any(parsed in subnet for subnet in self._ranges)
 
     def _find_selecting_rules(self, direction: str, terms: frozenset[str]) -> tuple[int, ...]:
         """Return the numbers, from 1, of the ingress or egress rules that apply to a container with this name
@@ -230,7 +236,7 @@ class Policy:
             a for host in hosts for a in (host.address, host.address6) if a and direction == EGRESS
         ]
         return [
-            *(gateway for host in hosts for gateway in self.config.gateways(host.number)),
+            *(gateway for host in hosts for gateway in self._list_gateways(host.number)),
             *underlay_addresses,
         ]
 
@@ -257,6 +263,6 @@ class Policy:
         if allow.kind == RANGES:
             # Addresses of the network change hands, so they give no rights.
             address = ip_address(peer.address)
-            is_outside = not any(address in subnet for subnet in self._ranges)
+            is_outside = not self.is_inside(peer.address)
             return is_outside and any(address in ip_network(allowed_range) for allowed_range in allow.values)
         return True

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from .records import load_json_text
 from .routed_bgp import BgpConfig, parse_bgp
+from .segments import Segment, parse_segment
 
 BRIDGE, DEVICE, TUNNEL_DEVICE = "ow-bridge", "ow-vxlan", "overweave0"
 VXLAN, DIRECT, TUNNEL, FLANNEL = "vxlan", "direct", "tunnel", "flannel"
@@ -57,6 +58,7 @@ class RoutedConfig(NamedTuple):
     - ``retired``: the hosts that were removed while they were dead, and may return.
     - ``number``: the index of this host's container subnet.
     - ``interface``: this host's interface for direct routes; "" in other modes.
+    - ``segments``: the fleet's further networks.
     """
 
     network: str
@@ -72,6 +74,31 @@ class RoutedConfig(NamedTuple):
     number: int = 0
     interface: str = ""
     bgp: BgpConfig | None = None
+    segments: tuple[Segment, ...] = ()
+
+    @property
+    def networks(self) -> dict[int, str]:
+        """The names of all networks by the number of their segment, which is 0 for the main network."""
+        return {0: self.network, **{segment.number: segment.network for segment in self.segments}}
+
+    @property
+    def all_ranges(self) -> tuple[str, ...]:
+        """The address ranges of the main network and of all segments."""
+        return (*self.ranges, *(subnet for segment in self.segments for subnet in segment.ranges))
+
+    @property
+    def bridges(self) -> tuple[str, ...]:
+        """The bridges of the main network and of all segments."""
+        return (BRIDGE, *(segment.bridge for segment in self.segments))
+
+    def find_segment(self, network: str) -> Segment | None:
+        """Return the segment with this network name, or None."""
+        return next((segment for segment in self.segments if segment.network == network), None)
+
+    def list_all_gateways(self, number: int) -> tuple[str, ...]:
+        """Return a host's own addresses on the main network and on all segments."""
+        on_segments = (gateway for segment in self.segments for gateway in segment.list_gateways(number))
+        return (*self.gateways(number), *on_segments)
 
     @property
     def local_member(self) -> RoutedMember:
@@ -114,7 +141,11 @@ class RoutedConfig(NamedTuple):
 
     def text(self) -> str:
         """Return the configuration as the JSON text of its file."""
-        return json.dumps(self._asdict()) + "\n"
+        values = self._asdict()
+        if not self.segments:
+            # Earlier versions refuse a key that they don't know.
+            del values["segments"]
+        return json.dumps(values) + "\n"
 
 
 def parse_routed_config(text: str | bytes) -> RoutedConfig:
@@ -122,7 +153,8 @@ def parse_routed_config(text: str | bytes) -> RoutedConfig:
     try:
         raw = load_json_text(text)
         lists = {key: tuple(RoutedMember(*fields) for fields in raw[key]) for key in ("members", "retired")}
-        config = RoutedConfig(**{**raw, **lists, "bgp": parse_bgp(raw.get("bgp"))})
+        segments = tuple(map(parse_segment, raw.get("segments", ())))
+        config = RoutedConfig(**{**raw, **lists, "bgp": parse_bgp(raw.get("bgp")), "segments": segments})
         subnet = IPv4Network(config.subnet)
         words = (config.network, config.subnet6, config.interface)
         numbers = (config.length, config.port, config.mtu, config.serial)
@@ -132,6 +164,7 @@ def parse_routed_config(text: str | bytes) -> RoutedConfig:
             # Other hosts get these addresses, and Python takes any text for the zone of one.
             valid &= "%" not in member.address + member.address6
             valid &= type(member.name) is str and config.slices(member.number)[0].overlaps(subnet)
+        valid &= all(max(config.members).number <= segment.capacity for segment in segments)
         if valid and config.mode in (VXLAN, DIRECT, TUNNEL, FLANNEL) and config.local_member:
             return config
     except (TypeError, LookupError, AttributeError, StopIteration):

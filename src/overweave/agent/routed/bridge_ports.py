@@ -1,4 +1,4 @@
-"""Asks the kernel which port of the bridge leads to a container. Unlike a MAC, nobody can forge that."""
+"""Asks the kernel which ports of our bridges lead to a container. Unlike a MAC, nobody can forge that."""
 
 from __future__ import annotations
 
@@ -13,26 +13,34 @@ from overweave.agent.linux.netlink import (
     send_netlink_request,
 )
 from overweave.agent.model.routed_config import BRIDGE
+from overweave.agent.model.segments import SEGMENT_INTERFACE
 
 GET_LINK, LINK_BYTES, NAME, MASTER, PEER_NAMESPACE = 18, 16, 3, 10, 37
 GET_NAMESPACE, NAMESPACE, PID, DESCRIPTOR = 90, 1, 2, 3
 
 
-def list_bridge_ports() -> dict[bytes, str]:
-    """List the names of the bridge's ports, by the id of the namespace at their other end."""
-    try:
-        bridge = struct.pack("=I", socket.if_nametoindex(BRIDGE))
-    except OSError:
-        return {}
+def list_bridge_ports() -> dict[bytes, dict[int, str]]:
+    """List the ports of our bridges by the id of the namespace at their other end.
+
+    Each namespace has its ports' names by the number of their segment, the oldest port first.
+    """
     with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
-        listed = send_netlink_request(
-            sock, GET_LINK, bytes(LINK_BYTES) + pack_attribute(MASTER, bridge), DUMP
-        )
-        links = [parse_attributes(message[LINK_BYTES:]) for message in listed]
-    bridge_links = (link for link in links if link.get(MASTER) == bridge and PEER_NAMESPACE in link)
-    return {
-        link[PEER_NAMESPACE]: link[NAME].rstrip(b"\0").decode("ascii", "replace") for link in bridge_links
-    }
+        listed = send_netlink_request(sock, GET_LINK, bytes(LINK_BYTES), DUMP)
+        links = {message[4:8]: parse_attributes(message[LINK_BYTES:]) for message in listed}
+    names = {index: link[NAME].rstrip(b"\0").decode("ascii", "replace") for index, link in links.items()}
+    ports: dict[bytes, dict[int, str]] = {}
+    for index in sorted(links, key=lambda index: struct.unpack("=I", index)):
+        bridge = names.get(links[index].get(MASTER, b""), "")
+        segment = SEGMENT_INTERFACE.fullmatch(bridge)
+        if (segment or bridge == BRIDGE) and (namespace := links[index].get(PEER_NAMESPACE)):
+            ports.setdefault(namespace, {})[int(segment[2]) if segment else 0] = names[index]
+    return ports
+
+
+def list_oldest_ports() -> dict[bytes, str]:
+    """List each namespace's oldest port. Unlike the namespace's id, its name is not used again, so it stands
+    for the container."""
+    return {namespace: next(iter(ports.values())) for namespace, ports in list_bridge_ports().items()}
 
 
 def find_namespace_id(*, pid: int = 0, descriptor: int = -1) -> bytes:

@@ -16,6 +16,7 @@ from overweave.agent.linux.sockets import enlarge_receive_buffer
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.runtime.loop import MAX_BURST, EventLoop
 
+from .bridge_ports import list_bridge_ports
 from .dns_server import (
     TCP_BYTES,
     UDP_BYTES,
@@ -28,7 +29,7 @@ from .dns_server import (
 from .names import NameDirectory, RoutedContainer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
 RESOLVER_ADDRESS = socket.inet_aton(RESOLVER[0])
 IP_UDP_HEADERS = struct.Struct("!B7xBB2x4s4sHHH2x")
@@ -45,6 +46,8 @@ class _ContainerSockets:
     def __init__(self, port: str, udp: socket.socket, tcp: socket.socket, raw: socket.socket) -> None:
         self.port, self.udp, self.tcp, self.raw = port, udp, tcp, raw
         self.is_served = self.is_overdue = False
+        self.stand_in = RoutedContainer((), ())
+        """What the kernel knows of the container, for as long as the engine has not described it."""
 
 
 class ContainerResolver:
@@ -56,13 +59,14 @@ class ContainerResolver:
         directory: NameDirectory,
         threads: WorkerThreads,
         open_stream: Callable[[str], socket.socket],
+        networks: Mapping[int, str],
     ) -> None:
         """Set up the DNS server. ``open_stream`` takes the name of a container's veth on the bridge, and
-        opens a TCP socket in that container's namespace."""
+        opens a TCP socket in that container's namespace. ``networks`` has their names by segment."""
         self._loop, self._directory, self._threads, self._open_stream = loop, directory, threads, open_stream
         self._clients: dict[str, _ContainerSockets] = {}
         self._containers: dict[str, RoutedContainer] = {}
-        self._undescribed = RoutedContainer((), (), networks=tuple(directory.zones))
+        self._networks = networks
         self._has_started = False
 
     def attach(self, port: str, udp: socket.socket, tcp: socket.socket, raw: socket.socket) -> None:
@@ -104,7 +108,12 @@ class ContainerResolver:
     def _on_hold_timeout(self, client: _ContainerSockets) -> None:
         """Stop waiting for Docker to report a container, and let its queued DNS queries be answered."""
         client.is_overdue = True
-        if self._clients.get(client.port) is client:
+        if self._clients.get(client.port) is client and not client.is_served:
+            ports = next(
+                (ports for ports in list_bridge_ports().values() if client.port in ports.values()), {}
+            )
+            networks = sorted(name for segment, name in self._networks.items() if segment in ports)
+            client.stand_in = RoutedContainer((), (), networks=tuple(networks))
             self._serve_if_ready(client)
 
     def _serve_if_ready(self, client: _ContainerSockets) -> None:
@@ -123,7 +132,7 @@ class ContainerResolver:
     def _answer_datagrams(self, client: _ContainerSockets) -> None:
         """Answer a container's waiting UDP queries for known names, and pass the rest to Docker's
         resolver."""
-        container = self._containers.get(client.port, self._undescribed)
+        container = self._containers.get(client.port, client.stand_in)
         for _ in range(MAX_BURST):
             try:
                 query, control, _, sender = client.udp.recvmsg(UDP_BYTES, 64)
@@ -145,15 +154,14 @@ class ContainerResolver:
 
     def _accept_tcp_client(self, client: _ContainerSockets) -> Callable[[], None]:
         """Accept a TCP connection, and return the task that serves it."""
-        return partial(serve_stream, client.tcp.accept()[0], partial(self._answer_tcp_query, client.port))
+        return partial(serve_stream, client.tcp.accept()[0], partial(self._answer_tcp_query, client))
 
-    def _answer_tcp_query(self, port: str, query: bytes) -> bytes:
-        """Answer a query from the container at this bridge ``port``, asking Docker's resolver for unknown
-        names."""
-        container, question = self._containers.get(port, self._undescribed), parse_question(query)
+    def _answer_tcp_query(self, client: _ContainerSockets, query: bytes) -> bytes:
+        """Answer a container's query, asking Docker's resolver for unknown names."""
+        container, question = self._containers.get(client.port, client.stand_in), parse_question(query)
         if question and (records := self._directory.resolve(container, question)):
             return build_answer(question, records, TCP_BYTES)
-        return forward_query(self._open_stream(port), RESOLVER, query)
+        return forward_query(self._open_stream(client.port), RESOLVER, query)
 
 
 def _build_udp_packet(source: bytes, target: bytes, source_port: int, target_port: int, data: bytes) -> bytes:

@@ -14,6 +14,7 @@ import os
 import re
 import socket
 import struct
+from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.linux.namespaces import enter_namespace
@@ -31,7 +32,7 @@ from overweave.agent.model.routed_config import ROUTE_PROTOCOL, RoutedConfig
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.runtime.service import notify_systemd, take_inherited_sockets
 
-from .bridge_ports import find_namespace_id, list_bridge_ports
+from .bridge_ports import find_namespace_id, list_oldest_ports
 from .dns_redirect import (
     has_redirect,
     install_redirect,
@@ -74,8 +75,8 @@ class Attachment(NamedTuple):
 class NamespaceFollower:
     """A watcher of containers' network namespaces, which sets up routes and DNS sockets in each.
 
-    ``attachments`` is keyed by the container's veth on the bridge. A namespace counts only if it has such a
-    veth, so a container can't get the network's DNS names just by giving itself an address of the subnet.
+    ``attachments`` is keyed by the container's oldest veth on our bridges. A namespace counts only if it has
+    one, so a container can't get the network's DNS names just by giving itself an address of the subnet.
     """
 
     def __init__(
@@ -86,6 +87,8 @@ class NamespaceFollower:
         self.attachments: dict[str, Attachment] = {}
         self._loop, self._config, self._send = loop, config, send
         self._slices = config.slices(config.number)
+        subnets = (IPv4Network(segment.subnet) for segment in config.segments)
+        self._segment_routes = {(subnet.network_address.packed, subnet.prefixlen) for subnet in subnets}
         self._error, self._is_retrying = "", False
         self._events = open_netlink_socket(socket.NETLINK_ROUTE, NETLINK_GROUPS)
         self._events.setsockopt(SOL_NETLINK, LISTEN_TO_ALL_NAMESPACES, 1)
@@ -108,7 +111,7 @@ class NamespaceFollower:
             namespace = fcntl.ioctl(sock, SIOCGSKNS)
             by_id.setdefault(find_namespace_id(descriptor=namespace), {})[sock.type] = sock
             os.close(namespace)
-        names = list_bridge_ports()
+        names = list_oldest_ports()
         for namespace_id, sockets in by_id.items():
             if namespace_id in names and len(sockets) == 2:
                 udp, tcp = sockets[socket.SOCK_DGRAM], sockets[socket.SOCK_STREAM]
@@ -145,7 +148,7 @@ class NamespaceFollower:
                 break
             # The host's own events come without the id of a namespace.
             for kind, message in split_messages(data) if control else ():
-                if kind == NEW_ROUTE and self._find_slice(message) is not None:
+                if kind == NEW_ROUTE and self._is_fleet_route(message):
                     changed.add(control[0][2])
                 has_left |= kind == DELETE_ADDRESS
         if changed or has_left:
@@ -153,6 +156,11 @@ class NamespaceFollower:
         if has_left:
             # The port outlives the address for a moment.
             self._loop.call_later(RETRY_SECONDS, lambda: self._sync_namespaces(set()))
+
+    def _is_fleet_route(self, route: bytes) -> bool:
+        """Return whether a netlink route leads to this host's slice or to a segment."""
+        destination = parse_attributes(route[ROUTE_HEADER.size :]).get(DESTINATION)
+        return (destination, route[1]) in self._segment_routes or self._find_slice(route) is not None
 
     def _find_slice(self, route: bytes) -> int | None:
         """Return 0 if a netlink route leads to this host's IPv4 container subnet, 1 for its IPv6 subnet, or
@@ -166,12 +174,15 @@ class NamespaceFollower:
     def _sync_namespaces(self, changed: set[bytes] | None) -> None:
         """Set up routes and DNS in the container namespaces with the ids in ``changed`` (None for all), and
         release those that have left the bridge."""
-        names, error = list_bridge_ports(), ""
-        wanted = {key: port for key, port in names.items() if changed is None or key in changed}
+        names, error = list_oldest_ports(), ""
+        gone = self.attachments.keys() - names.values()
+        # A container that has left one of its networks goes on with another port.
+        moved = {find_namespace_id(descriptor=self.attachments[port].namespace) for port in gone}
+        wanted = {key: port for key, port in names.items() if changed is None or key in changed | moved}
         unknown = {key for key, port in wanted.items() if port not in self.attachments}
         paths = dict(_find_namespace_files(unknown))
         # A container that is connected again has a new port, and the same namespace.
-        for port in self.attachments.keys() - names.values():
+        for port in gone:
             self._detach(port)
         for key, port in wanted.items():
             try:
@@ -181,7 +192,7 @@ class NamespaceFollower:
                     self._attach(port, paths[key])
             except OSError as e:
                 # A container that has just stopped is no fault.
-                if port in list_bridge_ports().values():
+                if port in list_oldest_ports().values():
                     error = f"can't give the container at {port} its route and its names: {e.strerror or e}"
         if error and not self._is_retrying:
             self._is_retrying = True

@@ -19,7 +19,7 @@ from .names import RoutedContainer, select_valid_names
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
 
 WATCHED_EVENTS = (
     "start",
@@ -54,15 +54,15 @@ class LocalState(NamedTuple):
 class _RunningContainer(NamedTuple):
     """A running container that the host's routing agent watches.
 
-    - ``container``: its details on the routed network; None if it only shares another network with a
-      container that is on the routed network.
+    - ``joined``: its details on each of the fleet's networks; empty if it only shares a local network with a
+      container that is on one of these.
     - ``other_names``: its encoded DNS names on other networks, by network.
     - ``ends``: a pidfd that becomes readable when the process has ended, up to a second before the engine
       says so; -1 before Python 3.9 and Linux 5.3.
     - ``stop_seconds``: for how long it counts as stopping after it gets its stop signal.
     """
 
-    container: RoutedContainer | None
+    joined: list[RoutedContainer]
     other_names: dict[str, frozenset[bytes]]
     pid: int
     ends: int
@@ -78,8 +78,8 @@ class ContainerWatcher:
     names still resolve.
     """
 
-    def __init__(self, network: str, tell: Callable[[LocalState], None]) -> None:
-        self._network, self._tell = network, tell
+    def __init__(self, networks: Mapping[int, str], tell: Callable[[LocalState], None]) -> None:
+        self._segments, self._tell = {name: number for number, name in networks.items()}, tell
         self._engine = EngineClient(ENGINE_SECONDS)
         # A key has the container's id, and all else that needs a new inspection when it changes.
         self._known: dict[tuple[str, ...], _RunningContainer | None] = {}
@@ -153,10 +153,10 @@ class ContainerWatcher:
         other_names: dict[str, frozenset[bytes]] = {}
         now = time.monotonic()
         for key, running in self._known.items():
-            if running and running.container:
+            if running:
                 is_healthy = key[0] in self._healthy or not running.has_health_check
                 is_ready = is_healthy and self._stopping_until.get(running.pid, 0) < now
-                containers.append(running.container._replace(is_ready=is_ready))
+                containers += (container._replace(is_ready=is_ready) for container in running.joined)
             for network, names in running.other_names.items() if running else ():
                 other_names[network] = other_names.get(network, frozenset()) | names
         if (state := LocalState(sorted(containers), other_names)) != self._told:
@@ -174,7 +174,8 @@ class ContainerWatcher:
         gone."""
         listed = [(entry, _find_endpoints(entry)) for entry in self._engine.get("/containers/json")]
         self._healthy = {entry["Id"] for entry, _ in listed if "(healthy)" in entry["Status"]}
-        shared = {network for _, endpoints in listed if self._network in endpoints for network in endpoints}
+        on_fleet = (endpoints for _, endpoints in listed if not self._segments.keys().isdisjoint(endpoints))
+        shared = {network for endpoints in on_fleet for network in endpoints}
         keys = {
             (entry["Id"], *sorted(endpoint["EndpointID"] for endpoint in endpoints.values()), *entry["Names"])
             for entry, endpoints in listed
@@ -196,36 +197,43 @@ class ContainerWatcher:
         if len(self._networks) > 2 * len(shared) + 100:
             self._networks.clear()
 
-    def _parse_inspected_container(self, inspected: Any, port_names: dict[bytes, str]) -> _RunningContainer:
+    def _parse_inspected_container(
+        self, inspected: Any, port_names: dict[bytes, dict[int, str]]
+    ) -> _RunningContainer:
         """Convert `docker inspect` data to a watched container. ``port_names`` maps namespace ids to veths on
-        the bridge."""
+        our bridges."""
         pid, config, endpoints = inspected["State"]["Pid"], inspected["Config"], _find_endpoints(inspected)
-        container, pidfd = None, -1
-        if (endpoint := endpoints.get(self._network)) and endpoint["IPAddress"]:
-            port = ""
-            with contextlib.suppress(OSError):
-                port = port_names.get(find_namespace_id(pid=pid), "")
-            networks = self._sort_networks(endpoints)
-            container = RoutedContainer(
+        ports: dict[int, str] = {}
+        with contextlib.suppress(OSError):
+            ports = port_names.get(find_namespace_id(pid=pid), {})
+        # A local bridge may have taken the name of a segment. Its containers have no port on ours.
+        endpoints = {name: e for name, e in endpoints.items() if self._segments.get(name, 0) in (0, *ports)}
+        networks, pidfd = self._sort_networks(endpoints), -1
+        joined = [
+            RoutedContainer(
                 tuple(filter(None, (endpoint["IPAddress"], endpoint.get("GlobalIPv6Address")))),
                 _list_dns_names(inspected, endpoint),
                 tuple(sorted(build_container_terms(inspected["Name"].lstrip("/"), config["Labels"] or {}))),
-                port,
+                ports.get(self._segments[network], ""),
                 tuple(_parse_published_ports(inspected["NetworkSettings"]["Ports"] or {})),
                 networks=networks,
                 links=tuple(link for name in networks for link in _parse_links(name, endpoints[name])),
+                segment=self._segments[network],
             )
+            for network, endpoint in endpoints.items()
+            if network in self._segments and endpoint["IPAddress"]
+        ]
         other_names = {
             network: frozenset(map(encode_name, _list_dns_names(inspected, endpoint)))
             for network, endpoint in endpoints.items()
-            if network != self._network
+            if network not in self._segments
         }
         with contextlib.suppress(OSError, AttributeError):
             pidfd = os.pidfd_open(pid)
         stop_signal = parse_signal(config.get("StopSignal") or "TERM")
         stop_seconds = STOP_SECONDS + (config.get("StopTimeout") or 0)
         has_check = bool(inspected["State"].get("Health"))
-        return _RunningContainer(container, other_names, pid, pidfd, has_check, stop_signal, stop_seconds)
+        return _RunningContainer(joined, other_names, pid, pidfd, has_check, stop_signal, stop_seconds)
 
     def _sort_networks(self, endpoints: dict[str, Any]) -> tuple[str, ...]:
         """Sort a container's networks in the order in which Docker's DNS searches them: Swarm scope first,

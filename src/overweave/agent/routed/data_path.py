@@ -10,11 +10,10 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.commands import run_command
 from overweave.agent.linux.conntrack import delete_unanswered_connections
-from overweave.agent.model.records import load_json_text
 from overweave.agent.model.routed_config import (
     DEVICE,
     DIRECT,
@@ -32,6 +31,7 @@ from overweave.agent.model.routed_config import (
     RoutedMember,
 )
 
+from .drift import BRIDGE_BATCH, IP_BATCH, Drift, read_command_output, read_json_objects
 from .errors import RUN_FOLDER
 from .guard import (
     ALLOW_PRIORITY,
@@ -45,6 +45,7 @@ from .guard import (
     render_guard_table,
 )
 from .run_files import read_run_file, save_run_file
+from .segment_path import find_segment_drift, find_unwanted_interfaces
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -56,11 +57,7 @@ CORRECTED_PREFIX = "corrected: "
 USER_JUMP, OWN_JUMP = "FORWARD -j DOCKER-USER", f"FORWARD -j {IPTABLES_CHAIN}"
 OLD_COMMENT = "--comment overweave-routed"
 """Earlier versions had rules with this comment in INPUT and FORWARD."""
-IP_BATCH, BRIDGE_BATCH, NFT_BATCH = (
-    ("ip", "-force", "-batch", "-"),
-    ("bridge", "-force", "-batch", "-"),
-    ("nft", "-f", "-"),
-)
+NFT_BATCH = ("nft", "-f", "-")
 FIREWALLD = "org.fedoraproject.FirewallD1"
 FIREWALLD_ZONE_CALL = (
     "busctl",
@@ -70,20 +67,6 @@ FIREWALLD_ZONE_CALL = (
     "/org/fedoraproject/FirewallD1",
     f"{FIREWALLD}.zone",
 )
-
-
-class Drift(NamedTuple):
-    """A difference from the wanted kernel state, and the command that fixes it.
-
-    - ``what``: a description of the difference.
-    - ``text``: the command's standard input; "" for none.
-    - ``vital``: whether a failure of the command is fatal.
-    """
-
-    what: str
-    command: tuple[str, ...]
-    text: str = ""
-    vital: bool = False
 
 
 def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
@@ -102,7 +85,9 @@ def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         _find_fdb_neighbour_drift,
         _find_allowed_ips_drift,
         _find_route_drift,
+        find_segment_drift,
     ]
+    yield from find_unwanted_interfaces(config)
     for find_drift in finders if config else reversed(finders):
         yield from find_drift(config)
 
@@ -132,22 +117,6 @@ def converge_data_path(config: RoutedConfig | None) -> list[str]:
                 ),
             )
     return messages
-
-
-def _read_command_output(*command: str) -> str:
-    """Return a command's output, or "" if it fails, as for a program or an object that does not exist."""
-    try:
-        return run_command(*command)
-    except OSError:
-        return ""
-
-
-def _read_json_objects(*command: str) -> list[Any]:
-    """Run an iproute2 command with ``-json``, and return the objects that it lists."""
-    printed = _read_command_output(command[0], "-json", *command[1:])
-    return (
-        [entry for entry in load_json_text(printed[printed.find("[") :]) if entry] if "[" in printed else []
-    )
 
 
 def _diff_entries(
@@ -182,14 +151,14 @@ def _diff_entries(
 
 def _list_guard_table() -> str:
     """Return nft's listing of the table that isolates the routed network, or "" if it is missing."""
-    return _read_command_output("nft", "-s", "-nn", "list", "table", "inet", GUARD_TABLE)
+    return read_command_output("nft", "-s", "-nn", "list", "table", "inet", GUARD_TABLE)
 
 
 def _find_guard_table_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     """Yield the fix if the nftables table that isolates the network is missing or changed. Without
     ``config``, yield the removal of all the network's tables."""
     if not config:
-        if tables := _read_command_output("nft", "list", "tables"):
+        if tables := read_command_output("nft", "list", "tables"):
             # A kernel may lack the family bridge.
             policy_removal = render_delete_policy_tables() if POLICY_TABLE in tables else ""
             yield Drift(
@@ -210,7 +179,7 @@ def _find_xfrm_policy_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     """Yield the fix for the IPsec policies that keep outsiders from containers even if nftables is
     flushed."""
     found = {}
-    for line in _read_command_output("ip", "-o", "xfrm", "policy", "list", "dir", "fwd").splitlines():
+    for line in read_command_output("ip", "-o", "xfrm", "policy", "list", "dir", "fwd").splitlines():
         if priority := re.search(rf" priority ({ALLOW_PRIORITY}|{BLOCK_PRIORITY})\b", line):
             selector = " ".join(line.split()[:4]) + " dir fwd"
             if mark := re.search(r"mark (\w+)/(\w+)", line):
@@ -233,12 +202,12 @@ def _find_xfrm_policy_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 def _lacks_xfrm() -> bool:
     """Return whether IPsec policies (``ip xfrm``) are unavailable on this host."""
-    return not _read_command_output("ip", "xfrm", "policy", "count")
+    return not read_command_output("ip", "xfrm", "policy", "count")
 
 
 def _list_iptables_rules(tool: str, chain: str) -> list[str] | None:
     """List the rules of a chain of iptables in their order. None without the tool or the chain."""
-    lines = _read_command_output(tool, "-w", "10", "-S", chain).splitlines()
+    lines = read_command_output(tool, "-w", "10", "-S", chain).splitlines()
     return [line[3:].replace('"', "") for line in lines if line.startswith("-A ")] if lines else None
 
 
@@ -308,7 +277,7 @@ def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     """
     recorded = read_run_file(FIREWALLD_RECORD_FILE).split()
     for zone, wanted in build_firewalld_sources(config).items() if os.path.isdir("/etc/firewalld") else ():
-        if listed := _read_command_output(*FIREWALLD_ZONE_CALL, "getSources", "s", zone):
+        if listed := read_command_output(*FIREWALLD_ZONE_CALL, "getSources", "s", zone):
             found = re.findall(r'"([^"]+)"', listed)
             for old in (source for source in recorded if source in found and source not in wanted):
                 yield Drift(
@@ -336,9 +305,7 @@ def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         )
 
     assigned = (
-        info
-        for link in _read_json_objects("ip", "address", "show", "dev", "lo")
-        for info in link["addr_info"]
+        info for link in read_json_objects("ip", "address", "show", "dev", "lo") for info in link["addr_info"]
     )
     found = [
         format_address_entry(a["local"])
@@ -350,7 +317,7 @@ def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 
 def _find_vxlan_device_drift(config: RoutedConfig | None) -> Iterator[Drift]:
-    link: dict[str, Any] = next(iter(_read_json_objects("ip", "-details", "link", "show", "dev", DEVICE)), {})
+    link: dict[str, Any] = next(iter(read_json_objects("ip", "-details", "link", "show", "dev", DEVICE)), {})
     delete = f"link delete {DEVICE}\n" if link else ""
     if not config or config.mode != VXLAN:
         if link:
@@ -379,7 +346,7 @@ def _find_fdb_neighbour_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         return
     found = {
         f"{entry['mac']} dst {entry['dst']}"
-        for entry in _read_json_objects("bridge", "fdb", "show", "dev", DEVICE)
+        for entry in read_json_objects("bridge", "fdb", "show", "dev", DEVICE)
         if "dst" in entry
     }
     wanted = {f"{peer.mac} dst {peer.address}" for peer in config.peers}
@@ -390,7 +357,7 @@ def _find_fdb_neighbour_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         wanted,
         *(f"fdb {verb} {{}} dev {DEVICE}" for verb in ("replace", "del")),
     )
-    listed = _read_json_objects("ip", "neigh", "show", "dev", DEVICE, "nud", "permanent")
+    listed = read_json_objects("ip", "neigh", "show", "dev", DEVICE, "nud", "permanent")
     found = {f"{entry['dst']} lladdr {entry.get('lladdr')}" for entry in listed}
     hops = (
         (hop, peer) for peer in config.peers for hop in _list_next_hops(config, peer)[: len(config.ranges)]
@@ -408,7 +375,7 @@ def _find_allowed_ips_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     if (
         config
         and config.mode == TUNNEL
-        and (words := _read_command_output("wg", "show", TUNNEL_DEVICE, "allowed-ips").split())
+        and (words := read_command_output("wg", "show", TUNNEL_DEVICE, "allowed-ips").split())
     ):
         known = set(words)
         peers = (peer for peer in config.peers if f"{peer.address}/32" in known)
@@ -420,7 +387,7 @@ def _find_allowed_ips_drift(config: RoutedConfig | None) -> Iterator[Drift]:
 
 def _find_route_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     found = set()
-    for route in _read_json_objects("ip", "route", "show", "table", "all", "proto", ROUTE_PROTOCOL):
+    for route in read_json_objects("ip", "route", "show", "table", "all", "proto", ROUTE_PROTOCOL):
         via = f" via {route['gateway']}" if "gateway" in route else ""
         source = f" src {route['prefsrc']}" if "prefsrc" in route else ""
         onlink = " onlink" if "onlink" in route.get("flags", ()) else ""

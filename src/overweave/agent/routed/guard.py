@@ -64,8 +64,11 @@ class _Guard:
     def __init__(self, config: RoutedConfig) -> None:
         self._config = config
         self._hosts = [member.address for member in config.members]
-        # Only our VNI: preflight measures the port with another one, also from hosts that are yet to join.
-        self._vxlan_frames = f"udp dport {config.port} @th,96,24 {VNI}"
+        self._underlay_ip = "ip6" if ":" in config.local_member.address else "ip"
+        # Only our VNIs: preflight measures the port with another one, also from hosts that are yet to join.
+        vnis = f"{VNI}-{VNI + max(config.networks)}" if config.segments else VNI
+        self._vxlan_frames = f"udp dport {config.port} @th,96,24 {vnis}"
+        self._has_vxlan = config.mode == VXLAN or bool(config.segments)
         self._families: list[_FamilyAddresses] = []
         slices, gateways = config.slices(config.number), config.gateways(config.number)
         for ip, subnet, local_slice, gateway in zip(("ip", "ip6"), config.ranges, slices, gateways):
@@ -90,7 +93,18 @@ class _Guard:
         yield "ct state established,related accept"
         yield "ct status dnat accept"
         yield f'iifname "{BRIDGE}" oifname "{BRIDGE}" accept'
+        yield from self._render_segment_isolation()
         yield from self._render_admission()
+
+    def _render_segment_isolation(self) -> Iterator[str]:
+        """Yield the rules that keep segments apart. Docker has such rules, too, but a firewall's reload can
+        remove them."""
+        if segments := self._config.segments:
+            inside = ", ".join(f'"{segment.bridge}" . "{segment.bridge}"' for segment in segments)
+            yield f"iifname . oifname {{ {inside} }} accept"
+            yield f"oifname {format_interfaces(segment.bridge for segment in segments)} drop"
+        if internal := [segment.bridge for segment in segments if segment.internal]:
+            yield f"iifname {format_interfaces(internal)} drop"
 
     def _render_spoofing_drops(self) -> Iterator[str]:
         """Yield the rules that stop a container from posing as another sender."""
@@ -99,7 +113,7 @@ class _Guard:
                 # A container could announce routes in the name of its host.
                 yield f'iifname "{BRIDGE}" {bgp.to_router} drop'
             yield f'iifname "{BRIDGE}" oifname != "{BRIDGE}" {ip} saddr != {local_slice} drop'
-        if self._config.mode == VXLAN:
+        if self._has_vxlan:
             # A container's frames would leave with the address of its host.
             yield f"{self._vxlan_frames} drop"
 
@@ -116,14 +130,16 @@ class _Guard:
         for ip, subnet, _, gateway, _ in self._families:
             yield f"{FROM_OUTSIDE} {ip} saddr {subnet} ct state new drop"
             yield f"{FROM_OUTSIDE} {ip} daddr {gateway} ct state new drop"
-        if self._config.mode == VXLAN:
-            ip = "ip6" if ":" in self._config.local_member.address else "ip"
+        if self._has_vxlan:
             hosts = ", ".join(self._hosts)
-            yield f'{self._vxlan_frames} iifname "{BRIDGE}" drop'
-            yield f"{self._vxlan_frames} {ip} saddr != {{ {hosts} }} drop"
+            yield f"{self._vxlan_frames} iifname {format_interfaces(self._config.bridges)} drop"
+            yield f"{self._vxlan_frames} {self._underlay_ip} saddr != {{ {hosts} }} drop"
 
     def render_postrouting(self) -> Iterator[str]:
         """Yield the rules that keep packets for containers from leaving by another interface."""
+        if self._config.segments:
+            # Their devices learn from whoever sends to them, also while this table is missing.
+            yield f"{self._vxlan_frames} {self._underlay_ip} daddr != {format_any_of(self._hosts)} drop"
         # Preflight marks the packets with which it tries direct routes.
         yield f"meta mark & {MARK:#x} != 0 accept"
         yield from self._render_leak_drops()
@@ -193,6 +209,16 @@ class _FlannelGuard(_Guard):
         # Flannel's routes name no source, and a policy knows a host by its gateway.
         to_other_slices = f"ip daddr {self._fleet} ip daddr != {self._ipv4.local_slice}"
         yield f"{to_other_slices} fib saddr type local snat ip to {self._ipv4.gateway}"
+
+
+def format_any_of(values: Iterable[object]) -> str:
+    """Format the right side of a match: a single value as it is, and several as a set."""
+    texts = list(map(str, values))
+    return texts[0] if len(texts) == 1 else f"{{ {', '.join(texts)} }}"
+
+
+def format_interfaces(names: Iterable[str]) -> str:
+    return format_any_of(f'"{name}"' for name in names)
 
 
 def format_nft_chain(name: str, rules: Iterable[str], type_and_hook: str = "") -> str:

@@ -5,13 +5,21 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import socket
 import sys
 import time
 from typing import TYPE_CHECKING
 
-from overweave.agent.linux.netlink import NETFILTER, NFTABLES_GROUP, drain_notifications, open_netlink_socket
+from overweave.agent.linux.netlink import (
+    NETFILTER,
+    NFTABLES_GROUP,
+    drain_notifications,
+    open_netlink_socket,
+    pack_attribute,
+)
 from overweave.agent.model.routed_config import DEVICE, POLICY_TABLE, ROUTE_PROTOCOL, RoutedConfig
+from overweave.agent.model.segments import SEGMENT_INTERFACE
 from overweave.agent.runtime.service import Waker
 
 from .data_path import CORRECTED_PREFIX, converge_data_path
@@ -32,6 +40,9 @@ if TYPE_CHECKING:
 # From linux/rtnetlink.h: links, neighbours, IPv4 routes and IPv6 routes.
 ROUTING_GROUPS = 0x1 | 0x4 | 0x40 | 0x400
 LINK_MESSAGES, NEIGHBOUR_MESSAGES = (16, 17), (28, 29)
+OWN_INTERFACE = re.compile(rf"({DEVICE}|{SEGMENT_INTERFACE.pattern})\0".encode())
+FLOOD_ATTRIBUTE = pack_attribute(2, bytes(6))
+"""NDA_LLADDR with the MAC of a segment's flood entries."""
 NETLINK_XFRM, XFRM_POLICY_GROUP = 6, 0x8
 NEW_RULE, DELETIONS = 6, (2, 5, 8)
 """Messages of nftables: a rule is new; a table, a chain or a rule is gone. iptables-nft sends them, too."""
@@ -157,9 +168,10 @@ class DataPathKeeper:
         """Return whether a netlink notification may concern the network's VXLAN device or routes. This
         filters out the link and IPv6 route events that every container start causes."""
         if kind in LINK_MESSAGES:
-            return message[4:8] == self._device_index or f"{DEVICE}\0".encode() in message
+            return message[4:8] == self._device_index or bool(OWN_INTERFACE.search(message))
         if kind in NEIGHBOUR_MESSAGES:
-            return message[4:8] == self._device_index
+            is_flood_entry = message[0] == socket.AF_BRIDGE and FLOOD_ATTRIBUTE in message
+            return is_flood_entry or message[4:8] == self._device_index
         family, protocol = message[0], message[5]
         return family == socket.AF_INET or protocol == int(ROUTE_PROTOCOL)
 

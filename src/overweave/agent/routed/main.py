@@ -81,10 +81,10 @@ class RoutedAgent:
         self._lists: dict[RoutedMember, bytes] = {}
         self._view_lock = threading.Lock()
         self._apply_policy(self._read_policy())
-        self._zone, self._threads = DnsZone(config.network), WorkerThreads(self._loop)
-        self._directory = NameDirectory({config.network: self._zone})
+        self._directory = NameDirectory({name: DnsZone(name) for name in config.networks.values()})
+        self._zone, self._threads = self._directory.zones[config.network], WorkerThreads(self._loop)
         self._resolver = ContainerResolver(
-            self._loop, self._directory, self._threads, self._helper.open_stream
+            self._loop, self._directory, self._threads, self._helper.open_stream, config.networks
         )
         self._host_resolver = HostResolver(config, self._zone, self._threads, self._helper.is_engine_socket)
         self._is_upgrade = create_saved_lists_folder() and self._host_resolver.has_predecessor
@@ -125,7 +125,7 @@ class RoutedAgent:
             lambda *_: self._call_in_loop(self._drain_and_stop, time.monotonic() + DRAIN_SECONDS),
         )
         follower = ContainerWatcher(
-            self._config.network, partial(self._call_in_loop, self._on_local_containers)
+            self._config.networks, partial(self._call_in_loop, self._on_local_containers)
         )
         for work in (follower.run, self._keep_data_path, self._helper.exit_if_hung):
             threading.Thread(target=work, daemon=True).start()
@@ -303,7 +303,7 @@ class RoutedAgent:
     def _parse_peer_list(self, peer: RoutedMember, body: bytes) -> list[RoutedContainer]:
         """Parse another host's container list, and recover from its digests the names and labels that our
         policy uses."""
-        listed = parse_containers(body, self._config.slices(peer.number))
+        listed = parse_containers(body, self._config.slices(peer.number), self._config.segments)
         return [container._replace(terms=self._digests.reveal(container.terms)) for container in listed]
 
     def _set_host_containers(self, number: int, containers: list[RoutedContainer] | None) -> None:
@@ -313,7 +313,11 @@ class RoutedAgent:
         self._containers = {
             key: host_containers for key, host_containers in updated.items() if host_containers is not None
         }
-        self._zone.replace_host(number, containers or ())
+        by_segment: dict[int, list[RoutedContainer]] = {}
+        for container in containers or ():
+            by_segment.setdefault(container.segment, []).append(container)
+        for segment, network in self._config.networks.items():
+            self._directory.zones[network].replace_host(number, by_segment.get(segment, ()))
         self._parts = {**self._parts, number: split_name_parts(self._zone.list_host_names(number))}
         if len(self._parts) == len(self._config.members):
             self._end_warm_up()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from ipaddress import IPv4Network, IPv6Network, ip_address
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.records import load_json_text
@@ -13,6 +13,8 @@ from .dns_server import AAAA, MX, PTR, A, DnsQuestion, Record, encode_name, is_s
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from overweave.agent.model.segments import Segment
 
     from .policy_digests import TermDigests
 
@@ -23,16 +25,18 @@ MAX_CONTAINERS, MAX_NAMES = 20_000, 100
 VALID_DNS_NAME = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 NOT_READY_TERM = "!ready"
 """Announced among a container's terms, where an older agent ignores it: no policy has such a term."""
+SEGMENT_TERM = "!segment="
 
 
 class RoutedContainer(NamedTuple):
-    """A container on a routed network.
+    """A container on one network of a routed fleet.
 
     Only the container's own host knows the last four fields listed here.
 
     - ``names``: its DNS names, beginning with the container's own name.
     - ``terms``: its name and labels, for the selectors of a network policy.
     - ``is_ready``: false if it is stopping, or has a health check that it does not pass.
+    - ``segment``: the number of the network's segment; 0 for the main network.
     - ``port``: the name of the bridge port to which it is attached.
     - ``published``: its published ports, each as (protocol, host address or "" for all, host port, container
       port).
@@ -48,6 +52,7 @@ class RoutedContainer(NamedTuple):
     is_ready: bool = True
     networks: tuple[str, ...] = ()
     links: tuple[tuple[str, str, str], ...] = ()
+    segment: int = 0
 
 
 def select_valid_names(names: Iterable[str]) -> tuple[str, ...]:
@@ -66,7 +71,8 @@ def encode_containers(
     """
     listed = []
     for container in containers:
-        announced = [term for term in container.terms if term in terms]
+        announced = [f"{SEGMENT_TERM}{container.segment}"] if container.segment else []
+        announced += (term for term in container.terms if term in terms)
         if digests and container.terms:
             announced.append(digests.conceal(container.terms))
         listed.append(
@@ -80,9 +86,14 @@ def encode_containers(
     return json.dumps(listed, separators=(",", ":")).encode()
 
 
-def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -> list[RoutedContainer]:
+def parse_containers(
+    body: bytes, slices: Sequence[IPv4Network | IPv6Network], segments: Iterable[Segment] = ()
+) -> list[RoutedContainer]:
     """Parse the JSON container list that another host sent. Raises `ValueError`, also for an address outside
-    that host's subnets, ``slices``."""
+    that host's subnets, ``slices``.
+
+    Containers that fit none of the ``segments`` are left out: hosts learn of a change one after the other.
+    """
     try:
         listed = load_json_text(body)
         if not isinstance(listed, list) or len(listed) > MAX_CONTAINERS:
@@ -91,19 +102,30 @@ def parse_containers(body: bytes, slices: Sequence[IPv4Network | IPv6Network]) -
             RoutedContainer(
                 tuple(map(str, addresses)),
                 select_valid_names(names),
-                tuple(str(term) for term in terms if term != NOT_READY_TERM),
+                tuple(str(term) for term in terms if not term.startswith((NOT_READY_TERM, SEGMENT_TERM))),
                 is_ready=NOT_READY_TERM not in terms,
+                segment=next((int(t[len(SEGMENT_TERM) :]) for t in terms if t.startswith(SEGMENT_TERM)), 0),
             )
             for addresses, names, *terms in listed
         ]
     except (TypeError, AttributeError) as e:
         raise ValueError("it is no list of containers") from e
-    for text in (text for container in containers for text in container.addresses):
-        # Packet filters get this text, and Python takes any for the zone of an address.
-        address = ip_address(text.replace("%", "?"))
-        if str(address) != text or not any(address in subnet for subnet in slices):
-            raise ValueError(f"{address} is not in its slice")
-    return containers
+    subnets = {0: slices, **{segment.number: list(map(ip_network, segment.ranges)) for segment in segments}}
+    fitting = []
+    for container in (container for container in containers if container.segment in subnets):
+        strays = [text for text in container.addresses if not _is_within(text, subnets[container.segment])]
+        if not strays:
+            fitting.append(container)
+        elif not container.segment:
+            raise ValueError(f"{strays[0]} is not in its slice")
+    return fitting
+
+
+def _is_within(text: str, subnets: Iterable[IPv4Network | IPv6Network]) -> bool:
+    """Return whether a text is the usual form of an address in one of the subnets. Raises `ValueError`."""
+    # Packet filters get this text, and Python takes any for the zone of an address.
+    address = ip_address(text.replace("%", "?"))
+    return str(address) == text and any(address in subnet for subnet in subnets)
 
 
 class _NameOwner(NamedTuple):

@@ -12,7 +12,7 @@ from overweave.agent.linux.commands import run_command
 from overweave.agent.linux.conntrack import ConntrackEntry, delete_stale_connections
 from overweave.agent.linux.netlink import NETFILTER, NFTABLES_GROUP, drain_notifications, open_netlink_socket
 from overweave.agent.model.policy import Policy
-from overweave.agent.model.routed_config import BRIDGE, POLICY_TABLE
+from overweave.agent.model.routed_config import POLICY_TABLE
 from overweave.agent.runtime.resolv_conf import read_host_name_servers
 from overweave.agent.runtime.service import Waker
 
@@ -86,7 +86,8 @@ class PolicyEnforcer:
         """
         self.in_force: str | None = None
         self._view, self._done = view, done
-        self._loaded, self._is_intact, self._bridge = read_run_file(LOADED_RULESET_FILE), False, 0
+        self._loaded, self._is_intact = read_run_file(LOADED_RULESET_FILE), False
+        self._filtering: set[int] = set()
         self._waker = Waker()
         self._changes = open_netlink_socket(NETFILTER, NFTABLES_GROUP)
 
@@ -123,7 +124,7 @@ class PolicyEnforcer:
         # Tables that nobody has recorded come from a saved ruleset, or from a time when /run was full.
         if ruleset != self._loaded or (not self._is_intact and (ruleset or is_policy_enforced())):
             if ruleset:
-                self._enable_bridge_netfilter()
+                self._enable_bridge_netfilter(snapshot.policy.config.bridges)
                 self._flush_reused_addresses(snapshot)
             run_command("nft", "-f", "-", text=ruleset or render_delete_policy_tables())
             save_run_file(LOADED_RULESET_FILE, ruleset)
@@ -141,28 +142,19 @@ class PolicyEnforcer:
             self.in_force = snapshot.digest
             self._done()
 
-    def _enable_bridge_netfilter(self) -> None:
-        """Make the bridge pass its packets through the IP firewall (``nf_call_iptables``), ignoring
+    def _enable_bridge_netfilter(self, bridges: Sequence[str]) -> None:
+        """Make the bridges pass their packets through the IP firewall (``nf_call_iptables``), ignoring
         errors.
 
         Otherwise traffic between local containers would skip the policy's inet table, and the policy's
         bridge table would drop it as unchecked.
         """
-        with contextlib.suppress(OSError):
-            if (bridge := socket.if_nametoindex(BRIDGE)) != self._bridge:
-                run_command(
-                    "ip",
-                    "link",
-                    "set",
-                    BRIDGE,
-                    "type",
-                    "bridge",
-                    "nf_call_iptables",
-                    "1",
-                    "nf_call_ip6tables",
-                    "1",
-                )
-                self._bridge = bridge
+        for bridge in bridges:
+            with contextlib.suppress(OSError):
+                if (index := socket.if_nametoindex(bridge)) not in self._filtering:
+                    settings = ("nf_call_iptables", "1", "nf_call_ip6tables", "1")
+                    run_command("ip", "link", "set", bridge, "type", "bridge", *settings)
+                    self._filtering.add(index)
 
     def _flush_reused_addresses(self, snapshot: PolicySnapshot) -> None:
         """Delete the conntrack entries within the network that involve a new container's address.
@@ -178,7 +170,7 @@ class PolicyEnforcer:
             if item.port and f'"{item.port}"' not in self._loaded
             for address in item.addresses
         }
-        ranges = [ip_network(item) for item in config.ranges]
+        ranges = [ip_network(item) for item in config.all_ranges]
 
         def is_stale(connection: ConntrackEntry) -> bool:
             """Return whether a connection stays within the network and involves a new container's address."""

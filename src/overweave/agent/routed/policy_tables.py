@@ -6,7 +6,8 @@ chain, which a map finds. Both hosts of a connection check both ends. One of the
 its agent is dead, but then nothing new has come up behind its own gate.
 
 The *gate* (family bridge) ties each address to the port that its container had when the agent saw it. So a
-new container is closed, whoever had its address before.
+new container is closed, whoever had its address before. A segment's VXLAN device is a port, too: what
+arrives there has passed the gate of another host.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from overweave.agent.model.policy import (
 )
 from overweave.agent.model.routed_config import BRIDGE, POLICY_TABLE
 
-from .guard import format_nft_chain
+from .guard import format_any_of, format_interfaces, format_nft_chain
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -45,7 +46,6 @@ PORT_NAME = re.compile(r"[\w.-]{1,15}", re.ASCII)
 DROPPED_SECONDS, MAX_DROPPED = 3600, 4096
 """The sets ``dropped_ip`` and ``dropped_ip6`` remember client, server, protocol and port of what was dropped
 for so long, and ``other_ip`` and ``other_ip6`` what has no ports."""
-FROM_BRIDGE, TO_BRIDGE = f'iifname "{BRIDGE}"', f'oifname "{BRIDGE}"'
 FIRST_CLIENT_PORT = 32768
 NEIGHBOUR_ICMP_TYPES = "nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report"
 
@@ -89,16 +89,20 @@ class _FamilyRules:
 
     - ``at``: the address family, 0 for IPv4 and 1 for IPv6.
     - ``containers``: each host's containers, by the index of the host's container subnet.
-    - ``whole``: the address range of the whole network.
-    - ``own``: this host's container subnet.
+    - ``whole``: the address ranges of all networks.
+    - ``own``: the subnets of this host's bridges.
     - ``bound``: the bridge port of each local container, by the container's address.
     """
 
     def __init__(self, policy: Policy, at: int, containers: Mapping[int, Sequence[RoutedContainer]]) -> None:
         config = policy.config
         self.ip, self._policy, self._at, self._containers = ("ip", "ip6")[at], policy, at, containers
-        self.whole, self.own = config.ranges[at], config.slices(config.number)[at]
-        self._gateway = config.gateways(config.number)[at]
+        self._ranges = self._filter_by_family(config.all_ranges)
+        self._segments = [segment for segment in config.segments if segment.ranges[at:]]
+        self._subnets = {BRIDGE: str(config.slices(config.number)[at])} if config.ranges[at:] else {}
+        self._subnets.update((segment.bridge, segment.ranges[at]) for segment in self._segments)
+        self.whole, self.own = format_any_of(self._ranges), format_any_of(self._subnets.values())
+        self._gateway = format_any_of(self._filter_by_family(config.list_all_gateways(config.number)))
         self.to_slice = f"{self.ip} daddr {self.own}"
         self._client, self._server = f"ct original {self.ip} saddr", f"ct reply {self.ip} saddr"
         by_address = {
@@ -108,7 +112,12 @@ class _FamilyRules:
         self._local = by_address.get(config.number, {})
         self.bound = {a: c.port for a, c in self._local.items() if PORT_NAME.fullmatch(c.port)}
         self._alike: dict[frozenset[str], list[str]] = {}
-        for address, one in (item for of_host in by_address.values() for item in of_host.items()):
+        # A container that takes the static address of one on another host does not get its rights.
+        known = dict(item for of_host in (*by_address.values(), self._local) for item in of_host.items())
+        self._bridged = [
+            address for address, one in known.items() if one.segment and address not in self._local
+        ]
+        for address, one in known.items():
             self._alike.setdefault(policy.terms.intersection(one.terms), []).append(address)
         self._selected: dict[tuple[str, ...], list[str]] = {}
         self.chains: list[str] = []
@@ -123,15 +132,24 @@ class _FamilyRules:
         Otherwise forged senders would gain rights, and broadcasts and link-local addresses would reach
         anybody.
         """
-        yield f"{FROM_BRIDGE} {self.ip} saddr != {self.own} drop"
-        yield f"{TO_BRIDGE} {self.ip} daddr != {self.own} drop"
+        yield from self._build_boundary_drops("iifname", "saddr")
+        yield from self._build_boundary_drops("oifname", "daddr")
+
+    def _build_boundary_drops(self, interface: str, end: str) -> Iterator[str]:
+        """Yield the rules that drop a packet whose address at this ``end`` is not of its bridge's subnet."""
+        for bridge in self._policy.config.bridges:
+            subnet = self._subnets.get(bridge)
+            stray = f"{self.ip} {end} != {subnet}" if subnet else "meta nfproto ipv6"
+            yield f'{interface} "{bridge}" {stray} drop'
 
     def build_exemption_rules(self, resolvers: Collection[str]) -> Iterator[str]:
         """Yield the rules for what any container may do without waiting for the agent: query the host's name
         servers, and leave the network if no rule limits egress."""
-        local_client, subnet = f"{self._client} {self.own}", ip_network(self.whole)
+        local_client, subnets = f"{self._client} {self.own}", list(map(ip_network, self._ranges))
         outside_resolvers = [
-            resolver for resolver in self._filter_by_family(resolvers) if ip_address(resolver) not in subnet
+            resolver
+            for resolver in self._filter_by_family(resolvers)
+            if not any(ip_address(resolver) in subnet for subnet in subnets)
         ]
         if outside_resolvers:
             to_resolvers = f"{local_client} {self._server} {_format_set(outside_resolvers)}"
@@ -150,18 +168,7 @@ class _FamilyRules:
     def build_verdict_rules(self) -> Iterator[str]:
         """Yield the rules that check both ends of a connection against the policy, and add the chains that
         they jump to."""
-        config = self._policy.config
-        unheard_slices: list[Any] = [
-            config.slices(peer.number)[self._at]
-            for peer in config.peers
-            if peer.number not in self._containers
-        ]
-        if unheard_slices:
-            # That host may still give this address the rights of its last owner.
-            sender = f"{self._client} {self.own} {self._client} != {self._gateway}"
-            yield (
-                f"ct state new {sender} {self._server} {_format_set(collapse_addresses(unheard_slices))} drop"
-            )
+        yield from self._build_unheard_drops()
         jumps = {
             self._client: self._add_container_chains(EGRESS),
             self._server: self._add_container_chains(INGRESS),
@@ -172,6 +179,22 @@ class _FamilyRules:
             yield f"ct state new tcp flags & syn == 0 {ports} {self.ip} saddr {_format_set(servers)} drop"
         self.chains.append(format_nft_chain(f"ends_{self.ip}", self._render_end_checks(jumps)))
         yield f"meta nfproto ipv{6 if self._at else 4} goto ends_{self.ip}"
+
+    def _build_unheard_drops(self) -> Iterator[str]:
+        """Yield the rules that keep containers from connecting to a host whose agent is not heard. That host
+        may still give an address the rights of its last owner."""
+        config = self._policy.config
+        unheard = [peer.number for peer in config.peers if peer.number not in self._containers]
+        opening = f"ct state new {self._client} {self.own} {self._client} != {self._gateway} {self._server}"
+        if unheard and BRIDGE in self._subnets:
+            slices: list[Any] = [config.slices(number)[self._at] for number in unheard]
+            yield f"{opening} {_format_set(collapse_addresses(slices))} drop"
+        if unheard and self._segments:
+            # Any address of a segment may be on that host.
+            subnets = format_any_of(segment.ranges[self._at] for segment in self._segments)
+            gateways = self._filter_by_family(config.list_all_gateways(config.number))
+            known = _format_set((*gateways, *self._local, *self._bridged))
+            yield f"{opening} {subnets} {self._server} != {known} drop"
 
     def _render_end_checks(self, jumps: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
         """Yield the rules that apply the client's egress and the server's ingress policy, and mark allowed
@@ -242,7 +265,8 @@ class _FamilyRules:
         They match by address, because after a published port's NAT this hook still sees the former interface.
         """
         to_container = f"{self.to_slice} {self.ip} daddr != {self._gateway}"
-        unknown = f"{self.ip} daddr != {_format_set(self.bound)}" if self.bound else ""
+        known = (*self.bound, *self._bridged)
+        unknown = f"{self.ip} daddr != {_format_set(known)}" if known else ""
         # A SYN that was only dropped would be repeated, and docker-proxy would bring a stranger's data.
         yield f"{to_container} {unknown} tcp flags == syn reject with tcp reset"
         yield f"{to_container} goto judge"
@@ -309,9 +333,10 @@ def render_policy_tables(
 
     ``containers`` has the known containers by host number. ``resolvers`` are name servers that all may query.
     """
-    families = [
-        _FamilyRules(policy, family_index, containers) for family_index in range(len(policy.config.ranges))
-    ]
+    config = policy.config
+    indexes = sorted({int(":" in subnet) for subnet in config.all_ranges})
+    families = [_FamilyRules(policy, index, containers) for index in indexes]
+    bridges, devices = format_interfaces(config.bridges), [segment.device for segment in config.segments]
     # This comes first, because it fills each family's `chains`.
     judge = format_nft_chain("judge", _render_judge(families, resolvers))
     sets, denied = _build_drop_recording()
@@ -320,12 +345,12 @@ def render_policy_tables(
         format_nft_chain("exempt", _render_exempt(families)),
         *(text for family in families for text in family.chains),
         judge,
-        format_nft_chain("passing", _render_forward(), "filter hook forward priority -5"),
-        format_nft_chain("to_host", _render_input(families), "filter hook input priority -5"),
-        format_nft_chain("from_host", _render_output(families), "filter hook output priority -5"),
+        format_nft_chain("passing", _render_forward(bridges), "filter hook forward priority -5"),
+        format_nft_chain("to_host", _render_input(families, bridges), "filter hook input priority -5"),
+        format_nft_chain("from_host", _render_output(families, bridges), "filter hook output priority -5"),
     ]
     return _render_table_refill("inet", inet, sets) + _render_table_refill(
-        "bridge", _build_gate_chains(families)
+        "bridge", _build_gate_chains(families, devices)
     )
 
 
@@ -354,36 +379,44 @@ def _render_exempt(families: Sequence[_FamilyRules]) -> Iterator[str]:
     yield "accept"
 
 
-def _render_forward() -> Iterator[str]:
+def _render_forward(bridges: str) -> Iterator[str]:
     """Yield the rules for packets that the host forwards."""
-    yield f"{FROM_BRIDGE} goto judge"
-    yield f"{TO_BRIDGE} goto judge"
+    yield f"iifname {bridges} goto judge"
+    yield f"oifname {bridges} goto judge"
 
 
-def _render_input(families: Sequence[_FamilyRules]) -> Iterator[str]:
+def _render_input(families: Sequence[_FamilyRules], bridges: str) -> Iterator[str]:
     """Yield the rules for packets to the host itself, each rule once."""
     yield from dict.fromkeys(rule for family in families for rule in family.build_proxy_block_rules())
-    yield f"{FROM_BRIDGE} goto judge"
+    yield f"iifname {bridges} goto judge"
 
 
-def _render_output(families: Sequence[_FamilyRules]) -> Iterator[str]:
+def _render_output(families: Sequence[_FamilyRules], bridges: str) -> Iterator[str]:
     """Yield the rules for packets that the host itself sends."""
     for family in families:
         yield from family.build_host_output_rules()
-    yield f"{TO_BRIDGE} goto judge"
+    yield f"oifname {bridges} goto judge"
 
 
-def _build_gate_chains(families: Sequence[_FamilyRules]) -> list[str]:
+def _build_gate_chains(families: Sequence[_FamilyRules], devices: Sequence[str]) -> list[str]:
     """Return the nftables bridge chains that block a container until the agent has tied its address to its
-    bridge port. They see all bridges of the host, and recognise ours by the addresses."""
+    bridge port. They see all bridges of the host, and recognise ours by the addresses. ``devices`` are the
+    segments' VXLAN devices."""
     return [
-        format_nft_chain("entering", _render_gate_entry(families), "filter hook prerouting priority -200"),
-        format_nft_chain("leaving", _render_gate_exit(families), "filter hook postrouting priority 0"),
+        format_nft_chain(
+            "entering", _render_gate_entry(families, devices), "filter hook prerouting priority -200"
+        ),
+        format_nft_chain(
+            "leaving", _render_gate_exit(families, devices), "filter hook postrouting priority 0"
+        ),
     ]
 
 
-def _render_gate_entry(families: Sequence[_FamilyRules]) -> Iterator[str]:
+def _render_gate_entry(families: Sequence[_FamilyRules], devices: Sequence[str]) -> Iterator[str]:
     """Yield the rules that mark a frame whose source address is not bound to its bridge port."""
+    if devices:
+        yield from _render_non_ip_drop("iifname", devices)
+        yield f"iifname {format_interfaces(devices)} accept"
     for family in families:
         yield family.build_gate_rule("saddr", "iifname")
     for family in families:
@@ -391,12 +424,14 @@ def _render_gate_entry(families: Sequence[_FamilyRules]) -> Iterator[str]:
     yield from _render_non_ip_drop("iifname", families[0].bound.values())
 
 
-def _render_gate_exit(families: Sequence[_FamilyRules]) -> Iterator[str]:
+def _render_gate_exit(families: Sequence[_FamilyRules], devices: Sequence[str]) -> Iterator[str]:
     """Yield the bridge rules that deliver a frame only if it is exempt from the policy, or is allowed and
     leaves by the port of the container that owns its destination address."""
     exempt = JUDGED_MARK | UNKNOWN_MARK
     for family in families:
         yield family.build_gate_rule("daddr", "oifname", f"meta mark & {JUDGED_MARK:#x} != 0")
+    if devices:
+        yield f"meta mark & {JUDGED_MARK:#x} != 0 oifname {format_interfaces(devices)} accept"
     yield f"meta mark & {exempt:#x} == {exempt:#x} accept"
     for family in families:
         yield f"{family.to_slice} drop"

@@ -39,7 +39,7 @@ def _hold_namespaces(events: socket.socket, held: dict[int, Any]) -> None:
 
 
 def _read_ended_containers(
-    held: dict[int, Any], network: str, ranges: list[str], host_addresses: list[str]
+    held: dict[int, Any], networks: list[str], ranges: list[str], host_addresses: list[str]
 ) -> list[object]:
     """Return the connection counts of each exited container in ``held``, in the form that
     `flows.read_host_flows` returns.
@@ -50,7 +50,7 @@ def _read_ended_containers(
     answers: list[object] = []
     for descriptor, inspected in list(held.items()):
         if not os.path.exists(f"/proc/{inspected['State']['Pid']}"):
-            collector = FlowCollector(network, ranges, host_addresses)
+            collector = FlowCollector(networks, ranges, host_addresses)
             with contextlib.suppress(OSError):
                 flows = collector.read_container(inspected, {}, (), f"/proc/self/fd/{descriptor}")
                 answers.append(

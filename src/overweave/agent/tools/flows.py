@@ -123,12 +123,12 @@ def _sum_into_flows(groups: Iterable[tuple[ConnectionGroup, int, int]]) -> Itera
 
 
 class FlowCollector:
-    """Collects the flows of one network's containers on this host, given the network's ranges and the host's
+    """Collects the flows of some networks' containers on this host, given the networks' ranges and the host's
     own addresses."""
 
-    def __init__(self, network: str, ranges: Sequence[str], own: Collection[str]) -> None:
+    def __init__(self, networks: Sequence[str], ranges: Sequence[str], own: Collection[str]) -> None:
         self.owners: list[AddressOwner] = []
-        self._network, self._own = network, frozenset(own)
+        self._networks, self._own = networks, frozenset(own)
         self._ranges = [ip_network(one) for one in ranges]
         self._resolvers = set(read_host_name_servers())
         self._published: dict[tuple[str, str, int], tuple[str, int]] = {}
@@ -142,13 +142,14 @@ class FlowCollector:
         ingress = {network["Name"] for network in engine.get("/networks") if network.get("Ingress")}
         found: list[FlowCount] = []
         for listed in engine.get("/containers/json"):
-            if self._network in ((listed.get("NetworkSettings") or {}).get("Networks") or {}):
+            if ((listed.get("NetworkSettings") or {}).get("Networks") or {}).keys() & self._networks:
                 # It may stop meanwhile.
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                     found += self.read_container(
                         engine.get(f"/containers/{listed['Id']}/json"), listed, ingress
                     )
-        self.owners += _list_swarm_owners(engine, self._network)
+        for network in self._networks:
+            self.owners += _list_swarm_owners(engine, network)
         found += _sum_into_flows(self._read_host_conntrack())
         return merge_duplicate_flows(filter(self.is_policy_relevant, found))
 
@@ -163,9 +164,13 @@ class FlowCollector:
         endpoints = (
             inspected["NetworkSettings"]["Networks"] if inspected and inspected["State"]["Pid"] else {}
         )
-        if not (ipv4_address := endpoints.get(self._network, {}).get("IPAddress")):
+        joined = [
+            endpoints[network] for network in self._networks if endpoints.get(network, {}).get("IPAddress")
+        ]
+        if not joined:
             return
-        addresses = list(filter(None, (ipv4_address, endpoints[self._network].get("GlobalIPv6Address"))))
+        addresses = [e[key] for key in ("IPAddress", "GlobalIPv6Address") for e in joined if e.get(key)]
+        ipv4_address = addresses[0]
         name = inspected["Name"].lstrip("/")
         terms = sorted(build_container_terms(name, inspected["Config"]["Labels"] or {}))
         tracks = not SANDBOXED_RUNTIME.search(inspected["HostConfig"].get("Runtime") or "")
@@ -181,7 +186,7 @@ class FlowCollector:
             )
         network_addresses = {address: address for address in addresses}
         with enter_namespace(namespace or f"/proc/{inspected['State']['Pid']}/ns/net"):
-            tables = [count_tracked_connections(), *([count_ipv6_sockets()] if addresses[1:] else [])]
+            tables = [count_tracked_connections(), *([count_ipv6_sockets()] if ":" in addresses[-1] else [])]
             with contextlib.suppress(OSError):
                 # An overlay's containers leave by docker_gwbridge, which is none of their listed networks.
                 if (egress_address := find_source_and_mtu(DEFAULT_ROUTE_TARGET)[0]) not in {
@@ -313,16 +318,20 @@ def _list_swarm_owners(engine: EngineClient, network: str) -> Iterator[AddressOw
 
 
 def read_host_flows(
-    network: str, ranges: list[str], host_addresses: list[str], boundary_ranges: list[str], has_policy: bool
+    networks: list[str],
+    ranges: list[str],
+    host_addresses: list[str],
+    boundary_ranges: list[str],
+    has_policy: bool,
 ) -> object:
-    """Collect the connection counts (flows) of this host's containers on ``network``, whose subnets are
+    """Collect the connection counts (flows) of this host's containers on ``networks``, whose subnets are
     ``ranges``.
 
     Return the `AddressOwner` list, the busiest `MAX_FLOWS` flows, the flows that the policy dropped, and
     the number of flows over that limit. For ``boundary_ranges``, see
     `FlowCollector.fold_outside_addresses`.
     """
-    collector = FlowCollector(network, ranges, host_addresses)
+    collector = FlowCollector(networks, ranges, host_addresses)
     flows = sorted(
         collector.fold_outside_addresses(collector.collect_flows(), boundary_ranges),
         key=lambda flow: (-flow.open, -flow.connections),

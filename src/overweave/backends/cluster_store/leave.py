@@ -12,9 +12,9 @@ from dataclasses import field, replace
 from functools import cached_property
 from ipaddress import IPv4Address
 
+from overweave.agent.model.segments import FLOOD_MAC
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.overlay.doctor.forwarding import FLOOD_MAC
 from overweave.overlay.doctor.places import Places, locate_containers
 from overweave.overlay.doctor.plan import plan_repair
 from overweave.overlay.engines.images import forget_deployment

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.routed_config import FLANNEL
 from overweave.core.command import Secret
+from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.base_backend import BaseBackend
+from overweave.overlay.interface.backend import PerHostNetworks
+from overweave.overlay.planning.replacement import add_reconnections
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -18,9 +21,8 @@ from overweave.remote.facts.installed.routed import KEY
 from overweave.remote.steps import Plan, RemoveNetwork
 from overweave.remote.steps.policy import SetPolicy
 
-from . import deploy, flannel, network, preflight
+from . import deploy, flannel, network, preflight, segments
 from .data_path import DATA_PATH
-from .replacement import add_reconnections
 
 if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks
@@ -93,6 +95,12 @@ class RoutedBackend(BaseBackend):
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.plan_deployment(facts)
+
+    def plan_per_host_networks(
+        self, facts: FleetFacts, networks: Sequence[WantedNetwork], *, ahead: bool
+    ) -> PerHostNetworks:
+        """Plan the further networks as segments: bridges that VXLAN devices join into one Ethernet."""
+        return segments.plan_segments(facts, networks, ahead=ahead)
 
     def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
         """Return the secret with which the hosts' agents authenticate each other, keyed by its file path.

@@ -25,12 +25,13 @@ def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan
 
     The hosts are queried only if the rules change on a host with users' containers on the network.
     """
-    network, rules = facts.fleet.network.name, resolve_wanted_rules(facts.fleet, facts.hosts)
+    rules = resolve_wanted_rules(facts.fleet, facts.hosts)
     config = slices.find_newest_config(facts.fleet, facts.hosts)
     hosts_in_use = [
         name
         for name, engine in facts.engines.items()
-        if network_in_use.list_network_user_containers(engine, network)
+        if config
+        and any(network_in_use.list_network_user_containers(engine, n) for n in config.networks.values())
     ]
     old_rules = {name: its for name in hosts_in_use if (its := facts.hosts[name].routed.policy) != rules}
     if not old_rules or not config:

@@ -38,7 +38,7 @@ class RoutedDataPath(DataPath):
     kind = ROUTED
     tracer = "overweave.backends.routed.trace:TRACER"
     probe_port = PEER_PORT
-    no_overlay_hint = "the routed backend has only its own network: remove this one from `networks:`"
+    no_overlay_hint = "run `fab deploy-overlay` first"
 
     list_hosts_in_policy = staticmethod(find_hosts_named_in_policy)
 
@@ -64,7 +64,7 @@ class RoutedDataPath(DataPath):
     def compute_underlay_mtu(self, network: NetworkFact) -> int:
         return self.compute_container_mtu(network) + (parse_uint(network.labels.get(OVERHEAD_LABEL, "")) or 0)
 
-    def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+    def find_transport(self, hosts: Iterable[HostFacts], network: str) -> Transport:
         """Describe how packets travel between the hosts (VXLAN or not, device, ranges), from the first
         agent's settings."""
         from overweave.overlay.proof import signs
@@ -72,6 +72,10 @@ class RoutedDataPath(DataPath):
         config = next(filter(None, (host.routed.config for host in hosts)), None)
         if config is None:
             return Transport()
+        if segment := config.find_segment(network):
+            return Transport(
+                host_device=segment.device, has_ipv6=bool(segment.subnet6), signs=frozenset({signs.ROUTED})
+            )
         return Transport(
             has_vxlan=config.mode == VXLAN,
             host_device=DEVICE,
@@ -117,8 +121,8 @@ class RoutedDataPath(DataPath):
     def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
         """Return the network's access policy as installed on the hosts; None if no host has the network's
         settings."""
-        agents = (host.routed for host in hosts if host.routed.belongs_to_network(network))
-        best = max(agents, key=lambda agent: (bool(agent.config), bool(agent.policy)), default=None)
+        agents = (h.routed for h in hosts if h.routed.config and network in h.routed.config.networks.values())
+        best = max(agents, key=lambda agent: bool(agent.policy), default=None)
         return Policy(best.policy, best.config) if best and best.config else None
 
 

@@ -14,6 +14,7 @@ from overweave.core.command import Secret
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.core.render import render_template
+from overweave.core.wording import format_count
 from overweave.overlay.engines.images import provide_images
 from overweave.overlay.planning import anchor, planner
 from overweave.overlay.planning.network import remove_left_over_probes
@@ -58,6 +59,9 @@ def resolve_routed_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fle
     if no host has one.
     """
     latest, wanted = slices.find_newest_config(fleet, hosts), fleet.routed
+    # A task may be about one of the further networks.
+    configs = filter(None, (hosts[name].routed.config for name in fleet.names))
+    latest = latest or next((config for config in configs if config.find_segment(fleet.network.name)), None)
     keys = Counter(key for name in fleet.names if (key := hosts[name].routed.key))
     kept_mode = DIRECT if latest and latest.mode == DIRECT and not fleet.tunnel else VXLAN
     mode = wanted.mode or (FLANNEL if flannel.is_flannel_detected(fleet, hosts, latest) else kept_mode)
@@ -124,6 +128,7 @@ class RoutedPlanner(planner.Planner):
             members,
             retired,
             bgp=bgp,
+            segments=latest.segments if latest else (),
         )
 
     @cached_property
@@ -197,6 +202,8 @@ def plan_agent_update(host: str, installed: RoutedFacts, config: RoutedConfig, w
     }
     why = next((reason for reason, holds in reasons.items() if holds), "") or next(iter(installed.gaps), why)
     description = f"{' and '.join(map(str, config.slices(config.number)))}, {MODE_DESCRIPTIONS[config.mode]}"
+    if config.segments:
+        description += f", and {format_count(len(config.segments), 'further network')}"
     return [RunRouted(host, why, wanted_files, description, installed.there)] if why else []
 
 

@@ -9,11 +9,13 @@ from hashlib import sha256
 from overweave.agent.model.policy import DENY_ALL_RULES
 from overweave.agent.model.routed_config import FLANNEL, PEER_PORT, TUNNEL
 from overweave.core.findings import Finding, Outage, error, warning
+from overweave.core.grouping import group_by_key
 from overweave.overlay.address_use import count_address_use
 from overweave.overlay.doctor.endpoints import report_pool_usage
 from overweave.overlay.doctor.engines import DEPLOY_HINT
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.layers import OVERLAY_OUTAGE
 from overweave.overlay.proof.proof_target import find_running_anchors
 from overweave.remote.agent import NO_PYTHON, bundle_program
@@ -73,7 +75,7 @@ def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
             # A restart would not help: the agent keeps trying, and a new one might not get as far.
             fix = f"remove the cause, and the agent recovers by itself; see `journalctl -u {NAME}`"
             yield Fault(error("routed.error", f"its agent reports: {message}", fix=fix, host=name))
-        if config.members != latest.members:
+        if (config.members, config.segments) != (latest.members, latest.segments):
             problem = (
                 "it is outdated: its list of hosts is not that of the others, as it was away during a change"
             )
@@ -196,10 +198,43 @@ def check_slices(live: Live, places: Places) -> Iterator[Fault]:
     """Report hosts whose container subnet (slice) has few or no free addresses."""
     configs = slices.collect_configs(live.fleet, live.facts.hosts)
     for pool in count_address_use(live.facts):
-        if config := configs.get(pool.host):
+        if (config := configs.get(pool.host)) and config.find_segment(pool.network):
+            yield from report_pool_usage(f"its block of {pool.network}", pool.used, pool.size, host=pool.host)
+        elif config:
             setting = f"set `routed: {{slice: {config.length - 1}}}` in the inventory"
             if config.mode == FLANNEL:
                 setting = "lower flannel's SubnetLen"
             enlarge_hint = f"{setting} and run `fab deploy-overlay --replace-network`"
             pool_label = f"its slice {config.slices(config.number)[0]}"
             yield from report_pool_usage(pool_label, pool.used, pool.size, enlarge_hint, pool.host)
+
+
+def check_segments(live: Live, places: Places) -> Iterator[Fault]:
+    """Report further networks that no engine has any more, and addresses that several containers have. Each
+    engine accepts a static address without asking the others."""
+    facts = live.facts
+    latest, existing = slices.find_newest_config(facts.fleet, facts.hosts), find_fleet_networks(facts)
+    for segment in latest.segments if latest and len(facts.engines) == len(latest.members) else ():
+        if segment.network not in existing:
+            fix = (
+                "deploy its project again with --compose and --replace-network, or forget it: "
+                f"`fab apply-networks --remove {segment.network}`"
+            )
+            yield Fault(
+                error("network.missing", f"no engine has the fleet's network {segment.network}", fix=fix)
+            )
+    ids = {
+        n.id for engine in facts.engines.values() for n in engine.networks if n.routed and n.name in existing
+    }
+    holders = group_by_key(
+        ((attachment.network_name, address), f"{attachment.container} on {host}")
+        for host, engine in facts.engines.items()
+        for attachment in engine.attachments
+        for address in (attachment.address, attachment.address6)
+        if address and attachment.running and attachment.network in ids
+    )
+    for (network, address), names in holders.items():
+        if names[1:]:
+            message = f"{address} on {network} is the address of {' and '.join(names)}"
+            fix = "stop all but one of them, or give each its own static address"
+            yield Fault(error("endpoints.duplicate", message, matters="packets reach any of them", fix=fix))

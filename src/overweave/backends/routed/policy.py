@@ -22,6 +22,7 @@ from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.core.policy_access import SelectorIndex, list_new_access
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.preflight.kernel import advise_modules
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
@@ -110,11 +111,12 @@ def plan_policy_changes(facts: FleetFacts) -> dict[str, SetPolicy]:
 def _list_attached(facts: FleetFacts) -> list[tuple[str, Container, frozenset[str]]]:
     """List the users' containers on the network, each with its host and the name and label terms that policy
     selectors match."""
+    networks = {facts.fleet.network.name, *find_fleet_networks(facts)}
     return [
         (name, container, terms)
         for name in facts.fleet.names
         for container in facts.hosts[name].containers
-        if facts.fleet.network.name in container.networks
+        if not networks.isdisjoint(container.networks)
         and (terms := build_container_terms(container.name, container.labels))
     ]
 
@@ -181,15 +183,15 @@ def check_policy_preconditions(facts: FleetFacts) -> Iterator[Finding]:
     yield from check_wanted_selectors(facts)
     yield from check_entries(rules, facts.fleet.network.subnet)
     selectors = SelectorIndex({rule.selector for rule in rules})
+    covered = (network, *find_fleet_networks(facts))
     for name, container, terms in _list_attached(facts):
-        if len(container.networks) > 1 and selectors.find_matching(terms):
-            other_networks = abbreviate_names(
-                to_safe_line(other, 60) for other in container.networks if other != network
-            )
+        others = [to_safe_line(other, 60) for other in container.networks if other not in covered]
+        if others and selectors.find_matching(terms):
+            other_networks = abbreviate_names(others)
             yield warning(
                 "policy.networks",
                 f"a rule selects {container.name}, which is also on {other_networks}",
-                matters=f"the policy holds only on {network}",
+                matters=f"the policy holds only on {abbreviate_names(covered)}",
                 fix="take the container off the other networks, unless that is intended",
                 host=name,
             )

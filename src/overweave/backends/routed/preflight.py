@@ -30,6 +30,7 @@ from . import flannel, slices
 from .clones import has_unnamed_original
 from .deploy import RoutedPlanner
 from .network import get_effective_mode
+from .segments import check_segments
 from .trial import try_filters
 
 PROBE_STAGE_SECONDS = 10
@@ -92,6 +93,12 @@ def check_members(facts: FleetFacts) -> Iterator[Finding]:
     if latest and unnamed_members and latest._replace(number=0, interface="") != planner.shared:
         yield from _check_partial_change(planner, latest, unnamed_members)
     yield from _check_direct_mode(planner) if facts.fleet.routed.mode == DIRECT else ()
+    yield from check_segments(planner.shared)
+    for name, config in slices.collect_configs(facts.fleet, facts.hosts).items():
+        if config.segments and planner.slices.numbers.get(name, config.number) != config.number:
+            message = "its slice would get another number, which its blocks of the further networks depend on"
+            fix = "remove those first, as with `fab apply-networks --remove PROJECT`"
+            yield error("networks.blocks", message, fix=fix, host=name)
     yield from facts.measured_by_backend
 
 

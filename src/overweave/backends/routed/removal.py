@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from shlex import quote
 
 from overweave.agent.model.routed_config import PEER_PORT, TUNNEL, VXLAN, RoutedConfig, RoutedMember
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.model import Host
 from overweave.overlay.backend_removal import Removal
@@ -22,6 +23,7 @@ from overweave.overlay.proof.proof_record import PROOF_RECORDS
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     LeaveNetwork,
@@ -58,10 +60,15 @@ class RoutedRemoval(Removal):
         facts, network = live.facts, live.fleet.network.name
         if not facts.hosts[name].running:
             raise make_engine_down_refusal(facts, name)
-        users = network_in_use.list_network_user_containers(facts.engines[name], network)
+        disconnects = [
+            LeaveNetwork(name, LEAVE_REASON, user.name, joined, joined)
+            for joined in (network, *_list_further_networks(facts.hosts[name]))
+            for user in network_in_use.list_network_user_containers(facts.engines[name], joined)
+        ]
+        users = dict.fromkeys(step.container for step in disconnects)
         if users and not disconnect:
             raise Refused(
-                f"containers on this host use the network: {abbreviate_names(user.name for user in users)}",
+                f"containers on this host use the network: {abbreviate_names(users)}",
                 host=name,
                 hint="move or remove them, or add --disconnect: they keep running without the network",
             )
@@ -70,7 +77,6 @@ class RoutedRemoval(Removal):
             # The slice and the address are those of a host that stays, which nobody may forget.
             session.progress(name, "it is a clone, so the other hosts keep their lists")
             host_config, address = None, ""
-        disconnects = [LeaveNetwork(name, LEAVE_REASON, user.name, network, network) for user in users]
         # The others forget it first: as long as it has its settings, the same command finds its slice.
         return make_plan(
             Stage(
@@ -225,6 +231,10 @@ def _make_stale_route_refusal(unnamed_member: RoutedMember) -> Refused:
     )
 
 
+def _list_further_networks(host: HostFacts) -> list[str]:
+    return [n.name for n in host.networks if n.routed and DECLARED_NETWORK_LABEL in n.labels]
+
+
 def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step]:
     fleet, host = facts.fleet, facts.hosts[name]
     if host.routed.bgp and (host.routed.belongs_to_network(fleet.network.name) or not host.routed.there):
@@ -238,6 +248,10 @@ def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step
     if (network := host.network(fleet.network.name)) and network.routed:
         yield RemoveNetwork(name, why, network.name)
     if host.routed.belongs_to_network(fleet.network.name):
+        for further in _list_further_networks(host):
+            anchors = anchor.find_anchors(fleet.with_network(further), host.engine)
+            yield from (RemoveContainer(name, why, container.name) for container in anchors)
+            yield RemoveNetwork(name, why, further)
         yield RemoveFile(name, why, f"{PROOF_RECORDS}/{fleet.network.name}", with_folder=True)
         yield RemoveRouted(name, why)
     # Another overlay of ours still needs the image and the record.

@@ -18,6 +18,7 @@ from overweave.agent.model.policy import (
     describe_selector,
 )
 from overweave.agent.model.routed_config import DEVICE, FLANNEL, VXLAN, RoutedConfig
+from overweave.agent.model.segments import FLOOD_MAC, Segment
 from overweave.core.command import CommandResult
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
@@ -80,6 +81,8 @@ class RoutedCarrier(Carrier):
     ) -> list[Hop]:
         """Return the hops from the source host's bridge to the target's. ``known`` maps addresses to host
         names."""
+        if segment := self.config.find_segment(network.name):
+            return _build_segment_hops(source, target, network, segment)
         return build_routed_hops(source, target, network, known)
 
     def find_denial(
@@ -122,7 +125,7 @@ class RoutedTracer(Tracer):
         config = parse_config_or_none(settings.stdout)
         return (
             RoutedCarrier(config, parse_policy_or_closed(rules.stdout))
-            if config and config.network == network
+            if config and network in config.networks.values()
             else None
         )
 
@@ -161,7 +164,7 @@ def unify_routed_network_id(session: Session, first: ContainerFact, second: Cont
         and (first_config.network, first_config.subnet) == (second_config.network, second_config.subnet)
     ):
         return second
-    ids = {name: network_id for name, network_id in ids.items() if name == first_config.network}
+    ids = {name: network_id for name, network_id in ids.items() if name in first_config.networks.values()}
     endpoints = (replace(e, network_id=ids.get(e.network, e.network_id)) for e in second.endpoints)
     return replace(second, endpoints=tuple(endpoints))
 
@@ -189,14 +192,48 @@ def build_routed_hops(
         between_hosts.build_fdb_hop(source_switch, next_hop, vtep, hosts_by_address),
         between_hosts.build_vxlan_hop(target_switch, source_switch, network, is_sender=False),
     )
+    return [route, *_add_underlay_hops(agent_hops, source, target_switch)]
+
+
+def _build_segment_hops(
+    source: PathEnd, target: PathEnd, network: TracedNetwork, segment: Segment
+) -> list[Hop]:
+    """Return the hops between two hosts' bridges of a further network."""
+    near, far = (
+        HostBridge(end.side, get_host_namespace(end.side), end.side.own, segment.bridge)
+        for end in (source, target)
+    )
+    entries = source.side.own.only(segment.device).forwarding if source.side.own else ()
+    vtep = target.side.vtep
+    is_flooded = any((entry.mac, entry.vtep) == (FLOOD_MAC, vtep) for entry in entries)
+    problem = HopProblem(f"no entry floods to {target.side.host} ({vtep}), so ARP does not arrive there", "")
+    description = "broadcasts go to all hosts, and the device learns from the answers which host has a MAC"
+    agent_hops = (
+        between_hosts.build_vxlan_hop(near, far, network, is_sender=True),
+        Hop(
+            HopKind.FORWARDING,
+            near.space,
+            FLOOD_MAC,
+            description,
+            (f"-> {vtep}",),
+            () if is_flooded else (problem,),
+        ),
+        between_hosts.build_vxlan_hop(far, near, network, is_sender=False),
+    )
+    return _add_underlay_hops(agent_hops, source, far)
+
+
+def _add_underlay_hops(agent_hops: Sequence[Hop], source: PathEnd, target_switch: HostBridge) -> list[Hop]:
+    """Put the hosts' own interfaces before the last of the hops that the agents keep correct."""
+    vtep = target_switch.side.vtep
     *sending, receiving = (
         replace(hop, problems=tuple(replace(p, fix=REPAIR_HINT) for p in hop.problems)) for hop in agent_hops
     )
     underlay = (
-        between_hosts.build_egress_hop(source.side, target.side, vtep),
+        between_hosts.build_egress_hop(source.side, target_switch.side, vtep),
         between_hosts.build_ingress_hop(target_switch, source.side.vtep, vtep),
     )
-    return [route, *sending, *underlay, receiving]
+    return [*sending, *underlay, receiving]
 
 
 def _build_flannel_hops(source: PathEnd, target: PathEnd) -> list[Hop]:

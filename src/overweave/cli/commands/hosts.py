@@ -20,6 +20,7 @@ from overweave.core.errors import UsageError
 from overweave.core.model import Fleet, Host
 from overweave.core.wording import split_comma_list
 from overweave.hosts import membership
+from overweave.hosts.deployment import preview_further_networks
 from overweave.hosts.membership import MembershipChange
 from overweave.inventory.decode import decode_text
 from overweave.inventory.hosts_option import parse_host
@@ -73,7 +74,8 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
         if run.skipped and (silent := [name for name in names if name in run.skipped.errors]):
             raise run.skipped.errors[silent[0]]
         if options.dry_run:
-            run.show_plan(membership.plan_add_hosts(run.session, names))
+            planned = membership.plan_add_hosts(run.session, names)
+            run.show_plan(Plan(planned.stages + preview_further_networks(run.session).stages))
             return
 
         def confirm_plan(plan: Plan) -> None:

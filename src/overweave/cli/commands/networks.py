@@ -9,15 +9,23 @@ from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING, READING, Options, exit_unless
 from overweave.cli.execution.runner import start_run
 from overweave.cli.report import text
+from overweave.cli.report.networks.compose import projects_to_json
+from overweave.core.errors import UsageError
 from overweave.networks.declared.plan import Reconciliation
+from overweave.networks.declared.selection import NetworkSelection
+from overweave.overlay.fleet_networks import find_fleet_networks
+from overweave.overlay.gather import gather_facts
 from overweave.remote.steps import LeaveNetwork, RemoveNetwork
+from overweave.remote.steps.endpoints import DetachContainer
 
 NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
 
 
 @cluster_task(
     section=Section.CHANGE,
+    iterable=["compose", "remove"],
     help={
+        "remove": "remove the networks of this Compose project, or one of them by its name; may be repeated",
         "yes": "don't ask before networks are removed and containers disconnected",
         "dry-run": "print the plan and how the networks differ from the inventory, and change nothing",
         "replace": (
@@ -26,13 +34,21 @@ NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
         ),
     },
 )
-def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool = False) -> None:
+def apply_networks(
+    c: FleetContext,
+    options: Options = CHANGING,
+    replace: bool = False,
+    compose: list[str] | None = None,
+    remove: list[str] | None = None,
+) -> None:
     """
     Make the networks that the inventory lists.
 
     Makes every network under `networks:`, connects and disconnects its containers without a restart, and
     removes networks that Overweave made and the inventory no longer lists. Networks and connections that
     somebody else made stay. Prints the differences first, and tests the new networks between hosts.
+
+    Also makes the networks of Compose projects. These stay until --remove names them.
 
     Example: fab apply-networks --inventory fleet.yml
     """
@@ -42,14 +58,25 @@ def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool =
 
     with start_run(c, options) as run:
         names = run.session.fleet.names
+        projects = run.read_projects(compose)
+        selection = NetworkSelection(projects, run.session.fleet.networks is not None, tuple(remove or ()))
+        if not (selection.listed or projects or remove or find_fleet_networks(gather_facts(run.session))):
+            raise UsageError(
+                "the inventory lists no networks",
+                hint="see `fab inventory-example`; `networks: {}` removes those that were made",
+            )
         if options.dry_run:
             decided, _ = plan_and_check_networks(
-                run.session, gather_network_state(run.session), replaces=replace
+                run.session,
+                gather_network_state(run.session, selection),
+                replaces=replace,
+                selection=selection,
             )
             run.show(
                 declared_networks.render_reconciliation(decided, names),
-                declared_networks.networks_plan_to_json(decided),
+                declared_networks.networks_plan_to_json(decided) | projects_to_json(projects),
             )
+            run.print_next_commands(projects)
             return
 
         def confirm_changes(decided: Reconciliation) -> None:
@@ -60,11 +87,13 @@ def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool =
                 _describe_losses(decided),
             )
 
-        outcome = apply_networks(run.session, replaces=replace, before=confirm_changes)
+        outcome = apply_networks(run.session, replaces=replace, before=confirm_changes, selection=selection)
         for matrix in outcome.proofs.values():
             run.print(text.render_proof(matrix))
         output_files.write_json(
-            declared_networks.applied_networks_to_json(outcome.first, outcome.proofs), options.json
+            declared_networks.applied_networks_to_json(outcome.first, outcome.proofs)
+            | projects_to_json(projects),
+            options.json,
         )
         if not outcome.green:
             run.progress("", "NOT proven")
@@ -73,6 +102,7 @@ def apply_networks(c: FleetContext, options: Options = CHANGING, replace: bool =
         if outcome.first.harmed:
             run.progress("", "next: `fab repair` restarts the engines that have left an overlay")
         exit_unless(outcome.green)
+        run.print_next_commands(projects)
 
 
 def _describe_losses(reconciliation: Reconciliation) -> str:
@@ -80,6 +110,9 @@ def _describe_losses(reconciliation: Reconciliation) -> str:
     steps = reconciliation.plan.steps
     removed = [f"{s.name} on {s.host}" for s in steps if isinstance(s, RemoveNetwork)]
     disconnected = [f"{s.container} from {s.network_name}" for s in steps if isinstance(s, LeaveNetwork)]
+    disconnected += (
+        f"{s.container} from {s.network} for a moment" for s in steps if isinstance(s, DetachContainer)
+    )
     losses = {"These networks are removed": removed, "These containers are disconnected": disconnected}
     return " ".join(f"{heading}: {', '.join(names)}." for heading, names in losses.items() if names)
 

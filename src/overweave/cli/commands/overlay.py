@@ -21,7 +21,9 @@ from overweave.cli.execution.options import (
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.execution.session import Progress, confirm, show_report
 from overweave.cli.report import access, cuts, data, not_asked, text
+from overweave.cli.report.networks.compose import projects_to_json, render_short_proofs
 from overweave.cli.report.serialise import build_json_report, to_json_value
+from overweave.core.compose import ComposeProject
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Batch
 from overweave.core.not_asked import UnreachableHosts, format_not_asked
@@ -57,6 +59,7 @@ VALIDATE_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
 @cluster_task(
     section=Section.START,
     featured=3,
+    iterable=["compose"],
     help={
         "yes": (
             "don't ask before stopping containers, or before applying a policy that cuts connections or "
@@ -66,7 +69,11 @@ VALIDATE_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
     },
 )
 def deploy_overlay(
-    c: FleetContext, options: Options = DEPLOY_OPTIONS, batch: str = "", timeline: str | None = None
+    c: FleetContext,
+    options: Options = DEPLOY_OPTIONS,
+    batch: str = "",
+    timeline: str | None = None,
+    compose: list[str] | None = None,
 ) -> None:
     """
     Make one proven overlay network across all hosts.
@@ -74,6 +81,9 @@ def deploy_overlay(
     Runs preflight and prints the plan. Then changes only what differs, with a health gate after each batch:
     a host that fails it is rolled back. At the end, tests every pair of hosts in both directions, and that
     containers reach the outside. A second run on the same hosts changes nothing.
+
+    With --compose, it also creates and tests the networks of a Compose project, so that its services can run
+    on different hosts. They stay until `fab apply-networks --remove PROJECT`.
 
     Example: fab deploy-overlay -H host1,host2
     """
@@ -83,40 +93,56 @@ def deploy_overlay(
     files = output_files.Reports(options.files)
     if options.dry_run:
         output_files.refuse_without_proof(files, "dry-run")
+    # Imported late: a usage error would wait for it.
+    from overweave.hosts.deployment import deploy_all_networks
+
     progress = Progress()
     with progress.drawn(options.task, timeline), start_run(c, options, progress) as run:
-        session = run.session
+        session, projects = run.session, run.read_projects(compose)
         if options.dry_run:
-            show_deployment(run, batches)
+            show_deployment(run, batches, projects=projects)
             return
         ask = asking(session, yes=options.yes, stderr=files.on_stdout)
-        deployed = deploy.deploy(session, replace_network=options.replace_network, batch=batches, before=ask)
-        matrix = deployed.matrix
+        result = deploy_all_networks(
+            session, projects, replace_network=options.replace_network, batch=batches, before=ask
+        )
+        deployed, matrix = result.whole, result.whole.matrix
+        for line in render_short_proofs(result.proofs):
+            run.print(line)
+        extra_json = {
+            "chosen": to_json_value(deployed.chosen),
+            **run.skipped_data,
+            **projects_to_json(projects),
+        }
+        extra_json |= {"proofs": to_json_value(result.proofs)} if result.proofs else {}
         if deployed.done.islands and matrix and matrix.green:
             progress("", f"{len(deployed.done.islands)} gossip islands were healed, without a restart")
-        if matrix is None and files.need_proof:
+        if matrix is None and (files.need_proof or deployed.plan):
             # Imported late: a run with nothing to do would wait for sixty modules.
             from overweave.overlay.changes import prove_with_egress
 
-            matrix = prove_with_egress(session, deployed.facts)
+            matrix = prove_with_egress(session, session.found)
         if matrix is None:
             note = "nothing to do: everything is as wanted, and proven since the engines last started"
-            files.show_no_proof(
-                note,
-                build_json_report("deployment", changed=False, chosen=deployed.chosen, **run.skipped_data),
-            )
-            return
-        conclude_change(run, deployed.plan, matrix, chosen=to_json_value(deployed.chosen), **run.skipped_data)
-        name = session.fleet.network.name
-        progress("", f"next: start containers with `docker run --network {name} IMAGE`, on any of the hosts")
+            files.show_no_proof(note, build_json_report("deployment", changed=False, **extra_json))
+        else:
+            conclude_change(run, deployed.plan, matrix, **extra_json)
+        run.print_next_commands(projects)
+        if matrix and not projects:
+            command = f"docker run --network {session.fleet.network.name} IMAGE"
+            progress("", f"next: start containers with `{command}`, on any of the hosts")
 
 
-def show_deployment(run: TaskRun, batch: Batch, then: Plan | None = None) -> None:
+def show_deployment(
+    run: TaskRun, batch: Batch, then: Plan | None = None, projects: tuple[ComposeProject, ...] = ()
+) -> None:
     """Run the preflight checks, and show a deployment's plan without applying it.
 
     ``batch`` limits how many Docker engines restart at once. The steps of ``then`` are appended to the
     plan.
     """
+    from overweave.hosts.deployment import preview_further_networks
+
     replaces = run.options.replace_network
     checked, facts = deploy.run_preflight(run.session, replace_network=replaces)
     if not checked.passed:
@@ -124,11 +150,14 @@ def show_deployment(run: TaskRun, batch: Batch, then: Plan | None = None) -> Non
     plan = deploy.build_deployment_plan(
         run.session, facts, replace_network=replaces, batch=batch, checked=checked
     )
-    plan = Plan(plan.stages + then.stages) if then else plan
+    further = preview_further_networks(run.session, projects, replace_network=replaces)
+    plan = Plan(plan.stages + further.stages + (then.stages if then else ()))
     run.show(
         run.render_plan(plan),
-        data.plan(plan, findings=checked.findings, chosen=collect_underlay_choices(facts)),
+        data.plan(plan, findings=checked.findings, chosen=collect_underlay_choices(facts))
+        | projects_to_json(projects),
     )
+    run.print_next_commands(projects)
 
 
 def conclude_change(run: TaskRun, plan: Plan, matrix: Matrix, **extra_json: Any) -> None:
@@ -157,7 +186,9 @@ def asking(session: Session, *, yes: bool, stderr: bool) -> Callable[[Plan], Non
 
             alternative = suggest_swarm_backend(session.wanted, session.found.hosts)
             confirm(f"{question} {alternative}".rstrip(), yes=yes)
-        if detached := [f"{s.container} on {s.host}" for s in plan.steps if isinstance(s, DetachContainer)]:
+        if detached := [
+            *{f"{s.container} on {s.host}": s for s in plan.steps if isinstance(s, DetachContainer)}
+        ]:
             detach_warning = "These lose their connections on the network, and may get other addresses"
             confirm(f"{detach_warning}: {join_first_items(detached, 30)}.", yes=yes)
         if widening := access.describe_widening(plan):
@@ -269,8 +300,10 @@ def validate_overlay(
             task.progress("", "next: `fab check` also tests your own containers, egress and published ports")
 
 
-@cluster_task(section=Section.INSPECT, read_only=True)
-def plan_overlay(c: FleetContext, options: Options = PLAN_OPTIONS, batch: str = "") -> None:
+@cluster_task(section=Section.INSPECT, read_only=True, iterable=["compose"])
+def plan_overlay(
+    c: FleetContext, options: Options = PLAN_OPTIONS, batch: str = "", compose: list[str] | None = None
+) -> None:
     """
     Show what deploy-overlay would change and restart.
 
@@ -280,7 +313,7 @@ def plan_overlay(c: FleetContext, options: Options = PLAN_OPTIONS, batch: str = 
     """
     batches = fleet.parse_batch(batch)
     with start_run(c, options) as run:
-        show_deployment(run, batches)
+        show_deployment(run, batches, projects=run.read_projects(compose))
 
 
 def change_network(

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rich.console import Group, RenderableType
 
 from overweave.cli.report import data, not_asked, terminal, text
+from overweave.cli.report.networks.compose import render_next_commands
+from overweave.core.compose import ComposeProject, ComposeSource
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
@@ -56,6 +59,22 @@ class TaskRun:
         """Return ``work(session, *args, **kwargs)``. The call must be read-only: if hosts stop answering,
         it is repeated without them."""
         return self.session.read_only(lambda: work(self.session, *args, **kwargs))
+
+    def read_projects(self, files: Iterable[str] | None) -> tuple[ComposeProject, ...]:
+        """Read the inventory's Compose projects, and those of the ``files`` that --compose names."""
+        files = [files] if isinstance(files, str) else files or ()
+        sources = (*self.session.fleet.compose, *(ComposeSource(Path(file)) for file in files))
+        if not sources:
+            return ()
+        from overweave.inventory.compose.read import read_projects
+
+        self.progress("", "reading the Compose files")
+        return read_projects(sources, self.session.fleet.names)
+
+    def print_next_commands(self, projects: Iterable[ComposeProject]) -> None:
+        """Print the commands that start the projects' services, unwrapped so that they can be pasted."""
+        for line in render_next_commands(projects):
+            terminal.console(stderr=self.files.on_stdout).print(line, soft_wrap=True)
 
     def render_plan(self, plan: Plan, findings: Iterable[Finding] = ()) -> RenderableType:
         """Render the findings, followed by the plan."""

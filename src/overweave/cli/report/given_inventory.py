@@ -21,7 +21,17 @@ from overweave.inventory.load import Inventory
 ACCESS_KEYS = ("user", "port", "key", "known_hosts", "jump", "proxy_command")
 COLUMNS: tuple[str, ...] = ("address", "user", "port", "jump", "proxy_command", "key", "known_hosts")
 COLUMNS += ("advertise", "zone", "store", "manager", "endpoint")
-SETTING_KEYS = ("backend", "network", "swarm", "routed", "bgp", "check", "monitor", "open_firewall")
+SETTING_KEYS = (
+    "backend",
+    "network",
+    "swarm",
+    "routed",
+    "bgp",
+    "check",
+    "monitor",
+    "open_firewall",
+    "compose",
+)
 MAX_ROWS = 500
 """The maximum number of hosts or rules shown. Nobody reads more, and a thousand hosts take a second to
 render."""

@@ -25,16 +25,18 @@ def select_anchored_networks(
     """Return the ``wanted`` overlays on which each host must run an idle container (anchor), so that the
     host never leaves the overlay.
 
-    Only cluster store backends need anchors, and only networks that Overweave creates get them.
+    Engines with a cluster store need that. An anchor also keeps `docker compose down` and a prune from
+    removing a network, and makes a swarm's worker list it. Only networks that Overweave creates get anchors.
     """
-    if not backend_of(networks.facts.fleet).needs_anchors:
-        return {}
+    needs_all = backend_of(networks.facts.fleet).needs_anchors or networks.per_host
     managed_names = {step.name for step in networks.create}
     managed_names |= {
         fact.name for _, fact in networks.iter_existing_networks() if DECLARED_NETWORK_LABEL in fact.labels
     }
     return {
-        name: network for name, network in wanted.items() if network.is_fleet_wide and name in managed_names
+        name: network
+        for name, network in wanted.items()
+        if network.is_fleet_wide and name in managed_names and (needs_all or network.project)
     }
 
 
@@ -44,7 +46,7 @@ def plan_anchor_removal(
     """Yield the steps that remove Overweave's idle containers (anchors) from overlays that are being
     replaced, no longer ``wanted``, or gone. ``why`` is the reason that the plan shows."""
     replaced = {step.name: step.why for step in networks.remove.values()}
-    staying = select_anchored_networks(wanted, networks).keys() - replaced.keys()
+    staying = select_anchored_networks(wanted, networks).keys() - replaced.keys() | networks.untouched
     for host in networks.facts.fleet.names:
         for container in anchor.find_listed_network_anchors(networks.facts.hosts[host]):
             if (network := container.labels[ANCHOR_LABEL]) not in staying:
@@ -55,14 +57,23 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
     """Yield the steps that run the idle anchor containers which keep each host on the inventory's overlays,
     where they are missing, stopped or outdated."""
     fleet = networks.facts.fleet
-    members = [name for name in fleet.names if backend_of(fleet).is_member(networks.facts.hosts[name])]
-    images = {name: provide_images(fleet, networks.facts.hosts[name]) for name in members}
+    members = [
+        name
+        for name in fleet.names
+        if networks.ahead or backend_of(fleet).is_member(networks.facts.hosts[name])
+    ]
+    images = {
+        name: provide_images(fleet, networks.facts.hosts[name]) for name in members if not networks.ahead
+    }
     for name, network in select_anchored_networks(wanted, networks).items():
         facts = networks.facts.with_fleet(fleet.with_network(name))
         is_removed = any(step.name == name for step in networks.remove.values())
         is_created = any(step.name == name for step in networks.create)
-        addresses = _iter_highest_free_addresses(network, networks.on_hosts)
-        for step in anchor.plan_anchors(facts, already_removed=is_removed, network_recreated=is_created):
+        # These assign addresses only from ranges that have no static ones.
+        has_ranges = network.project or networks.per_host
+        addresses = iter(()) if has_ranges else _iter_highest_free_addresses(network, networks.on_hosts)
+        is_recreated = is_created and not networks.per_host
+        for step in anchor.plan_anchors(facts, already_removed=is_removed, network_recreated=is_recreated):
             if step.host in members:
                 yield from images.pop(step.host, ())
                 yield (

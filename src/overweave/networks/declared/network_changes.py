@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import Any
 
-from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedAttachment, WantedNetwork
+from overweave.agent.model.policy import PROJECT_LABEL
+from overweave.core.declared_networks import (
+    BRIDGE,
+    COMPOSE_LABEL,
+    DECLARED_NETWORK_LABEL,
+    WantedAttachment,
+    WantedNetwork,
+)
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay.engines.engine_defaults import get_default_option_keys
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.backend import PerHostNetworks
+from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.planning import anchor
+from overweave.overlay.planning.network import build_existing_network_spec
 from overweave.remote.facts.docker.containers import ContainerFact
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.docker.networks import HostNetworks
@@ -25,6 +35,8 @@ from .spec import (
     get_network_scope,
     strip_engine_defaults,
 )
+
+REPLACE_OPTIONS = "--replace-network (for apply-networks: --replace)"
 
 
 @frozen
@@ -51,10 +63,27 @@ class NetworkChanges:
       removed.
     - ``drift``: the differences found between existing networks and the inventory.
     - ``refused``: the errors that prevent the changes.
+    - ``moved``: for each local bridge that makes way for a Compose project's network, its removal and the
+      network that its containers move to.
+    - ``untouched``: the names of Overweave's networks that this run is not about.
+    - ``per_host``: the backend's plan, if a network across hosts is a Docker network on each of them.
+    - ``ahead``: whether a deployment that has not run yet counts as done.
     """
 
-    def __init__(self, facts: FleetFacts, on_hosts: Mapping[str, HostNetworks]) -> None:
-        self.facts, self.on_hosts = facts, on_hosts
+    def __init__(
+        self,
+        facts: FleetFacts,
+        on_hosts: Mapping[str, HostNetworks],
+        per_host: PerHostNetworks | None = None,
+        *,
+        ahead: bool = False,
+    ) -> None:
+        self.facts, self.on_hosts, self.per_host, self.ahead = facts, on_hosts, per_host, ahead
+        self.moved: list[tuple[RemoveNetwork, CreateNetwork]] = []
+        # A routed fleet and a swarm can share hosts.
+        kind = backend_of(facts.fleet).data_path.kind
+        spanning = (fact for _, fact in self.iter_existing_networks() if fact.spans_hosts)
+        self.untouched = {fact.name for fact in spanning if find_data_path(fact).kind != kind}
         self.create: list[CreateNetwork] = []
         self.remove: dict[str, RemoveNetwork] = {}
         self.disconnect: dict[Connection, LeaveNetwork] = {}
@@ -64,21 +93,32 @@ class NetworkChanges:
     def add_listed(self, network: WantedNetwork, *, replace: bool) -> None:
         """Plan creating a network of the inventory where it is missing. An existing network with other
         settings is refused, unless Overweave created it and ``replace`` is set."""
-        existing = {host: fact for host, fact in self.iter_existing_networks() if fact.name == network.name}
+        existing = {}
+        for host, found in self.iter_existing_networks():
+            if found.name == network.name and _is_bridge_of_project(found, network):
+                self._plan_move(network, host, found, replace=replace)
+            elif found.name == network.name:
+                existing[host] = found
         self.refused += _refuse_duplicate_names(network, self.facts.fleet)
-        hosts = _select_hosts_to_change(network, existing, self.facts)
-        if not hosts and network.is_fleet_wide:
+        is_overlay = network.is_fleet_wide and not self.per_host
+        if network.is_fleet_wide and self.per_host:
+            hosts = list(self.facts.fleet.names)
+        else:
+            hosts = _select_hosts_to_change(network, existing, self.facts)
+        if not hosts and is_overlay and self.ahead:
+            hosts = [self.facts.fleet.store_host.name]
+        if not hosts and is_overlay and not network.kept:
             hint = backend_of(self.facts.fleet).data_path.no_overlay_hint
             self.refused.append(Refused(f"no engine here can create the overlay {network.name}", hint=hint))
         for host in hosts:
-            spec, scope = (
-                build_create_body(network, host, self.facts),
-                get_network_scope(network, self.facts.fleet),
-            )
+            spec, scope = self._build_spec(network, host), get_network_scope(network, self.facts.fleet)
             if (fact := existing.get(host)) is None:
-                self.create.append(CreateNetwork(host, LISTED_REASON, network.name, spec))
+                why = f"project {network.project} needs it" if network.project else LISTED_REASON
+                self.create.append(CreateNetwork(host, why, network.name, spec))
                 continue
-            defaults = get_default_option_keys(self.facts.hosts[host], network.driver)
+            if network.kept and fact.spans_hosts:
+                continue
+            defaults = get_default_option_keys(self.facts.hosts[host], spec["Driver"])
             without_defaults = strip_engine_defaults(fact, spec, defaults)
             if differing := diff_network(spec, scope, without_defaults, shim=network.shim):
                 drift = NetworkDrift(
@@ -86,11 +126,30 @@ class NetworkChanges:
                 )
                 self.drift.append(drift)
                 why = "; ".join(map(str, differing))
-                creates = not network.is_fleet_wide or host == hosts[0]
+                creates = not is_overlay or host == hosts[0]
                 if not drift.ours or not replace:
-                    self.refused.append(_refuse_drift(drift))
+                    self.refused.append(_refuse_drift(drift, network.project))
                 elif self._plan_removal(fact, host, why, network.containers) and creates:
                     self.create.append(CreateNetwork(host, why, network.name, spec))
+
+    def _build_spec(self, network: WantedNetwork, host: str) -> Mapping[str, Any]:
+        if network.is_fleet_wide and self.per_host:
+            return self.per_host.specs[network.name, host]
+        return build_create_body(network, host, self.facts)
+
+    def _plan_move(self, network: WantedNetwork, host: str, bridge: NetworkFact, *, replace: bool) -> None:
+        """Plan to remove a bridge that Compose has created, if ``replace`` allows moving its containers."""
+        if replace:
+            why = "it is a local bridge, and the fleet's network takes its name"
+            removal = RemoveNetwork(host, why, network.name, build_existing_network_spec(bridge))
+            self.moved.append(
+                (removal, CreateNetwork(host, why, network.name, self._build_spec(network, host)))
+            )
+        else:
+            hint = f"{REPLACE_OPTIONS} moves its containers to the fleet's network while they run"
+            self.refused.append(
+                Refused(f"network {network.name} is a local bridge here", host=host, hint=hint)
+            )
 
     def remove_unlisted(self, wanted: Mapping[str, WantedNetwork], why: str) -> None:
         """Plan removing the networks that Overweave created from an inventory and that are no longer
@@ -99,7 +158,7 @@ class NetworkChanges:
         for host, fact in self.iter_existing_networks():
             network = wanted.get(fact.name)
             listed = network is not None and (network.is_fleet_wide or host in network.hosts)
-            can_remove = fact.scope != "swarm" or host in creators
+            can_remove = (fact.scope != "swarm" or host in creators) and fact.name not in self.untouched
             if DECLARED_NETWORK_LABEL in fact.labels and not listed and can_remove and fact.id not in decided:
                 decided.add(fact.id)
                 self._plan_removal(fact, host, why)
@@ -132,10 +191,16 @@ class NetworkChanges:
                         f"{container.name} on {name}{'' if container.running else ' (stopped)'}"
                     )
         if unmanaged_containers:
-            self.refused.append(_refuse_removal(fact.name, host, unmanaged_containers))
+            self.refused.append(_refuse_removal(fact, host, unmanaged_containers))
         else:
             self.remove[fact.id] = RemoveNetwork(host, why, fact.name)
         return not unmanaged_containers
+
+
+def _is_bridge_of_project(fact: NetworkFact, network: WantedNetwork) -> bool:
+    """Return whether Compose has created this network on one host, for the project that wants ``network``."""
+    is_local_bridge = fact.driver == BRIDGE and not fact.spans_hosts
+    return is_local_bridge and bool(network.project) and fact.labels.get(PROJECT_LABEL) == network.project
 
 
 def _select_hosts_to_change(
@@ -165,8 +230,11 @@ def _list_overlay_creators(facts: FleetFacts) -> list[str]:
     return [name for name in facts.fleet.names if name in facts.engines and can_create(facts.hosts[name])]
 
 
-def _refuse_drift(drift: NetworkDrift) -> Refused:
+def _refuse_drift(drift: NetworkDrift, project: str) -> Refused:
     """Return the error for an existing network that differs from the inventory and may not be replaced."""
+    if drift.ours and project:
+        hint = f"run `docker compose -p {project} down` on all hosts; then {REPLACE_OPTIONS} recreates it"
+        return Refused(str(drift), host=drift.host, hint=hint)
     if drift.ours:
         return Refused(
             str(drift),
@@ -197,9 +265,15 @@ def _refuse_duplicate_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Re
         first_host.setdefault(joining.container, joining.host)
 
 
-def _refuse_removal(network: str, host: str, unmanaged_containers: list[str]) -> Refused:
+def _refuse_removal(fact: NetworkFact, host: str, unmanaged_containers: list[str]) -> Refused:
     """Return the error for a network that can't be removed, because it has containers that Overweave did not
     connect."""
+    network = fact.name
+    if project := fact.labels.get(COMPOSE_LABEL):
+        return Refused(
+            f"network {network} can't be removed: on it are {abbreviate_names(unmanaged_containers)}",
+            hint=f"run `docker compose -p {project} down` on their hosts, which keeps named volumes",
+        )
     return Refused(
         f"network {network} can't be removed: on it are {abbreviate_names(unmanaged_containers)}, "
         "which apply-networks did not connect",

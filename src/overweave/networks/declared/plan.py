@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedAttachment, WantedNetwork
+from overweave.core.declared_networks import (
+    COMPOSE_LABEL,
+    DECLARED_NETWORK_LABEL,
+    WantedAttachment,
+    WantedNetwork,
+)
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.overlay.interface.lookup import backend_of
@@ -16,12 +21,15 @@ from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.declared_networks import CONNECTED_FILE, render_connected_record
-from overweave.remote.steps import Plan, RemoveFile, Stage, Step, WriteFile, make_plan
+from overweave.remote.steps import CreateNetwork, Plan, RemoveFile, Stage, Step, WriteFile, make_plan
 
 from . import anchors, shim
 from .connections import UNLISTED_REASON, ConnectionChanges, plan_connection_changes
 from .network_changes import NetworkChanges, NetworkDrift
+from .selection import LISTED_ONLY, NetworkSelection
 from .subnets import assign_subnets
+
+LOCAL_BRIDGES_STAGE = "local bridges"
 
 
 @frozen
@@ -32,6 +40,8 @@ class Reconciliation:
     - ``refused``: the errors that prevent the plan from running.
     - ``waiting``: the containers that the inventory lists but that don't exist yet.
     - ``harmed``: the hosts whose engines need a restart afterwards, since they leave an overlay.
+    - ``moved``: for each local bridge that is replaced, the network that its containers move to.
+    - ``notes``: what the user should know about Compose projects' networks.
     """
 
     plan: Plan
@@ -39,18 +49,33 @@ class Reconciliation:
     refused: tuple[Refused, ...] = ()
     waiting: tuple[WantedAttachment, ...] = ()
     harmed: tuple[str, ...] = ()
+    moved: tuple[CreateNetwork, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 def reconcile_networks(
-    facts: FleetFacts, on_hosts: Mapping[str, HostNetworks], *, replace_networks: bool = False
+    facts: FleetFacts,
+    on_hosts: Mapping[str, HostNetworks],
+    *,
+    replace_networks: bool = False,
+    selection: NetworkSelection = LISTED_ONLY,
 ) -> Reconciliation:
     """Plan the steps that give hosts the networks of an inventory. Whatever already matches is left alone.
 
     ``replace_networks`` allows recreating Overweave's networks whose settings differ.
     """
     wanted = {network.name: network for network in facts.fleet.networks or ()}
+    spanning = [network for network in wanted.values() if network.is_fleet_wide]
+    per_host = backend_of(facts.fleet).plan_per_host_networks(facts, spanning, ahead=selection.ahead)
+    if per_host and per_host.refused:
+        return Reconciliation(Plan(), refused=per_host.refused)
+    if selection.ahead and not all(host.running for host in facts.hosts.values()):
+        # The deployment starts or installs these engines, and only then do their networks show.
+        return Reconciliation(Plan())
+    networks = NetworkChanges(facts, on_hosts, per_host, ahead=selection.ahead)
+    why = "it is no longer wanted" if selection.removed else UNLISTED_REASON
     reconciliation = plan_wanted_networks(
-        wanted, facts, on_hosts, why=UNLISTED_REASON, replace_networks=replace_networks
+        wanted, networks, why=why, replace_networks=replace_networks, listed=selection.listed
     )
     refused = (*reconciliation.refused, *anchors.refuse_unnamed_hosts(reconciliation.plan, facts, on_hosts))
     return replace(reconciliation, plan=assign_subnets(reconciliation.plan, facts), refused=refused)
@@ -58,24 +83,30 @@ def reconcile_networks(
 
 def plan_wanted_networks(
     wanted: Mapping[str, WantedNetwork],
-    facts: FleetFacts,
-    on_hosts: Mapping[str, HostNetworks],
+    networks: NetworkChanges,
     *,
     why: str,
     replace_networks: bool = False,
+    listed: bool = True,
 ) -> Reconciliation:
     """Plan the changes that give the hosts the ``wanted`` networks, with their container connections and
     host-side macvlan or ipvlan interfaces.
 
     ``why`` is the reason shown for removing what is not wanted. ``replace_networks`` allows recreating
-    networks whose settings differ.
+    networks whose settings differ. Without ``listed``, all that was made for the inventory stays.
     """
+    facts, on_hosts = networks.facts, networks.on_hosts
     hosts = [facts.hosts[name] for name in facts.fleet.names]
     if unavailable := tuple(
         filter(None, (_refuse_unavailable_engine(host, on_hosts[host.name]) for host in hosts))
     ):
         return Reconciliation(Plan(), refused=unavailable)
-    networks = NetworkChanges(facts, on_hosts)
+    if not listed:
+        existing = (fact for _, fact in networks.iter_existing_networks())
+        networks.untouched |= {
+            fact.name for fact in existing if COMPOSE_LABEL not in fact.labels
+        } - wanted.keys()
+        hosts = []
     for network in wanted.values():
         networks.add_listed(network, replace=replace_networks)
     networks.remove_unlisted(wanted, why)
@@ -90,9 +121,14 @@ def plan_wanted_networks(
     for step in networks.remove.values():
         refused += backend_of(facts.fleet).network_users(facts, step.name)
     waiting = tuple(joining for changes in connections for joining in changes.waiting)
-    plan = _assemble_stages(wanted, networks, connections, why)
+    plan = _assemble_stages(wanted, networks, hosts, connections, why)
     return Reconciliation(
-        plan, tuple(networks.drift), tuple(refused), waiting, anchors.list_hosts_needing_restart(networks)
+        plan,
+        tuple(networks.drift),
+        tuple(refused),
+        waiting,
+        anchors.list_hosts_needing_restart(networks),
+        tuple(successor for _, successor in networks.moved),
     )
 
 
@@ -115,13 +151,13 @@ def _refuse_unavailable_engine(host: HostFacts, host_networks: HostNetworks) -> 
 def _assemble_stages(
     wanted: Mapping[str, WantedNetwork],
     networks: NetworkChanges,
+    hosts: list[HostFacts],
     connections: list[ConnectionChanges],
     why: str,
 ) -> Plan:
     """Arrange the changes in a plan: first the removals, then the additions. If an addition fails, all
-    additions are undone."""
+    additions are undone. ``hosts`` are those whose ``connections`` and shims are to be updated."""
     facts = networks.facts
-    hosts = [facts.hosts[name] for name in facts.fleet.names]
     disconnect = (*networks.disconnect.values(), *(s for changes in connections for s in changes.disconnect))
     connect = tuple(step for changes in connections for step in changes.connect)
     changes_networks = networks.remove or networks.create or disconnect or connect
@@ -136,12 +172,19 @@ def _assemble_stages(
         Stage("old anchors", tuple(anchors.plan_anchor_removal(wanted, networks, why))),
         Stage("old shims", tuple(s for h in hosts for s in _plan_shim_removals(h, wanted, networks, why))),
         Stage("old networks", tuple(networks.remove.values())),
+        Stage(LOCAL_BRIDGES_STAGE, tuple(removal for removal, _ in networks.moved), guarded=True),
+        Stage("agents", networks.per_host.steps if networks.per_host else (), guarded=True),
         Stage("networks", tuple(networks.create), guarded=True),
         Stage(
             "shims", tuple(s for h in hosts for s in _plan_shim_installs(h, wanted, networks)), guarded=True
         ),
         Stage("containers on networks", connect, guarded=True),
-        Stage("anchors", tuple(anchors.plan_anchor_start(wanted, networks)), guarded=True, in_turns=True),
+        Stage(
+            "anchors",
+            tuple(anchors.plan_anchor_start(wanted, networks)),
+            guarded=True,
+            in_turns=not networks.per_host,
+        ),
         Stage("note of it", tuple(step for _, after in records for step in after)),
     )
 
@@ -210,7 +253,7 @@ def plan_declared_removal(
 ) -> Reconciliation:
     """Plan removing everything that Overweave created for the inventory's ``networks`` section, as if that
     section were empty. ``why`` is the reason that the plan shows."""
-    return plan_wanted_networks({}, facts, on_hosts, why=why)
+    return plan_wanted_networks({}, NetworkChanges(facts, on_hosts), why=why)
 
 
 def plan_departing_host_cleanup(facts: FleetFacts, host_networks: HostNetworks, why: str) -> Reconciliation:
@@ -218,7 +261,11 @@ def plan_departing_host_cleanup(facts: FleetFacts, host_networks: HostNetworks, 
     with their containers on that host."""
     name = host_networks.host
     single_host_fleet = replace(facts.fleet, hosts=(facts.fleet.host(name),))
-    local = tuple(network for network in host_networks.networks or () if network.fact.scope == "local")
+    local = tuple(
+        network
+        for network in host_networks.networks or ()
+        if network.fact.scope == "local" and not network.fact.spans_hosts
+    )
     local_keys = {key for network in local for key in (network.fact.id, network.fact.name)}
     if host_networks.networks is not None and host_networks.containers is not None:
         containers = tuple(

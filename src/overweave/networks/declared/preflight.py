@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from overweave.agent.model.segments import SEGMENT_INTERFACE
 from overweave.core.declared_networks import BRIDGE, MACVLAN, PARENT_INTERFACE_DRIVERS, WantedNetwork
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import ENCRYPTED
+from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.preflight import advisories
 from overweave.overlay.underlay.free_subnets import find_free_bridge_subnet, list_common_subnets
@@ -57,8 +59,32 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
                 "networks.name",
                 f"a {backend_of(facts.fleet).noun} can't have a network called {network.name}",
                 matters=rule,
-                fix="give it another name in the inventory",
+                fix=f"give it another name in the {'Compose file' if network.project else 'inventory'}",
             )
+        elif network.project or backend_of(facts.fleet).scope == "local":
+            yield from _check_overlay_features(network, facts)
+            for host in hosts:
+                if not ((existing := facts.hosts[host].network(network.name)) and existing.spans_hosts):
+                    yield from _check_route_overlap(network, host, facts)
+                    yield from _check_shadowed_peers(network, host, fleet_subnets, facts)
+
+
+def _check_overlay_features(network: WantedNetwork, facts: FleetFacts) -> Iterator[Finding]:
+    """Yield an error for each setting of a Compose file that Docker's overlay driver can't honour."""
+    backend = backend_of(facts.fleet)
+    if backend.scope == "local" or network.kept:
+        return
+    settings = [f"the option {to_safe_line(key)}" for key in network.options if ".bridge." in key]
+    settings += ["IPv6"] if network.ipv6 else []
+    settings += ["the option encrypted"] if network.encrypted and backend.scope != "swarm" else []
+    for setting in settings:
+        message = f"network {network.name} has {setting}, which the overlays of a {backend.noun} lack"
+        yield error("networks.feature", message, fix="remove the setting, or use --backend routed")
+    others = [(other.name, pool.subnet) for other in facts.fleet.networks or () for pool in other.subnets]
+    for name, subnet in (*others, (facts.fleet.network.name, facts.fleet.network.subnet)):
+        if name != network.name and any(pool.subnet.overlaps(subnet) for pool in network.subnets):
+            message = f"network {network.name}: its subnet overlaps {subnet} of network {name}"
+            yield error("networks.routes", message, fix="choose another subnet")
 
 
 def _check_parent_interface(network: WantedNetwork, host: str, parents: ParentFacts) -> Iterator[Finding]:
@@ -178,7 +204,10 @@ def _check_shadowed_peers(
         reached = (peer for peer in known if peer.subnet.overlaps(subnet) and peer.subnet not in links)
         if peer := next(reached, None):
             free = find_free_bridge_subnet(facts)
-            yield error(
+            # A host that had this network until lately still remembers the connections of its containers.
+            address, peers = peer.subnet.network_address, host_facts.peers
+            may_be_ours = network.is_fleet_wide and not peer.common and address not in peers.resolvers
+            yield (warning if may_be_ours else error)(
                 "networks.reached",
                 f"network {network.name} can't have {subnet}: {peer.why}",
                 matters="what the host sends there would go to that bridge",
@@ -198,6 +227,8 @@ def _check_route_overlap(network: WantedNetwork, host: str, facts: FleetFacts) -
                 route.destination.overlaps(subnet.subnet)
                 and route.destination not in existing_subnets
                 and not is_wider_gateway_route
+                # The backend compares its own networks, and such a bridge keeps its route after a prune.
+                and not (network.is_fleet_wide and SEGMENT_INTERFACE.fullmatch(route.interface))
             ):
                 yield error(
                     "networks.routes",

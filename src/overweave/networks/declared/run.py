@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field, replace
 
 from overweave.core.declared_networks import PARENT_INTERFACE_DRIVERS, WantedNetwork
-from overweave.core.errors import Refused, UsageError, raise_refusals
+from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
@@ -14,8 +14,10 @@ from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
 from overweave.overlay.converge import converge
 from overweave.overlay.firewall.plans import plan_firewall_opening
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.planning.replacement import plan_detaching
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove
@@ -24,12 +26,14 @@ from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.docker.networks import HostNetworks, gather_networks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.declared_networks import parse_shim_network_name
-from overweave.remote.steps import CreateNetwork, InstallUnit, Plan
+from overweave.remote.steps import CreateNetwork, InstallUnit, Plan, RemoveNetwork, Stage, make_plan
+from overweave.remote.steps.endpoints import ReattachContainer
 
 from .parents import ParentFacts, gather_parents
-from .plan import Reconciliation, reconcile_networks
+from .plan import LOCAL_BRIDGES_STAGE, Reconciliation, reconcile_networks
 from .preflight import check_declared_networks
 from .prove_macvlan import prove_macvlan_network
+from .selection import LISTED_ONLY, NetworkSelection, add_selected_networks
 
 
 @frozen
@@ -64,21 +68,17 @@ class ApplyNetworksOutcome:
         return all(matrix.green for matrix in self.proofs.values())
 
 
-def gather_network_state(session: Session) -> ObservedNetworks:
+def gather_network_state(
+    session: Session, selection: NetworkSelection = LISTED_ONLY, facts: FleetFacts | None = None
+) -> ObservedNetworks:
     """Gather the hosts' facts, their networks and containers, and the parent interfaces of macvlan and ipvlan
-    networks.
-
-    Raises `UsageError` if the inventory has no ``networks:``.
-    """
-    if session.fleet.networks is None:
-        raise UsageError(
-            "the inventory lists no networks",
-            hint="see `fab inventory-example`; `networks: {}` removes those that were made",
-        )
-    facts = gather_facts(session)
-    fleet = session.fleet
+    networks. Pass ``facts`` if they were just gathered."""
+    facts, fleet = facts or gather_facts(session), session.fleet
     hosts_with_parents = {
-        host for n in fleet.networks or () if n.driver in PARENT_INTERFACE_DRIVERS for host in n.hosts
+        host
+        for n in fleet.networks or ()
+        if selection.listed and n.driver in PARENT_INTERFACE_DRIVERS
+        for host in n.hosts
     }
 
     def gather_from_host(name: str) -> tuple[HostNetworks, ParentFacts]:
@@ -94,20 +94,33 @@ def gather_network_state(session: Session) -> ObservedNetworks:
 
 
 def plan_and_check_networks(
-    session: Session, observed: ObservedNetworks, *, replaces: bool
+    session: Session, observed: ObservedNetworks, *, replaces: bool, selection: NetworkSelection = LISTED_ONLY
 ) -> tuple[Reconciliation, list[Finding]]:
     """Return the plan that gives the hosts the inventory's networks, with all reasons to refuse it, and the
     preflight findings.
 
     ``replaces`` allows recreating networks whose settings differ.
     """
-    reconciliation = reconcile_networks(observed.facts, observed.hosts, replace_networks=replaces)
-    host_findings = list(check_declared_networks(observed.facts, observed.parents))
-    node_refusals = _refuse_unschedulable_nodes(observed.facts, reconciliation.plan)
+    facts, notes = add_selected_networks(observed.facts, selection)
+    reconciliation = reconcile_networks(facts, observed.hosts, replace_networks=replaces, selection=selection)
+    host_findings = list(check_declared_networks(facts, observed.parents))
+    node_refusals = [] if selection.ahead else _refuse_unschedulable_nodes(facts, reconciliation.plan)
     refused = (*reconciliation.refused, *findings_to_refusals(host_findings), *node_refusals)
     # An encrypted network needs ESP.
-    plan = Plan(plan_firewall_opening(observed.facts).stages + reconciliation.plan.stages)
-    return replace(reconciliation, plan=plan, refused=refused), host_findings
+    opening = Plan() if selection.ahead else plan_firewall_opening(facts)
+    plan = Plan(opening.stages + _add_container_moves(session, facts, reconciliation).stages)
+    return replace(reconciliation, plan=plan, refused=refused, notes=tuple(notes)), host_findings
+
+
+def _add_container_moves(session: Session, facts: FleetFacts, reconciliation: Reconciliation) -> Plan:
+    """Return the plan with the steps that move containers from replaced bridges to the fleet's networks."""
+    detached = [step for network in reconciliation.moved for step in plan_detaching(session, facts, network)]
+    stages = (
+        replace(stage, steps=(*detached, *stage.steps)) if stage.title == LOCAL_BRIDGES_STAGE else stage
+        for stage in reconciliation.plan.stages
+    )
+    reattached = tuple(ReattachContainer(step.host, step.why, step) for step in reversed(detached))
+    return make_plan(*stages, Stage("moved containers", reattached, guarded=True))
 
 
 def _refuse_unschedulable_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
@@ -127,27 +140,37 @@ def _refuse_unschedulable_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:
 
 
 def apply_networks(
-    session: Session, *, replaces: bool, before: Callable[[Reconciliation], None]
+    session: Session,
+    *,
+    replaces: bool,
+    before: Callable[[Reconciliation], None],
+    selection: NetworkSelection = LISTED_ONLY,
+    prove_all: bool = False,
 ) -> ApplyNetworksOutcome:
-    """Give the hosts the networks of the inventory, and test the connectivity of new ones that span hosts.
+    """Give the hosts the selected networks, and test the connectivity of new ones that span hosts, and of
+    those of the selected projects. ``prove_all`` tests the others, too.
 
     ``replaces`` allows recreating networks whose settings differ. ``before`` is called with the plan; if it
     raises, nothing changes. Raises `Refused`, or `FleetError` with several of them, for everything that
     forbids the change.
     """
     reconciliation, host_findings = plan_and_check_networks(
-        session, gather_network_state(session), replaces=replaces
+        session, gather_network_state(session, selection), replaces=replaces, selection=selection
     )
     raise_refusals(reconciliation.refused)
     for finding in host_findings:
         if finding.severity is Severity.WARNING:
             session.progress(finding.where, finding.line)
+    for note in reconciliation.notes:
+        session.progress("", f"warning: {note}")
     before(reconciliation)
     done = Done()
 
     def plan_again() -> Plan:
         """Read the hosts' networks again, and return the plan for what still differs from the inventory."""
-        replanned, _ = plan_and_check_networks(session, gather_network_state(session), replaces=False)
+        replanned, _ = plan_and_check_networks(
+            session, gather_network_state(session, selection), replaces=False, selection=selection
+        )
         raise_refusals(replanned.refused)
         return replanned.plan
 
@@ -158,7 +181,14 @@ def apply_networks(
         plan_again,
         failure_message=failure_message,
     )
-    return ApplyNetworksOutcome(reconciliation, done, _prove_changed_networks(session, reconciliation.plan))
+    changed = _list_changed_networks(reconciliation.plan)
+    # No proof of a project's network is recorded, and the last one may have failed.
+    networks = [
+        network
+        for network in add_selected_networks(session.found, selection)[0].fleet.networks or ()
+        if prove_all or network.name in changed or (network.project and not network.kept)
+    ]
+    return ApplyNetworksOutcome(reconciliation, done, _prove_networks(session, networks))
 
 
 def validate_macvlan_network(session: Session, network: WantedNetwork, choice: Choice) -> Matrix:
@@ -187,15 +217,21 @@ def find_declared_non_overlay(fleet: Fleet) -> WantedNetwork | None:
     return next((network for network in listed if not network.is_fleet_wide), None)
 
 
-def _prove_changed_networks(session: Session, plan: Plan) -> dict[str, Matrix]:
-    """Test the connectivity of each multi-host network that the plan created or gave a host-side interface,
-    and return the results by network name."""
-    changed = {step.name for step in plan.steps if isinstance(step, CreateNetwork)}
-    changed |= {parse_shim_network_name(step.unit) for step in plan.steps if isinstance(step, InstallUnit)}
-    proofs = {}
-    for network in session.fleet.networks or ():
+def _list_changed_networks(plan: Plan) -> set[str]:
+    """Return the networks that a plan creates, moves containers to, or gives a host-side interface."""
+    changed = {step.name for step in plan.steps if isinstance(step, CreateNetwork | RemoveNetwork)}
+    return changed | {
+        parse_shim_network_name(step.unit) for step in plan.steps if isinstance(step, InstallUnit)
+    }
+
+
+def _prove_networks(session: Session, networks: Iterable[WantedNetwork]) -> dict[str, Matrix]:
+    """Test the connectivity of those networks that connect hosts, and return the results by network name."""
+    proofs, latest = {}, session.found
+    anchored = find_fleet_networks(latest)
+    for network in networks:
         hosts = [name for name in network.hosts if name in session.fleet.names]
-        if network.name not in changed or not network.connects_hosts:
+        if not network.connects_hosts:
             continue
         if len(hosts) < 2:
             notice = f"network {network.name} is only on one host here"
@@ -204,9 +240,12 @@ def _prove_changed_networks(session: Session, plan: Plan) -> dict[str, Matrix]:
         session.progress("", f"proof of network {network.name}")
         if network.is_fleet_wide:
             with_network = session.with_fleet(session.fleet.with_network(network.name))
-            facts = gather_facts(with_network)
-            with overlay_validate.prepare_hosts_for_proof(with_network, facts, new=True):
-                proofs[network.name] = prove(with_network, facts, recording=False)
+            has_anchors = network.name in anchored
+            facts = latest.with_fleet(with_network.fleet) if has_anchors else gather_facts(with_network)
+            # Engines need a moment to learn of new anchors, so that proof is repeated until it settles.
+            run_proof = changes.proven if has_anchors else prove
+            with overlay_validate.prepare_hosts_for_proof(with_network, facts, new=not has_anchors):
+                proofs[network.name] = run_proof(with_network, facts, recording=False)
         else:
             proofs[network.name] = validate_macvlan_network(session, network, OVERLAY_ONLY)
     return proofs

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
@@ -14,6 +15,7 @@ from overweave.core.declared_networks import (
     WantedNetwork,
 )
 from overweave.core.frozen import frozen
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION, Fleet
 from overweave.core.printable import quote_if_invisible
 from overweave.inventory.yaml_text import apply_yaml_coercion
@@ -60,7 +62,10 @@ def build_create_body(network: WantedNetwork, host: str, facts: FleetFacts) -> d
         "Internal": network.internal,
         "IPAM": {
             "Driver": "default",
-            "Config": [_build_ipam_config(subnet, host) for subnet in network.subnets],
+            "Config": [
+                _build_ipam_config(_avoid_fixed_addresses(network, subnet, host, facts), host)
+                for subnet in network.subnets
+            ],
         },
         "Options": _build_driver_options(network, host, facts),
         "Labels": {**network.labels, DECLARED_NETWORK_LABEL: network.name},
@@ -68,6 +73,23 @@ def build_create_body(network: WantedNetwork, host: str, facts: FleetFacts) -> d
     # With a cluster store, an engine refuses this key as a swarm's. Containers can join its overlays anyway.
     supports_attachable = network.is_fleet_wide and backend_of(facts.fleet).attachable
     return spec | {"Attachable": network.attachable} if supports_attachable else spec
+
+
+def _avoid_fixed_addresses(network: WantedNetwork, subnet: Subnet, host: str, facts: FleetFacts) -> Subnet:
+    """Narrow the range from which engines assign addresses, until it has no static address.
+
+    Otherwise anchors and load balancers would take these first. An existing range stays, if it can.
+    """
+    pool = subnet.ranges.get(host, subnet.subnet)
+    existing = facts.hosts[host].network(network.name) if network.project else None
+    present = parse_ipv4_subnets(p.range for p in existing.pools) if existing and existing.spans_hosts else ()
+    candidates = deque((*(part for part in present if part.subnet_of(pool)), pool))
+    while candidates:
+        part = candidates.popleft()
+        if not any(address in part for address in network.fixed):
+            return replace(subnet, ranges={host: part})
+        candidates += reversed([*part.subnets()]) if part.num_addresses > 1 else ()
+    return subnet
 
 
 def _build_ipam_config(subnet: Subnet, host: str) -> dict[str, Any]:
@@ -110,7 +132,8 @@ def strip_engine_defaults(
     """
     added = set(defaults) - wanted["Options"].keys()
     options = {key: value for key, value in network.options.items() if key not in added}
-    subnets = tuple(subnet for subnet in network.subnets if IPV6_OPTION not in added or ":" not in subnet)
+    keeps_ipv6 = IPV6_OPTION not in added or wanted.get("EnableIPv6")
+    subnets = tuple(subnet for subnet in network.subnets if keeps_ipv6 or ":" not in subnet)
     return replace(network, options=options, subnets=subnets)
 
 
@@ -168,7 +191,7 @@ def _iter_compared_attributes(
         if (pool := pools.get(subnet)) is None:
             continue
         yield f"range of {subnet}", pool.range or "all", config.get("IPRange", "all")
-        yield f"gateway of {subnet}", pool.gateway or "none", config["Gateway"]
+        yield f"gateway of {subnet}", pool.gateway.partition("/")[0] or "none", config["Gateway"]
         wanted_reserved = config.get("AuxiliaryAddresses", {})
         ignored = () if shim else (SHIM_ADDRESS_NAME,)
         yield (

@@ -21,9 +21,11 @@ from overweave.agent.tools.flows import (
     FlowCount,
     merge_duplicate_flows,
 )
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.overlay.check.agents import LIFE_SECONDS, AgentClient
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of, load_data_paths
 from overweave.overlay.session import Session
@@ -122,10 +124,12 @@ def gather_flows(
     policy = next(
         filter(None, (path.find_policy(hosts.values(), network) for path in load_data_paths())), None
     )
+    further = find_fleet_networks(facts)
+    # The main network stands for all, since one policy covers them.
+    is_main = not any(DECLARED_NETWORK_LABEL in fact.labels for fact in networks_by_host.values())
+    watched = [*networks_by_host.values(), *(further.values() if is_main else ())]
     ranges = (
-        policy.config.ranges
-        if policy
-        else sorted({item for fact in networks_by_host.values() for item in fact.subnets})
+        policy.config.all_ranges if policy else sorted({item for fact in watched for item in fact.subnets})
     )
     allows = (allow for rule in (*rules, *(policy.rules if policy else ())) for allow in rule.allow)
     distinct_ranges = {item for allow in allows if allow.kind == RANGES for item in allow.values}
@@ -138,7 +142,7 @@ def gather_flows(
         """Read one host's tracked connections and keep its report, or the reason why the report is missing or
         incomplete."""
         arguments = (
-            network,
+            list(dict.fromkeys(fact.name for fact in watched)),
             ranges,
             list(_classify_host_addresses(hosts[name])),
             list(distinct_ranges),

@@ -89,7 +89,12 @@ def find_bridge(side: PathHost, network: TracedNetwork, endpoint: ContainerEndpo
         gateways = (
             b.name
             for b in side.links
-            if b.kind == "bridge" and endpoint.gateway in strip_prefix_lengths(b.addresses)
+            if b.kind == "bridge"
+            and (
+                endpoint.gateway in strip_prefix_lengths(b.addresses)
+                # A container has no gateway on an internal network.
+                or (not endpoint.gateway and any(_is_in_subnet(endpoint.address, a) for a in b.addresses))
+            )
         )
         return HostBridge(side, get_host_namespace(side), side.own, next(gateways, f"br-{network.id[:12]}"))
     namespace = side.overlay

@@ -9,6 +9,7 @@ from overweave.agent.check.measurements import DISCARD_PORT
 from overweave.agent.model.records import (
     EGRESS,
     FORBIDDEN,
+    ISOLATED,
     MESH_PORT,
     NAMES,
     PEERS,
@@ -97,7 +98,7 @@ def iter_blame_subjects(result: Result) -> Iterator[FailureSubject]:
     Nothing is yielded for probes of forbidden traffic or of Swarm services. These fail because of entries
     in a host's kernel tables, while most other probes of that host may still pass.
     """
-    if result.check in (FORBIDDEN, *SERVICE_CHECKS):
+    if result.check in (FORBIDDEN, ISOLATED, *SERVICE_CHECKS):
         return
     ends = {FROM: (result.source_host, result.source), TO: (result.target_host, result.target)}
     for direction in (FROM,) if result.kind == EGRESS else (FROM, TO) if result.source else (TO,):
@@ -193,7 +194,7 @@ def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failur
             get_check_layer(finding.check),
             bool(get_caused_outages(finding) & (Outage.CONTROL | Outage.DATA)),
         )
-        if failure.check == FORBIDDEN:
+        if failure.check in (FORBIDDEN, ISOLATED):
             return concerns_hosts and finding.check in POLICY_HOLE_CHECKS
         if finding.check == IPVS_CHECK:
             return concerns_hosts and failure.check in (VIRTUAL_ADDRESS, MESH_PORT)

@@ -10,6 +10,7 @@ from functools import partial
 from overweave.agent.model.records import (
     FAILED,
     FORBIDDEN,
+    ISOLATED,
     LOCAL_PORT,
     MESH_PORT,
     NOT_STARTED,
@@ -150,7 +151,9 @@ def _explain_failures(
     """Return the failures with their last hops and their differences from working containers."""
     session.progress("", "following the probes that failed, and comparing their ends with others")
     endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
-    hops = trace_last_hops(agents, [f.results[0] for f in failure_groups if f.check != FORBIDDEN], endpoints)
+    hops = trace_last_hops(
+        agents, [f.results[0] for f in failure_groups if f.check not in (FORBIDDEN, ISOLATED)], endpoints
+    )
     return [
         replace(failure, last_hop=hops.get(failure.results[0], ""), differences=state_differences)
         for failure, state_differences in zip(

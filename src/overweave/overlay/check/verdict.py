@@ -12,6 +12,7 @@ from overweave.agent.model.records import (
     ACCEPTED,
     FAILED,
     FORBIDDEN,
+    ISOLATED,
     KINDS,
     NO_TARGET,
     NOT_STARTED,
@@ -40,6 +41,7 @@ DRAINED_CHECK = "swarm.availability"
 FIXES = {
     NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory",
     FORBIDDEN: f"`systemctl restart {AGENT}` there writes the policy's tables again",
+    ISOLATED: "`fab repair` restores Overweave's packet filters; look for ACCEPT rules in DOCKER-USER, too",
 }
 
 

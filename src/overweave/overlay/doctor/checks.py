@@ -9,7 +9,17 @@ from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank_finding
 from overweave.remote.facts.live import Live
 
-from . import containers, endpoints, engines, forwarding, from_preflight, leftovers, monitors, tunnel
+from . import (
+    containers,
+    endpoints,
+    engines,
+    forwarding,
+    from_preflight,
+    leftovers,
+    monitors,
+    projects,
+    tunnel,
+)
 from .fault import Fault
 from .places import Places, locate_containers
 
@@ -27,6 +37,8 @@ CHECKS: tuple[Check, ...] = (
     containers.check_missing_networks,
     containers.check_detached_containers,
     containers.check_network_modes,
+    projects.check_fleet_networks,
+    projects.check_split_volumes,
     leftovers.check_leftover_devices,
     leftovers.check_leftover_namespaces,
     engines.check_boot_units,

@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
+from overweave.agent.model.segments import FLOOD_MAC
 from overweave.core.findings import error, note
 from overweave.core.ip import is_ipv6
 from overweave.overlay.interface.lookup import backend_of
@@ -33,7 +34,6 @@ from .fault import Fault
 from .places import ContainerPlace, Places
 
 DEVICE_DOWN_IMPACT = "its containers reach no other host"
-FLOOD_MAC = "00:00:00:00:00:00"
 MISSING_FDB_IMPACT = "packets for it go nowhere (moby#35807)"
 WRONG_VTEP_IMPACT = "packets for it go to another host, and those that come from it are dropped (moby#52661)"
 NO_NEIGHBOUR_IMPACT = (

@@ -83,7 +83,7 @@ class OverlayDriverDataPath(DataPath):
         """Return the MTU that the network needs between hosts over IPv4: its MTU option, or 1500."""
         return int(network.options.get(MTU_OPTION, 1500))
 
-    def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+    def find_transport(self, hosts: Iterable[HostFacts], network: str) -> Transport:
         """Return the default description of the transport between hosts; for this driver it does not depend
         on ``hosts``."""
         return Transport()

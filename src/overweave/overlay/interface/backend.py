@@ -7,18 +7,21 @@ some work.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import field
 from ipaddress import IPv4Network
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from overweave.core.command import Secret
+from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
+from overweave.core.frozen import frozen
 from overweave.core.model import Batch, Fleet
 from overweave.core.store_protocols import KeyValue
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import Plan
+from overweave.remote.steps import Plan, Step
 
 if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks
@@ -28,6 +31,19 @@ if TYPE_CHECKING:
     from .data_path import DataPath
     from .removal import RemovalInterface
     from .status import Status
+
+
+@frozen
+class PerHostNetworks:
+    """How a backend builds further networks out of one Docker network on each host.
+
+    - ``specs``: the body of ``POST /networks/create``, by the names of the network and the host.
+    - ``steps``: what has to happen after old networks are removed, and before new ones are created.
+    """
+
+    specs: Mapping[tuple[str, str], Mapping[str, Any]] = field(default_factory=dict)
+    steps: tuple[Step, ...] = ()
+    refused: tuple[Refused, ...] = ()
 
 
 class Backend(ABC):
@@ -178,6 +194,16 @@ class Backend(ABC):
         """Return a deployment's plan with the details that need further queries to the hosts, such as which
         connections it would cut."""
         return plan
+
+    def plan_per_host_networks(
+        self, facts: FleetFacts, networks: Sequence[WantedNetwork], *, ahead: bool
+    ) -> PerHostNetworks | None:
+        """Plan for the fleet to have exactly these further networks across its hosts. Return None if they are
+        overlays, which one engine creates for all.
+
+        With ``ahead``, assume that a deployment has run, and plan no steps.
+        """
+        return None
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
         """Plan to replace the CA and all certificates. Return None if the session's next deployment does

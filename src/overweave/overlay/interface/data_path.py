@@ -90,7 +90,7 @@ class DataPath(ABC):
         """Return the MTU that the network needs between hosts over IPv4."""
 
     @abstractmethod
-    def find_transport(self, hosts: Iterable[HostFacts]) -> Transport:
+    def find_transport(self, hosts: Iterable[HostFacts], network: str) -> Transport:
         """Return how the network's packets travel between these hosts."""
 
     # Whatever else is on the hosts: ask each of `load_data_paths()`.

@@ -148,7 +148,9 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
         name for name in fleet.names if name not in drained_hosts and (choice.fresh or name not in anchors)
     ]
     raise_refusals(backend.refuse_containers(facts, hosts_needing_probe))
-    transport = find_data_path(network_fact).find_transport(facts.hosts[name] for name in fleet.names)
+    transport = find_data_path(network_fact).find_transport(
+        (facts.hosts[name] for name in fleet.names), network_fact.name
+    )
     return ProofTarget(
         network=fleet.network.name,
         network_id=network_fact.id,
@@ -208,7 +210,7 @@ def _gather_isolation_targets(session: Session, facts: FleetFacts, network: Netw
         """Return the addresses of a few containers on a host's other overlays, which the tested network must
         not reach."""
         networks = facts.hosts[host].networks
-        other_networks = [n.name for n in networks if n.driver == "overlay" and n.id != network.id][
+        other_networks = [n.name for n in networks if n.spans_hosts and n.name != network.name][
             :MAX_ISOLATION_TARGETS
         ]
         by_container = {}
@@ -226,7 +228,8 @@ def _gather_isolation_targets(session: Session, facts: FleetFacts, network: Netw
         by_name |= {
             name: address for name, address in host_targets.items() if address not in by_name.values()
         }
-    if network.internal:
+    # The containers of an internal bridge do reach their own host.
+    if network.internal and network.driver == "overlay":
         advertise, _ = choose_advertise_addresses(facts)
         by_name |= {f"the host {name}": a.address for name, a in advertise.items()}
     return by_name

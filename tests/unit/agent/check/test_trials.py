@@ -32,7 +32,15 @@ def make_endpoint(expected, name, host=1, number=2, ports=(), **labels):
     terms = expected.filter_selector_terms(build_container_terms(name, labels))
     address = f"10.211.{host}.{number}"
     return Endpoint(
-        name, f"host{host}", name, name, address=address, ports=ports, policy=expected.digest, terms=terms
+        name,
+        f"host{host}",
+        name,
+        name,
+        network=CONFIG.network,
+        address=address,
+        ports=ports,
+        policy=expected.digest,
+        terms=terms,
     )
 
 

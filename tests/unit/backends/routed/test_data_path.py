@@ -48,7 +48,7 @@ def test_container_and_underlay_mtu_are_derived_differently_for_routed_and_overl
 
 
 def test_encapsulation_settings_come_from_first_host_that_has_a_routed_config():
-    assert DATA_PATH.find_transport([SITE.hosts["host2"], HOST]) == Transport(
+    assert DATA_PATH.find_transport([SITE.hosts["host2"], HOST], "overweave") == Transport(
         has_vxlan=False, host_device=DEVICE, ranges=(CONFIG.subnet,), signs=frozenset({"routed"})
     )
 

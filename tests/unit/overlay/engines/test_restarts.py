@@ -8,7 +8,7 @@ from tests.contract.fakes import FakeEngine
 from tests.golden.site import Site, inventory_of
 
 from overweave.overlay.engines.restarts import format_restart_prompt, make_restart_step
-from overweave.remote.facts.docker.engine import Container, Dockerd, gather_engine
+from overweave.remote.facts.docker.engine import Container, fetch_engine_facts
 from overweave.remote.steps import Stage, make_plan
 
 RUNNING = {"image": "x", "running": True, "labels": {}}
@@ -47,7 +47,7 @@ def test_docker_inspection_flags_running_containers_started_with_rm_option():
     engine.container = lambda name: (
         inspect(name) | {"HostConfig": engine._containers[name]["spec"]["HostConfig"]}
     )
-    found = gather_engine(engine, Dockerd("", frozenset()))
+    found = fetch_engine_facts(engine)
     assert {c.name: c.removes_itself for c in found.containers} == {
         "job": True,
         "web": False,

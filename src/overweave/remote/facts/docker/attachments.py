@@ -48,6 +48,7 @@ class Attachment:
     project: str = ""
     service: str = ""
     swarm_service: str = ""
+    address6: str = ""
 
     @property
     def has_dns(self) -> bool:
@@ -91,6 +92,7 @@ def parse_attachments(containers: Iterable[Json]) -> tuple[Attachment, ...]:
                     project=to_safe_line(labels.get(PROJECT) or "", 100),
                     service=to_safe_line(labels.get(SERVICE) or "", 100),
                     swarm_service=to_safe_line(labels.get(SWARM_SERVICE) or "", 100),
+                    address6=get_text_at(endpoint, "GlobalIPv6Address"),
                 )
             )
     return tuple(attachments)

@@ -37,6 +37,7 @@ from .other_engine import parse_other_engine
 
 MANAGED_LABELS = frozenset({PROBE_LABEL, SPEC_LABEL, SWARM_TASK_LABEL})
 """The labels of containers that no user started."""
+DATA_FOLDERS = ("/var/lib/", "/data", "/bitnami")
 SUPPORTED_STORES_QUERY = query_script(
     # grep is several times faster if it takes the file for text.
     'has() { LC_ALL=C grep -aqF "libkv/store/$1" "$(command -v dockerd)"; }\n'
@@ -52,6 +53,7 @@ class Container:
     - ``removes_itself``: true if a user started it and the engine deletes it when it stops, even if a restart
       of the engine is what stops it.
     - ``mode``: the network with which it was created, as in ``--network``.
+    - ``has_data``: whether it writes to a volume, or to a folder of the host where servers keep their data.
     """
 
     name: str
@@ -63,6 +65,7 @@ class Container:
     removes_itself: bool = False
     mode: str = ""
     id: str = field(default="", compare=False)
+    has_data: bool = False
 
 
 @frozen
@@ -252,11 +255,6 @@ def dockerd_question(installed: CommandResult, built_with: CommandResult) -> Doc
     return Dockerd(version, frozenset(built_with.stdout.split()))
 
 
-def gather_engine(engine: EngineReader, dockerd: Dockerd | Absent) -> Engine | Absent:
-    """Ask the engine for its state. `Absent` if Docker is not installed."""
-    return dockerd if isinstance(dockerd, Absent) else add_dockerd_facts(fetch_engine_facts(engine), dockerd)
-
-
 def add_dockerd_facts(engine: Engine, dockerd: Dockerd) -> Engine:
     """Return the engine's facts, completed with the version and the supported stores of its binary."""
     return replace(
@@ -324,6 +322,11 @@ def _parse_container(raw: Json, engine: EngineReader, images: dict[str, str]) ->
         paused=raw.get("State") == "paused",
         mode=get_text_at(raw, "HostConfig", "NetworkMode"),
         id=get_text_at(raw, "Id"),
+        has_data=any(
+            mount.get("Type") == "volume" or get_text_at(mount, "Destination").startswith(DATA_FOLDERS)
+            for mount in require_list(raw.get("Mounts"))
+            if mount.get("RW")
+        ),
     )
     if not (container.running or container.paused) or MANAGED_LABELS & container.labels.keys():
         return container

@@ -10,6 +10,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 from typing import Any
 
 from overweave.agent.model.routed_config import BRIDGE, ROUTE_PROTOCOL
+from overweave.agent.model.segments import SEGMENT_INTERFACE
 from overweave.core.command import CommandResult, query
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.frozen import frozen
@@ -48,9 +49,9 @@ class Interface:
 
     @property
     def is_dockers(self) -> bool:
-        """Whether the interface has a name that Docker gives to its bridges and veth devices, or is the
-        routed network's bridge."""
-        names = r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|veth.*"
+        """Whether the interface has a name that Docker gives to its bridges and veth devices, or belongs
+        to a bridge of a routed fleet."""
+        names = rf"docker\d+|docker_gwbridge|br-[0-9a-f]{{12}}|veth.*|{SEGMENT_INTERFACE.pattern}"
         return self.name == BRIDGE or re.fullmatch(names, self.name) is not None
 
 

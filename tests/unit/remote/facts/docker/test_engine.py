@@ -19,9 +19,9 @@ from overweave.remote.facts.docker.engine import (
     DaemonJson,
     IpamPool,
     NetworkFact,
+    add_dockerd_facts,
     dockerd_question,
     fetch_engine_facts,
-    gather_engine,
     parse_daemon_json,
 )
 
@@ -41,6 +41,10 @@ class CannedEngine:
             return self._said[call] if not arguments else {}
 
         return answer
+
+
+def gather_engine(engine, dockerd):
+    return add_dockerd_facts(fetch_engine_facts(engine), dockerd)
 
 
 def make_dockerd_facts(version="Docker version 20.10.5+dfsg1, build 55c4c88\n", stores="consul etcd\n"):
@@ -72,7 +76,13 @@ def test_recorded_docker_api_responses_parse_into_containers_images_volumes_and_
     assert (found.speaks_consul, found.swarm) == (True, False)
     assert found.containers == (
         Container(
-            "consul", "consul:1.8.7", True, {"io.overweave.spec": "016846b4d2648130"}, ("host",), mode="host"
+            "consul",
+            "consul:1.8.7",
+            True,
+            {"io.overweave.spec": "016846b4d2648130"},
+            ("host",),
+            mode="host",
+            has_data=True,
         ),
     )
     assert found.container("consul") == found.containers[0]
@@ -97,9 +107,7 @@ def test_stopped_docker_is_reported_with_connection_error_and_installed_version(
 
 
 def test_engine_is_absent_without_dockerd():
-    assert gather_engine(CannedEngine(None), make_dockerd_facts(version=(127, ""))) == Absent(
-        "Docker is not installed: there is no dockerd"
-    )
+    assert make_dockerd_facts(version=(127, "")) == Absent("Docker is not installed: there is no dockerd")
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
     `Refused` if a container could not be reattached."""
     replaced = {step.host for step in plan.steps if isinstance(step, RemoveNetwork)}
     created = {s.host: s for s in plan.steps if isinstance(s, CreateNetwork) and s.host in replaced}
-    detached = session.each(created, lambda host: _plan_detaching(session, facts, created[host])).all()
+    detached = session.each(created, lambda host: plan_detaching(session, facts, created[host])).all()
 
     def expand_step(step: Step) -> list[Step]:
         """Return ``step`` in a list, adding steps that detach the host's containers before a
@@ -49,7 +49,7 @@ def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
     )
 
 
-def _plan_detaching(session: Session, facts: FleetFacts, creation: CreateNetwork) -> list[DetachContainer]:
+def plan_detaching(session: Session, facts: FleetFacts, creation: CreateNetwork) -> list[DetachContainer]:
     """Return the steps that detach a host's user containers from the network that ``creation`` replaces.
     Raises `Refused` if one could not be reattached.
 
@@ -66,7 +66,7 @@ def _plan_detaching(session: Session, facts: FleetFacts, creation: CreateNetwork
         for address in filter(None, (get_nested(settings, "IPAMConfig", f"IPv{n}Address") for n in (4, 6))):
             if not any(ip_address(address) in subnet for subnet in subnets):
                 raise Refused(
-                    f"{user.name} has the fixed address {address}, and the host's new slice is {subnets[0]}",
+                    f"{user.name} has the fixed address {address}, which the new network lacks on this host",
                     host=creation.host,
                     hint="remove that container first, and create it with another address afterwards",
                 )

@@ -1,0 +1,51 @@
+"""Proves that the fleet's networks are isolated from each other.
+
+Only a host that routes between its bridges could connect two networks, so each host probes between its own
+anchors. It watches for a probe's arrival, because an answer could also come from a firewall or from a machine
+outside.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from overweave.agent.model.records import ANCHOR_PREFIX, ISOLATED, Endpoint
+from overweave.agent.probe.sender import Probe
+
+from .measurements import DISCARD_PORT, MeasurementOutcome
+from .planned import PlannedMeasurement, add_result_target, start_result_from
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from .measurements import Measurement
+    from .survey import SurveyedContainer
+
+MAX_PAIRS = 3000
+"""Enough for all pairs of 55 networks. With more, each network is still a source and a target."""
+
+
+def plan_isolation_probes(containers: Iterable[SurveyedContainer]) -> Iterator[PlannedMeasurement]:
+    """Plan a probe from the anchor of each network to those of the other networks."""
+    single = (container.endpoints[0] for container in containers if len(container.endpoints) == 1)
+    anchors = list({e.network_id: e for e in single if e.container.startswith(ANCHOR_PREFIX)}.values())
+    pairs = (
+        (source, anchors[index - step])
+        for step in range(1, len(anchors))
+        for index, source in enumerate(anchors)
+    )
+    for source, target in islice(pairs, MAX_PAIRS):
+        subject = add_result_target(start_result_from(ISOLATED, source), target)
+        yield PlannedMeasurement(subject, _measure_isolation(source, target), False)
+
+
+def _measure_isolation(source: Endpoint, target: Endpoint) -> Measurement:
+    addresses = (target.address, target.address6) if source.address6 else (target.address,)
+    answers = yield [
+        Probe(source.namespace, address, DISCARD_PORT, watch=(target.namespace,))
+        for address in filter(None, addresses)
+    ]
+    if any(target.namespace in answer.arrived for answer in answers):
+        return MeasurementOutcome(ISOLATED, f"network {source.network} reaches network {target.network}")
+    return MeasurementOutcome(ISOLATED)

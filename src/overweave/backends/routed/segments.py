@@ -1,0 +1,232 @@
+"""Plans the further networks of a routed fleet: their addresses, and each host's Docker network. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from itertools import count, pairwise
+from typing import Any
+
+from overweave.agent.model.routed_config import TUNNEL, VXLAN, RoutedConfig
+from overweave.agent.model.segments import MAX_PREFIX6_LENGTH, MAX_SEGMENTS, Segment
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedNetwork
+from overweave.core.errors import Refused
+from overweave.core.findings import Finding, error, findings_to_refusals
+from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD
+from overweave.overlay.interface.backend import PerHostNetworks
+from overweave.overlay.underlay.free_subnets import find_free_overlay_subnet
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.steps import abbreviate_names
+
+from . import slices
+from .deploy import RoutedPlanner, plan_agent_update
+from .network import BRIDGE_OPTION_PREFIX, ICC_OPTION
+
+BLOCK_LENGTH, MIN_CHOSEN_BLOCKS = 25, 32
+"""A subnet that we choose has blocks of this prefix length, and at least so many."""
+SHORTEST_BLOCK_LENGTH, LONGEST_BLOCK_LENGTH, MIN_BLOCKS = 24, 30, 8
+"""The limits for the blocks of a subnet that the user has chosen."""
+
+
+def plan_segments(facts: FleetFacts, networks: Sequence[WantedNetwork], *, ahead: bool) -> PerHostNetworks:
+    """Plan to give the agents exactly these networks as segments. See `Backend.plan_per_host_networks`."""
+    configs = slices.collect_configs(facts.fleet, facts.hosts)
+    if ahead:
+        planner = RoutedPlanner(facts)
+        configs = {name: planner.build_host_config(name) for name in facts.fleet.names}
+    if not networks and not any(config.segments for config in configs.values()):
+        return PerHostNetworks()
+    try:
+        _require_same_members(facts, configs)
+        latest = max(configs.values(), key=lambda config: config.serial)
+        segments = _assign_segments(facts, latest, networks)
+        if segments != latest.segments and (absent := slices.list_unnamed_members(facts)):
+            names = abbreviate_names(member.name for member in absent)
+            raise Refused(f"the networks change, and {names} would not learn of that", hint="name all hosts")
+    except Refused as e:
+        return PerHostNetworks(refused=(e,))
+    if findings := list(check_segments(latest._replace(segments=segments))):
+        return PerHostNetworks(refused=tuple(findings_to_refusals(findings)))
+    serial = latest.serial + (segments != latest.segments)
+    steps = (
+        step
+        for name, config in configs.items()
+        if config.segments != segments and not ahead
+        for step in plan_agent_update(
+            name, facts.hosts[name].routed, config._replace(segments=segments, serial=serial)
+        )
+    )
+    by_name = {segment.network: segment for segment in segments}
+    specs = {
+        (network.name, name): _build_network_spec(network, by_name[network.name], config.number)
+        for network in networks
+        for name, config in configs.items()
+    }
+    return PerHostNetworks(specs, tuple(steps))
+
+
+def _require_same_members(facts: FleetFacts, configs: Mapping[str, RoutedConfig]) -> None:
+    if len(configs) < len(facts.fleet.names) or len({config.members for config in configs.values()}) > 1:
+        message = f"the routed network {facts.fleet.network.name} is not deployed alike on all of these hosts"
+        raise Refused(message, hint="run `fab deploy-overlay` first")
+
+
+def check_segments(config: RoutedConfig) -> Iterator[Finding]:
+    """Report why a fleet with these settings can't have its segments."""
+    if not config.segments:
+        return
+    names = abbreviate_names(segment.network for segment in config.segments)
+    if config.bgp or config.mode not in (VXLAN, TUNNEL):
+        setting = "BGP" if config.bgp else f"the mode {config.mode}"
+        yield error(
+            "networks.mode",
+            f"with {setting}, a fleet can't have further networks: {names}",
+            matters="their subnets are on all hosts at once, so no route leads to a container",
+            fix=f"do without {setting}, or put the containers on the network {config.network}",
+        )
+        return
+    for segment in config.segments:
+        if beyond := [member.name for member in config.members if not 0 < member.number <= segment.capacity]:
+            yield error(
+                "networks.blocks",
+                f"network {segment.network}: {segment.pool} has no free block for {abbreviate_names(beyond)}",
+                fix="give the network a larger subnet; `fab apply-networks --replace` recreates it",
+            )
+    subnets = [(ip_network(text), segment.network) for segment in config.segments for text in segment.ranges]
+    subnets += ((ip_network(text), config.network) for text in config.ranges)
+    subnets.sort(key=lambda entry: (entry[0].version, int(entry[0].network_address)))
+    for (subnet, name), (other_subnet, other) in pairwise(subnets):
+        if subnet.overlaps(other_subnet):
+            message = f"network {other}: its subnet {other_subnet} overlaps {subnet} of network {name}"
+            yield error("networks.routes", message, fix="choose another subnet")
+
+
+def _assign_segments(
+    facts: FleetFacts, config: RoutedConfig, networks: Sequence[WantedNetwork]
+) -> tuple[Segment, ...]:
+    """Return a segment for each network. Raises `Refused`.
+
+    A segment whose settings change gets a new number, and so a new bridge: Docker leaves its addresses on a
+    bridge that it did not create.
+    """
+    used_numbers = config.networks.keys()
+    free_numbers = (number for number in count(1) if number not in used_numbers)
+    taken, segments = [IPv4Network(text) for text in config.all_ranges if ":" not in text], []
+    for network in networks:
+        former = config.find_segment(network.name)
+        segment = (
+            former if former and network.kept else _design_segment(facts, config, network, former, taken)
+        )
+        if not (former and _has_same_bridges(former, segment, config)):
+            segment = segment._replace(number=next(free_numbers))
+        if segment.number > MAX_SEGMENTS:
+            raise Refused(f"a routed fleet has at most {MAX_SEGMENTS} further networks", hint="remove some")
+        taken.append(IPv4Network(segment.subnet))
+        segments.append(segment)
+    return tuple(sorted(segments))
+
+
+def _has_same_bridges(former: Segment, segment: Segment, config: RoutedConfig) -> bool:
+    """Return whether two segments differ at most in blocks that no host has yet."""
+    last = max(config.members).number
+    return former._replace(skipped=segment.skipped) == segment and former.list_blocks(
+        last
+    ) == segment.list_blocks(last)
+
+
+def _design_segment(
+    facts: FleetFacts,
+    config: RoutedConfig,
+    network: WantedNetwork,
+    former: Segment | None,
+    taken: list[IPv4Network],
+) -> Segment:
+    """Choose a network's subnets, blocks and MTU. What the network leaves open stays as ``former`` has it."""
+    _refuse_unsupported(facts, network)
+    # Room for twice as many hosts.
+    blocks = 2 * max(config.members).number
+    if network.subnets:
+        subnet = network.subnets[0].subnet
+        pool = next(iter(network.subnets[0].ranges.values()), subnet)
+        length = pool.prefixlen + (max(blocks, MIN_BLOCKS) - 1).bit_length()
+        length = max(min(max(length, SHORTEST_BLOCK_LENGTH), LONGEST_BLOCK_LENGTH), pool.prefixlen)
+    elif former:
+        subnet, pool, length = IPv4Network(former.subnet), IPv4Network(former.pool), former.length
+    elif free := find_free_overlay_subnet(
+        facts, BLOCK_LENGTH - (max(blocks, MIN_CHOSEN_BLOCKS) - 1).bit_length(), taken
+    ):
+        subnet, pool, length = free, free, BLOCK_LENGTH
+    else:
+        raise Refused(f"no subnet is free for network {network.name}", hint="give it one")
+    skipped = set()
+    if former and former.pool == str(pool):
+        length, skipped = former.length, set(former.skipped)
+    top = int(pool.broadcast_address)
+    skipped |= {top - int(address) >> 32 - length for address in network.static_addresses if address in pool}
+    # In the tunnel, the main network needs no VXLAN.
+    mtu = config.mtu - VXLAN_OVERHEAD if config.mode == TUNNEL else config.mtu
+    mtu = min(mtu, network.mtu - VXLAN_OVERHEAD if network.mtu else former.mtu if former else mtu)
+    subnet6 = str(network.subnet6 or _derive_ipv6_subnet(network.name)) if network.ipv6 else ""
+    number = former.number if former else 0
+    return Segment(
+        number,
+        network.name,
+        str(subnet),
+        subnet6,
+        str(pool),
+        length,
+        tuple(sorted(skipped)),
+        network.internal,
+        mtu,
+    )
+
+
+def _refuse_unsupported(facts: FleetFacts, network: WantedNetwork) -> None:
+    subject = f"network {network.name}"
+    if network.subnets[1:]:
+        raise Refused(
+            f"{subject} has several IPv4 subnets, and a routed fleet takes one", hint="keep one of them"
+        )
+    if network.subnet6 and network.subnet6.prefixlen > MAX_PREFIX6_LENGTH:
+        raise Refused(f"{subject}: {network.subnet6} is too small to divide among hosts", hint="take a /64")
+    if network.encrypted and not facts.fleet.tunnel:
+        raise Refused(f"{subject} is to be encrypted, and the fleet is not", hint="deploy with --encrypt")
+
+
+def _derive_ipv6_subnet(name: str) -> IPv6Network:
+    """Derive a unique local subnet (RFC 4193) from a network's name, so that every run finds the same."""
+    return IPv6Network((b"\xfd" + hashlib.sha256(name.encode()).digest()[:7] + bytes(8), 64))
+
+
+def _build_network_spec(network: WantedNetwork, segment: Segment, host_number: int) -> dict[str, Any]:
+    """Build the body of ``POST /networks/create`` for one host's bridge of a segment."""
+    pools = zip(
+        segment.ranges, segment.list_blocks(host_number), segment.list_gateways(host_number), strict=True
+    )
+    options = {
+        f"{BRIDGE_OPTION_PREFIX}name": segment.bridge,
+        MTU_OPTION: str(segment.mtu),
+        ICC_OPTION: "true",
+    }
+    labels = {
+        DECLARED_NETWORK_LABEL: network.name,
+        ROUTED_LABEL: segment.subnet,
+        OVERHEAD_LABEL: str(VXLAN_OVERHEAD),
+    }
+    return {
+        "Name": network.name,
+        "Driver": "bridge",
+        "CheckDuplicate": True,
+        "Internal": segment.internal,
+        "EnableIPv6": bool(segment.subnet6),
+        "IPAM": {
+            "Driver": "default",
+            "Config": [
+                {"Subnet": subnet, "IPRange": str(block), "Gateway": gateway}
+                for subnet, block, gateway in pools
+            ],
+        },
+        "Options": {**network.options, **options},
+        "Labels": {**network.labels, **labels},
+    }

@@ -1,0 +1,44 @@
+"""What a deployment says of Compose projects: their networks, and how to start their services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from rich.text import Text
+
+from overweave.cli.report.serialise import JsonObject, pick_attributes
+from overweave.core.compose import ComposeProject
+from overweave.overlay.proof.matrix import Matrix
+
+
+def render_next_commands(projects: Iterable[ComposeProject]) -> Iterator[Text]:
+    """Yield the commands that start each project's services, with the reasons why some share a host."""
+    for project in projects:
+        yield Text.assemble(
+            "\n", (f"project {project.name}", "bold"), ": run each line on a host of your choice"
+        )
+        for group in project.groups:
+            yield from (Text(f"  # on one host: {reason}", style="yellow") for reason in group.reasons)
+            yield Text(f"  {group.command}")
+        yield from (Text(f"  # {note}", style="yellow") for note in project.notes)
+
+
+def render_short_proofs(proofs: Mapping[str, Matrix]) -> Iterator[Text]:
+    for name, matrix in proofs.items():
+        green = len(matrix.pairs) - len(matrix.red)
+        verdict = f"{green} of {len(matrix.pairs)} directed pairs green on {name}"
+        yield Text(f"{verdict}: {matrix.summary}", style="red") if matrix.failed else Text(verdict)
+
+
+def projects_to_json(projects: Iterable[ComposeProject]) -> JsonObject:
+    """Return the entry ``projects`` of a JSON report, or no entry without a project."""
+    entries = [
+        pick_attributes(
+            project,
+            "name networks external groups notes",
+            networks=[network.name for network in project.networks],
+            groups=[pick_attributes(group, "services reasons command") for group in project.groups],
+        )
+        for project in projects
+    ]
+    return {"projects": entries} if entries else {}

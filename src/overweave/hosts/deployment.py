@@ -1,0 +1,87 @@
+"""A deployment of the main network, followed by the further networks that all hosts must have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import field, replace
+
+from overweave.core.compose import ComposeProject
+from overweave.core.errors import raise_refusals
+from overweave.core.frozen import frozen
+from overweave.core.model import ALL_AT_ONCE, Batch
+from overweave.overlay import deploy
+from overweave.overlay.fleet_networks import find_fleet_networks
+from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.session import Session
+from overweave.remote.steps import Plan
+
+
+@frozen
+class FleetDeployment:
+    """The result of a deployment with further networks.
+
+    - ``whole``: the plans of all networks. If a further network has failed its proof, ``matrix`` is that
+      proof, so that no report is green.
+    - ``proofs``: the proofs of the further networks, by name.
+    """
+
+    whole: deploy.Deployment
+    proofs: Mapping[str, Matrix] = field(default_factory=dict)
+
+
+def preview_further_networks(
+    session: Session, projects: tuple[ComposeProject, ...] = (), *, replace_network: bool = False
+) -> Plan:
+    """Return the plan for the further networks that would follow the deployment which the session has just
+    planned. Raises `Refused` for what would prevent it."""
+    if not projects and not find_fleet_networks(session.found):
+        return Plan()
+    # Imported late: a fleet with one network does not wait for these modules.
+    from overweave.networks.declared.run import gather_network_state, plan_and_check_networks
+    from overweave.networks.declared.selection import NetworkSelection
+
+    selection = NetworkSelection(projects, listed=False, ahead=True)
+    observed = gather_network_state(session, selection, session.found)
+    reconciliation, _ = plan_and_check_networks(
+        session, observed, replaces=replace_network, selection=selection
+    )
+    raise_refusals(reconciliation.refused)
+    return reconciliation.plan
+
+
+def deploy_all_networks(
+    session: Session,
+    projects: tuple[ComposeProject, ...] = (),
+    *,
+    before: Callable[[Plan], None],
+    replace_network: bool = False,
+    batch: Batch = ALL_AT_ONCE,
+    about: Collection[str] = (),
+) -> FleetDeployment:
+    """Deploy and prove the main network, then the networks of ``projects`` and those that the fleet has.
+
+    The arguments are those of `deploy.deploy`. A refusal of a further network comes before any change.
+    """
+
+    def check_and_confirm(plan: Plan) -> None:
+        preview_further_networks(session, projects, replace_network=replace_network)
+        before(plan)
+
+    main = deploy.deploy(
+        session, replace_network=replace_network, batch=batch, before=check_and_confirm, about=about
+    )
+    if (main.matrix and main.matrix.failed) or not (projects or find_fleet_networks(main.facts)):
+        return FleetDeployment(main)
+    from overweave.networks.declared.run import apply_networks
+    from overweave.networks.declared.selection import NetworkSelection
+
+    outcome = apply_networks(
+        session,
+        replaces=replace_network,
+        before=lambda reconciliation: before(reconciliation.plan),
+        selection=NetworkSelection(projects, listed=False),
+        prove_all=main.matrix is not None,
+    )
+    failed = next((matrix for matrix in outcome.proofs.values() if matrix.failed), None)
+    plan = Plan(main.plan.stages + outcome.first.plan.stages)
+    return FleetDeployment(replace(main, plan=plan, matrix=failed or main.matrix), outcome.proofs)
