@@ -33,7 +33,18 @@ from .tools import (
     tools_for,
 )
 
-MODES = ("startup", "growth", "check", "monitor", "churn", "routed", "resolver", "policy", "day-two")
+MODES = (
+    "startup",
+    "growth",
+    "check",
+    "monitor",
+    "churn",
+    "routed",
+    "resolver",
+    "policy",
+    "networks",
+    "day-two",
+)
 CURVE = "3,10,25,50"
 PICTURE = ROOT / "docs/speed.svg"
 ABOUT = """\
@@ -61,6 +72,7 @@ Each with a --help of its own:
   scripts/bench routed                          names, the agent, throughput and boot of a routed network
   scripts/bench resolver                        its resolver beside the engine's own
   scripts/bench policy                          what 1,000 rules cost, and how soon a container has its rights
+  scripts/bench networks                        50 networks against 5, and broadcasts among many hosts
   scripts/bench day-two                         adding and removing a host, backup, restore and migration
 """
 
