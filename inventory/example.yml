@@ -152,10 +152,10 @@ images:
     #   entrypoint: []        # The entrypoint for an image from a plain tar, which has none of its own.
     #   command: [sh]         # The default command for such an image.
 
-# The `compose` key lists Compose projects, whose networks `overweave deploy-overlay` creates on all hosts:
-# docs/compose.md. A path on its own stands for `file`.
+# The `compose` key lists Compose projects, whose networks `overweave deploy-overlay` creates on all
+# hosts: docs/compose.md.
 compose:
-  - file: shop/compose.yaml   # The project's Compose file, or its folder.
+  - file: shop/compose.yaml   # The project's Compose file, or its folder. A path on its own stands for this key.
     overrides: [shop/staging.yaml]  # Further files, as with more -f options. They replace compose.override.yaml.
     project: staging          # The project's name, as with -p. By default, it is the name that Compose chooses.
     env_files: [shop/staging.env]  # Files of variables in place of .env, as with --env-file.
