@@ -29,7 +29,8 @@ ps -e -o comm= | grep -xE 'perl|python3.*' || true
 """
 LIST_FDB_AND_NEIGHBOURS = """\
 for ns in /run/docker/netns/*; do
-    nsenter --net=$ns bridge fdb show
+    # Docker 20.10 keeps the empty file of a removed container for up to a minute.
+    nsenter --net=$ns bridge fdb show || continue
     nsenter --net=$ns ip neigh show nud permanent
 done 2>/dev/null | grep -vE '^(33:33|01:00:5e):' | sort
 """
@@ -309,6 +310,7 @@ def test_preflight_adds_no_engine_logs_store_logs_or_fdb_entries(deployed):
 
     await_boot_units(deployed)
     before = said(), rows()
+    assert all("vxlan0" in "".join(lines) for lines in before[1].values())
     assert run_preflight(deployed) == ([], [])
     assert {name: now.removeprefix(before[0][name]) for name, now in said().items()} == dict.fromkeys(
         before[0], ""
