@@ -66,8 +66,9 @@ def _check_guard(host: HostFacts) -> Iterator[Finding]:
     else:
         missing_parts = [part for part in GUARD_PARTS if part in tunnel.unguarded]
     if "table" in missing_parts:
-        # A watcher that can't write the table comes and goes, and a fault that changes is not reported.
-        missing_parts = [part for part in missing_parts if part != "watcher"]
+        # A guard that can't write the table keeps restarting, so its watcher and its policies seem to come
+        # and go. A fault that changes is not repaired.
+        missing_parts = [part for part in missing_parts if part not in ("watcher", "policies")]
     if missing_parts:
         message = f"its guard lacks {', '.join(GUARD_PARTS[part] for part in missing_parts)}"
         fix = "`fab repair` writes the guard again"

@@ -96,3 +96,9 @@ def test_outdated_leak_protection_files_are_replaced_without_changing_wireguard_
     assert "of an earlier version" in fault.finding.seen
     (step,) = fault.remedies
     assert (step.files, step.files[CONFIG], renewed) == (files, earlier[CONFIG], ["host2"])
+
+
+@pytest.mark.parametrize("flickering", ["policies", "watcher"])
+def test_missing_table_stays_the_same_fault_while_other_parts_come_and_go(flickering):
+    first, second = (diagnose_changed_host2(unguarded=("table", *more))[0] for more in ((), (flickering,)))
+    assert first.key == second.key
