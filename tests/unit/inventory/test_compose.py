@@ -183,7 +183,7 @@ def test_secrets_need_not_be_set_and_are_not_kept(tmp_path):
         ({"other": ""}, "can't be read: No such file"),
     ],
 )
-def test_what_cannot_be_resolved_is_refused_with_its_place(tmp_path, files, message):
+def test_reader_refuses_unresolvable_project_and_says_where(tmp_path, files, message):
     with pytest.raises(ComposeError) as raised:
         describe_networks(write_files(tmp_path, files))
     assert message in raised.value.message

@@ -178,7 +178,9 @@ class NamespaceFollower:
         gone = self.attachments.keys() - names.values()
         # A container that has left one of its networks goes on with another port.
         moved = {find_namespace_id(descriptor=self.attachments[port].namespace) for port in gone}
-        wanted = {key: port for key, port in names.items() if changed is None or key in changed | moved}
+        wanted = {
+            key: port for key, port in names.items() if changed is None or key in changed or key in moved
+        }
         unknown = {key for key, port in wanted.items() if port not in self.attachments}
         paths = dict(_find_namespace_files(unknown))
         # A container that is connected again has a new port, and the same namespace.
