@@ -82,7 +82,7 @@ def test_doctor_reports_ip_rule_that_outranks_tunnel_routing_with_working_fix(en
 def test_repair_reinstalls_firewall_rules_that_keep_traffic_inside_tunnel(encrypted):
     encrypted.do("host2", f"sh {FOLDER}/guard.sh down; systemctl --quiet disable {GUARD_UNIT}")
     output = encrypted.fab("repair", "--yes").ok().out
-    assert "host2: its guard lacks its rules in `nft list table inet overweave`" in output
+    assert "host2: its guard lacks its rules in `nft list table inet overweave`, its policies" in output
     assert "guard" not in output.partition("; now:")[2]
 
 

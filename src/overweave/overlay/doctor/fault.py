@@ -20,22 +20,22 @@ less."""
 class Fault:
     """A finding of `fab doctor`, with the steps that repair it.
 
-    The finding's ``seen`` text must not change while the fault lasts, because `key` identifies the fault by
-    it.
-
     - ``remedies``: the repair steps; empty if a fix needs more knowledge than the checks have.
     - ``moment``: the grace period in seconds, for which the state may look wrong without being wrong.
+    - ``subject``: what is broken. Give it if the finding's text can change while the fault lasts. Otherwise
+      that text identifies the fault.
     """
 
     finding: Finding
     remedies: tuple[Step, ...] = ()
     moment: float = FAULT_GRACE_SECONDS
+    subject: str = ""
 
     @property
     def key(self) -> tuple[str, ...]:
         """The value that identifies the fault from one pass to the next."""
         finding = self.finding
-        return (finding.check, finding.host, finding.peer, finding.seen)
+        return (finding.check, finding.host, finding.peer, self.subject or finding.seen)
 
 
 def fold_fault_effects(

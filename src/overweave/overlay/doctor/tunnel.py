@@ -43,7 +43,9 @@ def check_tunnel_interfaces(live: Live, places: Places) -> Iterator[Fault]:
             continue
         files = render_tunnel_files(host.tunnel.settings)
         for finding in (*_check_tunnel_matches_config(host), *_check_guard(host)):
-            yield Fault(finding, (InstallTunnel(name, finding.seen, files, host.tunnel.files),))
+            # A unit that keeps restarting lacks other parts in each pass.
+            step = InstallTunnel(name, finding.seen, files, host.tunnel.files)
+            yield Fault(finding, (step,), subject=f"{finding.severity} of {UNIT}")
         if is_tunnel_up(host) and host.tunnel.detour and host.tunnel.detour.blocking_rule:
             yield Fault(_make_detour_finding(host, host.tunnel.detour))
 
@@ -65,10 +67,6 @@ def _check_guard(host: HostFacts) -> Iterator[Finding]:
         missing_parts = [part for part in tunnel.unguarded if part == "table" and tunnel.closed]
     else:
         missing_parts = [part for part in GUARD_PARTS if part in tunnel.unguarded]
-    if "table" in missing_parts:
-        # A guard that can't write the table keeps restarting, so its watcher and its policies seem to come
-        # and go. A fault that changes is not repaired.
-        missing_parts = [part for part in missing_parts if part not in ("watcher", "policies")]
     if missing_parts:
         message = f"its guard lacks {', '.join(GUARD_PARTS[part] for part in missing_parts)}"
         fix = "`fab repair` writes the guard again"
