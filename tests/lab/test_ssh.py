@@ -86,6 +86,8 @@ def test_sudo_requiretty_is_reported_with_working_fix(bed):
             "overweave: host1: sudo lets user ops in from a terminal only (`requiretty` in its sudoers)\n"
             f"  -> in a terminal there: `{REQUIRETTY_FIX}`",
         )
+        ran = bed.fab("destroy-overlay", "--dry-run", "--dead", host, "-H", f"ops@{host},host2")
+        assert (ran.status, "not dead: it answers by ssh" in ran.said) == (4, True), ran
         key, known_hosts = bed.lab.key, bed.lab.known_hosts
         options = ("-tt", "-i", str(key), "-o", f"UserKnownHostsFile={known_hosts}")
         bed.machine("ssh", *options, f"ops@{NET}.11", REQUIRETTY_FIX)

@@ -18,7 +18,15 @@ from rich.console import RenderableType
 
 from overweave import __version__
 from overweave.cli.report import terminal
-from overweave.core.errors import ConnectionProblem, Interrupted, OverweaveError, Refused, UsageError
+from overweave.core.errors import (
+    ConnectionProblem,
+    FleetError,
+    Interrupted,
+    OverweaveError,
+    Refused,
+    SudoProblem,
+    UsageError,
+)
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import find_unresponsive_hosts
 from overweave.core.protocols import CallRecord
@@ -216,6 +224,9 @@ def refuse_if_alive(c: FleetContext, wanted: Fleet, host: Host, progress: Progre
             pass
     except Interrupted:
         raise
-    except OverweaveError:
-        return
+    except OverweaveError as error:
+        # Another machine may have the address now. But sudo runs only once host key and login passed.
+        failures = error.failures if isinstance(error, FleetError) else (error,)
+        if not any(isinstance(failure, SudoProblem) for failure in failures):
+            return
     raise Refused("the host is not dead: it answers by ssh", host=host.name, hint=hint)
