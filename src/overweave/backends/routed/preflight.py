@@ -114,7 +114,9 @@ def _check_partial_change(
     """
     names, wanted = abbreviate_names(member.name for member in absent), planner.shared
     fix = f"name all hosts; if one is gone: `fab remove-host {quote(absent[0].name)} --dead`"
-    membership_fields = {key: getattr(wanted, key) for key in ("serial", "members", "retired", "bgp")}
+    membership_fields = {key: getattr(wanted, key) for key in ("serial", "members", "retired")}
+    if latest.bgp and wanted.bgp:
+        membership_fields["bgp"] = latest.bgp._replace(uplinks=wanted.bgp.uplinks)
     only_hosts_change = latest._replace(number=0, interface="", **membership_fields) == wanted
     if not (only_hosts_change and planner.fleet.skip_unreachable):
         if only_hosts_change:

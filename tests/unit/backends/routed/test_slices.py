@@ -8,23 +8,28 @@ from ipaddress import IPv4Network
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.agent.model.routed_bgp import BgpConfig, Router
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.backends.routed import preflight
 from overweave.backends.routed.deploy import RoutedPlanner, resolve_routed_settings
 from overweave.backends.routed.removal import _plan_member_removal
 from overweave.backends.routed.slices import choose_slice_length
+from overweave.remote.facts.installed.bgp import BgpFacts
 from overweave.remote.facts.installed.routed import CONFIG, RoutedFacts
 
 SITE = Site(inventory_of(6)).facts()
 
 
-def make_routed_facts(configs, *numbers, subnet="10.211.0.0/16"):
+def make_routed_facts(configs, *numbers, subnet="10.211.0.0/16", **settings):
     names = [f"host{number}" for number in numbers]
+    bgp = BgpFacts() if "bgp" in settings else None
     hosts = {
-        name: replace(SITE.hosts[name], routed=RoutedFacts(name in configs, config=configs.get(name)))
+        name: replace(
+            SITE.hosts[name], routed=RoutedFacts(name in configs, config=configs.get(name), bgp=bgp)
+        )
         for name in names
     }
-    fleet = replace(SITE.fleet, backend="routed", hosts=tuple(map(SITE.fleet.host, names)))
+    fleet = replace(SITE.fleet, backend="routed", hosts=tuple(map(SITE.fleet.host, names)), **settings)
     fleet = replace(fleet, network=replace(fleet.network, subnet=IPv4Network(subnet)))
     return replace(SITE, fleet=resolve_routed_settings(fleet, hosts), hosts=hosts)
 
@@ -90,6 +95,16 @@ def test_adding_host_is_refused_if_an_existing_member_is_missing_from_host_list(
     assert list_membership_findings(deploy_configs({}, 1, 2, 3), 1, 2, 4) == [
         ("error", "", "the network changes, and host3 would not learn of that")
     ]
+
+
+def test_only_the_host_list_of_a_bgp_network_changes_while_a_host_is_down():
+    bgp = BgpConfig(65001, (Router("10.0.0.254", 65000),), ("192.0.2.0/24",))
+    configs = deploy_configs({}, 1, 2, 3, bgp=bgp)
+    assert list_membership_findings(configs, 1, 2, 4, bgp=bgp, skip_unreachable=True) == []
+    for changed in (bgp._replace(admitted=()), bgp._replace(asn=65002), BgpConfig()):
+        assert list_membership_findings(configs, 1, 2, bgp=changed, skip_unreachable=True) == [
+            ("error", "", "the network changes, and host3 would not learn of that")
+        ]
 
 
 def test_dead_hosts_subnet_stays_reserved_and_is_given_back_when_it_returns():
