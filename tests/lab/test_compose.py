@@ -220,7 +220,7 @@ def test_running_project_moves_to_the_fleet_and_its_networks_last_until_removed(
         assert "ow-" not in "".join(read_kernel_states(bed, HOSTS).values())
 
 
-@pytest.mark.parametrize("backend", ["routed", pytest.param("swarm", marks=pytest.mark.long)])
+@on_both_backends
 def test_interrupted_move_rolls_back_and_encrypted_project_fails_closed(backend, tmp_path):
     with create_shop_bed(backend, tmp_path) as (bed, file):
         bed.deploy("--encrypt", "--monitor").ok()
@@ -263,7 +263,6 @@ def test_project_keeps_running_while_the_fleet_enters_and_leaves_the_tunnel(back
         bed.fab("check", "-H", "host1,host2").ok()
 
 
-@pytest.mark.long
 def test_check_and_monitor_report_faults_of_routed_project_networks(tmp_path):
     with create_shop_bed("routed", tmp_path) as (bed, file):
         bed.deploy("--compose", file, "--monitor").ok()
