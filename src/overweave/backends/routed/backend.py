@@ -36,7 +36,7 @@ class RoutedBackend(BaseBackend):
 
     noun, scope = "routed network", "local"
     data_path = DATA_PATH
-    ipv6 = True
+    ipv6 = routes_on_hosts = True
     skips_unreachable = reconnects_containers = True
     convergence_seconds = 10.0
     instead_of_store = "`fab status` shows its slices; each host has the list of all"

@@ -29,7 +29,7 @@ class SwarmBackend(OverlayDriverBackend):
     """The backend that builds the network as an attachable overlay in Docker's Swarm mode."""
 
     noun = scope = "swarm"
-    attachable = keeps_addresses = ipv6 = True
+    attachable = keeps_addresses = ipv6 = encrypts_networks = True
     convergence_seconds = SWARM_SETTLE_SECONDS
     instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
 

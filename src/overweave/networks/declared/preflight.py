@@ -13,7 +13,6 @@ from overweave.core.declared_networks import BRIDGE, MACVLAN, PARENT_INTERFACE_D
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import ENCRYPTED
-from overweave.core.printable import to_safe_line
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.preflight import advisories
 from overweave.overlay.underlay.free_subnets import find_free_bridge_subnet, list_common_subnets
@@ -39,7 +38,7 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
 
     ``parents`` has the interfaces of each host with a macvlan or ipvlan network.
     """
-    fleet_subnets = list_common_subnets(facts)
+    backend, fleet_subnets = backend_of(facts.fleet), list_common_subnets(facts)
     if any(network.encrypted for network in facts.fleet.networks or ()):
         yield from advisories.check_engine_advisories(facts, ENCRYPTED)
     for network in facts.fleet.networks or ():
@@ -54,37 +53,19 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
             for host in hosts:
                 yield from _check_route_overlap(network, host, facts)
                 yield from _check_shadowed_peers(network, host, fleet_subnets, facts)
-        elif rule := backend_of(facts.fleet).name_rule(network.name):
+        elif rule := backend.name_rule(network.name):
             yield error(
                 "networks.name",
-                f"a {backend_of(facts.fleet).noun} can't have a network called {network.name}",
+                f"a {backend.noun} can't have a network called {network.name}",
                 matters=rule,
                 fix=f"give it another name in the {'Compose file' if network.project else 'inventory'}",
             )
-        elif network.project or backend_of(facts.fleet).scope == "local":
-            yield from _check_overlay_features(network, facts)
+        elif network.project or backend.routes_on_hosts:
+            yield from backend.check_further_network(facts, network)
             for host in hosts:
                 if not ((existing := facts.hosts[host].network(network.name)) and existing.spans_hosts):
                     yield from _check_route_overlap(network, host, facts)
                     yield from _check_shadowed_peers(network, host, fleet_subnets, facts)
-
-
-def _check_overlay_features(network: WantedNetwork, facts: FleetFacts) -> Iterator[Finding]:
-    """Yield an error for each setting of a Compose file that Docker's overlay driver can't honour."""
-    backend = backend_of(facts.fleet)
-    if backend.scope == "local" or network.kept:
-        return
-    settings = [f"the option {to_safe_line(key)}" for key in network.options if ".bridge." in key]
-    settings += ["IPv6"] if network.ipv6 else []
-    settings += ["the option encrypted"] if network.encrypted and backend.scope != "swarm" else []
-    for setting in settings:
-        message = f"network {network.name} has {setting}, which the overlays of a {backend.noun} lack"
-        yield error("networks.feature", message, fix="remove the setting, or use --backend routed")
-    others = [(other.name, pool.subnet) for other in facts.fleet.networks or () for pool in other.subnets]
-    for name, subnet in (*others, (facts.fleet.network.name, facts.fleet.network.subnet)):
-        if name != network.name and any(pool.subnet.overlaps(subnet) for pool in network.subnets):
-            message = f"network {network.name}: its subnet overlaps {subnet} of network {name}"
-            yield error("networks.routes", message, fix="choose another subnet")
 
 
 def _check_parent_interface(network: WantedNetwork, host: str, parents: ParentFacts) -> Iterator[Finding]:

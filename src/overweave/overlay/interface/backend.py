@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from overweave.core.command import Secret
 from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
+from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Batch, Fleet
 from overweave.core.store_protocols import KeyValue
@@ -68,6 +69,8 @@ class Backend(ABC):
     """Its deployments take ``--skip-unreachable``."""
     reconnects_containers = False
     """When it replaces its network, it moves the containers to the new one."""
+    routes_on_hosts = False
+    """The subnets of its networks are in the routing table of each host."""
     convergence_seconds: float
     """How long engines may take to learn of each other's containers after a change."""
 
@@ -165,6 +168,11 @@ class Backend(ABC):
     def name_rule(self, network: str) -> str:
         """Return the naming rule that this network name breaks, or "" if the name is valid."""
         return ""
+
+    def check_further_network(self, facts: FleetFacts, network: WantedNetwork) -> list[Finding]:
+        """Return an error for each setting that this backend can't give a further network across its
+        hosts."""
+        return []
 
     def refuse_version(self, version: str) -> list[Refused]:
         """Return the refusals against upgrading the engines to this Docker version."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from tests.golden.site import Site, inventory_of
 from tests.unit.networks.declared.world import SimulatedFleet
 
 from overweave.core.command import CommandResult
+from overweave.core.declared_networks import COMPOSE_LABEL, WantedNetwork
 from overweave.core.model import CONSUL, SWARM
 from overweave.networks.declared import parents as parent_facts
 from overweave.networks.declared.parents import ParentFacts, ParentInterface
@@ -39,6 +41,31 @@ def test_host_query_lists_possible_macvlan_parent_interfaces_and_missing_kernel_
     assert gathered.interfaces["eth0"] == ParentInterface("eth0", False, 9000, bridge="br0")
     assert gathered.interfaces["wlan0"].wireless
     assert gathered.machine == "vmware"
+
+
+@pytest.mark.parametrize(
+    ("backend", "settings", "is_refused"),
+    [
+        (SWARM, {}, False),
+        (SWARM, {"ipv6": True}, True),
+        (SWARM, {"options": {"com.docker.network.bridge.name": "shop0"}}, True),
+        (SWARM, {"encrypted": True}, False),
+        (CONSUL, {"encrypted": True}, True),
+        ("routed", {"ipv6": True}, False),
+    ],
+)
+def test_project_network_is_refused_a_setting_that_the_backend_lacks(backend, settings, is_refused):
+    facts = Site(inventory_of(2)).facts()
+    network = WantedNetwork(
+        "shop_default",
+        "overlay",
+        facts.fleet.names,
+        (),
+        labels={COMPOSE_LABEL: "shop"},
+        **settings,
+    )
+    facts = facts.with_fleet(replace(facts.fleet, backend=backend, networks=(network,)))
+    assert ("networks.feature" in {f.check for f in check_declared_networks(facts, {})}) == is_refused
 
 
 def list_finding_lines(world):
