@@ -85,7 +85,14 @@ def await_database(bed, host, project="shop"):
     """Wait until a project's API gets an answer from `db`, which must be that project's."""
     command = ("docker", "exec", f"{project}-api-1", *ASK_DATABASE.split())
     answers = []
-    wait_for(lambda: answers.append(bed.lab.host(host).run(command)) or answers[-1].ok, 120, "the database")
+    try:
+        wait_for(
+            lambda: answers.append(bed.lab.host(host).run(command)) or answers[-1].ok, 120, "the database"
+        )
+    except DeadlineExceeded as error:
+        states = (bed.do(name, "docker ps -a; journalctl -u overweave-boot -n 30") for name in HOSTS)
+        error.also += [f"{project}: {answers[-1].stderr}", *states, bed.fab("doctor").out]
+        raise
     assert answers[-1].stdout == f"db-of-{project}\n"
 
 
