@@ -109,6 +109,11 @@ start() { # ID NAME
     on=${said#*" already exists in network "}
     free "$2" "${on%%[!A-Za-z0-9_.-]*}" && said=$(timeout 90 docker start "$1" 2>&1 > /dev/null)
     ;;
+  *"context deadline exceeded"* | *"could not find a network matching"*)
+    # The control plane failed, not the container, so this try does not count.
+    echo "${count:-0}" > "$tried/$1"
+    false
+    ;;
   *) false ;;
   esac && {
     did=1
@@ -277,7 +282,8 @@ while [ "$good" -lt 2 ]; do
     *) missing="$missing; the engine is not in its swarm yet: $swarm" ;;
     esac
     [ "$swarm" ] || gossip "$overlays" "$@"
-    containers "$overlays"
+    # Until a manager answers, each start fails and would use up one of the container's tries.
+    [ "${swarm:-active}" != active ] || containers "$overlays"
   else
     missing="; the engine does not answer"
     start_engine

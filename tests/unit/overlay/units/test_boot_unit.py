@@ -628,6 +628,31 @@ def test_boot_script_waits_for_engine_to_rejoin_swarm(host):
     assert host.run(5) == (1, ["gave up after 5 s: the engine is not in its swarm yet: pending"])
 
 
+def test_container_starts_when_swarm_manager_returns_late(host):
+    (host.engine / "swarm").write_text("pending")
+    fails = host.given_up() / "fails"
+    fails.write_text("invalid cluster node while attaching to network\n")
+    manager_returns = f'rm -f {fails}; echo active > "$ENGINE/swarm"'
+    (host.engine / "then").write_text(f'[ "$(wc -l < {host.turns})" -lt 9 ] || {{ {manager_returns}; }}\n')
+    assert host.run()[0] == 0
+    assert host.log() == ["start aaaa"]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "Could not attach to network id1: context deadline exceeded",
+        "could not find a network matching network mode overweave: network overweave not found",
+    ],
+)
+def test_start_is_repeated_for_as_long_as_swarm_fails_to_provide_network(host, message):
+    (host.engine / "swarm").write_text("active")
+    fails = host.given_up() / "fails"
+    fails.write_text(message)
+    (host.engine / "then").write_text(f'[ "$(wc -l < {host.turns})" -lt 9 ] || rm -f {fails}\n')
+    assert host.run()[0] == 0
+
+
 def test_container_stopped_during_engine_startup_is_started(host):
     """After dockerd was killed, Docker marks such a container as manually stopped."""
     (host.given_up(**MANUALLY_STOPPED, FinishedAt="2026-11-22T09:43:53.741496462Z") / "quiet").touch()
