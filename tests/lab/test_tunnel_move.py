@@ -25,7 +25,9 @@ from tests.lab.counter import SERVER, run_counter
 from tests.lab.marks import on_both, on_current
 from tests.lab.test_tunnel import NO_CLEARTEXT_PATTERN, list_installed_packages
 
-from overweave.lab import Lab
+from overweave.lab import Lab, faults
+from overweave.lab.readiness import BootingHost
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 SET_RP_FILTER = "sysctl -qw net.ipv4.conf.all.rp_filter={0} net.ipv4.conf.eth0.rp_filter={0}"
@@ -166,7 +168,11 @@ def test_etcd_and_swarm_overlays_survive_turning_encryption_on_and_off_and_a_reb
             three.fab("leave-tunnel", "--yes").ok()
     three.deploy("--encrypt", "--batch", "100%").ok()
     drill.power_off_hosts(three.hosts, hard=False)
-    drill.power_on_hosts(three.hosts)
+    for host in three.hosts:
+        faults.power_on(host, wait=False)
+    # Once one etcd server runs alone, the other engines can take five minutes: docs/cluster-store/etcd.md.
+    for host in three.hosts:
+        wait_for(BootingHost(host).up, 420, "an active engine", host=host.name)
     three.prove(ALL_PAIRS_GREEN, 120)
     assert three.deploy().out == NOTHING_TO_DO
     three.fab("destroy-overlay", "--yes").ok()
