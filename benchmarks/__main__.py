@@ -28,14 +28,15 @@ from .tools import (
     ROUTED,
     TOOLS,
     ansible_folder,
-    commit_of,
     install_revision,
+    parse_revision,
     tools_for,
 )
 
 MODES = (
     "startup",
     "growth",
+    "costs",
     "check",
     "monitor",
     "churn",
@@ -66,6 +67,7 @@ A large fleet, with the tool's peak memory: scripts/bench --hosts 100 --engine 2
 
 Each with a --help of its own:
   scripts/bench startup, scripts/bench growth   without hosts
+  scripts/bench costs                           CPU time and requests in each phase of a deployment
   scripts/bench check                           how long `check` takes, and how that grows with containers
   scripts/bench monitor                         the monitor's CPU time and memory, and how soon it is red
   scripts/bench churn                           false alarms while containers start and stop
@@ -93,13 +95,6 @@ def chosen(text: str) -> tuple[str, ...]:
     return found
 
 
-def revision(text: str) -> str:
-    """The id of a commit. Raises `argparse.ArgumentTypeError`."""
-    if not (commit := commit_of(text)):
-        raise argparse.ArgumentTypeError(f"'{text}' is no revision of this repository")
-    return commit
-
-
 def arguments(words: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/bench", description=ABOUT, formatter_class=argparse.RawTextHelpFormatter
@@ -113,7 +108,7 @@ def arguments(words: Sequence[str]) -> argparse.Namespace:
         help=f"default: those of {','.join(TOOLS)} that fit the engine; also: {ENCRYPTED}, {ROUTED}",
     )
     others.add_argument(
-        "--against", type=revision, metavar="REVISION", help="compare with this revision of Overweave"
+        "--against", type=parse_revision, metavar="REVISION", help="compare with this revision of Overweave"
     )
     parser.add_argument(
         "--engine", choices=RECIPES, default=DEFAULT_ENGINE, help="of the hosts (default: %(default)s)"

@@ -10,7 +10,7 @@ from statistics import median
 from overweave.agent.check.survey import YOUNG_SECONDS
 
 from .targets import Target, conclude
-from .tools import commit_of, install_revision
+from .tools import install_revision, parse_revision
 from .workload import deployed, parser_of
 
 HOSTS, FACTOR = 3, 10
@@ -20,14 +20,18 @@ WITHOUT_CHECK = "5f140571"
 
 def main(words: Sequence[str]) -> int:
     parser = parser_of("check", __doc__)
-    parser.add_argument("--against", default=WITHOUT_CHECK, metavar="REVISION", help="default: %(default)s")
+    parser.add_argument(
+        "--against",
+        type=parse_revision,
+        default=WITHOUT_CHECK,
+        metavar="REVISION",
+        help="default: %(default)s",
+    )
     parser.add_argument("--containers", type=int, default=20, help="on each host, to compare (default: 20)")
     parser.add_argument("--few", type=int, default=6, help="on each host, then ten times that (default: 6)")
     parser.add_argument("--runs", type=int, default=5, help="of each (default: %(default)s)")
     wanted = parser.parse_args(words)
-    if not (commit := commit_of(wanted.against)):
-        parser.error(f"'{wanted.against}' is no revision of this repository")
-    checkout, few, many = install_revision(commit), wanted.few, wanted.few * FACTOR
+    checkout, few, many = install_revision(wanted.against), wanted.few, wanted.few * FACTOR
     now: dict[int, float] = {}
     with deployed(HOSTS, wanted.subnet) as workload:
         for count in sorted({few, wanted.containers, many}):
@@ -47,7 +51,7 @@ def main(words: Sequence[str]) -> int:
             if older:
                 ratio = now[count] / sum(medians.values())
     return conclude(
-        Target(f"check, against doctor and validate-overlay of {wanted.against}", 1, "x", ratio),
+        Target(f"check, against doctor and validate-overlay of {wanted.against[:8]}", 1, "x", ratio),
         Target(
             f"check with {many} containers on each host, against {few}", FACTOR, "x", now[many] / now[few]
         ),

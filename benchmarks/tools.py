@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import subprocess
 import sys
 import tempfile
@@ -148,10 +149,13 @@ def install_docker_sdk(host: LabHost) -> None:
         raise OSError(f"{host.name}: the docker SDK can't be installed: {result.output}")
 
 
-def commit_of(revision: str) -> str:
-    """The id of a git revision, "" if there is no such one."""
+def parse_revision(revision: str) -> str:
+    """Return the commit id of a git revision. Raises `argparse.ArgumentTypeError` if there is none."""
     words = ("git", "rev-parse", "--quiet", "--verify", "--end-of-options", f"{revision}^{{commit}}")
-    return subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
+    commit = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
+    if not commit:
+        raise argparse.ArgumentTypeError(f"'{revision}' is no revision of this repository")
+    return commit
 
 
 def install_revision(commit: str) -> Path:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from benchmarks.phases import COMMAND, count_requests
 from tests.lab.bed import (
     ALL_PAIRS_GREEN,
     NOTHING_TO_DO,
@@ -53,6 +54,20 @@ def test_prove_services_requires_swarm(swarm):
         "overweave: services need a swarm, and these hosts are not in one\n"
         "  -> run `fab backends` to see whether their engines can form one"
     )
+
+
+def count_commands_of_last_deployment(swarm):
+    """Count the shell commands for each host. API calls are left out, because polling makes them vary."""
+    log = max(swarm.home.rglob("*-deploy-overlay-*.log")).read_text()
+    return count_requests(log, COMMAND).total() / len(swarm.hosts)
+
+
+@on_current
+def test_deployment_stays_within_its_number_of_ssh_commands(swarm):
+    swarm.deploy().ok()
+    assert 0 < count_commands_of_last_deployment(swarm) <= 25
+    assert swarm.deploy().out == NOTHING_TO_DO
+    assert count_commands_of_last_deployment(swarm) == 5
 
 
 def deploy_without_an_engine_restart(swarm):

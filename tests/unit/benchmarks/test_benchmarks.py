@@ -9,14 +9,14 @@ from argparse import ArgumentTypeError
 from pathlib import Path
 
 import pytest
-from benchmarks.__main__ import chosen, numbers, revision
+from benchmarks.__main__ import chosen, numbers
 from benchmarks.deployments import Series, last_words, ratio, table
 from benchmarks.inventories import measure, texts
 from benchmarks.picture import Line, draw, spread, step
 from benchmarks.process import Ended, environment, run
 from benchmarks.soak import HEALED, Round, judge, summary
 from benchmarks.targets import targets
-from benchmarks.tools import ansible_inventory, deploy
+from benchmarks.tools import ansible_inventory, deploy, parse_revision
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -50,7 +50,7 @@ def test_table_shows_ratio_between_two_revisions():
 
 def test_unknown_revision_is_refused():
     with pytest.raises(ArgumentTypeError, match="'nowhere' is no revision"):
-        revision("nowhere")
+        parse_revision("nowhere")
 
 
 def test_table_and_json_show_median_per_tool():
