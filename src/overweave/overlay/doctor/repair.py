@@ -11,7 +11,6 @@ from overweave.core.frozen import frozen
 from overweave.overlay.converge import NotConverged, converge
 from overweave.overlay.gather import await_engines
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.proof.retry import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
@@ -34,6 +33,10 @@ from .plan import plan_repair, split_by_interruption
 
 SLOW_PROMPT_SECONDS = 1.0
 """If a prompt takes longer than this, the facts from before it may be outdated."""
+RECONNECT_SECONDS = 180.0
+"""How long engines may take to find each other after an outage. A swarm's leader keeps its TCP connection to
+a manager that was cut off, and the kernel's pause between retransmissions grows to 120 s. An election
+may follow."""
 
 Examine = Callable[[Iterable[Step]], tuple[Checkup, Plan]]
 """Given what was done so far, returns what is wrong now and the plan that fixes it."""
@@ -122,7 +125,7 @@ def repair(
         if any(isinstance(step, InstallTunnel | ChangeFirewall) for step in plan.steps):
             # They do so by themselves. Until then, they look as if they had to restart.
             session.progress("", "waiting until the engines have found each other")
-            await_engines(session, SWARM_SETTLE_SECONDS)
+            await_engines(session, RECONNECT_SECONDS)
 
     return repair_in_rounds(examine_and_plan, apply_repair_plan, show, ask, lambda: examine(session)[0])
 
