@@ -93,7 +93,14 @@ if [ -e "$1" ]; then
 fi
 trap - EXIT
 echo held
-while hears_beat; do printf .; done
+# One process answers all beats, where the shell starts three for each. It ends if this shell was killed, because
+# nothing would take the changes back.
+/usr/bin/perl -e 'my ($patience, $shell) = @ARGV;
+  binmode $_ for *STDIN, *STDOUT;
+  $SIG{PIPE} = "IGNORE";
+  while (select(my $input = "\1", undef, undef, $patience) > 0 and sysread STDIN, my $beat, 1) {
+    $beat eq "b" and getppid == $shell and syswrite STDOUT, "." or last;
+  }' "$patience" $$ 2> /dev/null || while hears_beat; do printf .; done
 if [ "$mode" = read ]; then
   rm -f "$own"
   # Earlier versions name whoever is in this file.

@@ -88,8 +88,9 @@ def fleet(tmp_path):
     return LockableFleet(tmp_path)
 
 
-def start_lock_script(host, mode, *, patience=20):
+def start_lock_script(host, mode, *, patience=20, perl="/usr/bin/perl"):
     program = read_bundled_script("remote/came-from.sh") + read_bundled_script("remote/hold-lock.sh")
+    program = program.replace("/usr/bin/perl", perl)
     return host.start(change_script(program, LOCK_PATH, "{}", str(patience), mode, "id", *undo.ROLLBACK_ARGV))
 
 
@@ -110,6 +111,16 @@ def test_lock_is_released_after_run(fleet):
             assert not fleet.is_free("b")
     assert fleet.is_free("b")
     assert not fleet.hosts["b"].path(f"{LOCK_PATH}.by").exists()
+
+
+@pytest.mark.parametrize("perl", ["/usr/bin/perl", "/missing/perl"])
+def test_host_answers_heartbeats_until_the_goodbye_with_or_without_perl(fleet, perl):
+    with closing(start_lock_script(fleet.hosts["a"], "change", perl=perl)) as stream:
+        assert stream.recv(100) == b"held\n"
+        for sent, answer in ((b"b", b"."), (b"b", b"."), (b"q", b"")):
+            stream.sendall(sent)
+            assert stream.recv(100) == answer
+    wait_for(lambda: fleet.is_free("a"), 10, "the release of the lock")
 
 
 def test_lock_is_released_after_error(fleet):
