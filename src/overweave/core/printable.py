@@ -44,8 +44,11 @@ def escape_unprintable(text: str) -> str:
 
 
 def _replace_unprintable(text: str, replace: Callable[[str], str], keep: str = "") -> str:
-    if text.isprintable():
+    rest = text
+    for character in keep:
+        rest = rest.replace(character, " ")
+    if rest.isprintable():
         return text
     # Each different character once: a loop over a megabyte takes 0.1 s.
-    unsafe = {ord(c): replace(c) for c in set(text) if not c.isprintable() and c not in keep}
-    return text.translate(unsafe) if unsafe else text
+    unsafe = {ord(c): replace(c) for c in set(rest) if not c.isprintable()}
+    return text.translate(unsafe)

@@ -79,13 +79,16 @@ def bundle_program(program: str) -> str:
     quoted = {name: text.replace("\\", "\\\\").replace("'''", r"\'\'\'") for name, text in sources.items()}
     loads = "".join(f"module = load({name!r}, '''{text}''')\n" for name, text in quoted.items())
     return f"""\
-import sys
+import gc, sys
+gc.disable()  # All that is loaded stays, so collections would find nothing.
 def load(name, text):
     module = sys.modules["{AGENT_PACKAGE}." + name] = type(sys)("{AGENT_PACKAGE}." + name)
     module.__package__ = module.__name__.rpartition(".")[0]
     exec(compile(text, "agent/" + name.replace(".", "/") + ".py", "exec"), vars(module))
     return module
-{loads}sys.exit(module.main(*sys.argv[1:]))
+{loads}gc.freeze()
+gc.enable()
+sys.exit(module.main(*sys.argv[1:]))
 """
 
 

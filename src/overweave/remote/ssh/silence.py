@@ -25,6 +25,8 @@ gives up first."""
 KEEPALIVE_INTERVALS = 3
 """The number of intervals into which `SILENCE_SECONDS` is divided. A keepalive is sent after each but the
 last."""
+IDLE_WAKE_UPS = 15
+"""How often the reader of an idle connection wakes up within `SILENCE_SECONDS`."""
 
 QUICK_ACK_READS = 60
 MAX_GREETING_BYTES = 200
@@ -64,6 +66,10 @@ class KeepaliveSocket:
         ``ask`` sends a message that the other end must answer. The reading thread calls it.
         """
         self._quiet, self._asked, self._ask = 0.0, 0, ask
+        if isinstance(self.beneath, socket.socket):
+            # paramiko's thread would wake ten times a second to see whether it should end, which adds up
+            # with many hosts. Shutting the socket down wakes it, too.
+            self.settimeout(max(self._timeout, self._seconds / IDLE_WAKE_UPS))
 
     def settimeout(self, seconds: float | None) -> None:
         self._timeout = seconds or 0.0

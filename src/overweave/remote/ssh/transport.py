@@ -104,7 +104,7 @@ class OrderedTransport(paramiko.Transport):
 
     def close(self) -> None:
         if isinstance(sock := self._watched.beneath, socket.socket):
-            # Else this waits for paramiko's thread, which checks every 0.1 s.
+            # Else paramiko's thread goes on waiting for input until its timeout.
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
         super().close()
