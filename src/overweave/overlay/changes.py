@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from functools import partial
 from typing import NoReturn, cast
 
 from overweave.core.errors import OverweaveError
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.core.parallel import start_in_background
+from overweave.core.parallel import count_probe_rounds, start_in_background
 from overweave.core.protocols import call_ignoring_404
 from overweave.core.store_protocols import KeyValue
 from overweave.overlay.check.egress import add_egress_results, measure_egress
@@ -128,10 +129,12 @@ def prove_with_egress(session: Session, facts: FleetFacts) -> Matrix:
     """Run a deployment's final connectivity test: between all hosts, and from containers to the outside
     (egress).
 
-    Both parts run in parallel, but only the test between hosts is retried. The egress test already waits
-    out transient failures, and does not need the Docker engines to have discovered each other.
+    Only the test between hosts is retried. The egress test already waits out transient failures, and does
+    not need the Docker engines to have discovered each other.
     """
-    egress = start_in_background(lambda: measure_egress(session, facts))
+    measure = partial(measure_egress, session, facts)
+    # The hosts of a large fleet probe in turns to limit the load, which a parallel test would defeat.
+    egress = measure if count_probe_rounds(len(facts.hosts)) > 1 else start_in_background(measure)
     matrix = add_egress_results(proven(session, facts, recording=False), egress())
     if find_running_anchors(facts):
         record_proof_result(session, session.found, matrix, is_complete=True, deployment=True)

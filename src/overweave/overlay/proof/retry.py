@@ -62,7 +62,8 @@ def _describe_retry_reason(matrix: Matrix) -> str:
         return "some hosts don't know yet where containers are"
     if _are_all_causes_in(matrix, REPAIRABLE_RULES):
         return "FDB entries are wrong: repairing them"
-    return "red right after the change"
+    symptom = "".join(f" ({cause.place}: {cause.seen})" for cause in matrix.causes[:1])
+    return f"red right after the change{symptom}"
 
 
 def _are_all_causes_in(matrix: Matrix, rules: set[str]) -> bool:

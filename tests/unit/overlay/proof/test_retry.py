@@ -13,7 +13,9 @@ def make_proof(*rules):
     """Return a proof that fails with these rules as its causes, or passes if there are none."""
     verdict = Verdict(not rules, "")
     pairs = [PairResult(a, b, {"icmp": verdict}, wanted=("icmp",)) for a, b in (("a", "b"), ("b", "a"))]
-    return Matrix("n", ("a", "b"), tuple(pairs), {}, causes=tuple(Cause(r, "a", "", "") for r in rules))
+    return Matrix(
+        "n", ("a", "b"), tuple(pairs), {}, causes=tuple(Cause(r, "a", "no reply", "") for r in rules)
+    )
 
 
 class ScriptedProofs:
@@ -50,7 +52,7 @@ def test_passed_connectivity_proof_is_not_retried():
         ("gossip-split", "FDB entries are wrong: repairing them", True),
         ("names", "some hosts don't know all names yet", False),
         ("vxlan-swallowed", "some hosts don't know yet where containers are", False),
-        ("silent-host", "red right after the change", False),
+        ("silent-host", "red right after the change (a: no reply)", False),
     ],
 )
 @pytest.mark.parametrize("each", [2.0, 2 * SETTLE_SECONDS])
