@@ -17,6 +17,7 @@ from overweave.agent.linux.netlink import (
     drain_notifications,
     open_netlink_socket,
     pack_attribute,
+    parse_attributes,
 )
 from overweave.agent.model.routed_config import DEVICE, POLICY_TABLE, ROUTE_PROTOCOL, RoutedConfig
 from overweave.agent.model.segments import SEGMENT_INTERFACE
@@ -32,6 +33,7 @@ from .errors import (
     on_errors_changed,
     report_error,
 )
+from .guard import IPTABLES_CHAIN
 from .run_files import retry_saves, save_run_file
 
 if TYPE_CHECKING:
@@ -44,8 +46,11 @@ OWN_INTERFACE = re.compile(rf"({DEVICE}|{SEGMENT_INTERFACE.pattern})\0".encode()
 FLOOD_ATTRIBUTE = pack_attribute(2, bytes(6))
 """NDA_LLADDR with the MAC of a segment's flood entries."""
 NETLINK_XFRM, XFRM_POLICY_GROUP = 6, 0x8
-NEW_RULE, DELETIONS = 6, (2, 5, 8)
-"""Messages of nftables: a rule is new; a table, a chain or a rule is gone. iptables-nft sends them, too."""
+NEW_RULE, DELETED_RULE = 6, 8
+DELETIONS = (2, 5, DELETED_RULE)
+"""Messages of nftables: a table, a chain or a rule is gone. iptables-nft sends them, too."""
+RULE_CHAIN_ATTRIBUTE = 2
+WATCHED_IPTABLES_CHAINS = (b"FORWARD\0", f"{IPTABLES_CHAIN}\0".encode())
 MIN_PAUSE_SECONDS, RETRY_SECONDS, IDLE_SECONDS = 1.0, 5.0, 30.0
 """Between two looks at the kernel: at least, after one that left a gap, and at most."""
 STATE_BYTES = 8192
@@ -187,8 +192,10 @@ def _affects_filters(kind: int, message: bytes) -> bool:
     order in FORWARD changed.
 
     Deletions in the network policy's tables are ignored: those rules change as containers come and go, and
-    `PolicyEnforcer` restores them.
+    `PolicyEnforcer` restores them. So are the other chains of iptables, which Docker changes as often.
     """
+    if kind & 0xFF in (NEW_RULE, DELETED_RULE) and message[0] in (socket.AF_INET, socket.AF_INET6):
+        return parse_attributes(message[4:]).get(RULE_CHAIN_ATTRIBUTE) in WATCHED_IPTABLES_CHAINS
     if kind & 0xFF == NEW_RULE:
         return b"FORWARD\0" in message
     return kind & 0xFF in DELETIONS and POLICY_TABLE.encode() not in message
