@@ -56,7 +56,7 @@ def main(words: Sequence[str]) -> int:
                 command = fab("deploy-overlay", inventory, *backend, checkout=checkout)
                 for kind, by_tool in runs.items():
                     by_tool[tool].append(costs := measure_run(command, Lab.load(bed.NAME)))
-                    print(f"run {number}: {tool}, {TITLES[kind]}: {costs[TOTAL]['wall']:.1f} s", flush=True)
+                    print(f"run {number}: {tool}, {TITLES[kind]}: {format_run(costs[TOTAL])}", flush=True)
     for kind, by_tool in runs.items():
         print(f"\n{TITLES[kind]}, {options.hosts} hosts, medians", *format_tables(by_tool), sep="\n")
     if options.json:
@@ -105,13 +105,23 @@ def measure_run(command: Command, lab: Lab) -> Costs:
             for column, value in now.items():
                 costs[phase][column] += value - before[column]
             before = now
-        if tool.wait():
+        _, status, usage = os.wait4(tool.pid, 0)
+        tool.returncode = os.waitstatus_to_exitcode(status)
+        if tool.returncode:
             sys.exit(f"deploy-overlay ended with exit code {tool.returncode}:\n{''.join(output[-60:])}")
         (log,) = (file.read_text() for file in Path(state).rglob("*.log"))
     for column, kind in REQUESTS.items():
         for phase, count in phases.count_requests(log, kind).items():
             costs[phase][column] = count / len(groups)
-    return {**costs, TOTAL: {column: sum(row[column] for row in costs.values()) for column in COLUMNS}}
+    retries = [line for line in output if "proving again" in line]
+    print(*retries, sep="", end="")
+    total = {column: sum(row[column] for row in costs.values()) for column in COLUMNS}
+    return {**costs, TOTAL: total | {"peak MB": usage.ru_maxrss / 1024, "red proofs": len(retries)}}
+
+
+def format_run(total: Mapping[str, float]) -> str:
+    """Describe one run by its duration, the tool's peak memory, and the proofs that had to be repeated."""
+    return f"{total['wall']:.1f} s, {total['peak MB']:.0f} MB, {total['red proofs']:.0f} red proofs"
 
 
 def follow_phases(tool: subprocess.Popen[str], output: list[str]) -> Iterator[str]:

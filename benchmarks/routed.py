@@ -1,5 +1,5 @@
-"""A routed network: how soon names come and go, what many names and the agent cost, its throughput beside a
-swarm's overlay, and how soon it is back after a power loss."""
+"""A routed network: how soon names come and go, what many names and the agent cost, its throughput and
+latency beside a swarm's overlay, and how soon it is back after a power loss."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from statistics import median
 from overweave.lab import LabHost, faults
 from overweave.lab.waiting import wait_for
 
-from .stream import ratio, stream
+from .stream import prepare_requests, ratio, stream
 from .targets import Target, conclude
 from .workload import Workload, deployed, inside, must, parser_of, usage
 
@@ -129,15 +129,19 @@ def _many_names(workload: Workload) -> Target:
 
 
 def _throughput(workload: Workload) -> list[Target]:
-    """One stream between two hosts, on each network in turn."""
+    """Compare the throughput and the latency between two hosts with those of a swarm's overlay."""
     one, two = workload.hosts[:2]
     workload.must("deploy-overlay", "--backend", "swarm", *SWARM)
-    swarm, routed = (stream(one, _anchor(one, n), two, _anchor(two, n)) for n in ("swarm", "overweave"))
+    paths = [(one, _anchor(one, network), two, _anchor(two, network)) for network in ("swarm", "overweave")]
+    swarm, routed = (stream(*path) for path in paths)
+    swarm_latency, routed_latency = (prepare_requests(*path) for path in paths)
     reached = []
-    for mode, limit in (("vxlan", 1.05), ("direct", 1)):
+    for mode in ("vxlan", "direct"):
         workload.must("deploy-overlay", "--mode", mode)
         what = f"the swarm's throughput, against {mode}"
-        reached.append(Target(what, limit, "x", ratio(what, swarm, routed)))
+        reached.append(Target(what, 1, "x", ratio(what, swarm, routed)))
+        what = f"the latency of {mode}, against the swarm's"
+        reached.append(Target(what, 1, "x", ratio(what, routed_latency, swarm_latency)))
     workload.must("destroy-overlay", "--yes", *SWARM[:2])
     return reached
 
