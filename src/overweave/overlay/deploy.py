@@ -24,7 +24,7 @@ from overweave.remote.steps.packages import list_docker_install_hosts
 from .converge import converge
 from .engines import image_sources, install_docker
 from .engines.images import refuse_missing_archives
-from .gather import gather_facts
+from .gather import gather_after_election
 from .gather_details import gather_details
 from .interface.lookup import backend_of
 from .layers import fold_effects, rank_finding
@@ -114,7 +114,7 @@ def deploy(
     def plan_again() -> Plan:
         """Gather fresh facts and plan the remaining changes, reusing preflight's network measurements."""
         nonlocal facts
-        facts = gather_facts(session)
+        facts = gather_after_election(session)
         # Without the survey, the next plan would guess at endpoints that the first one has measured.
         return make_next_plan(replace(facts, survey=surveyed.survey, bottleneck=surveyed.bottleneck))
 
@@ -147,7 +147,7 @@ def _install_docker_then_deploy(
 def run_preflight(session: Session, *, replace_network: bool = False) -> tuple[Preflight, FleetFacts]:
     """Find what would break a deployment. Leaves nothing on the hosts."""
     started = session.clock.monotonic()
-    facts = gather_facts(session)
+    facts = gather_after_election(session)
     await_image_findings = start_in_background(partial(image_sources.check_deployment_images, session, facts))
     facts = gather_details(session, facts)
     problems = sorted(

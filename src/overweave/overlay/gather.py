@@ -14,6 +14,7 @@ from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts, gather_host
 from overweave.remote.facts.swarm.nodes import ERROR
+from overweave.remote.steps.election import ELECTION_MESSAGE, ELECTION_SECONDS
 
 from .interface.lookup import backend_of, with_backend
 from .planning.network import has_leftover_probes
@@ -48,6 +49,21 @@ def gather_facts(session: Session) -> FleetFacts:
         fleet = replace(fleet, open_firewall=True)
     session.continue_with(resolve_monitor(fleet, hosts))
     return session.remember(backend_of(session.fleet).gather(session, hosts))
+
+
+def gather_after_election(session: Session) -> FleetFacts:
+    """Gather facts as `gather_facts` does, and again if the control plane is electing a leader. A run that
+    only reads does not wait, because it is to report the present state."""
+
+    def has_settled() -> bool:
+        facts = gather_facts(session)
+        if session.lock.shared or not backend_of(facts.fleet).is_electing(facts):
+            return True
+        session.progress("", ELECTION_MESSAGE)
+        return False
+
+    holds_within(ELECTION_SECONDS, has_settled, session.clock, interval=1)
+    return session.found
 
 
 def await_engines(session: Session, seconds: float) -> bool:

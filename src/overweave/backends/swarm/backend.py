@@ -36,6 +36,7 @@ class SwarmBackend(OverlayDriverBackend):
     assign_roles = staticmethod(managers.mark_managers)
     roles_after = staticmethod(deploy.mark_joining_managers)
     gather = staticmethod(gather.gather_swarm_facts)
+    is_electing = staticmethod(managers.is_electing)
     control_addresses = staticmethod(endpoints.choose_control_addresses)
     routers = staticmethod(endpoints.find_nat_addresses)
     drained = staticmethod(nodes.find_drained_hosts)

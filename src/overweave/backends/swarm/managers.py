@@ -108,6 +108,14 @@ def list_active_managers(facts: FleetFacts) -> list[str]:
     ]
 
 
+def is_electing(facts: FleetFacts) -> bool:
+    """Return whether some manager knew no leader, although a majority of the managers is running."""
+    members = [facts.hosts[name].member for name in list_active_managers(facts)]
+    known = {address for member in members for address in member.managers}
+    has_majority = len(members) > len(known) // 2
+    return has_majority and (not facts.led_swarm or any(member.error for member in members))
+
+
 def add_manager_marks(fleet: Fleet, names: Collection[str]) -> Fleet:
     """Return the fleet with these hosts marked as managers, in addition to those already marked."""
     return replace(fleet, hosts=tuple(replace(h, manager=h.manager or h.name in names) for h in fleet.hosts))

@@ -115,6 +115,11 @@ class Backend(ABC):
         """Gather the control plane's facts, and return them together with the hosts' facts."""
         return FleetFacts(session.fleet, hosts)
 
+    def is_electing(self, facts: FleetFacts) -> bool:
+        """Return whether the control plane had no leader while these facts were gathered, although enough of
+        its members run to elect one."""
+        return False
+
     def gather_details(self, session: Session, facts: FleetFacts) -> FleetFacts:
         """Add the facts that only the backend's preflight checks need."""
         return facts

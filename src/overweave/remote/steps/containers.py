@@ -110,7 +110,7 @@ class StartContainer(HostStep):
         return f"start container {self.name}"
 
     def run(self, context: StepContext) -> None:
-        context.engine(self.host).start_container(self.name)
+        context.outlast_election(lambda: context.engine(self.host).start_container(self.name))
 
     def undo(self) -> UndoRecord:
         """Return the rollback script that stops the container again."""

@@ -16,6 +16,8 @@ from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
 from overweave.core.waiting import wait_until
 from overweave.remote.audit import Audit, NullAudit
 
+from .election import ELECTION_MESSAGE, ELECTION_SECONDS, is_election_error
+
 K = TypeVar("K")
 V = TypeVar("V")
 MIN_ATTEMPTS = 3
@@ -85,10 +87,30 @@ class StepContext:
         except DeadlineExceeded as e:
             raise DeadlineExceeded(last_problem or e.message, hint=hint) from e
 
-    def retry(self, act: Callable[[], object], *, also: Sequence[str] = ()) -> None:
+    def outlast_election(self, request: Callable[[], V], *, done: str = "") -> V | None:
+        """Return the result of a request to a swarm, repeating it while the managers elect a leader.
+
+        A request that seems to have failed may still take effect. ``done`` is a part of the error by which
+        a repetition shows that; the result is then None.
+        """
+        deadline, is_repeated = self.clock.monotonic() + ELECTION_SECONDS, False
+        while True:
+            try:
+                return request()
+            except EngineError as e:
+                if is_repeated and done and done in e.message:
+                    return None
+                if not is_election_error(e) or self.clock.monotonic() > deadline:
+                    raise
+                if not is_repeated:
+                    self.progress(e.host, ELECTION_MESSAGE)
+            is_repeated = True
+            self.clock.pause(1.0)
+
+    def retry(self, act: Callable[[], object], *, also: Sequence[str] = (), done: str = "") -> None:
         """Call ``act``, and retry after a Docker engine error that has status 500 or contains one of the
         texts in ``also``. Raise the error once `RETRY_SECONDS` have passed and at least three tries have
-        failed.
+        failed. Each try waits through a leader election: see `outlast_election`, also for ``done``.
 
         Retrying helps in these cases:
 
@@ -105,10 +127,12 @@ class StepContext:
             """Count one more try, run the action, and return True unless it raises."""
             nonlocal tries
             tries += 1
-            act()
+            self.outlast_election(act, done=done)
             return True
 
         def is_temporary(error: EngineError) -> bool:
+            if is_election_error(error):
+                return False  # It has had its time.
             return error.status == 500 or any(words in error.message for words in also)
 
         while True:

@@ -65,7 +65,7 @@ class CreateNetwork(HostStep):
             existing = list_existing_scopes()
         # A store that was away comes back with its networks.
         if not existing:
-            context.retry(lambda: engine.create_network(self.spec))
+            context.retry(lambda: engine.create_network(self.spec), done="already exists")
 
     def undo(self) -> UndoRecord:
         """Return the rollback script that removes the network again."""

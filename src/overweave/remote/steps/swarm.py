@@ -113,6 +113,10 @@ class JoinSwarm(HostStep):
         return f"join the swarm at {at}{apart} as a {'manager' if self.manager else 'worker'}"
 
     def run(self, context: StepContext) -> None:
+        context.outlast_election(lambda: self._join_and_wait(context))
+
+    def _join_and_wait(self, context: StepContext) -> None:
+        """Ask for the join token, join, and wait for a join that goes on in the background."""
         engine = context.engine(self.host)
         token = context.engine(self.via).join_token(manager=self.manager)
         timeout_error: EngineError | None = None
@@ -195,8 +199,10 @@ class ChangeRole(SwarmChange):
             return False
 
         timeout_message, hint = f"{self.name} is not a {role} yet", "see `docker node ls` on a manager"
-        context.wait_despite(
-            lambda e: e.status == 503, try_change_role, SWARM_WAIT_SECONDS, timeout_message, hint
+        context.outlast_election(
+            lambda: context.wait_despite(
+                lambda e: e.status == 503, try_change_role, SWARM_WAIT_SECONDS, timeout_message, hint
+            )
         )
 
 
@@ -264,7 +270,7 @@ class RemoveNode(Removal):
         return f"remove the node {self.name} ({self.node[:12]}) from the swarm"
 
     def run(self, context: StepContext) -> None:
-        context.engine(self.host).remove_node(self.node)
+        context.outlast_election(lambda: context.engine(self.host).remove_node(self.node))
 
 
 @frozen

@@ -63,11 +63,12 @@ class ReserveAddresses(HostStep):
             "Mode": {"Global": {}},
             "EndpointSpec": {"Mode": "dnsrr", "Ports": []},
         }
-        service = engine.create_service(spec)
+        context.outlast_election(lambda: engine.create_service(spec), done="name conflicts")
 
         def are_tasks_allocated() -> bool:
             """Return whether the placeholder service has a task past the state "new" for every node."""
-            states = [get_nested(task, "Status", "State") for task in engine.tasks(service)]
+            tasks = context.outlast_election(lambda: engine.tasks(RESERVATION_SERVICE)) or ()
+            states = [get_nested(task, "Status", "State") for task in tasks]
             return len(states) - states.count("new") >= self.nodes
 
         # The leader allocates in order, so the nodes now come before any container. It only saves time.
@@ -91,7 +92,7 @@ class EndReservation(SwarmChange):
 
     def run(self, context: StepContext) -> None:
         """Remove the placeholder service that reserved the nodes' overlay addresses."""
-        context.engine(self.host).remove_service(RESERVATION_SERVICE)
+        context.outlast_election(lambda: context.engine(self.host).remove_service(RESERVATION_SERVICE))
 
 
 @frozen
@@ -127,7 +128,8 @@ class AwaitGossip(MeshStep):
         def poll_ingress(host: str) -> None:
             """Inspect a host's ingress network, and note whether it lists all peers and whether it has joined
             in time."""
-            ingress = call_ignoring_404(context.engine(host).network, INGRESS) or {}
+            inspect = partial(call_ignoring_404, context.engine(host).network, INGRESS)
+            ingress = context.outlast_election(inspect) or {}
             if len(ingress.get("Peers") or ()) >= len(self.engines):
                 unaware.discard(host)
             if (
@@ -194,7 +196,8 @@ class SpreadNames(MeshStep):
 
         def knows_all_anchors() -> bool:
             """Return whether this engine has by now heard of every other host's idle anchor container."""
-            known = fetch_gossiped_names(context.engine(host), self.network)
+            fetch = partial(fetch_gossiped_names, context.engine(host), self.network)
+            known = context.outlast_election(fetch) or ()
             missed.difference_update(other for other, name in self.anchors.items() if name in known)
             return not missed
 
