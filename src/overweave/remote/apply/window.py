@@ -13,10 +13,9 @@ from contextlib import contextmanager
 from overweave.core.protocols import Clock
 
 INITIAL_WIDTH, MIN_WIDTH = 3, 2
-QUICK_SECONDS, SLOW_SECONDS = 5.0, 10.0
-"""An engine gives up on a join after 20 s. Lower limits make a large fleet slower: its engines gossip for as
-long as any host is joining, and one round of gossip can carry the news of several.
-"""
+QUICK_SECONDS, SLOW_SECONDS = 2.5, 5.0
+"""An engine gives up on a join after 20 s. Twice these limits come close to that on 100 busy hosts, and save
+no time."""
 
 
 class ConcurrencyWindow:

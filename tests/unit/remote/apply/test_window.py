@@ -12,7 +12,7 @@ from overweave.remote.apply.window import ConcurrencyWindow
 def test_concurrency_limit_rises_when_hosts_finish_quickly_and_falls_when_they_are_slow():
     clock, widths = FakeClock(), []
     window = ConcurrencyWindow(clock, 5)
-    for seconds in (1, 1, 1, 8, 12, 12, 12, 12):
+    for seconds in (1, 1, 1, 4, 9, 9, 9, 9):
         with window.acquire_slot():
             clock.pause(seconds)
         widths.append(window.width)
