@@ -87,6 +87,7 @@ def measure_run(command: Command, lab: Lab) -> Costs:
     groups = list_host_cgroups(lab)
     costs: Costs = defaultdict(lambda: dict.fromkeys(COLUMNS, 0.0))
     output: list[str] = []
+    peaks = [0.0]
     with (
         tempfile.TemporaryDirectory() as state,
         subprocess.Popen(
@@ -100,14 +101,12 @@ def measure_run(command: Command, lab: Lab) -> Costs:
         ) as tool,
     ):
         before = read_counters(tool.pid, groups)
-        for phase in follow_phases(tool, output):
+        for phase in follow_phases(tool, output, peaks):
             now = read_counters(tool.pid, groups)
             for column, value in now.items():
                 costs[phase][column] += value - before[column]
             before = now
-        _, status, usage = os.wait4(tool.pid, 0)
-        tool.returncode = os.waitstatus_to_exitcode(status)
-        if tool.returncode:
+        if tool.wait():
             sys.exit(f"deploy-overlay ended with exit code {tool.returncode}:\n{''.join(output[-60:])}")
         (log,) = (file.read_text() for file in Path(state).rglob("*.log"))
     for column, kind in REQUESTS.items():
@@ -116,7 +115,7 @@ def measure_run(command: Command, lab: Lab) -> Costs:
     retries = [line for line in output if "proving again" in line]
     print(*retries, sep="", end="")
     total = {column: sum(row[column] for row in costs.values()) for column in COLUMNS}
-    return {**costs, TOTAL: total | {"peak MB": usage.ru_maxrss / 1024, "red proofs": len(retries)}}
+    return {**costs, TOTAL: total | {"peak MB": max(peaks), "red proofs": len(retries)}}
 
 
 def format_run(total: Mapping[str, float]) -> str:
@@ -124,11 +123,15 @@ def format_run(total: Mapping[str, float]) -> str:
     return f"{total['wall']:.1f} s, {total['peak MB']:.0f} MB, {total['red proofs']:.0f} red proofs"
 
 
-def follow_phases(tool: subprocess.Popen[str], output: list[str]) -> Iterator[str]:
-    """Yield each phase of a running deployment when it ends, and add the printed lines to ``output``."""
+def follow_phases(tool: subprocess.Popen[str], output: list[str], peaks: list[float]) -> Iterator[str]:
+    """Yield each phase of a running deployment when it ends. Add each printed line to ``output``, and the
+    tool's peak memory until then, in MB, to ``peaks``."""
     phase = phases.START
     for line in tool.stdout or ():
         output.append(line)
+        # The peak that wait4 reports would include the memory of this process.
+        status = Path(f"/proc/{tool.pid}/status").read_text()
+        peaks.extend(int(kib) / 1024 for kib in re.findall(r"VmHWM:\s*(\d+)", status))
         if match := PROGRESS_LINE.match(line):
             following = phases.advance_phase(phase, match["host"] or "", match["message"])
             if following != phase:
