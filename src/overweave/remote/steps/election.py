@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from overweave.core.errors import EngineError
 
-ELECTION_SECONDS = 60.0
-"""How long to wait for a new leader. Managers notice the loss after 10 to 20 s, a vote may have to be
-repeated, and then each node has to register with the new leader."""
+ELECTION_SECONDS = 90.0
+"""How long to wait for a new leader. Managers notice the loss after 10 to 20 s. After a partition, they
+can take this long to connect to each other again."""
 ELECTION_MESSAGE = "the swarm's managers don't answer: waiting for them to elect a leader"
 ELECTION_ERRORS = (
     "does not have a leader",
