@@ -93,19 +93,24 @@ class StepContext:
         A request that seems to have failed may still take effect. ``done`` is a part of the error by which
         a repetition shows that; the result is then None.
         """
-        deadline, is_repeated = self.clock.monotonic() + ELECTION_SECONDS, False
-        while True:
+        result: V | None = None
+        is_repeated = False
+
+        def try_request() -> bool:
+            nonlocal result, is_repeated
             try:
-                return request()
+                result = request()
             except EngineError as e:
                 if is_repeated and done and done in e.message:
-                    return None
-                if not is_election_error(e) or self.clock.monotonic() > deadline:
-                    raise
-                if not is_repeated:
+                    return True
+                if is_election_error(e) and not is_repeated:
                     self.progress(e.host, ELECTION_MESSAGE)
-            is_repeated = True
-            self.clock.pause(1.0)
+                is_repeated = True
+                raise
+            return True
+
+        self.wait_despite(is_election_error, try_request, ELECTION_SECONDS, interval=1.0)
+        return result
 
     def retry(self, act: Callable[[], object], *, also: Sequence[str] = (), done: str = "") -> None:
         """Call ``act``, and retry after a Docker engine error that has status 500 or contains one of the
