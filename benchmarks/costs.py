@@ -130,8 +130,7 @@ def follow_phases(tool: subprocess.Popen[str], output: list[str], peaks: list[fl
     for line in tool.stdout or ():
         output.append(line)
         # The peak that wait4 reports would include the memory of this process.
-        status = Path(f"/proc/{tool.pid}/status").read_text()
-        peaks.extend(int(kib) / 1024 for kib in re.findall(r"VmHWM:\s*(\d+)", status))
+        peaks.append(process.read_peak_megabytes(tool.pid))
         if match := PROGRESS_LINE.match(line):
             following = phases.advance_phase(phase, match["host"] or "", match["message"])
             if following != phase:

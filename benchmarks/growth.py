@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import gc
 import multiprocessing
-import re
+import os
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -13,6 +13,7 @@ from importlib import import_module
 from pathlib import Path
 
 from .growth_picture import Cost, Curves, picture
+from .process import read_peak_megabytes
 
 TITLES = {
     "preflight": "preflight's checks",
@@ -62,9 +63,9 @@ def _cost(prepare: Callable[[], Callable[[], object]]) -> Cost:
         gc.collect()
         # Resets the peak: see proc(5).
         Path("/proc/self/clear_refs").write_text("5")
-        before, started = _peak(), time.process_time()
+        before, started = read_peak_megabytes(os.getpid()), time.process_time()
         work()
-        its.send(Cost(time.process_time() - started, _peak() - before))
+        its.send(Cost(time.process_time() - started, read_peak_megabytes(os.getpid()) - before))
 
     child = multiprocessing.get_context("fork").Process(target=measure)
     with its:
@@ -73,10 +74,6 @@ def _cost(prepare: Callable[[], Callable[[], object]]) -> Cost:
         cost: Cost = ours.recv()
     child.join()
     return cost
-
-
-def _peak() -> float:
-    return int(re.findall(r"VmHWM:\s*(\d+)", Path("/proc/self/status").read_text())[0]) / 1024
 
 
 if __name__ == "__main__":

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 SECONDS = 1800
 NOT_AS_USERS_HAVE_IT = ("PYTHONDONTWRITEBYTECODE", "PYTHONUNBUFFERED")
@@ -44,6 +46,12 @@ class Ended:
 def environment(more: Mapping[str, str]) -> dict[str, str]:
     """This process's own as a user would have it, with more."""
     return {k: v for k, v in os.environ.items() if k not in NOT_AS_USERS_HAVE_IT} | dict(more)
+
+
+def read_peak_megabytes(pid: int) -> float:
+    """Return the most memory that a process has had so far, or 0 if it has just exited."""
+    peak = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return int(peak[1]) / 1024 if peak else 0.0
 
 
 def run(words: Sequence[str], *, cwd: str, env: Mapping[str, str] | None = None) -> Ended:
