@@ -9,6 +9,7 @@ import shlex
 import signal
 import subprocess
 from contextlib import suppress
+from pathlib import Path
 
 from tests.kernel.engine import NETWORK, Container, Engine, serve_in_background
 from tests.kernel.namespaces import Namespace
@@ -37,6 +38,16 @@ rm -f /etc/resolv.conf; echo nameserver {OUTSIDER} > /etc/resolv.conf
 ip link add {BRIDGE} up address 02:00:00:00:00:01 type bridge
 echo 1 | tee /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding
 """
+
+
+def _is_group_running(group):
+    """Return whether a process group has a member that is not a zombie."""
+    for file in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            state, _, its_group = (file / "stat").read_text().rpartition(")")[2].split()[:3]
+            if int(its_group) == group and state != "Z":
+                return True
+    return False
 
 
 class AgentProcess:
@@ -80,12 +91,15 @@ class Host(Namespace):
 
     def start_agent(self):
         self.find_file(AGENT_STATE_FILE).unlink(missing_ok=True)
-        self.agent = subprocess.Popen((*self.enter, "setpriv", "--pdeathsig", "KILL", *AGENT))
+        command = (*self.enter, "setpriv", "--pdeathsig", "KILL", *AGENT)
+        self.agent = subprocess.Popen(command, process_group=0)
 
     def stop_agent(self):
         if self.agent:
             self.agent.terminate()
             self.agent.wait(30)
+            # The helper process ends a moment later. Until then, its sockets swallow the containers' queries.
+            wait_for(lambda: not _is_group_running(self.agent.pid), 30, "the end of the agent's helper")
         self.agent = None
 
     def run_agent(self, verb):
