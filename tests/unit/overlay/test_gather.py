@@ -137,6 +137,24 @@ def test_gather_waits_until_node_of_running_engine_is_ready():
     assert len(fleet.clock.pauses) == 3
 
 
+@pytest.mark.parametrize(("delay", "state"), [(16, "ready"), (600, "unknown")])
+def test_gather_waits_limited_time_for_nodes_to_register_with_a_new_leader(delay, state):
+    fleet = FakeSessionFleet(3, **SWARM).begin(managers=3)
+    status = fleet.engines["host1"].swarm.nodes[fleet.engines["host3"].node]["Status"]
+    status["State"] = "unknown"
+    session = fleet.session()
+    pause = fleet.clock.pause
+
+    def pause_and_register(seconds):
+        pause(seconds)
+        if fleet.clock.now - fleet.clock.started >= delay:
+            status["State"] = "ready"
+
+    fleet.clock.pause = pause_and_register
+    nodes = gather_facts(session).swarm.nodes
+    assert [node.state for node in nodes.values()] == ["ready", "ready", state]
+
+
 def test_gather_reports_node_down_after_timeout():
     fleet = FakeSessionFleet(3, **SWARM).begin()
     fleet.engines["host1"].swarm.lose(fleet.engines["host3"].node)

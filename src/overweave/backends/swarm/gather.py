@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 from overweave.core.errors import EngineError, Refused
+from overweave.core.waiting import holds_within
 from overweave.overlay.gather import gather_facts, poll_until_complete
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
@@ -15,6 +16,10 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm import contents as swarm_contents
 from overweave.remote.facts.swarm import nodes as swarm
 from overweave.remote.facts.swarm.nodes import SwarmFacts
+
+REGISTRATION_SECONDS = 30.0
+"""How long nodes may need to find a new leader. They pause for up to 8 s before each try, and may try the
+former leader again."""
 
 
 def gather_for_swarm(session: Session) -> FleetFacts:
@@ -42,15 +47,26 @@ def ask_managers(session: Session, names: Iterable[str]) -> SwarmFacts | None:
 
 def gather_swarm_facts(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
     """Return the fleet's facts with the swarm's state from a manager, polling for some seconds until all
-    running nodes are ready."""
+    running nodes are ready. After an election, a run that makes changes waits longer."""
     members = {name: host.member for name, host in hosts.items() if host.member.active}
     managers = [name for name, member in members.items() if member.manager]
     running = {member.node for member in members.values()}
+    swarm_facts: SwarmFacts | None = None
 
     def is_complete(answer: SwarmFacts) -> bool:
         """Return whether the manager reports every running host's node as ready."""
         return all(node.ready for node in answer.nodes.values() if node.id in running)
 
-    ask = partial(ask_managers, session, managers)
-    swarm_facts = poll_until_complete(ask, is_complete, session.clock) if managers else None
+    def have_nodes_registered() -> bool:
+        nonlocal swarm_facts
+        ask = partial(ask_managers, session, managers)
+        swarm_facts = poll_until_complete(ask, is_complete, session.clock)
+        nodes = swarm_facts.nodes.values() if swarm_facts else ()
+        if session.lock.shared or not any(n.state == swarm.UNKNOWN and n.id in running for n in nodes):
+            return True
+        session.progress("", "waiting for the nodes to register with the swarm's new leader")
+        return False
+
+    if managers:
+        holds_within(REGISTRATION_SECONDS, have_nodes_registered, session.clock)
     return FleetFacts(session.fleet, hosts, swarm=swarm_facts)

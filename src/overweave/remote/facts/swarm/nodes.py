@@ -24,6 +24,8 @@ from .contents import SwarmContents
 
 INACTIVE, LOCKED, ERROR = "inactive", "locked", "error"
 READY, ACTIVE = "ready", "active"
+UNKNOWN = "unknown"
+"""The state that a new leader gives each node, until the node registers with it or counts as down."""
 REACHABLE = "reachable"
 
 
