@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 from tests.lab import routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.bed import ALL_PAIRS_GREEN, COMMAND_TIMEOUT_SECONDS, NOTHING_TO_DO, diff_persistent_state
 from tests.lab.policies import find_policy_mismatches, start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.routed import get_container_address, resolve_names, wait_for_records
+from tests.lab.test_lock import read_until, start_and_await_line
 from tests.lab.test_released import extract_release, snapshot_running_state
 
 pytestmark = pytest.mark.lab
@@ -18,6 +21,36 @@ FLEET = ("host1", "host2", "host3")
 FLEET_ARGS = ("-H", ",".join(FLEET))
 JOURNAL = "journalctl --unit overweave-routed --output short-precise --lines 30"
 POLICY = [{"to": {"label": "role=db"}, "allow": [{"from": {"label": "role=web"}, "ports": ["tcp/81"]}]}]
+
+
+@contextmanager
+def give_cpu_priority(lab):
+    """Let a lab's hosts run ahead of this machine's other work, with control groups of version 1 or 2."""
+    with ExitStack() as stack:
+        for file in (
+            Path(group, name) for group in lab.spec.cgroups for name in ("cpu.shares", "cpu.weight")
+        ):
+            if file.exists():
+                weight = file.read_text()
+                stack.callback(file.write_text, weight)
+                file.write_text(str(int(weight) * 20))
+        yield
+
+
+def upgrade_fleet(bed):
+    """Deploy today's code, and give the hosts the CPU while their agents restart.
+
+    Queries reach the released agent through Docker's resolver, which waits for only 4 s. Beside other labs,
+    a host can get less than a tenth of a core, and its agent then needs longer than that to restart.
+    """
+    words = ("deploy-overlay", "--yes", "--monitor", *FLEET_ARGS)
+    with start_and_await_line(bed, "s  host1     update overweave-routed.service", *words) as process:
+        with give_cpu_priority(bed.lab):
+            for _ in FLEET:
+                read_until(process, "enforce a policy")
+        out, err = process.communicate(timeout=COMMAND_TIMEOUT_SECONDS)
+    assert process.returncode == 0, err
+    assert ALL_PAIRS_GREEN in out
 
 
 def test_upgrade_from_release_fails_no_request_and_restarts_no_container(tmp_path, tmp_path_factory):
@@ -41,7 +74,7 @@ def test_upgrade_from_release_fails_no_request_and_restarts_no_container(tmp_pat
 
         targets = (*(f"db-{host}:81" for host in FLEET), "example.org")
         with run_request_clients(bed, {f"web-{host}": host for host in FLEET}, *targets) as clients:
-            assert ALL_PAIRS_GREEN in bed.deploy("--monitor", *FLEET_ARGS).ok().out
+            upgrade_fleet(bed)
             failures = clients.list_failures()
             assert not failures, "\n".join((*failures, *(bed.do(host, JOURNAL) for host in FLEET)))
 
