@@ -146,6 +146,7 @@ def test_netem_delays_single_direction_and_keeps_data_intact(pair, host):
 
 
 def test_netem_loss_drops_packets_until_undone(pair, host):
+    assert measure_ping(host, pair[1].address)[0] == 20
     faults.apply_netem(host, loss_percent=100)
     assert measure_ping(host, pair[1].address)[0] == 0
     faults.apply_netem(host, loss_percent=50)

@@ -59,6 +59,8 @@ def test_faults_on_nat_hosts_apply_and_can_be_undone(lab):
     faults.cut_off_peers(home, open_host.address)
     assert not can_ping(home, open_host)
     faults.clear_faults(home)
+    # This also resolves the router's MAC. An ARP request that was lost would fail the ping after the fault.
+    assert can_ping(home, open_host)
     faults.apply_netem(home, loss_percent=100)
     assert not can_ping(home, open_host)
     faults.undo_netem(home)

@@ -88,7 +88,8 @@ def test_each_feature_claim_mapped_to_a_test_still_appears_in_readme(claim):
     assert claim in " ".join((ROOT / "README.md").read_text().split())
 
 
-def test_ci_runs_an_integration_test_for_every_readme_claim_and_safety_guarantee():
+def test_ci_runs_an_integration_test_for_every_readme_claim_and_safety_guarantee(monkeypatch):
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     names = (*CLAIMS.values(), *(name for names in PROMISES.values() for name in names))
     tests = {"tests/lab/test_{}.py::test_{}".format(*test.split(" ", 1)) for test in names}
     files = sorted({test.partition("::")[0] for test in tests})
