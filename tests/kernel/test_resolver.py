@@ -1,7 +1,11 @@
 """The agent answers for the fleet's names, and leaves all others to the engine. dnspython is the client."""
 
+import os
+import socket
+
 import dns.message
 import dns.query
+import dns.rcode
 import dns.reversename
 import pytest
 from tests.kernel.resolvers import (
@@ -72,6 +76,22 @@ def test_host_resolves_container_names_but_alias_cannot_shadow_public_name(fleet
     assert resolve_name(fleet.host1, "example.com", server=OUTSIDER) == {UPSTREAM}
     fleet.host2.remove(db)
     await_answer(fleet.host1, "db", UPSTREAM, server=OUTSIDER)
+
+
+def test_engine_query_for_a_container_name_gets_the_outcome_of_the_outside_server(fleet):
+    serve_upstream(fleet.outsider, (OUTSIDER, 53))
+    await_answer(fleet.host1, "db", fleet.host2.run("db").address, server=OUTSIDER)
+    fleet.host1.find_file("/run/docker.pid").write_text(str(os.getpid()))
+
+    def ask_as_engine(server):
+        with fleet.host1.entered(), socket.socket(type=socket.SOCK_DGRAM) as sock:
+            sock.connect((server, 53))
+            sock.setblocking(False)
+            return dns.query.udp(dns.message.make_query("db", "A"), server, timeout=10, sock=sock)
+
+    assert [record.address for record in ask_as_engine(OUTSIDER).answer[0]] == [UPSTREAM]
+    # No name server listens there.
+    assert ask_as_engine(fleet.host2.address).rcode() == dns.rcode.SERVFAIL
 
 
 def test_container_names_from_another_host_are_accepted_only_with_the_shared_key(fleet, client):

@@ -24,7 +24,7 @@ Record = Tuple[int, bytes]
 A, PTR, MX, AAAA, OPT = 1, 12, 15, 28, 41
 CLASS_IN = b"\0\1"
 HEADER_BYTES, TTL = 12, 1
-ANSWER, TRUNCATED, NO_SUCH_NAME = 0x8480, 0x0200, 3
+ANSWER, TRUNCATED, SERVER_FAILURE, NO_SUCH_NAME = 0x8480, 0x0200, 2, 3
 """Flags. An answer is authoritative, and says that recursion is available: some clients want both."""
 PLAIN_BYTES, UDP_BYTES, TCP_BYTES = 512, 16384, 0xFFFF
 """Largest answers: without EDNS, with it, and by TCP. They travel only over the loopback interface."""
@@ -98,6 +98,12 @@ def build_answer(question: DnsQuestion, records: Sequence[Record], max_bytes: in
     if count < len(data):
         flags |= TRUNCATED
     return question.head[:2] + struct.pack("!5H", flags, 1, count, 0, 0) + body
+
+
+def build_server_failure(query: bytes) -> bytes:
+    """Turn a query into the reply SERVFAIL, after which a client tries its next server."""
+    flags = int.from_bytes(query[2:4], "big") | ANSWER | SERVER_FAILURE
+    return query[:2] + flags.to_bytes(2, "big") + query[4:]
 
 
 def serve_stream(client: socket.socket, answer: Callable[[bytes], bytes]) -> None:

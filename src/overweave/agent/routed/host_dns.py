@@ -28,6 +28,7 @@ from .dns_server import (
     UDP_BYTES,
     WorkerThreads,
     build_answer,
+    build_server_failure,
     forward_query,
     parse_question,
     serve_stream,
@@ -162,4 +163,8 @@ def _forward_past_divert(kind: socket.SocketKind, server: str, query: bytes) -> 
     sock = socket.socket(get_address_family(server), kind)
     # Or it would be diverted again.
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, MARK)
-    return forward_query(sock, (server, STANDARD_PORT), query)
+    try:
+        return forward_query(sock, (server, STANDARD_PORT), query)
+    except OSError:
+        # Without the diversion, the client would see the error itself, and not wait for its timeout.
+        return build_server_failure(query)
