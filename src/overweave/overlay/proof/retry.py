@@ -32,9 +32,10 @@ def prove_until_settled(
 ) -> Matrix:
     """Repeat the connectivity test ``prove`` until it passes, and return the last result.
 
-    A failed test is always repeated once, and then for up to ``seconds`` while all its causes may be
-    transient. ``repair`` is called before a repeat if all causes can be fixed harmlessly, such as wrong FDB
-    entries.
+    A failed test is always repeated once, and then for up to ``seconds``, until two tests in a row have a
+    lasting cause. One is not enough: if the network converges during a test, only its early probes fail,
+    which looks like a different fault. ``repair`` is called before a repeat if all causes can be fixed
+    harmlessly, such as wrong FDB entries.
     """
     last = prove()
     if not last.failed:
@@ -47,8 +48,9 @@ def prove_until_settled(
         progress("", f"{_describe_retry_reason(last)}; proving again")
         if _are_all_causes_in(last, REPAIRABLE_RULES):
             repair()
-        last = prove()
-        return not last.failed or not _are_all_causes_in(last, TRANSIENT_RULES | REPAIRABLE_RULES)
+        previous, last = last, prove()
+        rules = TRANSIENT_RULES | REPAIRABLE_RULES
+        return not last.failed or not any(_are_all_causes_in(matrix, rules) for matrix in (previous, last))
 
     holds_within(seconds, retry_proof, clock)
     return last

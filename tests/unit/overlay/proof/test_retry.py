@@ -70,6 +70,12 @@ def test_connectivity_proof_with_transient_failures_is_retried_until_it_passes()
     assert its.done.count("prove") == 5
 
 
+def test_proof_during_which_the_network_converges_is_repeated_once():
+    late, mixed = make_proof("vxlan-swallowed"), make_proof("silent-host")
+    assert ScriptedProofs(late, mixed, make_proof()).settled().green
+    assert ScriptedProofs(late, mixed, mixed, make_proof()).settled().failed
+
+
 @pytest.mark.parametrize("each", [0.5, 20.0, 300.0])
 def test_connectivity_proof_on_broken_network_stops_retrying_within_time_limit(each):
     closed = ScriptedProofs(make_proof("vxlan-port"), each=each)
