@@ -17,9 +17,10 @@ from overweave.remote.undo import UndoRecord, render_undo_call
 
 from .base import HostStep, MoveStep, QuorumChange, Removal, SwarmChange, abbreviate_names
 from .context import StepContext
+from .election import ELECTION_SECONDS
 
 SWARM_WAIT_SECONDS = 30.0
-"""An engine answers that a join has timed out after 20 s, and goes on joining in the background."""
+"""How long to wait for a change of the swarm to take effect."""
 LEAVE_SECONDS = 60.0
 """Enough for four tries: a busy engine gives each of them up after 15 s."""
 
@@ -116,7 +117,10 @@ class JoinSwarm(HostStep):
         context.outlast_election(lambda: self._join_and_wait(context))
 
     def _join_and_wait(self, context: StepContext) -> None:
-        """Ask for the join token, join, and wait for a join that goes on in the background."""
+        """Ask for the join token, join, and wait for the result.
+
+        After 20 s, an engine answers that the join has timed out, and goes on with it in the background.
+        """
         engine = context.engine(self.host)
         token = context.engine(self.via).join_token(manager=self.manager)
         timeout_error: EngineError | None = None
@@ -135,13 +139,18 @@ class JoinSwarm(HostStep):
             timeout_error = e
         if self.new and not timeout_error:
             return
+        hint = f"see `journalctl -u docker` on the host: can it reach TCP {self.port} of a manager?"
+
+        def has_joined() -> bool:
+            member = swarm.fetch_membership(engine)
+            if timeout_error and member.state == "error":
+                # The engine has given up, and refuses another join until it has left.
+                engine.leave_swarm()
+                raise EngineError(f"joining the swarm: {member.error}", host=self.host, hint=hint)
+            return member.active
+
         try:
-            context.wait(
-                lambda: swarm.fetch_membership(engine).active,
-                SWARM_WAIT_SECONDS,
-                "the engine has not joined the swarm",
-                hint=f"see `journalctl -u docker` on the host: can it reach TCP {self.port} of a manager?",
-            )
+            context.wait(has_joined, ELECTION_SECONDS, "the engine has not joined the swarm", hint=hint)
         except DeadlineExceeded as e:
             raise timeout_error or e from None
 

@@ -28,6 +28,7 @@ from overweave.remote.steps import (
     UnlockSwarm,
     make_plan,
 )
+from overweave.remote.steps.election import ELECTION_SECONDS
 from overweave.remote.steps.swarm import LEAVE_SECONDS, SWARM_WAIT_SECONDS
 
 JOURNAL_HINT = "\n  -> see `journalctl -u docker` on the host"
@@ -130,7 +131,7 @@ def test_unfinished_join_raises_engine_error_after_deadline(hosts):
         capture_error_text(lambda: hosts.do(hosts.join("b")), EngineError)
         == f"b: joining the swarm: {JOIN_TIMEOUT_ERROR}{JOURNAL_HINT}"
     )
-    assert SWARM_WAIT_SECONDS <= hosts.clock.now - hosts.clock.started < SWARM_WAIT_SECONDS + 2
+    assert ELECTION_SECONDS <= hosts.clock.now - hosts.clock.started < ELECTION_SECONDS + 2
 
 
 class StalledJoinEngine(FakeEngine):
@@ -146,7 +147,7 @@ def test_join_times_out_if_node_never_becomes_active(tmp_path):
     hosts = SwarmHosts(tmp_path, StalledJoinEngine)
     hosts.begin()
     assert capture_error_text(lambda: hosts.do(hosts.join("b")), DeadlineExceeded) == (
-        "b: the engine has not joined the swarm: not within 30 s\n"
+        "b: the engine has not joined the swarm: not within 90 s\n"
         "  -> see `journalctl -u docker` on the host: can it reach TCP 2377 of a manager?"
     )
 
