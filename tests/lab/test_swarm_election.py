@@ -29,12 +29,12 @@ def assert_deployment_outlasts_cut(bed, line, name="host1", until="stepped down 
         process.send_signal(signal.SIGSTOP)
         faults.drop_port(host, "tcp", 2377)
         process.send_signal(signal.SIGCONT)
-        wait_for(lambda: host.run(("sh", "-c", has_logged)).ok, 90, f"'{until}' in the log of {name}")
+        wait_for(lambda: host.run(("sh", "-c", has_logged)).ok, 60, f"'{until}' in the log of {name}")
         faults.clear_faults(host)
         out, err = process.communicate(timeout=COMMAND_TIMEOUT_SECONDS)
     assert process.returncode == 0, err
     pairs = len(bed.hosts) * (len(bed.hosts) - 1)
-    assert f"{pairs} of {pairs} directed pairs green" in out
+    assert f"{pairs} of {pairs} directed pairs green on overweave" in out
     assert bed.deploy().out == NOTHING_TO_DO
     assert bed.do("host1", "docker service ls --quiet") == ""
     assert len(bed.do("host1", "docker node ls --quiet").split()) == len(bed.hosts)
