@@ -18,7 +18,7 @@ from .ends import BenchEnd, find_bench_end
 from .figures import RATE_MEASURES, Benchmark, MeasuredPair
 from .measure import BenchOptions, measure_overlay_rates, run_benchmark
 from .settings import make_untune_step, suggest_speedups
-from .trials import TURNS, Trial, compare_turns, schedule_trial_rounds
+from .trials import TURNS, Trial, run_trial, schedule_trial_rounds
 
 
 class Bench:
@@ -63,7 +63,7 @@ class Bench:
         turn it on. If the connectivity test then fails, roll the setting back and raise."""
         trial = Trial(kind, {step.host: step.command for step in steps})
         try:
-            trial = replace(trial, comparisons=compare_turns(self._measure_on_and_off(kind, steps)))
+            trial = run_trial(kind, trial.commands, lambda: self._measure_on_and_off(kind, steps))
         except (CommandFailed, FleetError) as e:
             # A driver may refuse what it lists. The other kinds can still have their trials.
             failures = e.failures if isinstance(e, FleetError) else (e,)

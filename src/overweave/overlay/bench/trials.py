@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import cycle
 from statistics import median
 
 from overweave.core.frozen import frozen
@@ -72,9 +73,34 @@ class Trial:
     @property
     def kept(self) -> tuple[str, ...]:
         """The hosts that should keep the setting: it improved one of their rates, and worsened none."""
-        helped = {host for comparison in self.comparisons if comparison.helps for host in comparison.pair}
-        harmed = {host for comparison in self.comparisons if comparison.harms for host in comparison.pair}
-        return tuple(host for host in self.commands if host in helped and host not in harmed)
+        improved = self.helped - self.harmed
+        return tuple(host for host in self.commands if host in improved)
+
+    @property
+    def helped(self) -> set[str]:
+        """The hosts of which the setting improved a rate."""
+        return {host for comparison in self.comparisons if comparison.helps for host in comparison.pair}
+
+    @property
+    def harmed(self) -> set[str]:
+        """The hosts of which the setting worsened a rate."""
+        return {host for comparison in self.comparisons if comparison.harms for host in comparison.pair}
+
+
+def run_trial(
+    kind: str, commands: Mapping[str, str], measure_turns: Callable[[], list[list[MeasuredPair]]]
+) -> Trial:
+    """Compare the rates that ``measure_turns`` returns for `TURNS`. If a host both gains and loses, measure
+    again, and judge by all measurements.
+
+    Noise alone makes a rate look worse in up to 7 of 924 trials, and a host has six rates. Without more
+    measurements, that would reject about one useful setting in thirty.
+    """
+    turns = measure_turns()
+    trial = Trial(kind, commands, compare_turns(turns))
+    if commands.keys() & trial.helped & trial.harmed:
+        return Trial(kind, commands, compare_turns(turns + measure_turns()))
+    return trial
 
 
 def schedule_trial_rounds(hosts: Sequence[str], changed: Collection[str]) -> list[tuple[Pair, ...]]:
@@ -95,7 +121,7 @@ def compare_turns(turns: Sequence[Sequence[MeasuredPair]]) -> tuple[RateComparis
     """Split the rates of the benchmark passes (``turns``) into those without and with the tried setting, for
     each host pair and metric."""
     values: dict[tuple[Pair, str], tuple[list[float], list[float]]] = {}
-    for is_on, pairs in zip(TURNS, turns, strict=True):
+    for is_on, pairs in zip(cycle(TURNS), turns):
         for pair in pairs:
             for figure in RATE_MEASURES:
                 sides = values.setdefault(((pair.source, pair.target), figure), ([], []))

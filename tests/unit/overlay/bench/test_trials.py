@@ -16,7 +16,7 @@ from overweave.overlay.bench.settings import (
     list_tuning_candidates,
     suggest_speedups,
 )
-from overweave.overlay.bench.trials import TURNS, RateComparison, Trial, compare_turns, schedule_trial_rounds
+from overweave.overlay.bench.trials import TURNS, RateComparison, Trial, run_trial, schedule_trial_rounds
 from overweave.remote.facts.installed.tuning import FILES, LinkSettings, parse_link_settings
 
 ETHTOOL = """\
@@ -80,7 +80,24 @@ def test_tuning_gain_must_be_large_and_consistent_across_runs(on, helps, harms):
 
 def make_trial(rate):
     turns = [[make_measured_pair("a", "b", over=rate(turn, is_on))] for turn, is_on in enumerate(TURNS)]
-    return Trial("offloads", {"a": "ethtool"}, compare_turns(turns))
+    return run_trial("offloads", {"a": "ethtool"}, lambda: turns)
+
+
+@pytest.mark.parametrize(("ratio_back", "times_kept"), [(1.0, 500), (0.6, 0)])
+def test_gain_in_one_direction_is_rejected_by_real_loss_in_the_other_but_not_by_noise(ratio_back, times_kept):
+    dice = random.Random(1)
+
+    def measure_turns():
+        return [
+            [
+                make_measured_pair(*ends, over=dice.uniform(2, 3) * (ratio if is_on else 1))
+                for ends, ratio in (("ab", 4.0), ("ba", ratio_back))
+            ]
+            for is_on in TURNS
+        ]
+
+    trials = [run_trial("offloads", {"a": "ethtool"}, measure_turns) for _ in range(500)]
+    assert sum(trial.kept == ("a",) for trial in trials) == times_kept
 
 
 def test_random_noise_or_steadily_rising_throughput_does_not_count_as_tuning_gain():
