@@ -1,4 +1,4 @@
-"""An engine keeps the ingress network if the network is removed while one of its tasks is still stopping."""
+"""An engine keeps the ingress network if that is removed while it is being set up, or while a task stops."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.lab.swarms import create_swarm_bed
 
 from overweave.lab.waiting import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = pytest.mark.lab
 STALE_INGRESS_FINDING = "host1: its engine still has the ingress network ingress"
 CREATE_INGRESS = "docker network create --driver overlay --ingress ingress"
 
@@ -28,6 +28,7 @@ def start_published_service(bed):
     wait_for(lambda: bed.do("host1", "docker ps -qf name=web"), 60, "the task")
 
 
+@pytest.mark.long
 def test_stale_ingress_network_is_reported_and_repaired(swarm):
     start_published_service(swarm)
     swarm.do("host1", "docker service rm web")
@@ -49,3 +50,16 @@ def test_stale_ingress_network_is_reported_and_repaired(swarm):
     start_published_service(swarm)
     swarm.do("host1", "docker service rm web; docker rm -f $(docker ps -qf name=web)")
     swarm.fab("doctor").ok()
+
+
+def test_destroy_leaves_no_network_on_host_whose_engine_is_still_joining_ingress(swarm):
+    # An engine that misses the answer to its first gossip exchange waits 30 s for it.
+    rule = "INPUT -p tcp --dport 7946 -j REJECT --reject-with tcp-reset"
+    swarm.do("host2", f"docker rm -f $(docker ps -q); iptables -I {rule}; systemctl restart docker")
+    wait_for(lambda: "ingress" in swarm.do("host2", "docker network ls"), 60, "the start of the join")
+    wait_for(lambda: "-c 0 0" not in swarm.do("host2", "iptables -vS INPUT 1"), 60, "the lost answer")
+    swarm.do("host2", f"iptables -D {rule}")
+    assert "ingress-sbox" not in swarm.do("host2", "docker network inspect ingress")
+
+    swarm.fab("destroy-overlay", "--yes").ok()
+    assert swarm.do("host2", "docker network ls --format '{{.Name}}'").split() == ["bridge", "host", "none"]

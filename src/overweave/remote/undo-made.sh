@@ -62,9 +62,11 @@ leave() { # NOTE [wait]: the swarm that this host came into. "wait": it goes on,
     tries=$((tries - 1))
     sleep 1
   done
-  # An engine that leaves while it still sets the ingress network up never gets rid of that.
-  tries=5
+  # An engine that leaves while it still sets the ingress network up never gets rid of that. The setup gets 5 s to
+  # begin, and a minute to end: see steps/ingress_setup.py.
+  tries=65
   until docker network inspect docker_gwbridge 2> /dev/null | grep -q ingress-sbox || [ "$tries" = 0 ]; do
+    [ "$tries" -gt 60 ] || docker network inspect ingress 2> /dev/null | grep -q '"Containers": {' || break
     tries=$((tries - 1))
     sleep 1
   done

@@ -21,10 +21,10 @@ from overweave.overlay.planning.anchor import SLEEP_FOREVER_SECONDS
 from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
 from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
 from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.migration import ConnectedContainer, StoreOverlay
 from overweave.remote.facts.swarm.records import INGRESS
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .turn import MigrationState
 

@@ -22,6 +22,7 @@ from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.overlay.underlay.free_subnets import AddressSpans, find_free_bridge_subnet, list_common_subnets
 from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.needed_subnets import NeededSubnet, deduplicate_subnets, list_docker_subnets
@@ -36,7 +37,6 @@ from overweave.remote.steps import (
     Stage,
     Step,
 )
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 DEFAULT_POOLS = (
     *((IPv4Network(f"172.{number}.0.0/16"), 16) for number in range(17, 32)),

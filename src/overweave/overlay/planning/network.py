@@ -13,10 +13,10 @@ from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.docker.engine import Engine, IpamPool, NetworkFact
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RemoveNetwork
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from . import anchor
 

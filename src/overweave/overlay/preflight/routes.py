@@ -12,11 +12,11 @@ from dataclasses import replace
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.underlay.expected_routes import map_address_owners
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE
 from overweave.remote.facts.net.routing import MAIN_TABLE, NO_ROUTE, Routing, Traffic, UnexpectedRoute
 from overweave.remote.steps import abbreviate_names
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .addresses import VIRTUALBOX_NAT_ADDRESS
 

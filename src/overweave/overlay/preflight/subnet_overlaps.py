@@ -15,9 +15,9 @@ from overweave.overlay.underlay.free_subnets import (
     list_common_subnets,
     list_needed_subnets,
 )
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.needed_subnets import NeededSubnet
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 EXAMPLE_BRIDGE_SUBNET = IPv4Network("10.255.252.0/22")
 

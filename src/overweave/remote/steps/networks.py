@@ -14,7 +14,7 @@ from overweave.core.model import MTU_OPTION, OWN_PREFIXES, ROUTED_LABEL
 from overweave.core.printable import quote_if_invisible
 from overweave.core.protocols import Engine, Json, call_ignoring_404
 from overweave.core.store_protocols import KeyValue
-from overweave.remote.facts.docker.networks import NO_SANDBOX_PREFIX
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE, NO_SANDBOX_PREFIX
 from overweave.remote.facts.store.record_keys import encode_endpoint_count, format_endpoint_count_key
 from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
 from overweave.remote.undo import UndoRecord, build_network_create_args, render_undo_call
@@ -22,9 +22,6 @@ from overweave.remote.undo import UndoRecord, build_network_create_args, render_
 from .base import BaseStep, HostStep
 from .context import RETRY_SECONDS, StepContext
 from .swarm import InitSwarm
-
-GATEWAY_BRIDGE = "docker_gwbridge"
-"""The bridge through which containers of an overlay leave their host. Its options are always the same."""
 
 
 @frozen

@@ -18,6 +18,7 @@ from overweave.remote.undo import UndoRecord, render_undo_call
 from .base import HostStep, MoveStep, QuorumChange, Removal, SwarmChange, abbreviate_names
 from .context import StepContext
 from .election import ELECTION_SECONDS
+from .ingress_setup import await_ingress_setup
 
 SWARM_WAIT_SECONDS = 30.0
 """How long to wait for a change of the swarm to take effect."""
@@ -262,6 +263,7 @@ class LeaveSwarm(Removal):
             context.engine(self.host).leave_swarm()
             return True
 
+        await_ingress_setup(context, self.host)
         context.wait_despite(
             lambda e: "deadline exceeded" in e.message, try_leave_swarm, LEAVE_SECONDS, interval=1.0
         )

@@ -12,13 +12,13 @@ from overweave.overlay.preflight import firewall
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.question import ask_all
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.machine import gather_machine
 from overweave.remote.facts.net.firewall import Firewall
 from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
 from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
 from overweave.remote.firewall.remedy import describe_rule, format_allow_command
 from overweave.remote.firewall.rules import Packet, Table
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from .site import SwarmSite
 

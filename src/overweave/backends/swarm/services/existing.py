@@ -22,9 +22,9 @@ from overweave.overlay.probing.syn_verdicts import (
 )
 from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
+from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.swarm import services
 from overweave.remote.facts.swarm.services import ServicePort, SwarmService
-from overweave.remote.steps.networks import GATEWAY_BRIDGE
 
 from . import causes, clients, large_response, paths
 from .causes import PublishedHostPort

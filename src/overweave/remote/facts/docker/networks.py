@@ -34,6 +34,8 @@ LIST_TIMEOUT_SECONDS = 10
 """The longest that an engine may take to list its networks. Without an answer from its key-value store,
 Docker 20.10 can take more than 60 s (measured), and then the user is in a hurry."""
 ENGINE_STOPPED_MESSAGE = "its engine does not run: `systemctl status docker` there says why"
+GATEWAY_BRIDGE = "docker_gwbridge"
+"""The bridge through which containers of an overlay leave their host. Its options are always the same."""
 NO_SANDBOX_PREFIX = "ep-"
 """The key of an endpoint begins with this if no sandbox of this host has it (libnetwork's
 ``buildDetailedNetworkResources``). On a network across many hosts, that is true of most."""
