@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import errno
 import os
 import socket
@@ -65,11 +66,27 @@ def pack_nft_set_header(table: str, name: str) -> bytes:
 def change_nftables(*changes: tuple[int, bytes, int]) -> None:
     """Make changes in one transaction. Each has its kind, its body and its flags. Raises `OSError`."""
     begin, end = (_pack_message(mark, struct.pack("!2xH", NFTABLES), 0) for mark in (BATCH_BEGIN, BATCH_END))
-    with open_netlink_socket(NETFILTER) as sock:
+    sock = open_netlink_socket(NETFILTER)
+    try:
         messages = (_pack_message(NFTABLES << 8 | kind, body, flags | ACK) for kind, body, flags in changes)
         sock.send(begin + b"".join(messages) + end)
         for _ in changes:
             list(_read_reply(sock))
+    finally:
+        _close_in_background(sock)
+
+
+def _close_in_background(sock: socket.socket) -> None:
+    """Close an nftables socket in another thread.
+
+    After a deletion, closing sleeps until the kernel has freed the rules, which takes 10 ms or more. A new
+    container could send its first packet meanwhile, before the agent has given it its route.
+    """
+    try:
+        # Unlike `threading`, this costs the short-lived programs no import.
+        _thread.start_new_thread(sock.close, ())
+    except RuntimeError:
+        sock.close()
 
 
 def _pack_message(kind: int, body: bytes, flags: int) -> bytes:
