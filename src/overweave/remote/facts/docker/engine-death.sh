@@ -23,10 +23,11 @@ if [ ! "$up" ] && journalctl -b -u "$1" -o cat --no-pager -n 3 2> /dev/null | gr
 fi
 # Our call fails as soon as the engine dies, which may be before journald has read its last lines.
 timeout 5 journalctl --sync > /dev/null 2>&1
+# Only the journal says whether it is up again: it may have ended since its state was read.
 # After a fatal error Go prints the stacks of all goroutines.
-journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1" -v again="$again" -v up="$up" '
+journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1" -v again="$again" '
   /^Starting / { fatal = last = ""; next }
-  /Daemon has completed initialization/ { cause = ""; next }
+  /^Started |Daemon has completed initialization/ { cause = ""; next }
   /: (Succeeded|Deactivated successfully)[.]$/ { cause = fatal = ""; deaths = 0; next }
   index($0, unit ": Main process exited") == 1 {
     cause = fatal != "" ? fatal : /code=exited/ ? last : ""
@@ -35,9 +36,9 @@ journalctl -b -u "$1" -o cat --no-pager -n 20000 2> /dev/null | awk -v unit="$1"
     next
   }
   fatal == "" && /^(panic|fatal error): |^SIG[A-Z]+: |^time="[^"]*" level=(panic|fatal) / { fatal = $0 }
-  !index($0, unit) && !/^(time=|[{]"|See |Run |Usage:|Started |Stopp|Failed to start |[ \t]|$)/ { last = $0 }
+  !index($0, unit) && !/^(time=|[{]"|See |Run |Usage:|Stopp|Failed to start |[ \t]|$)/ { last = $0 }
   END {
     # systemd may not have noticed the end yet.
-    if (up || fatal != "") cause = fatal
+    if (fatal != "") cause = fatal
     if (cause != "") print (again && deaths > 1 ? "loops" : "once") "\n" substr(cause, 1, 2000)
   }'

@@ -15,6 +15,7 @@ from overweave.remote.facts.docker.engine import DaemonJson
 from overweave.remote.facts.docker.engine_death import CRASH_LOG_QUERY, EngineCrash, parse_engine_crash
 
 START = "Starting docker.service - Docker Application Container Engine...\n"
+STARTED = "Started docker.service - Docker Application Container Engine.\n"
 UP = 'time="2026-12-25T23:42:06Z" level=info msg="Daemon has completed initialization"\n'
 EXITED = "docker.service: Main process exited, code=exited, status=2/INVALIDARGUMENT\n"
 KILLED = "docker.service: Main process exited, code=killed, status=9/KILL\n"
@@ -44,6 +45,13 @@ CASES = {
     ),
     "the first time": (AUTO_RESTARTING, f"{START}{UP}{FATAL}\n{STACK}{EXITED}{START}", EngineCrash(FATAL)),
     "before systemd knows": (ACTIVE, f"{START}{UP}{FATAL}\n", EngineCrash(FATAL)),
+    "exited after its state was read": (ACTIVE, f"{START}{UP}{FATAL}\n{EXITED}", EngineCrash(FATAL)),
+    "restarting after its state was read": (
+        ACTIVE,
+        f"{START}{STARTED}{FATAL}\n{EXITED}{START}",
+        EngineCrash(FATAL),
+    ),
+    "up again, with a quiet log level": (ACTIVE, START + PANIC + EXITED + START + STARTED, EngineCrash()),
     "last words": (
         FAILED,
         f"{START}{UNKNOWN_FLAG}\nSee 'dockerd --help'.\n{EXITED}",
