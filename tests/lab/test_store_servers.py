@@ -95,6 +95,12 @@ def can_ping(bed, source, target):
     return bed.lab.host(source).run(("sh", "-c", ping)).ok
 
 
+def wait_for_healthy_store(bed, seconds=60):
+    """Wait until all servers vote. Consul's autopilot withholds the vote from a server that has just
+    returned, although containers already work."""
+    wait_for(lambda: bed.fab("store-status").status == 0, seconds, "the store to be whole again")
+
+
 def check_store_grew_in_place(grown):
     grown.grew.ok()
     assert grown.grew.out.count("12 of 12 directed pairs green") == 1
@@ -144,10 +150,7 @@ def rotate_certificates(grown):
 
 
 def kill_the_leader(grown):
-    def healthy():
-        return grown.fab("store-status").status == 0
-
-    assert healthy(), "the deployment has waited until all servers vote"
+    assert grown.fab("store-status").status == 0, "the deployment has waited until all servers vote"
     lost = find_leader(grown, "host4")
     client = next(name for name in SERVERS if name != lost)
     with run_counter(grown, "host4", [client]) as counter:
@@ -158,7 +161,7 @@ def kill_the_leader(grown):
             joined = measure_join_times(grown, ["host4"], time.monotonic())
         finally:
             grown.do(lost, "docker start consul")
-        wait_for(healthy, 60, "the store to be whole again")
+        wait_for_healthy_store(grown)
         counter.wait()
         kept, anew = counter.figures(begun, of="kept"), counter.figures(begun, of="anew")
     assert (kept.lost, kept.unanswered, kept.connections) == (0, 0, 0), kept
@@ -187,6 +190,7 @@ def cut_power_of_the_leader(grown):
         return len(hosts) == len(NAMES) and all(entry["registered"] and entry["sees"] == 3 for entry in hosts)
 
     wait_for(is_fleet_complete, 60, "the fleet to be whole again")
+    wait_for_healthy_store(grown)
     assert grown.fab("repair", "--yes").status == 0
     assert "12 of 12 directed pairs green" in grown.fab("validate-overlay").ok().out
 
@@ -222,6 +226,7 @@ def move_a_server(grown):
     assert grown.living(*NAMES) == before
     assert grown.deploy().ok().out == NOTHING_TO_DO
     drill.restart_and_reboot(grown, "host4")
+    wait_for_healthy_store(grown)
 
 
 def check_bad_upgrades_change_nothing(grown):
@@ -247,7 +252,7 @@ def check_bad_upgrades_change_nothing(grown):
     assert "changes rolled back on " in failed.said
     assert "the store as it was: `fab store-restore " in failed.said
     # The server that was taken back has just started.
-    wait_for(lambda: grown.fab("store-status").status == 0, 30, "the store to be whole again")
+    wait_for_healthy_store(grown, 30)
     assert read_voters_and_image(grown) == (voters, "consul:1.8.7")
     assert [name for name in NAMES if "broken" in grown.do(name, "docker images; docker ps -a")] == []
     assert grown.living(*NAMES) == before
