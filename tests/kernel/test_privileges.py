@@ -1,10 +1,14 @@
-"""In a container without privileges, the lab and the demo name that cause."""
+"""Without root, or in a container without privileges, the lab and the demo name that cause."""
 
+import os
 import subprocess
 import sys
 
 import pytest
 from tests.lab.bed import CHECKOUT
+
+from overweave.core.errors import LabUnavailable
+from overweave.lab import Lab
 
 pytestmark = pytest.mark.kernel
 CHECK = (
@@ -22,3 +26,14 @@ def test_missing_capability_is_named_with_its_remedy(command, capability):
     assert (ran.returncode != 0, ran.stdout) == (True, "")
     assert f"CAP_{capability.upper()}" in ran.stderr
     assert "--privileged" in ran.stderr
+
+
+def test_lab_asks_for_root_if_only_root_can_read_its_cached_images(tmp_path, monkeypatch):
+    tmp_path.chmod(0o700)
+    monkeypatch.setenv("OVERWEAVE_LAB_CACHE", str(tmp_path))
+    os.seteuid(65534)
+    try:
+        with pytest.raises(LabUnavailable, match="run the command as root"):
+            Lab.up("tnoroot")
+    finally:
+        os.seteuid(0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import inspect
 import json
+import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import asdict
@@ -80,9 +81,12 @@ def compute_image_key(image_recipe: recipe.Recipe) -> str:
 
 
 def find_cached_image(engine: str) -> Image | None:
-    """Return the base image for lab hosts with the Docker variant ``engine``, or None if it is not built yet.
-    Raises `UsageError` for an unknown variant."""
-    image = Image(cache_root() / compute_image_key(recipe.get_recipe(engine)))
+    """Return the base image for lab hosts with the Docker variant ``engine``, or None if it is not built yet
+    or this user may not open the cache, which only root can. Raises `UsageError` for an unknown variant."""
+    image_recipe = recipe.get_recipe(engine)
+    if not os.access(cache_root(), os.X_OK, effective_ids=True):
+        return None
+    image = Image(cache_root() / compute_image_key(image_recipe))
     return image if image.folder.is_dir() else None
 
 
