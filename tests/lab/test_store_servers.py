@@ -190,9 +190,9 @@ def cut_power_of_the_leader(grown):
         return len(hosts) == len(NAMES) and all(entry["registered"] and entry["sees"] == 3 for entry in hosts)
 
     wait_for(is_fleet_complete, 60, "the fleet to be whole again")
-    wait_for_healthy_store(grown)
     assert grown.fab("repair", "--yes").status == 0
     assert "12 of 12 directed pairs green" in grown.fab("validate-overlay").ok().out
+    wait_for_healthy_store(grown)
 
 
 def read_voters_and_image(bed):
