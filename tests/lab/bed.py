@@ -34,6 +34,7 @@ from overweave.core.errors import DeadlineExceeded
 from overweave.lab import Lab, LabHost, faults
 from overweave.lab.waiting import wait_for
 from overweave.remote.facts.installed.credentials import OPERATOR_TOKEN_FILE
+from overweave.remote.facts.net.vxlan_devices import LIBNETWORK_DEVICE_NAME
 
 
 def _open_lock_file(name: str) -> int:
@@ -344,6 +345,22 @@ class Bed:
             return dict(zip((h.name for h in self.hosts), pool.map(self._state, self.hosts), strict=True))
 
     def _state(self, host: LabHost) -> HostState:
+        """Take a snapshot of a host, at a moment when its engine neither builds nor removes an overlay.
+
+        The overlay's VXLAN device passes through the host's own namespace on both occasions, and an engine
+        may still be removing it after the last container has gone. A device that stays is in the snapshot.
+        """
+        snapshots: list[HostState] = []
+
+        def is_settled() -> bool:
+            snapshots.append(self._read_state(host))
+            return not any(map(LIBNETWORK_DEVICE_NAME.fullmatch, snapshots[-1].as_made["links"]))
+
+        with suppress(DeadlineExceeded):
+            wait_for(is_settled, 10, "no VXLAN device of the engine in the host's namespace")
+        return snapshots[-1]
+
+    def _read_state(self, host: LabHost) -> HostState:
         files, engine_section, unit = host.run(("sh", "-c", HOST_STATE_SCRIPT)).stdout.split(
             SECTION_SEPARATOR
         )
