@@ -11,6 +11,7 @@ from typing import Any
 from tests.lab.bed import SLOT, Bed, CommandOutcome, create_fresh_lab, open_bed
 from tests.lab.world import summarize_container
 
+from overweave.lab import LabHost
 from overweave.lab.waiting import wait_for
 
 LAN = f"10.94.{20 + SLOT}"
@@ -42,15 +43,23 @@ def join_swarm(bed: Bed, name: str, options: str = "", role: str = "worker") -> 
 
 
 def remove_ingress(bed: Bed) -> None:
-    """Remove the ingress network and wait, because each engine, even a manager, lists its copy a moment
-    longer."""
-
-    def listed(name: str) -> str:
-        return bed.do(name, "docker network ls")
-
-    wait_for(lambda: "docker_gwbridge" in listed("host1"), 30, "the node's networks")
+    """Remove the ingress network, and wait until it is gone."""
+    wait_for(lambda: "docker_gwbridge" in bed.do("host1", "docker network ls"), 30, "the node's networks")
     bed.do("host1", "yes | docker network rm ingress")
-    wait_for(lambda: not any("ingress" in listed(host.name) for host in bed.hosts), 30, "the end of ingress")
+    await_network_removal(bed, "ingress")
+
+
+def await_network_removal(bed: Bed, network: str) -> None:
+    """Wait until no host lists a network that the swarm has removed.
+
+    Each engine, even a manager, lists its own copy about 0.2 s longer. The preloaded `fab` of the tests
+    starts sooner than that, and would see a network that users still have.
+    """
+
+    def is_listed_on(host: LabHost) -> bool:
+        return network in bed.do(host.name, "docker network ls --format '{{.Name}}'").split()
+
+    wait_for(lambda: not any(map(is_listed_on, bed.hosts)), 30, f"the end of {network}")
 
 
 def await_node(bed: Bed, name: str, state: str) -> None:

@@ -9,7 +9,7 @@ import time
 from functools import partial
 
 import pytest
-from tests.lab import drill
+from tests.lab import drill, swarms
 from tests.lab.bed import ALL_PAIRS_GREEN, diff_persistent_state
 from tests.lab.counter import run_counter
 
@@ -105,5 +105,6 @@ def test_killed_swarm_migration_rolls_back_and_retry_loses_no_data(deployed):
     assert bed.deploy().out.startswith("nothing to do")
     drill.restart_and_reboot(bed, "host2")
     bed.mend()
+    swarms.await_network_removal(bed, "shop")
     bed.fab("destroy-overlay", "--yes").ok()
     assert diff_persistent_state(bed.pristine, bed.state()) == []
