@@ -12,6 +12,7 @@ from tests.lab.policies import find_policy_mismatches, start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.routed import OUTSIDE, get_container_address, resolve_names, wait_for_records
 
+from overweave.agent.routed.main import STABLE_RUN_FILE
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -187,6 +188,8 @@ def test_no_dns_lookup_fails_while_agent_restarts_or_hangs(fleet):
 
     # A killed process takes the one query with it that it is answering, so this is asked after the signal.
     def hang(host):
+        # An agent that fails in its first second counts as a crash loop, which drops the waiting queries.
+        wait_for(lambda: fleet.do(host, f"ls {STABLE_RUN_FILE} || :"), 30, "the agent's first second to pass")
         fleet.do(host, f"kill -STOP {read_agent_unit_property(fleet, host, 'MainPID')}")
         return resolve_names(fleet, host, "example.org", *(f"t-{one}" for one in FLEET))
 
