@@ -12,6 +12,7 @@ from xml.etree import ElementTree
 
 import pytest
 from tests.lab.bed import SLOT, create_fresh_lab, load_json_report, open_bed
+from tests.lab.swarms import await_network_removal
 
 from overweave.lab.waiting import wait_for
 
@@ -276,6 +277,7 @@ def test_missing_ingress_is_reported_and_renamed_ingress_is_accepted(swarm):
     wait_for(
         lambda: swarm.do("host1", "yes | docker network rm ingress >&2 && echo gone || :"), 60, "no ingress"
     )
+    await_network_removal(swarm, "ingress")
     ran, report = run_prove_services(swarm)
     assert ran.status == 1
     assert [get_probe_results(report, host) for host in HOSTS] == [
