@@ -190,7 +190,7 @@ class StartContainers(MoveStep):
         engine = context.engine(self.host)
 
         def start_with_retry(name: str) -> None:
-            context.retry(lambda: call_ignoring_404(engine.start_container, name))
+            call_ignoring_404(context.retry, lambda: engine.start_container(name))
 
         context.each(self.names, start_with_retry)
 

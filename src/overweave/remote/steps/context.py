@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -22,6 +23,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 MIN_ATTEMPTS = 3
 RETRY_SECONDS = 5.0
+MISSING_NETWORK_ERROR = re.compile(r"network \S+ not found")
 
 
 @dataclass
@@ -125,6 +127,8 @@ class StepContext:
           within 20 s, as happens with a newly promoted manager on a busy machine.
         - Joining the gossip may hang for 30 s, which can fail two of those 20 s tries. Hence the minimum
           of three.
+        - When that hang ends, the engine cleans up after the first try, and may remove its copy of the
+          network under the second. So a missing network is temporary, too, except at the first try.
         """
         tries = 0
 
@@ -138,6 +142,8 @@ class StepContext:
         def is_temporary(error: EngineError) -> bool:
             if is_election_error(error):
                 return False  # It has had its time.
+            if tries > 1 and MISSING_NETWORK_ERROR.search(error.message):
+                return True
             return error.status == 500 or any(words in error.message for words in also)
 
         while True:

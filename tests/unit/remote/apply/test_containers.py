@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from tests.contract.fakes import FakeEngine, FakeStore
 from tests.unit.remote.test_apply import (
@@ -101,6 +103,41 @@ def test_container_start_is_tried_three_times_even_if_each_failure_takes_20_seco
         == "a: starting container web: no" + JOURNAL_HINT
     )
     assert engine.times == 997
+
+
+ATTACH_TIMEOUT = (500, "attaching to network failed: context deadline exceeded")
+NETWORK_LOST = (404, "network gspiqa35nijwz7j9ziz91nlrx not found")
+
+
+class SlowAttachEngine(FakeEngine):
+    """An engine whose next container starts each take 20 s, and fail with the status and text in
+    ``failures``."""
+
+    def __init__(self, clock):
+        super().__init__("a", registry=["x:1"])
+        self.clock, self.failures = clock, []
+
+    def start_container(self, name):
+        if self.failures:
+            self.clock.now += 20
+            status, text = self.failures.pop(0)
+            raise EngineError(f"starting container {name}: {text}", status=status, host="a")
+        super().start_container(name)
+
+
+@pytest.mark.parametrize("step", [replace(RUN_WEB, replace=True), StartContainers("a", "why", ("web",))])
+def test_container_start_is_retried_when_the_network_vanishes_after_a_timeout(hosts, step):
+    engine = prepare_engine(hosts, SlowAttachEngine(hosts.clock))
+    hosts.do(RUN_WEB, StopContainers("a", "why", ("web",)))
+    engine.failures = [ATTACH_TIMEOUT, NETWORK_LOST]
+    hosts.do(step)
+    assert engine.container("web")["State"]["Running"]
+
+
+def test_container_start_is_not_retried_when_the_network_is_missing_from_the_start(hosts):
+    engine = prepare_engine(hosts, SlowAttachEngine(hosts.clock))
+    engine.failures = [NETWORK_LOST]
+    assert NETWORK_LOST[1] in capture_error(lambda: hosts.do(RUN_WEB), EngineError)
 
 
 def test_container_start_rejected_with_http_403_is_not_retried(hosts):
