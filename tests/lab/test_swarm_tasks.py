@@ -45,10 +45,6 @@ def iter_life_cycle_commands(bed: Bed) -> Iterator[str]:
 
 @pytest.mark.parametrize("engine", ["20.10-consul", "26"])
 def test_swarm_cli_commands_succeed_on_older_docker_versions(engine, tmp_path_factory):
-    failed = []
     with swarms.create_swarm_bed(engine, tmp_path_factory.mktemp("tasks")) as bed:
         for command in iter_life_cycle_commands(bed):
-            ran = bed.fab(*command.replace("FILE", str(bed.folder / "key")).split())
-            if ran.status:
-                failed.append(f"{command}: {ran.out[-1000:]!r} {ran.said!r}")
-    assert not failed, "; ".join(failed)
+            bed.fab(*command.replace("FILE", str(bed.folder / "key")).split()).ok()
