@@ -76,10 +76,14 @@ def keep_persistent_faults(
 
     A host that has an error in every pass is not healthy, even if the error changes, as that of an engine in
     a crash loop does. Its last errors are kept, but without repair steps, since none was seen to last.
+
+    An error of a host or the fleet can hide other faults: a swarm without a leader lists no containers to
+    compare FDB entries with. So faults that show once all such errors are gone get their own grace period.
     """
     suspects = {fault.key for fault in latest if _needs_recheck(fault)}
     never_healthy = {fault.finding.host for fault in latest if _is_host_error(fault)}
     started, longest = clock.monotonic(), max((fault.moment for fault in latest), default=0)
+    had_host_error = bool(never_healthy)
 
     def list_changing_errors() -> list[Fault]:
         """List the last errors of the hosts that were never healthy. A lasting error explains them."""
@@ -108,6 +112,9 @@ def keep_persistent_faults(
         holds_within(longest, recheck_suspects, clock, interval=0.3)
     if list_changing_errors():
         holds_within(CHANGING_ERROR_SECONDS, recheck_suspects, clock, interval=0.3)
+    has_new_fault = any(_needs_recheck(fault) and fault.key not in suspects for fault in latest)
+    if had_host_error and has_new_fault and not any(map(_is_host_error, latest)):
+        return keep_persistent_faults(latest, recheck, clock, relays)
     return (
         *(replace(fault, remedies=()) for fault in list_changing_errors()),
         *(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault)),

@@ -57,3 +57,9 @@ def test_host_that_alternates_between_errors_is_not_healthy():
 def test_host_that_passes_through_errors_while_it_starts_is_healthy():
     passes = iter([[PENDING]] * 12)
     assert keep_persistent_faults([PANIC], lambda: next(passes, []), FakeClock()) == ()
+
+
+@pytest.mark.parametrize(("afterwards", "told"), [([FDB_FAULT], (FDB_FAULT,)), ([], ())])
+def test_fault_that_a_passing_host_error_has_hidden_is_reported_if_it_lasts(afterwards, told):
+    passes = iter([[PENDING], [FDB_FAULT]])
+    assert keep_persistent_faults([PENDING], lambda: next(passes, afterwards), FakeClock()) == told
