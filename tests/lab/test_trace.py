@@ -8,6 +8,9 @@ import re
 import pytest
 from tests.lab.bed import NET
 from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.swarm_drill import HEALED_SECONDS, NODES
+
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
@@ -54,6 +57,10 @@ def matches_hops(found, wanted):
     return len(found) == len(wanted) and all(
         f[:2] == w[:2] and f[2].startswith(w[2]) for f, w in zip(found, wanted, strict=True)
     )
+
+
+def do_all_managers_see_a_leader(bed):
+    return all("Leader" in bed.do(host.name, f"timeout 5 {NODES} || :") for host in bed.hosts)
 
 
 @pytest.fixture
@@ -233,6 +240,9 @@ def test_trace_locates_each_fault_and_prints_working_fix(shop):
     seen = f"a blackhole route drops what goes to {NET}.12"
     inject_and_trace("host1", hole, ("host1", "underlay"), seen)
     shop.do("host1", f"ip route del blackhole {NET}.12/32")
+    if shop.hosts[0].engine == CURRENT:
+        # The route has cut two managers apart, and `repair` can't read the swarm's records without a leader.
+        wait_for(lambda: do_all_managers_see_a_leader(shop), HEALED_SECONDS, "a leader")
 
     down = f"{spaces['host2']} ip link set vxlan0 down"
     seen = "vxlan0 is down, and its neighbour entries went with it"
