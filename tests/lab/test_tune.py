@@ -10,6 +10,7 @@ from tests.lab.bed import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.lab import faults
+from overweave.lab.shell import must
 from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.lab
@@ -26,17 +27,27 @@ ExecStart=/usr/bin/env {DISABLE_OFFLOADS} gro on
 WantedBy=multi-user.target"""
 """A lab host gets a new interface at each boot, with its offloads on."""
 TSO_ON_LINE = "tx-tcp-segmentation: on"
+PACKET_LIMIT = ("stab", "overhead", "65000", "tbf", "rate", "1gbit", "burst", "1mb", "limit", "100mb")
+"""A queue that adds 65 kB to the size of each packet, and so passes under 2,000 of them per second."""
 
 
 @pytest.fixture
 def slow(deployed):
-    """Turn off the offloads of host3. GRO is turned on, which leaves a single trial."""
+    """Turn off the offloads of host3, and limit the packets per second that reach host1.
+
+    The limit makes the large packets of the offloads about 20 times faster, however busy the machine is.
+    Without it they only save processor time, and the load of other tests can hide that gain.
+    GRO is turned on, which leaves a single trial.
+    """
     for name in ("host1", "host3"):
         deployed.do(name, "ethtool -K eth0 gro on")
         deployed.undo.append(
             lambda n=name: deployed.do(n, DISABLE_OFFLOADS.replace("off", "on") + " gro off")
         )
     deployed.do("host3", DISABLE_OFFLOADS)
+    bridge_port = deployed.lab.spec.get_veth_name(deployed.lab.host("host1").number)
+    must("tc", "qdisc", "add", "dev", bridge_port, "root", *PACKET_LIMIT)
+    deployed.undo.append(lambda: must("tc", "qdisc", "delete", "dev", bridge_port, "root"))
     return deployed
 
 
@@ -52,7 +63,7 @@ def test_nic_offload_tuning_that_improves_speed_survives_reboot_and_can_be_undon
     assert (read_offload_settings(slow), diff_full_state(state, slow.state())) == (before, [])
 
     (trial,) = json.loads(slow.fab(*TUNE, "--yes", "--json").ok().out)["trials"]
-    assert (trial["setting"], trial["kept"]) == ("offloads", ["host3"])
+    assert (trial["setting"], trial["kept"]) == ("offloads", ["host3"]), trial
     assert "nothing to try" in slow.fab(*TUNE).ok().out
     slow.fab("bench-overlay", "--untune", "--dry-run").ok()
     assert TSO_ON_LINE in read_offload_settings(slow)
