@@ -30,11 +30,14 @@ def host(pair):
 
 
 def measure_ping(host, peer, *options):
-    """Send 20 pings; return the number of replies and the mean round trip in ms."""
+    """Send 20 pings; return the number of replies and the fastest round trip in ms.
+
+    A busy machine delays some of the pings, which would show in their mean.
+    """
     lines = host.run(("ping", "-q", "-c20", "-i0.01", "-W1", *options, peer)).stdout.splitlines()
     received = int(next(line for line in lines if "received" in line).split(", ")[1].split()[0])
-    mean = next((float(line.split("/")[4]) for line in lines if line.startswith("rtt")), 0.0)
-    return received, mean
+    fastest = next((float(line.split()[3].split("/")[0]) for line in lines if line.startswith("rtt")), 0.0)
+    return received, fastest
 
 
 def can_connect(host, peer, port):
@@ -128,9 +131,9 @@ def test_drop_fault_rejects_invalid_protocol_or_port(host):
 
 def test_netem_delays_single_direction_and_keeps_data_intact(pair, host):
     faults.apply_netem(host, delay_ms=20)
-    received, mean = measure_ping(host, pair[1].address)
+    received, fastest = measure_ping(host, pair[1].address)
     assert received == 20
-    assert 20 <= mean < 35
+    assert 20 <= fastest < 35
     assert 20 <= measure_ping(pair[1], host.address, "-s", "1472", "-M", "do")[1] < 35
     # A stream, which is cut into frames on the way.
     sink = "sleep 30 | busybox nc -l -p 9000 > /tmp/came"
