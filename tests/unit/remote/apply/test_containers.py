@@ -61,6 +61,26 @@ class FailingStartEngine(FakeEngine):
         super().start_container(name)
 
 
+ATTACH_TIMEOUT = (500, "attaching to network failed: context deadline exceeded")
+NETWORK_LOST = (404, "network gspiqa35nijwz7j9ziz91nlrx not found")
+
+
+class SlowAttachEngine(FakeEngine):
+    """An engine whose next container starts each take 20 s, and fail with the status and text in
+    ``failures``."""
+
+    def __init__(self, clock):
+        super().__init__("a", registry=["x:1"])
+        self.clock, self.failures = clock, []
+
+    def start_container(self, name):
+        if self.failures:
+            self.clock.now += 20
+            status, text = self.failures.pop(0)
+            raise EngineError(f"starting container {name}: {text}", status=status, host="a")
+        super().start_container(name)
+
+
 def prepare_engine(hosts, engine):
     """Give host a this engine, with the network and the image, and return the engine."""
     hosts["a"].engine = engine
@@ -88,41 +108,17 @@ def test_container_start_is_retried_until_success(hosts):
 
 def test_container_start_is_tried_three_times_even_if_each_failure_takes_20_seconds(hosts):
     """An engine of a swarm waits 20 s for a manager to attach a container, and its gossip may hang for 30."""
-
-    class Slow(FailingStartEngine):
-        def start_container(self, name):
-            hosts.clock.now += 20
-            super().start_container(name)
-
-    engine = prepare_engine(hosts, Slow(500, times=2))
+    engine = prepare_engine(hosts, SlowAttachEngine(hosts.clock))
+    engine.failures = [ATTACH_TIMEOUT] * 2
     hosts.do(RUN_WEB)
     assert engine.container("web")["State"]["Running"]
-    engine = prepare_engine(hosts, Slow(500))
+    engine = prepare_engine(hosts, SlowAttachEngine(hosts.clock))
+    engine.failures = [ATTACH_TIMEOUT] * 4
     assert (
         capture_error(lambda: hosts.do(RUN_WEB), EngineError)
-        == "a: starting container web: no" + JOURNAL_HINT
+        == f"a: starting container web: {ATTACH_TIMEOUT[1]}{JOURNAL_HINT}"
     )
-    assert engine.times == 997
-
-
-ATTACH_TIMEOUT = (500, "attaching to network failed: context deadline exceeded")
-NETWORK_LOST = (404, "network gspiqa35nijwz7j9ziz91nlrx not found")
-
-
-class SlowAttachEngine(FakeEngine):
-    """An engine whose next container starts each take 20 s, and fail with the status and text in
-    ``failures``."""
-
-    def __init__(self, clock):
-        super().__init__("a", registry=["x:1"])
-        self.clock, self.failures = clock, []
-
-    def start_container(self, name):
-        if self.failures:
-            self.clock.now += 20
-            status, text = self.failures.pop(0)
-            raise EngineError(f"starting container {name}: {text}", status=status, host="a")
-        super().start_container(name)
+    assert engine.failures == [ATTACH_TIMEOUT]
 
 
 @pytest.mark.parametrize("step", [replace(RUN_WEB, replace=True), StartContainers("a", "why", ("web",))])
