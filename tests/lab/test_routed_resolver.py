@@ -3,6 +3,7 @@ while the agent fails. host4 is "the outside", with its resolver."""
 
 from __future__ import annotations
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -227,7 +228,9 @@ def test_restarted_agent_still_resolves_containers_of_an_unreachable_peer(fleet)
 def test_network_facing_agent_process_lacks_cap_sys_admin(fleet):
     for host in FLEET:
         pid = read_agent_unit_property(fleet, host, "MainPID")
-        peers = fleet.do(host, "ss -Hltnp sport = :9791")
-        assert (peers.count("pid="), f"pid={pid}," in peers) == (1, True)
-        masks = fleet.do(host, f"grep -h ^Cap /proc/{pid}/task/*/status").split()[1::2]
+        holders = re.findall(r"pid=(\d+)", fleet.do(host, "ss -Hltnp sport = :9791"))
+        assert pid in holders
+        # A command that the agent is just starting holds the socket, too, and may be gone by now.
+        threads = " ".join(f"/proc/{holder}/task/*/status" for holder in holders)
+        masks = fleet.do(host, f"grep -hs ^Cap {threads} || :").split()[1::2]
         assert {int(mask, 16) & CAP_SYS_ADMIN for mask in masks} == {0}
