@@ -207,6 +207,16 @@ def test_running_project_moves_to_the_fleet_and_its_networks_last_until_removed(
         bed.fab("apply-networks", "--replace", "--yes").ok()
         await_database(bed, "host3")
 
+        # Before the power loss, after which Docker may hold a network: see test_stale_attachments.py.
+        assert "docker compose -p shop down" in bed.fab("apply-networks", "--remove", "shop", "--yes").said
+        for host in HOSTS:
+            run_compose(bed, host, "down -v")
+        bed.fab("apply-networks", "--remove", "shop_back", "--yes").ok()
+        assert bed.do("host1", "docker network ls -f name=shop --format '{{.Name}}'") == "shop_default\n"
+        bed.fab("apply-networks", "--compose", file, "--yes").ok()
+        run_compose(bed, "host1", "up -d")
+        run_compose(bed, "host3", "up -d --no-deps api")
+
         assert "shop-api-1" in bed.fab("remove-host", "host3", "--yes").said
         run_compose(bed, "host3", "down")
         bed.fab("remove-host", "host3", "--yes").ok()
@@ -217,11 +227,8 @@ def test_running_project_moves_to_the_fleet_and_its_networks_last_until_removed(
         drill.power_on_hosts(bed.hosts[2:])
         await_database(bed, "host3")
 
-        assert "docker compose -p shop down" in bed.fab("apply-networks", "--remove", "shop", "--yes").said
         for host in HOSTS:
             run_compose(bed, host, "down -v")
-        bed.fab("apply-networks", "--remove", "shop_back", "--yes").ok()
-        assert bed.do("host1", "docker network ls -f name=shop --format '{{.Name}}'") == "shop_default\n"
         bed.fab("destroy-overlay", "--yes").ok()
         assert_nothing_is_left(bed, HOSTS)
         assert "ow-" not in "".join(read_kernel_states(bed, HOSTS).values())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from overweave.core.command import query
 from overweave.core.errors import EngineSilent, FleetError, OverweaveError, Refused, raise_refusals
@@ -34,7 +35,7 @@ from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.docker.docker_unit import DROP_IN, DROP_IN_FOLDER, FORMER_DROP_IN, STORE_FLAG
 from overweave.remote.facts.docker.networks import gather_networks
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import LeaveSwarm, Plan, RestartEngine, abbreviate_names
+from overweave.remote.steps import LeaveSwarm, Plan, RemoveNetwork, RestartEngine, Step, abbreviate_names
 
 from .membership import plan_remove_traces
 
@@ -134,7 +135,20 @@ def _build_teardown_plan(session: Session, facts: FleetFacts, *, alone: bool) ->
         _plan_firewall_removal(facts, plan),
         last_plan,
     )
-    return Plan(tuple(stage for part in parts for stage in part.stages))
+    return _mark_end_of_swarm(facts, Plan(tuple(stage for part in parts for stage in part.stages)))
+
+
+def _mark_end_of_swarm(facts: FleetFacts, plan: Plan) -> Plan:
+    """If all managers leave their swarm in the plan, tell the steps that remove networks that it ends."""
+    managers = {name for name, host in facts.hosts.items() if host.member.manager}
+    leaving = {step.host for step in plan.steps if isinstance(step, LeaveSwarm)}
+    if not managers or managers - leaving:
+        return plan
+
+    def mark(step: Step) -> Step:
+        return replace(step, swarm_ends=True) if isinstance(step, RemoveNetwork) else step
+
+    return Plan(tuple(replace(stage, steps=tuple(map(mark, stage.steps))) for stage in plan.stages))
 
 
 def _plan_firewall_removal(facts: FleetFacts, teardown: Plan) -> Plan:

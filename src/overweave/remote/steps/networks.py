@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any
 
@@ -17,11 +17,17 @@ from overweave.core.store_protocols import KeyValue
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE, NO_SANDBOX_PREFIX
 from overweave.remote.facts.store.record_keys import encode_endpoint_count, format_endpoint_count_key
 from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
+from overweave.remote.facts.swarm.nodes import fetch_membership
+from overweave.remote.facts.swarm.stale_attachments import find_stale_attachment_nodes
 from overweave.remote.undo import UndoRecord, build_network_create_args, render_undo_call
 
-from .base import BaseStep, HostStep
+from .base import BaseStep, HostStep, abbreviate_names
 from .context import RETRY_SECONDS, StepContext
 from .swarm import InitSwarm
+
+IN_USE_BY_TASK = "is in use by task"
+RELEASE_SECONDS = 65.0
+"""How late an engine may release an attachment: it may hang twice for 30 s in joining the gossip."""
 
 
 @frozen
@@ -80,11 +86,13 @@ class RemoveNetwork(HostStep):
     """Remove a Docker network.
 
     If the network is being replaced, ``former`` is its old specification, from which a rollback recreates
-    it. With None, the removal is final.
+    it. With None, the removal is final. ``swarm_ends`` says that the same plan dissolves the swarm, which
+    removes its networks in any case.
     """
 
     name: str
     former: Mapping[str, Any] | None = field(default=None, repr=False)
+    swarm_ends: bool = field(default=False, repr=False)
     destructive = True
 
     def __str__(self) -> str:
@@ -108,10 +116,13 @@ class RemoveNetwork(HostStep):
         try:
             # When 25 engines let go of a network at once, one may be late (2 of 25 teardowns).
             # A swarm needs a moment to release what a worker's container had.
-            context.retry(try_remove_network, also=("has active endpoints", "is in use by task"))
+            context.retry(try_remove_network, also=("has active endpoints", IN_USE_BY_TASK))
         except EngineError as e:
             if e.status == 500:
                 raise
+            if _is_in_use_by_task(e):
+                self._remove_despite_tasks(context, try_remove_network)
+                return
             network = engine.network(self.name)
             leftovers = _find_leftover_endpoints(engine, network)
             for name in leftovers:
@@ -121,12 +132,47 @@ class RemoveNetwork(HostStep):
                 raise
             context.retry(try_remove_network)
 
+    def _remove_despite_tasks(self, context: StepContext, remove: Callable[[], None]) -> None:
+        """Try again to remove a network that the swarm has called in use. If only stale attachments hold it,
+        leave it to the end of the swarm, or else wait for their release."""
+        nodes = context.each(context.writers, lambda host: fetch_membership(context.engine(host)).node)
+        engines = {node: context.engine(host) for host, node in nodes.items()}
+        stale = find_stale_attachment_nodes(context.engine(self.host), engines, self.name)
+        if not stale:
+            context.outlast_election(remove)
+            return
+        hosts = abbreviate_names([host for host, node in nodes.items() if node in stale])
+        held = f"Docker on {hosts} holds network {self.name} for a container that has left"
+        if self.swarm_ends:
+            context.progress("", f"{held}: the network ends with the swarm")
+            return
+
+        def try_remove() -> bool:
+            context.outlast_election(remove)
+            return True
+
+        context.progress("", f"{held}: waiting up to {RELEASE_SECONDS:g} s for its release")
+        try:
+            context.wait_despite(_is_in_use_by_task, try_remove, RELEASE_SECONDS, interval=1.0)
+        except EngineError as e:
+            if not _is_in_use_by_task(e):
+                raise
+            raise EngineError(
+                f"{held}, so it can't be removed",
+                hint=f"`systemctl restart docker` on {hosts} releases it, and restarts the containers there; "
+                "then run the same command again",
+            ) from e
+
     def undo(self) -> UndoRecord | None:
         """Return the rollback script that recreates a replaced network; None for a plain removal."""
         if not self.former:
             return None
         words = shlex.join(build_network_create_args(self.former))
         return UndoRecord("engine", f'sh "${{0%/*}}/take-back" create {words}\n')
+
+
+def _is_in_use_by_task(error: EngineError) -> bool:
+    return IN_USE_BY_TASK in error.message
 
 
 def _format_ipam_pool(config: Mapping[str, Any]) -> str:
