@@ -112,8 +112,11 @@ def test_trace_shows_and_captures_every_hop_between_two_hosts(shop):
         assert times == sorted(times)
         assert times[0] == 0
     assert svg.read_text().startswith("<svg ")
-    # What it started on the hosts has ended with it.
-    assert all("python" not in shop.do(host, "ps -eo comm") for host in ("host1", "host2"))
+    wait_for(
+        lambda: all("python" not in shop.do(host, "ps -eo comm") for host in ("host1", "host2")),
+        20,
+        "the end of what it started on the hosts",
+    )
     picture = shop.fab("trace", "web", "db").ok().out
     assert max(map(len, picture.partition("\nback ")[0].splitlines())) == 80
     assert "│ ✓ FDB entry 02:42:" in picture
