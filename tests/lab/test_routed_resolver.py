@@ -229,7 +229,7 @@ def test_network_facing_agent_process_lacks_cap_sys_admin(fleet):
     for host in FLEET:
         pid = read_agent_unit_property(fleet, host, "MainPID")
         holders = re.findall(r"pid=(\d+)", fleet.do(host, "ss -Hltnp sport = :9791"))
-        assert pid in holders
+        assert str(pid) in holders
         # A command that the agent is just starting holds the socket, too, and may be gone by now.
         threads = " ".join(f"/proc/{holder}/task/*/status" for holder in holders)
         masks = fleet.do(host, f"grep -hs ^Cap {threads} || :").split()[1::2]
