@@ -22,6 +22,10 @@ from .busybox import build_echo_server_command
 CONTAINER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 PROBE_LIFETIME_SECONDS = 600
 """Seconds after which a probe ends by itself, should nobody remove it."""
+START_ATTEMPTS = 3
+LOST_NETWORK_ERROR = re.compile(r"network [a-z0-9]{25} not found")
+"""An engine that cleans up after another container's timed-out start may remove its copy of a swarm's network
+under a probe. It then names the network by ID; one that does not exist is named as it was asked for."""
 
 
 def build_probe_command(programs: Sequence[str]) -> list[str]:
@@ -86,8 +90,21 @@ def run_probe_containers(
             raise
         engine.start_container(names[host])
 
+    def start_or_replace_probe(host: str) -> None:
+        """Start a host's probe, and try a new one if the engine loses the network during the start."""
+        for attempt in range(1, START_ATTEMPTS + 1):
+            try:
+                start_probe(host)
+            except EngineError as e:
+                if attempt == START_ATTEMPTS or not LOST_NETWORK_ERROR.search(e.message):
+                    raise
+                writers[host].engine.end_container(names[host])
+                names[host] = make_container_name(f"overweave-probe-{token_hex(4)}", host)
+            else:
+                return
+
     try:
-        run_parallel(writers, start_probe, cancel=cancel).all()
+        run_parallel(writers, start_or_replace_probe, cancel=cancel).all()
         yield names
     finally:
         # Also after Ctrl-C. The next run removes the probes of a host that can't be reached, by their label.

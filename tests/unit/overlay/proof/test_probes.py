@@ -94,6 +94,35 @@ def test_failed_probe_start_raises_and_removes_started_probes(hosts):
     assert list_container_names(hosts) == []
 
 
+def lose_network_at_starts(engine, times):
+    """Let the engine's next starts fail as after its restart. Return a list of the names that it is given."""
+    names, start = [], engine.start_container
+
+    def start_or_fail(name):
+        names.append(name)
+        if len(names) <= times:
+            raise EngineError("starting: network tg4zhokzr29bjujfj6i898z4y not found", status=404, host="b")
+        start(name)
+
+    engine.start_container = start_or_fail
+    return names
+
+
+def test_probe_is_replaced_if_engine_loses_the_network_during_its_start(hosts):
+    names = lose_network_at_starts(hosts["b"].engine, 2)
+    with start_probes(hosts):
+        assert len(set(names)) == 3
+        assert [c["Names"] for c in hosts["b"].engine.containers()] == [[f"/{names[-1]}"]]
+    assert list_container_names(hosts) == []
+
+
+def test_probe_start_fails_if_engine_keeps_losing_the_network(hosts):
+    names = lose_network_at_starts(hosts["b"].engine, 1000)
+    with pytest.raises(EngineError, match="not found"), start_probes(hosts):
+        raise AssertionError("it did start")
+    assert (len(names), list_container_names(hosts)) == (3, [])
+
+
 def test_probes_are_removed_after_exception_or_ctrl_c(hosts):
     with pytest.raises(ZeroDivisionError), start_probes(hosts):
         raise ZeroDivisionError
