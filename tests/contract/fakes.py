@@ -356,6 +356,10 @@ class FakeEngine(FakeSwarmMixin):
         with self._call(f"stopping container {name}") as refuse:
             self._find(name, refuse)["running"] = False
 
+    def restart_container(self, name):
+        self.stop_container(name)
+        self.start_container(name)
+
     def start_container(self, name):
         with self._call(f"starting container {name}") as refuse:
             c = self._find(name, refuse)

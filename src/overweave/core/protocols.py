@@ -157,6 +157,9 @@ class Engine(EngineReader, Protocol):
     def stop_container(self, name: str) -> None:
         """Stop a container, and kill it after its own grace period. No error if it does not run."""
 
+    def restart_container(self, name: str) -> None:
+        """Stop and start a container in one request, so that an interruption can't leave it stopped."""
+
     def remove_container(self, name: str) -> None:
         """Kill a container and remove it with its anonymous volumes. No error if it is already gone."""
 

@@ -115,7 +115,10 @@ start() { # NAME…: containers that ran before; NAME/paused was paused. In what
       state=$(docker container inspect --format '{{.State.Status}}' "$name" 2> /dev/null) || continue
       case $state in
       running | paused | restarting) ;;
-      *) docker start "$name" > /dev/null 2>&1 || left="$left $its" ;;
+      *)
+        { docker start "$name" && if has_unassigned_address "$name"; then docker restart "$name"; fi; } > /dev/null 2>&1 ||
+          left="$left $its"
+        ;;
       esac
       [ "$name" = "$its" ] || [ "$state" = paused ] || docker pause "$name" > /dev/null 2>&1
     done

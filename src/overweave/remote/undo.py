@@ -76,7 +76,9 @@ def build_write_record_command(record: UndoRecord) -> Change:
         read_bundled_script("remote/note-undo.sh"),
         UNDO_FOLDER,
         record.kind,
-        read_bundled_script("remote/undo-made.sh") + read_bundled_script("remote/take-back.sh"),
+        "".join(
+            read_bundled_script(f"remote/{name}.sh") for name in ("swarm-address", "undo-made", "take-back")
+        ),
         UNIT,
         UNIT_LINK,
         render_template("remote/take-back.service.j2", notes=UNDO_FOLDER, unit=UNIT, link=UNIT_LINK),

@@ -31,7 +31,9 @@ def render_boot_unit_files(own_address: str, peers: Mapping[str, str]) -> dict[s
     gossip address; ``peers`` has the addresses of all hosts by name."""
     addresses = [own_address, *(address for address in peers.values() if address != own_address)]
     return {
-        SCRIPT: FIND_PYTHON + read_bundled_script("overlay/units/finish-boot.sh"),
+        SCRIPT: FIND_PYTHON
+        + read_bundled_script("remote/swarm-address.sh")
+        + read_bundled_script("overlay/units/finish-boot.sh"),
         GOSSIP_SCRIPT: bundle_program("boot_gossip"),
         UNIT_FILE: render_template("overlay/units/boot.service.j2", script=SCRIPT, addresses=addresses),
     }

@@ -1,7 +1,8 @@
 # Finishes what Docker gives up when it starts: it holds a container on an overlay for a while, tries it once,
 # and never again; and it joins the gossip through one neighbour, once. Started with every start of the engine.
 # Arguments: this engine's gossip address, and those of all others; of a swarm, which sees to its gossip itself, its
-# own address alone. What it does, and why, is its output. The lines above find $python.
+# own address alone. What it does, and why, is its output. The lines above find $python, and
+# define has_unassigned_address.
 python=${python-}
 folder=$(dirname "$0")
 export LC_ALL=C DOCKER_HOST=unix:///var/run/docker.sock
@@ -98,6 +99,16 @@ free() { # NAME NETWORK
   echo "freed the name $1 on $2: an endpoint that an earlier start had left in the store kept it"
 }
 
+renew_address() { # ID NAME: restarts it if the swarm has not assigned its address; $said has the error
+  rm -f "$tried/$1.stopped"
+  has_unassigned_address "$1" || return 0
+  echo "restarting $2: Docker gave it an address without asking the swarm"
+  said=$(timeout 90 docker restart "$1" 2>&1 > /dev/null) && return
+  # Docker now takes it for stopped by hand.
+  : > "$tried/$1.stopped"
+  false
+}
+
 start() { # ID NAME
   count=$(cat "$tried/$1" 2> /dev/null)
   why=$(docker inspect --format '{{.State.Error}}' "$1" 2> /dev/null)
@@ -115,7 +126,7 @@ start() { # ID NAME
     false
     ;;
   *) false ;;
-  esac && {
+  esac && renew_address "$1" "$2" && {
     did=1
     if [ "$why" ]; then
       echo "started $2: Docker had given it up: $why"
@@ -141,7 +152,7 @@ containers() { # OVERLAYS
   while read -r id made name networks; do
     # Of one that was made since, and has no error, somebody who is just at it decides.
     made=$(date -d "$made" +%s 2> /dev/null) && [ "${began:-$made}" -le "$made" ] && continue
-    by_hand "$id" && continue
+    [ ! -e "$tried/$id.stopped" ] && by_hand "$id" && continue
     name=${name#/} absent=
     case $name in
     # The power went in the middle of that.

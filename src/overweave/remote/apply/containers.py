@@ -12,7 +12,7 @@ from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.docker.containers import pick_primary_name
 from overweave.remote.facts.docker.engine import MANAGED_LABELS
 from overweave.remote.facts.installed import boot_unit
-from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR
+from overweave.remote.steps.containers import ENDPOINT_EXISTS_ERROR, start_existing_container
 
 from .fleet_context import RunningContainer, StepContext
 
@@ -114,13 +114,13 @@ def _restore_container_state(
         return
     state: Json = container.get("State") or {}
     if not state.get("Running"):
-        if (
-            previous.started and state.get("StartedAt") != previous.started
-        ):  # it has run since, and ended by itself
+        has_run_since = previous.started and state.get("StartedAt") != previous.started
+        # With an error, it did not end by itself: its restart for another address failed.
+        if has_run_since and not state.get("Error"):
             return
         if not is_retry:
             context.progress(host, f"start container {previous.name}, which ran before")
-        writer.engine.start_container(previous.name)
+        start_existing_container(writer.engine, previous.name)
     if previous.paused and not state.get("Paused"):
         writer.do(change_script(_PAUSE_SCRIPT, previous.name))
 

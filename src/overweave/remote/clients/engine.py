@@ -179,6 +179,10 @@ class EngineApi:
         with self._api_call(f"stopping container {name}") as client:
             client.stop(name)
 
+    def restart_container(self, name: str) -> None:
+        with self._api_call(f"restarting container {name}") as client:
+            client.restart(name)
+
     def remove_container(self, name: str) -> None:
         # 409: "removal of container … is already in progress", which ends the same way.
         with self._api_call(f"removing container {name}", fine=(404, 409)) as client:

@@ -11,8 +11,9 @@ from typing import Any
 from overweave.core.command import Change, change
 from overweave.core.errors import EngineError
 from overweave.core.frozen import frozen
-from overweave.core.protocols import call_ignoring_404
+from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.installed import boot_unit
+from overweave.remote.facts.swarm.unassigned_addresses import find_networks_with_unassigned_address
 from overweave.remote.undo import (
     UndoRecord,
     plan_container_backup,
@@ -28,6 +29,14 @@ ENDPOINT_EXISTS_ERROR = "endpoint with name"
 """The engine's error goes on: "… already exists in network …"."""
 MISSING_PROGRAM_ERROR = "executable file not found"
 """A part of the engine's error if an image lacks the program that the container should run."""
+
+
+def start_existing_container(engine: Engine, name: str) -> None:
+    """Start a container, and restart it if Docker gave it an address on a swarm's overlay without asking the
+    swarm. That happens if an earlier start has timed out, so a new container does not need this."""
+    engine.start_container(name)
+    if find_networks_with_unassigned_address(engine, name):
+        engine.restart_container(name)
 
 
 @frozen
@@ -110,7 +119,7 @@ class StartContainer(HostStep):
         return f"start container {self.name}"
 
     def run(self, context: StepContext) -> None:
-        context.outlast_election(lambda: context.engine(self.host).start_container(self.name))
+        context.outlast_election(lambda: start_existing_container(context.engine(self.host), self.name))
 
     def undo(self) -> UndoRecord:
         """Return the rollback script that stops the container again."""
@@ -190,7 +199,7 @@ class StartContainers(MoveStep):
         engine = context.engine(self.host)
 
         def start_with_retry(name: str) -> None:
-            call_ignoring_404(context.retry, lambda: engine.start_container(name))
+            call_ignoring_404(context.retry, lambda: start_existing_container(engine, name))
 
         context.each(self.names, start_with_retry)
 

@@ -14,6 +14,7 @@ from overweave.core.protocols import Engine, call_ignoring_404
 from overweave.remote.facts.store import address_mask
 from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
 from overweave.remote.facts.swarm.migration import extract_endpoint_settings
+from overweave.remote.facts.swarm.unassigned_addresses import find_networks_with_unassigned_address
 from overweave.remote.undo import UndoRecord, render_if_exists
 
 from .base import HostStep, MoveStep, Removal, Repair, abbreviate_names, no_undo
@@ -328,13 +329,17 @@ def _ensure_connected(engine: Engine, network: str, container: str, settings: Ma
 
     Docker reports an existing connection as error 409 on swarm networks, and 403 elsewhere. Since 403 can
     also mean a stale endpoint with the same name, the error is ignored only if the container really is
-    connected.
+    connected. If Docker gave it an address without asking the swarm, it is connected anew.
     """
     try:
         engine.connect(network, container, settings)
     except EngineError as e:
         if e.status not in (403, 409) or not _is_connected(engine, network, container):
             raise
+    unassigned = find_networks_with_unassigned_address(engine, container)
+    if network in (*unassigned, *unassigned.values()):
+        engine.disconnect(network, container)
+        engine.connect(network, container, settings)
 
 
 def _is_connected(engine: Engine, network: str, container: str) -> bool:

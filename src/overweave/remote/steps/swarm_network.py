@@ -14,6 +14,7 @@ from overweave.remote.facts.swarm.records import INGRESS, fetch_gossiped_names
 from overweave.remote.undo import UndoRecord, render_undo_call
 
 from .base import HostStep, MeshStep, SwarmChange
+from .containers import start_existing_container
 from .context import RETRY_SECONDS, StepContext
 
 RESERVATION_SERVICE = "overweave-reservation"
@@ -211,7 +212,7 @@ class SpreadNames(MeshStep):
         context.progress(host, f"restart {anchor}: another engine has missed it in the gossip")
         engine.stop_container(anchor)
         holds_within(RETRY_SECONDS, lambda: _has_left_network(engine, self.network), context.clock)
-        context.retry(lambda: engine.start_container(anchor))
+        context.retry(lambda: start_existing_container(engine, anchor))
 
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         """Return no rollback scripts, because this step changes nothing that lasts."""

@@ -394,6 +394,7 @@ case "$*" in
 "network ls "*) cat networks ;;
 "network disconnect -f "*) echo "$*" >> log; rm -f containers/*/fails ;;
 "rename "*) echo "$*" >> log ;;
+"network inspect --format {{.Driver}} "*) echo overlay ;;
 "network inspect "*) grep -qw "$3" networks ;;
 "info "*) echo "$(cat swarm 2> /dev/null || echo inactive) $(pwd)" ;;
 "ps "*) ls containers ;;
@@ -401,6 +402,8 @@ case "$*" in
   if [ -e "containers/$2/fails" ]; then cat "containers/$2/fails" >&2; echo "fails" >> log; exit 1; fi
   [ -e "containers/$2/ends" ] || rm "containers/$2/listed"
   echo "$*" >> log ;;
+"restart "*) echo "$*" >> log; sh "containers/$2/restart" ;;
+*IPAMConfig*) cat "containers/$5/endpoints" ;;
 *RestartPolicy*NetworkID*'{{end}}{{end}} '*)
   shift 3
   for id; do cat "containers/$id/listed" 2> /dev/null; done; true ;;
@@ -651,6 +654,25 @@ def test_start_is_repeated_for_as_long_as_swarm_fails_to_provide_network(host, m
     fails.write_text(message)
     (host.engine / "then").write_text(f'[ "$(wc -l < {host.turns})" -lt 9 ] || rm -f {fails}\n')
     assert host.run()[0] == 0
+
+
+def test_container_is_started_again_after_its_restart_for_a_swarm_address_failed(host):
+    (host.engine / "swarm").write_text("active")
+    container = host.given_up()
+    (container / "endpoints").write_text("o4xs4aup2n83rdarm5zoqzpt0 null\n")
+    (container / "restart").write_text(
+        f"cd {container}; rm endpoints; echo '{CONTAINER_ID} error /app overweave=id1' > listed\n"
+        "sed -i s/false/true/ config.v2.json; echo 'attaching to network failed' >&2; exit 1\n"
+    )
+    assert host.run() == (
+        0,
+        [
+            "restarting app: Docker gave it an address without asking the swarm",
+            "app does not start: attaching to network failed",
+            "started app: Docker had given it up: network overweave not found",
+            "all there",
+        ],
+    )
 
 
 def test_container_stopped_during_engine_startup_is_started(host):

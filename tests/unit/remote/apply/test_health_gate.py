@@ -10,7 +10,8 @@ from tests.contract.fakes import FakeEngine
 from tests.unit.remote.test_apply import FakeFleet, capture_error
 
 from overweave.core.errors import DeadlineExceeded, OverweaveError, StoreError
-from overweave.remote.apply.containers import make_not_started_error
+from overweave.remote.apply.containers import make_not_started_error, start_stopped_containers
+from overweave.remote.apply.fleet_context import RunningContainer
 from overweave.remote.apply.health_gate import STEADY_SECONDS
 from overweave.remote.steps import PassGate, RestartEngine
 from overweave.remote.stores.consul import NODES
@@ -160,6 +161,19 @@ def test_health_check_fails_and_quotes_docker_error_when_container_cannot_restar
         capture_error(lambda: hosts.stages([RestartEngine("a", "why")], [make_gate("a")]), DeadlineExceeded)
         == NOT_RESTARTED_ERROR
     )
+
+
+@pytest.mark.parametrize(("error", "is_started"), [("", False), ("attaching to network failed", True)])
+def test_container_that_ran_since_the_restart_is_started_only_if_its_last_start_failed(
+    hosts, error, is_started
+):
+    engine = hosts["a"].engine = FakeEngine("a", registry=["x"])
+    engine.pull_image("x")
+    engine.create_container("web", {"Image": "x"})
+    inspect = engine.container
+    engine.container = lambda name: {"State": {"StartedAt": "later", "Error": error}}
+    assert start_stopped_containers("a", [RunningContainer("web", "earlier")], hosts.world()) == {}
+    assert inspect("web")["State"]["Running"] == is_started
 
 
 def test_stale_endpoint_start_error_suggests_repair():

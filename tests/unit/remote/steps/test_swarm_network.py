@@ -42,7 +42,10 @@ class LossyGossip:
             self.restarted.append(name)
 
         return SimpleNamespace(
-            network=network, stop_container=lambda name: self.stopped.add(host), start_container=start
+            network=network,
+            container=lambda name: {},
+            stop_container=lambda name: self.stopped.add(host),
+            start_container=start,
         )
 
     def spread(self):
