@@ -67,6 +67,7 @@ class SwarmChecks(Checks):
                 swarm.check_node_certificates,
                 swarm.check_network_gossip,
                 networks.check_address_usage,
+                networks.check_addresses_assigned,
             )
         }
 

@@ -20,7 +20,7 @@ DEVICE = replace(VXLAN, vni=VNI)
 
 def make_swarm_attachment(number, **changes):
     """Return the attachment of a host's app to the swarm's overlay."""
-    return make_attachment(number, **{"network": NETWORK} | changes)
+    return make_attachment(number, **{"network": NETWORK, "fixed": True} | changes)
 
 
 def make_swarm_namespace(number):

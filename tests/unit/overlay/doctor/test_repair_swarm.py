@@ -29,6 +29,7 @@ def make_container_listing(number):
     endpoint = {
         "NetworkID": OVERLAY_ID,
         "EndpointID": f"e{number}",
+        "IPAMConfig": {"IPv4Address": f"10.211.0.{number + 1}"},
         "IPAddress": f"10.211.0.{number + 1}",
         "MacAddress": f"02:42:0a:d3:00:0{number + 1}",
     }

@@ -1,4 +1,4 @@
-"""A swarm's networks: their records, how full their subnets are, and the ingress network."""
+"""A swarm's networks: their records, their addresses, and the ingress network."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from overweave.backends.swarm.ingress import INGRESS_REMOVAL_SECONDS, check_leftover_ingress, find_ingress_ids
-from overweave.core.findings import error
-from overweave.overlay.doctor.endpoints import report_pool_usage
+from overweave.core.findings import error, warning
+from overweave.overlay.doctor.endpoints import make_rejoin_step, report_pool_usage
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.engines.restarts import make_restart_step
@@ -76,6 +76,22 @@ def check_address_usage(live: Live, places: Places) -> Iterator[Fault]:
         # When one subnet is full, the swarm goes on with the next.
         size = sum(subnet.num_addresses for subnet in subnets)
         yield from report_pool_usage(f"{', '.join(map(str, subnets))} ({network.name})", used, size)
+
+
+def check_addresses_assigned(live: Live, places: Places) -> Iterator[Fault]:
+    """Yield a fault for each container whose address the swarm did not assign, with the step that reconnects
+    it. The module `unassigned_addresses` gives the cause."""
+    for place in places.live.values():
+        attachment = place.attachment
+        if attachment.address and not attachment.fixed:
+            message = (
+                f"container {attachment.container} has {attachment.address} on {attachment.network_name}, "
+                "which the swarm did not assign to it"
+            )
+            matters = "the swarm can give the same address to another container or a service"
+            fix = "`fab repair` gives it another address, after asking"
+            finding = warning("endpoints.unassigned", message, matters=matters, fix=fix, host=place.host)
+            yield Fault(finding, (make_rejoin_step(place, message),))
 
 
 def check_ingress(live: Live, places: Places) -> list[Fault]:

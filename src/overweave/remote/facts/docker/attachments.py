@@ -30,7 +30,7 @@ class Attachment:
     - ``created``: when the container was created, in seconds since 1970.
     - ``network``: the network's ID.
     - ``endpoint``: the endpoint's ID; empty while the container does not run.
-    - ``fixed``: whether the user chose the container's address.
+    - ``fixed``: whether the engine was told the container's address: by the user, or by a swarm.
     - ``project``, ``service``: the container's Compose project and service; empty for containers that are not
       from Compose.
     - ``swarm_service``: the swarm service of which the container is a task; empty if there is none.

@@ -379,21 +379,31 @@ def test_load_balancer_endpoints_are_not_stale(overlay):
 
 
 def test_duplicate_container_ip_in_swarm_is_repaired_by_just_reconnecting_one_container(overlay):
-    overlay.attachments[3] = (make_swarm_attachment(3, address=address(2), mac=mac(3)),)
+    overlay.attachments[3] = (make_swarm_attachment(3, address=address(2), mac=mac(3), fixed=False),)
     overlay.spaces = {
         n: {SWARM_NAMESPACE: replace(make_swarm_namespace(n), neighbours=(), forwarding=())}
         for n in (1, 2, 3)
     }
-    assert overlay.told() == [
-        (
-            "endpoints.duplicate",
-            "",
-            "10.211.0.3 on overweave is the address of app-host2 on host2 and app-host3 on host3",
-        )
-    ]
+    assert overlay.told()[0] == (
+        "endpoints.duplicate",
+        "",
+        "10.211.0.3 on overweave is the address of app-host2 on host2 and app-host3 on host3",
+    )
     (step,) = make_repair_plan(overlay).steps
     assert isinstance(step, RejoinNetwork)
     assert (step.host, step.container, step.keep) == ("host3", "app-host3", None)
+
+
+def test_address_that_the_swarm_did_not_assign_is_replaced_before_it_conflicts(overlay):
+    overlay.attachments[3] = (make_swarm_attachment(3, fixed=False),)
+    assert get_finding_fields(get_only_fault(overlay))[:4] == (
+        "warning",
+        "endpoints.unassigned",
+        "host3",
+        "container app-host3 has 10.211.0.4 on overweave, which the swarm did not assign to it",
+    )
+    (step,) = make_repair_plan(overlay).steps
+    assert (type(step), step.host, step.container) == (RejoinNetwork, "host3", "app-host3")
 
 
 def test_container_without_ip_is_not_reported_as_using_the_gateway_address(overlay):
