@@ -15,6 +15,7 @@ from overweave.core.names import make_container_name
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import EngineReader, Writer
 from overweave.remote.facts.base.parsing import normalize_ip, require_text, require_uint
+from overweave.remote.steps.context import MIN_ATTEMPTS
 
 from .agents import ProbeEndpoint
 from .busybox import build_echo_server_command
@@ -22,10 +23,9 @@ from .busybox import build_echo_server_command
 CONTAINER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 PROBE_LIFETIME_SECONDS = 600
 """Seconds after which a probe ends by itself, should nobody remove it."""
-START_ATTEMPTS = 3
-LOST_NETWORK_ERROR = re.compile(r"network [a-z0-9]{25} not found")
-"""An engine that cleans up after another container's timed-out start may remove its copy of a swarm's network
-under a probe. It then names the network by ID; one that does not exist is named as it was asked for."""
+TEMPORARY_ATTACH_ERROR = re.compile(r"attaching to network failed|network [a-z0-9]{25} not found")
+"""How a start fails while an engine hangs in joining a swarm's gossip: see `StepContext.retry`. A network
+that the engine has lost is named by ID; one that does not exist is named as it was asked for."""
 
 
 def build_probe_command(programs: Sequence[str]) -> list[str]:
@@ -91,12 +91,12 @@ def run_probe_containers(
         engine.start_container(names[host])
 
     def start_or_replace_probe(host: str) -> None:
-        """Start a host's probe, and try a new one if the engine loses the network during the start."""
-        for attempt in range(1, START_ATTEMPTS + 1):
+        """Start a host's probe, and try a new one if the swarm's network was not ready for it."""
+        for attempt in range(1, MIN_ATTEMPTS + 1):
             try:
                 start_probe(host)
             except EngineError as e:
-                if attempt == START_ATTEMPTS or not LOST_NETWORK_ERROR.search(e.message):
+                if attempt == MIN_ATTEMPTS or not TEMPORARY_ATTACH_ERROR.search(e.message):
                     raise
                 writers[host].engine.end_container(names[host])
                 names[host] = make_container_name(f"overweave-probe-{token_hex(4)}", host)

@@ -94,22 +94,26 @@ def test_failed_probe_start_raises_and_removes_started_probes(hosts):
     assert list_container_names(hosts) == []
 
 
-def lose_network_at_starts(engine, times):
+NETWORK_LOST = "network tg4zhokzr29bjujfj6i898z4y not found"
+
+
+def fail_next_starts(engine, times, reason=NETWORK_LOST):
     """Let the engine's next starts fail as after its restart. Return a list of the names that it is given."""
     names, start = [], engine.start_container
 
     def start_or_fail(name):
         names.append(name)
         if len(names) <= times:
-            raise EngineError("starting: network tg4zhokzr29bjujfj6i898z4y not found", status=404, host="b")
+            raise EngineError(f"starting: {reason}", host="b")
         start(name)
 
     engine.start_container = start_or_fail
     return names
 
 
-def test_probe_is_replaced_if_engine_loses_the_network_during_its_start(hosts):
-    names = lose_network_at_starts(hosts["b"].engine, 2)
+@pytest.mark.parametrize("reason", [NETWORK_LOST, "attaching to network failed: context deadline exceeded"])
+def test_probe_is_replaced_if_the_swarms_network_was_not_ready(hosts, reason):
+    names = fail_next_starts(hosts["b"].engine, 2, reason)
     with start_probes(hosts):
         assert len(set(names)) == 3
         assert [c["Names"] for c in hosts["b"].engine.containers()] == [[f"/{names[-1]}"]]
@@ -117,7 +121,7 @@ def test_probe_is_replaced_if_engine_loses_the_network_during_its_start(hosts):
 
 
 def test_probe_start_fails_if_engine_keeps_losing_the_network(hosts):
-    names = lose_network_at_starts(hosts["b"].engine, 1000)
+    names = fail_next_starts(hosts["b"].engine, 1000)
     with pytest.raises(EngineError, match="not found"), start_probes(hosts):
         raise AssertionError("it did start")
     assert (len(names), list_container_names(hosts)) == (3, [])
