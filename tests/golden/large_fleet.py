@@ -190,9 +190,11 @@ def _prepare_planning(facts):
 
 
 def _make_attachment(name, network, number):
+    """Return a running container's attachment. On a swarm's overlay, the swarm has assigned its address."""
     address = IPv4Address("10.211.0.0") + number
     mac = f"02:42:{address.packed.hex(':')}"
-    return Attachment(name, True, number, network, "overweave", f"{number:064x}", str(address), mac)
+    fixed = network == swarmed.NETWORK
+    return Attachment(name, True, number, network, "overweave", f"{number:064x}", str(address), mac, fixed)
 
 
 def render_reports(*reports):
