@@ -384,11 +384,18 @@ def test_duplicate_container_ip_in_swarm_is_repaired_by_just_reconnecting_one_co
         n: {SWARM_NAMESPACE: replace(make_swarm_namespace(n), neighbours=(), forwarding=())}
         for n in (1, 2, 3)
     }
-    assert overlay.told()[0] == (
-        "endpoints.duplicate",
-        "",
-        "10.211.0.3 on overweave is the address of app-host2 on host2 and app-host3 on host3",
-    )
+    assert overlay.told() == [
+        (
+            "endpoints.duplicate",
+            "",
+            "10.211.0.3 on overweave is the address of app-host2 on host2 and app-host3 on host3",
+        ),
+        (
+            "endpoints.unassigned",
+            "host3",
+            "container app-host3 has 10.211.0.3 on overweave, which the swarm did not assign to it",
+        ),
+    ]
     (step,) = make_repair_plan(overlay).steps
     assert isinstance(step, RejoinNetwork)
     assert (step.host, step.container, step.keep) == ("host3", "app-host3", None)
