@@ -144,12 +144,12 @@ def test_install_from_git_url_lists_all_tasks(source, install, tasks):
 def test_wheel_lists_all_tasks_on_newer_python_versions(version, dist, tasks, tmp_path):
     """With all that the package needs, from a package index."""
     uv = Path(sys.executable).with_name("uv")
-    # Where pyenv has the versions, it offers only the chosen one.
-    environment = os.environ | {"PYENV_VERSION": version, "VIRTUAL_ENV": str(tmp_path)}
-    if subprocess.run((uv, "python", "find", version), env=environment, capture_output=True).returncode:
+    environment = os.environ | {"VIRTUAL_ENV": str(tmp_path)}
+    found = subprocess.run((ROOT / "scripts/find-python", version), stdout=subprocess.PIPE, text=True)
+    if found.returncode:
         skip_for_lack_of(f"Python {version}")
     for words in (
-        ("venv", "--clear", "--python", version, tmp_path),
+        ("venv", "--clear", "--python", found.stdout.strip(), tmp_path),
         ("pip", "install", *dist.glob("*.whl")),
     ):
         subprocess.run((uv, "--quiet", *words), env=environment, check=True)
