@@ -123,6 +123,13 @@ def test_gossip_repair_ignores_offline_peers_but_fails_if_local_daemon_does_not_
 NETWORK, ENDPOINT = "a" * 64, "b" * 64
 
 
+def answer_one_request(listener, answer):
+    connection, _ = listener.accept()
+    with connection:
+        connection.recv(1 << 16)
+        connection.sendall(answer)
+
+
 def capture_serf_events(tmp_path, local_address, *peers, words=(), unseen=(), status=0, **more):
     """Run the gossip script and return the (name, payload) of each serf user event that it sends by UDP.
 
@@ -151,14 +158,7 @@ def capture_serf_events(tmp_path, local_address, *peers, words=(), unseen=(), st
     ):
         datagrams.bind((local_address, 7946))
         datagrams.settimeout(0)
-
-        def serve():
-            connection, _ = listener.accept()
-            with connection:
-                connection.recv(1 << 16)
-                connection.sendall(answer)
-
-        thread = threading.Thread(target=serve)
+        thread = threading.Thread(target=answer_one_request, args=(listener, answer))
         thread.start()
         assert run_gossip_script(tmp_path, local_address, *peers, *words, **more) == (status, "")
         socket.create_connection((local_address, 7946)).close()  # should nobody have asked
@@ -290,14 +290,7 @@ def test_malformed_gossip_reply_counts_as_no_answer(tmp_path):
     place = f"{LOOPBACK_PREFIX}.99"
     for answer in (b"", b"\x06", b"\xff" * 99, b"\x06\x81\xa5Nodes\xcd\xff\xff", b"\x09" + b"\x81" * 4000):
         with socket.create_server((place, 7946)) as listener:
-
-            def serve(listener=listener, answer=answer):
-                connection, _ = listener.accept()
-                with connection:
-                    connection.recv(1 << 16)
-                    connection.sendall(answer)
-
-            thread = threading.Thread(target=serve)
+            thread = threading.Thread(target=answer_one_request, args=(listener, answer))
             thread.start()
             assert run_gossip_script(tmp_path, place) == (2, "")
             thread.join(5)
