@@ -1,19 +1,66 @@
-"""Finds the further networks that every host of the fleet must have, whatever the inventory says. Pure.
+"""The fleet's list of networks: the main one, then those that every host must have beside it. Pure.
 
-These are the networks of Compose projects, and those that are a separate Docker network on each host.
+Whatever guards, proves, checks or repairs a network loops over `list_networks`.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LABEL
+from overweave.core.frozen import frozen
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
 from .interface.lookup import backend_of, find_data_path
 
 
+@frozen
+class FleetNetwork:
+    """A network that spans the fleet's hosts.
+
+    - ``project``: the Compose project that it was created for; "" for the main and for an external network.
+    - ``subnets``: its address ranges across all hosts.
+    """
+
+    name: str
+    is_main: bool = False
+    project: str = ""
+    internal: bool = False
+    subnets: tuple[str, ...] = ()
+    ipv6: bool = False
+
+
+def list_networks(facts: FleetFacts) -> tuple[FleetNetwork, ...]:
+    """Return the fleet's networks, with the main one first."""
+    main = facts.fleet.network
+    further = (
+        FleetNetwork(
+            name,
+            project=fact.labels.get(COMPOSE_LABEL, ""),
+            internal=fact.internal,
+            subnets=fact.subnets,
+            ipv6=any(":" in subnet for subnet in fact.subnets),
+        )
+        for name, fact in sorted(find_fleet_networks(facts).items())
+        if name != main.name
+    )
+    return FleetNetwork(main.name, is_main=True, subnets=(str(main.subnet),), ipv6=bool(main.ipv6)), *further
+
+
+def focus_on_network(facts: FleetFacts, network: FleetNetwork) -> FleetFacts:
+    """Return the facts with this network as ``fleet.network``, for code that handles one network."""
+    if network.is_main:
+        return facts
+    main = facts.fleet.network
+    subnet = next(iter(parse_ipv4_subnets(network.subnets)), main.subnet)
+    settings = replace(main, name=network.name, subnet=subnet, ipv6=network.ipv6, options={})
+    return facts.with_fleet(replace(facts.fleet, network=settings))
+
+
 def find_fleet_networks(facts: FleetFacts) -> dict[str, NetworkFact]:
-    """Return each such network by its name, as the first host that has it shows it."""
+    """Return each network but the main one by its name, as the first host that has it shows it."""
     kind = backend_of(facts.fleet).data_path.kind
     return {
         network.name: network
