@@ -5,17 +5,22 @@ All addresses follow from the number of a host's slice, so hosts exchange nothin
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import NamedTuple
 
 from .records import load_json_text
 from .routed_bgp import BgpConfig, parse_bgp
-from .segments import Segment, parse_segment
+from .segments import FIELDS_IN_CONFIG, Segment, SegmentLedger, parse_ledger, parse_segment
+from .segments import VNI as VNI
 
 BRIDGE, DEVICE, TUNNEL_DEVICE = "ow-bridge", "ow-vxlan", "overweave0"
 VXLAN, DIRECT, TUNNEL, FLANNEL = "vxlan", "direct", "tunnel", "flannel"
-VNI, ROUTE_PROTOCOL = 20311, "87"
+ROUTE_PROTOCOL = "87"
+LEDGER_NAME = "networks.json"
+"""The file of the `SegmentLedger`, beside the configuration."""
 PEER_PORT, DNS_PORT = 9791, 5354
 MARK = 1 << 27
 """A bit of the packet mark that Kubernetes, Tailscale and wg-quick leave alone."""
@@ -59,6 +64,7 @@ class RoutedConfig(NamedTuple):
     - ``number``: the index of this host's container subnet.
     - ``interface``: this host's interface for direct routes; "" in other modes.
     - ``segments``: the fleet's further networks.
+    - ``ledger``: their history.
     """
 
     network: str
@@ -75,6 +81,7 @@ class RoutedConfig(NamedTuple):
     interface: str = ""
     bgp: BgpConfig | None = None
     segments: tuple[Segment, ...] = ()
+    ledger: SegmentLedger = SegmentLedger()
 
     @property
     def networks(self) -> dict[int, str]:
@@ -141,20 +148,31 @@ class RoutedConfig(NamedTuple):
 
     def text(self) -> str:
         """Return the configuration as the JSON text of its file."""
-        values = self._asdict()
+        values = {**self._asdict(), "segments": [segment[:FIELDS_IN_CONFIG] for segment in self.segments]}
+        # Earlier versions refuse a key that they don't know.
+        del values["ledger"]
         if not self.segments:
-            # Earlier versions refuse a key that they don't know.
             del values["segments"]
         return json.dumps(values) + "\n"
 
 
-def parse_routed_config(text: str | bytes) -> RoutedConfig:
+def read_routed_config(path: str) -> RoutedConfig:
+    """Read a host's configuration, with the ledger beside it. Raises `OSError` or `ValueError`."""
+    ledger_path, ledger = os.path.join(os.path.dirname(path), LEDGER_NAME), b""
+    with contextlib.suppress(FileNotFoundError), open(ledger_path, "rb") as file:
+        ledger = file.read()
+    with open(path, "rb") as file:
+        return parse_routed_config(file.read(), ledger)
+
+
+def parse_routed_config(text: str | bytes, ledger_text: str | bytes = "") -> RoutedConfig:
     """Parse and validate the JSON configuration of a routed network. Raises `ValueError`."""
     try:
         raw = load_json_text(text)
         lists = {key: tuple(RoutedMember(*fields) for fields in raw[key]) for key in ("members", "retired")}
-        segments = tuple(map(parse_segment, raw.get("segments", ())))
-        config = RoutedConfig(**{**raw, **lists, "bgp": parse_bgp(raw.get("bgp")), "segments": segments})
+        segments, ledger = parse_ledger(tuple(map(parse_segment, raw.get("segments", ()))), ledger_text)
+        parsed = {"bgp": parse_bgp(raw.get("bgp")), "segments": segments, "ledger": ledger}
+        config = RoutedConfig(**{**raw, **lists, **parsed})
         subnet = IPv4Network(config.subnet)
         words = (config.network, config.subnet6, config.interface)
         numbers = (config.length, config.port, config.mtu, config.serial)

@@ -62,16 +62,20 @@ def select_valid_names(names: Iterable[str]) -> tuple[str, ...]:
 
 
 def encode_containers(
-    containers: Iterable[RoutedContainer], terms: frozenset[str], digests: TermDigests | None = None
+    containers: Iterable[RoutedContainer],
+    terms: frozenset[str],
+    digests: TermDigests | None = None,
+    segments: Iterable[Segment] = (),
 ) -> bytes:
     """Encode this host's containers as JSON for the other hosts.
 
     Labels may be secret, so only the selector strings that the policy uses (``terms``) go in clear, and
     others only as keyed ``digests``.
     """
-    listed = []
+    listed, identities = [], {segment.number: segment.identity for segment in segments}
     for container in containers:
-        announced = [f"{SEGMENT_TERM}{container.segment}"] if container.segment else []
+        identity = identities.get(container.segment, container.segment)
+        announced = [f"{SEGMENT_TERM}{identity}"] if identity else []
         announced += (term for term in container.terms if term in terms)
         if digests and container.terms:
             announced.append(digests.conceal(container.terms))
@@ -87,12 +91,13 @@ def encode_containers(
 
 
 def parse_containers(
-    body: bytes, slices: Sequence[IPv4Network | IPv6Network], segments: Iterable[Segment] = ()
+    body: bytes, slices: Sequence[IPv4Network | IPv6Network], segments: Sequence[Segment] = ()
 ) -> list[RoutedContainer]:
     """Parse the JSON container list that another host sent. Raises `ValueError`, also for an address outside
     that host's subnets, ``slices``.
 
-    Containers that fit none of the ``segments`` are left out: hosts learn of a change one after the other.
+    Containers that fit none of the ``segments`` are left out: the other host may have an outdated or a
+    newer network, even with the same name, number and subnet.
     """
     try:
         listed = load_json_text(body)
@@ -110,12 +115,13 @@ def parse_containers(
         ]
     except (TypeError, AttributeError) as e:
         raise ValueError("it is no list of containers") from e
-    subnets = {0: slices, **{segment.number: list(map(ip_network, segment.ranges)) for segment in segments}}
+    subnets = {0: slices, **{s.identity: list(map(ip_network, s.ranges)) for s in segments}}
+    numbers = {segment.identity: segment.number for segment in segments}
     fitting = []
     for container in (container for container in containers if container.segment in subnets):
         strays = [text for text in container.addresses if not _is_within(text, subnets[container.segment])]
         if not strays:
-            fitting.append(container)
+            fitting.append(container._replace(segment=numbers.get(container.segment, 0)))
         elif not container.segment:
             raise ValueError(f"{strays[0]} is not in its slice")
     return fitting
