@@ -66,7 +66,7 @@ class _Guard:
         self._hosts = [member.address for member in config.members]
         self._underlay_ip = "ip6" if ":" in config.local_member.address else "ip"
         # Only our VNIs: preflight measures the port with another one, also from hosts that are yet to join.
-        vnis = f"{VNI}-{VNI + max(config.networks)}" if config.segments else VNI
+        vnis = format_any_of((VNI, *(segment.vni for segment in config.segments)))
         self._vxlan_frames = f"udp dport {config.port} @th,96,24 {vnis}"
         self._has_vxlan = config.mode == VXLAN or bool(config.segments)
         self._families: list[_FamilyAddresses] = []

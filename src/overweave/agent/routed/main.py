@@ -26,7 +26,7 @@ from overweave.agent.model.routed_config import (
     POLICY_TABLE,
     RoutedConfig,
     RoutedMember,
-    parse_routed_config,
+    read_routed_config,
 )
 from overweave.agent.runtime.fleet_keys import KeyFiles
 from overweave.agent.runtime.loop import EventLoop
@@ -262,7 +262,9 @@ class RoutedAgent:
 
     def _publish_local_containers(self, containers: list[RoutedContainer]) -> None:
         """Send this host's container list to the other hosts, and use it for local DNS and the policy."""
-        self._publisher.publish(encode_containers(containers, self._policy[1].terms, self._digests))
+        self._publisher.publish(
+            encode_containers(containers, self._policy[1].terms, self._digests, self._config.segments)
+        )
         self._set_host_containers(self._config.number, containers)
 
     def _get_policy_snapshot(self) -> PolicySnapshot | None:
@@ -357,8 +359,7 @@ def main(config_path: str, key_path: str, verb: str = "serve") -> int:
             failed = [line for line in converge_data_path(None) if not line.startswith("corrected")]
             print(*failed, sep="\n")
             return len(failed)
-        with open(config_path, "rb") as file:
-            config = parse_routed_config(file.read())
+        config = read_routed_config(config_path)
         if verb == "check":
             print(*(gap.what for gap in find_kernel_drift(config)), sep="\n")
             print("" if is_divert_table_installed() else f"the table {NAMES_TABLE} of nftables is missing")

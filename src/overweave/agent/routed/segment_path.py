@@ -9,7 +9,7 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Any
 
-from overweave.agent.model.routed_config import VNI, RoutedConfig
+from overweave.agent.model.routed_config import RoutedConfig
 from overweave.agent.model.segments import FLOOD_MAC, SEGMENT_INTERFACE, Segment
 
 from .drift import BRIDGE_BATCH, IP_BATCH, Drift, read_json_objects
@@ -67,7 +67,7 @@ def _list_link_commands(config: RoutedConfig, segment: Segment, links: Mapping[s
     if not bridge or "UP" not in bridge["flags"]:
         yield f"link set {segment.bridge} up\n"
     data = device.get("linkinfo", {}).get("info_data", {})
-    vni, local = VNI + segment.number, config.local_member.address
+    vni, local = segment.vni, config.local_member.address
     if (data.get("id"), data.get("port"), data.get("local") or data.get("local6")) != (
         vni,
         config.port,
