@@ -12,6 +12,9 @@ DECLARED_NETWORK_LABEL = "io.overweave.network"
 """Marks networks that Overweave created from an inventory's list. It never removes others."""
 COMPOSE_LABEL = "io.overweave.compose"
 """Names the Compose project for which Overweave created a network. It stays until it is removed by name."""
+COMPOSE_KEY_LABEL = "com.docker.compose.network"
+"""Has a network's name in its Compose file."""
+BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
 
 OVERLAY, BRIDGE, MACVLAN, IPVLAN = "overlay", "bridge", "macvlan", "ipvlan"
 PARENT_INTERFACE_DRIVERS = (MACVLAN, IPVLAN)

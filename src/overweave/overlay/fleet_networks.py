@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LABEL
+from overweave.core.declared_networks import BRIDGE_NAME_OPTION, COMPOSE_LABEL, DECLARED_NETWORK_LABEL
 from overweave.core.frozen import frozen
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.remote.facts.docker.engine import NetworkFact
@@ -60,14 +60,34 @@ def focus_on_network(facts: FleetFacts, network: FleetNetwork) -> FleetFacts:
 
 
 def find_fleet_networks(facts: FleetFacts) -> dict[str, NetworkFact]:
-    """Return each network but the main one by its name, as the first host that has it shows it."""
-    kind = backend_of(facts.fleet).data_path.kind
-    return {
-        network.name: network
-        for name in reversed(facts.fleet.names)
+    """Return each network but the main one by its name, as an up-to-date engine shows it, or would."""
+    networks = backend_of(facts.fleet).list_further_networks(facts)
+    return {network.name: network for network in reversed(networks) if _is_further_network(facts, network)}
+
+
+def find_outdated_networks(facts: FleetFacts) -> list[tuple[str, NetworkFact]]:
+    """Return (host, network) for each network that the fleet has removed or replaced without that host.
+
+    Only a network that is a bridge on each host can stay behind. An overlay is one object for all hosts.
+    """
+    bridges = {
+        name: fact.options.get(BRIDGE_NAME_OPTION) for name, fact in find_fleet_networks(facts).items()
+    }
+    return [
+        (name, network)
+        for name in facts.fleet.names
         for network in facts.hosts[name].networks
-        if DECLARED_NETWORK_LABEL in network.labels
+        if network.scope == "local"
+        and _is_further_network(facts, network)
+        and network.options.get(BRIDGE_NAME_OPTION) != bridges.get(network.name, "")
+    ]
+
+
+def _is_further_network(facts: FleetFacts, network: NetworkFact) -> bool:
+    return (
+        DECLARED_NETWORK_LABEL in network.labels
         and network.spans_hosts
         and (COMPOSE_LABEL in network.labels or network.scope == "local")
-        and find_data_path(network).kind == kind
-    }
+        # A routed fleet and a swarm can share hosts.
+        and find_data_path(network).kind == backend_of(facts.fleet).data_path.kind
+    )

@@ -21,7 +21,7 @@ from overweave.remote.facts.installed.routed import KEY
 from overweave.remote.steps import Plan, RemoveNetwork
 from overweave.remote.steps.policy import SetPolicy
 
-from . import deploy, flannel, network, preflight, segments
+from . import deploy, flannel, network, network_list, preflight, segments
 from .data_path import DATA_PATH
 
 if TYPE_CHECKING:
@@ -42,6 +42,7 @@ class RoutedBackend(BaseBackend):
     instead_of_store = "`fab status` shows its slices; each host has the list of all"
 
     assign_roles = staticmethod(deploy.resolve_routed_settings)
+    list_further_networks = staticmethod(network_list.list_segment_networks)
     gather_details = staticmethod(preflight.gather_probe_findings)
 
     @cached_property

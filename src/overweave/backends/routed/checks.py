@@ -13,7 +13,7 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.steps import Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted
 
-from . import flannel, policy, preflight, slices
+from . import flannel, policy, preflight, segments, slices
 from .deploy import uses_bgp
 
 if TYPE_CHECKING:
@@ -52,6 +52,7 @@ class RoutedChecks(Checks):
             FIRST: (
                 preflight.check_hosts,
                 preflight.check_members,
+                segments.check_returning_hosts,
                 policy.check_policy_preconditions,
                 policy.check_packet_mark_conflicts,
                 _check_bgp_if_used,

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import cached_property
 
 from overweave.agent.model.routed_config import DIRECT, FLANNEL, TUNNEL, VXLAN, RoutedConfig, RoutedMember
+from overweave.agent.model.segments import SegmentLedger, format_ledger
 from overweave.core.command import Secret
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
@@ -25,6 +26,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.routed import (
     CONFIG,
     KEY,
+    LEDGER,
     NAME,
     PROGRAM,
     START,
@@ -129,6 +131,7 @@ class RoutedPlanner(planner.Planner):
             retired,
             bgp=bgp,
             segments=latest.segments if latest else (),
+            ledger=latest.ledger if latest else SegmentLedger(),
         )
 
     @cached_property
@@ -175,6 +178,8 @@ def render_agent_files(config: RoutedConfig) -> dict[str, str]:
     return {
         START: START_SCRIPT,
         PROGRAM: bundle_program("routed"),
+        # First, so that an interrupted write leaves no segment without its identity.
+        LEDGER: format_ledger(config.segments, config.ledger),
         CONFIG: config.text(),
         TUNNEL_SED_SCRIPT: "".join(subnets),
         UNIT_FILE: render_template("backends/routed/routed.service.j2", name=NAME, start=START),
@@ -196,6 +201,7 @@ def plan_agent_update(host: str, installed: RoutedFacts, config: RoutedConfig, w
     reasons = {
         "it routes the host's slice, and serves the names of all containers": not installed.there,
         "the hosts or the settings have changed": CONFIG in changed,
+        "its list of networks is outdated": changed == {LEDGER},
         "its program is not that of this version": bool(changed),
         "it does not run": not installed.runs,
         "it is disabled": not installed.enabled,

@@ -8,6 +8,7 @@ from shlex import quote
 from overweave.agent.model.routed_config import PEER_PORT, TUNNEL, VXLAN, RoutedConfig, RoutedMember
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import Refused, raise_refusals
+from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Host
 from overweave.overlay.backend_removal import Removal
 from overweave.overlay.engines.images import forget_deployment
@@ -42,6 +43,7 @@ from overweave.remote.steps.routed import RemoveRouted
 from . import slices
 from .clones import has_named_twin, has_unnamed_original
 from .deploy import plan_agent_update
+from .network_list import check_bridges_are_free
 
 
 class RoutedRemoval(Removal):
@@ -144,6 +146,7 @@ class RoutedRemoval(Removal):
             sorted(config.local_member._replace(address=underlay[n].address) for n, config in configs.items())
         )
         wanted = latest._replace(mode=VXLAN, members=members, serial=latest.serial + 1)
+        raise_refusals(findings_to_refusals(check_bridges_are_free(facts, wanted.segments)))
         steps = (
             step
             for name, config in configs.items()

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from itertools import count, pairwise
+from shlex import quote
 from typing import Any
 
 from overweave.agent.model.routed_config import TUNNEL, VXLAN, RoutedConfig
-from overweave.agent.model.segments import MAX_PREFIX6_LENGTH, MAX_SEGMENTS, Segment
-from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedNetwork
+from overweave.agent.model.segments import (
+    BRIDGE_PREFIX,
+    IDENTITIES,
+    MAX_PREFIX6_LENGTH,
+    MAX_SEGMENTS,
+    Segment,
+    SegmentLedger,
+)
+from overweave.core.declared_networks import BRIDGE_NAME_OPTION, DECLARED_NETWORK_LABEL, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, findings_to_refusals
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD
@@ -22,6 +30,7 @@ from overweave.remote.steps import abbreviate_names
 from . import slices
 from .deploy import RoutedPlanner, plan_agent_update
 from .network import BRIDGE_OPTION_PREFIX, ICC_OPTION
+from .network_list import check_bridges_are_free, describe_origin, merge_configs
 
 BLOCK_LENGTH, MIN_CHOSEN_BLOCKS = 25, 32
 """A subnet that we choose has blocks of this prefix length, and at least so many."""
@@ -39,22 +48,21 @@ def plan_segments(facts: FleetFacts, networks: Sequence[WantedNetwork], *, ahead
         return PerHostNetworks()
     try:
         _require_same_members(facts, configs)
-        latest = max(configs.values(), key=lambda config: config.serial)
-        segments = _assign_segments(facts, latest, networks)
-        if segments != latest.segments and (absent := slices.list_unnamed_members(facts)):
-            names = abbreviate_names(member.name for member in absent)
-            raise Refused(f"the networks change, and {names} would not learn of that", hint="name all hosts")
+        latest = merge_configs(facts.fleet, facts.hosts, configs)
+        wanted = _assign_segments(facts, latest, networks)
+        if wanted != latest:
+            _require_enough_members(facts, latest)
     except Refused as e:
         return PerHostNetworks(refused=(e,))
-    if findings := list(check_segments(latest._replace(segments=segments))):
+    segments, ledger = wanted.segments, wanted.ledger
+    if findings := [*check_segments(wanted), *check_bridges_are_free(facts, segments)]:
         return PerHostNetworks(refused=tuple(findings_to_refusals(findings)))
-    serial = latest.serial + (segments != latest.segments)
     steps = (
         step
         for name, config in configs.items()
-        if config.segments != segments and not ahead
+        if (config.segments, config.ledger.revision) != (segments, ledger.revision) and not ahead
         for step in plan_agent_update(
-            name, facts.hosts[name].routed, config._replace(segments=segments, serial=serial)
+            name, facts.hosts[name].routed, config._replace(segments=segments, ledger=ledger)
         )
     )
     by_name = {segment.network: segment for segment in segments}
@@ -70,6 +78,31 @@ def _require_same_members(facts: FleetFacts, configs: Mapping[str, RoutedConfig]
     if len(configs) < len(facts.fleet.names) or len({config.members for config in configs.values()}) > 1:
         message = f"the routed network {facts.fleet.network.name} is not deployed alike on all of these hosts"
         raise Refused(message, hint="run `fab deploy-overlay` first")
+
+
+def _require_enough_members(facts: FleetFacts, config: RoutedConfig) -> None:
+    """Raise `Refused` if the list of networks may not change without the hosts that are left out.
+
+    Half of the hosts are enough, so that a fleet of two can do without either. Should both halves make
+    changes, the identities still keep their networks apart.
+    """
+    if not (absent := slices.list_unnamed_members(facts)):
+        return
+    names = abbreviate_names(member.name for member in absent)
+    if not facts.fleet.skip_unreachable:
+        hint = "name all hosts; if one is down, add --skip-unreachable"
+        raise Refused(f"the networks change, and {names} would not learn of that", hint=hint)
+    if 2 * len(absent) > len(config.members):
+        raise Refused(
+            f"the networks change, and most hosts are missing, which may have a newer list: {names}",
+            hint=f"start them; if one is gone: `fab remove-host {quote(absent[0].name)} --dead`",
+        )
+
+
+def check_returning_hosts(facts: FleetFacts) -> Iterator[Finding]:
+    """Report the hosts that can't be given the fleet's current segments."""
+    if latest := slices.find_newest_config(facts.fleet, facts.hosts):
+        yield from check_bridges_are_free(facts, latest.segments)
 
 
 def check_segments(config: RoutedConfig) -> Iterator[Finding]:
@@ -104,27 +137,59 @@ def check_segments(config: RoutedConfig) -> Iterator[Finding]:
 
 def _assign_segments(
     facts: FleetFacts, config: RoutedConfig, networks: Sequence[WantedNetwork]
-) -> tuple[Segment, ...]:
-    """Return a segment for each network. Raises `Refused`.
+) -> RoutedConfig:
+    """Return the settings with a segment for each network, and the change in their ledger. Raises `Refused`.
 
-    A segment whose settings change gets a new number, and so a new bridge: Docker leaves its addresses on a
+    A segment whose settings change becomes another one, with a new bridge: Docker leaves its addresses on a
     bridge that it did not create.
     """
-    used_numbers = config.networks.keys()
-    free_numbers = (number for number in count(1) if number not in used_numbers)
-    taken, segments = [IPv4Network(text) for text in config.all_ranges if ":" not in text], []
+    ledger, segments, origins = config.ledger, [], []
+    last_number = ledger.last_number or max(config.networks)
+    free_numbers = _iter_free_numbers(facts, config, last_number)
+    identities = {*ledger.removed, *(segment.identity for segment in config.segments)}
+    recorded = {origin.number: origin for origin in ledger.origins}
+    taken = [IPv4Network(text) for text in config.all_ranges if ":" not in text]
     for network in networks:
         former = config.find_segment(network.name)
         segment = (
             former if former and network.kept else _design_segment(facts, config, network, former, taken)
         )
         if not (former and _has_same_bridges(former, segment, config)):
-            segment = segment._replace(number=next(free_numbers))
-        if segment.number > MAX_SEGMENTS:
-            raise Refused(f"a routed fleet has at most {MAX_SEGMENTS} further networks", hint="remove some")
+            if not (last_number := next(free_numbers, 0)):
+                message = f"a routed fleet has at most {MAX_SEGMENTS} further networks"
+                raise Refused(message, hint="remove some")
+            segment = segment._replace(number=last_number)
+            segment = segment._replace(id=_derive_identity(segment, ledger.revision, identities))
+        identities.add(segment.identity)
         taken.append(IPv4Network(segment.subnet))
         segments.append(segment)
-    return tuple(sorted(segments))
+        kept = recorded.get(segment.number) if network.kept else None
+        origins.append(kept or describe_origin(segment, network.labels, network.options))
+    if (sorted(segments), sorted(origins)) == (list(config.segments), list(ledger.origins)):
+        return config
+    gone = {s.identity for s in config.segments} - {s.identity for s in segments}
+    removed = (*ledger.removed, *sorted(gone))[-MAX_SEGMENTS:]
+    ledger = SegmentLedger(ledger.revision + 1, last_number, removed, tuple(sorted(origins)))
+    return config._replace(segments=tuple(sorted(segments)), ledger=ledger)
+
+
+def _iter_free_numbers(facts: FleetFacts, config: RoutedConfig, last: int) -> Iterator[int]:
+    """Yield the numbers whose bridges no host uses. Those up to ``last`` come at the end, since a host that
+    is away may still have them."""
+    used = {*config.bridges}
+    for host in facts.hosts.values():
+        used.update(network.options.get(BRIDGE_NAME_OPTION, "") for network in host.networks)
+        used.update(host.routed.config.bridges if host.routed.config else ())
+    numbers = ((last + offset) % MAX_SEGMENTS + 1 for offset in range(MAX_SEGMENTS))
+    yield from (number for number in numbers if f"{BRIDGE_PREFIX}{number}" not in used)
+
+
+def _derive_identity(segment: Segment, revision: int, taken: Container[int]) -> int:
+    """Derive a new segment's identity from its settings. Unlike a counter, that also differs from what hosts
+    have created that this run can't ask."""
+    digests = (hashlib.sha256(repr((*segment, revision, salt)).encode()).digest() for salt in count())
+    candidates = (IDENTITIES[int.from_bytes(digest) % len(IDENTITIES)] for digest in digests)
+    return next(identity for identity in candidates if identity not in taken)
 
 
 def _has_same_bridges(former: Segment, segment: Segment, config: RoutedConfig) -> bool:
@@ -179,6 +244,7 @@ def _design_segment(
         tuple(sorted(skipped)),
         network.internal,
         mtu,
+        former.id if former else 0,
     )
 
 

@@ -14,6 +14,8 @@ from overweave.core.model import Fleet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
+from .network_list import merge_configs
+
 MIN_PREFIX_LENGTH, DEFAULT_PREFIX_LENGTH, MAX_PREFIX_LENGTH = 22, 24, 28
 """Prefix lengths of slices. A bridge has at most 1,024 ports."""
 
@@ -40,8 +42,9 @@ def collect_configs(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, R
 
 
 def find_newest_config(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> RoutedConfig | None:
-    """Return the agent settings with the highest serial number among the hosts; None if no host has any."""
-    return max(collect_configs(fleet, hosts).values(), key=lambda config: config.serial, default=None)
+    """Return the fleet's current agent settings, whichever hosts were away; None if no host has any."""
+    configs = collect_configs(fleet, hosts)
+    return merge_configs(fleet, hosts, configs) if configs else None
 
 
 def list_unnamed_members(facts: FleetFacts) -> list[RoutedMember]:

@@ -134,6 +134,16 @@ class Backend(ABC):
         """Whether a host's engine can create and remove networks that span the hosts."""
         return self.is_member(host)
 
+    def list_further_networks(self, facts: FleetFacts) -> Sequence[NetworkFact]:
+        """Return the networks that exist according to the control plane. The caller picks Overweave's.
+
+        Any other engine may remember networks that were removed while it was away, so it counts only if no
+        engine of the control plane answers.
+        """
+        hosts = [facts.hosts[name] for name in facts.fleet.names]
+        creators = [host for host in hosts if host.running and self.creates_networks(host)]
+        return [network for host in creators or hosts for network in host.networks]
+
     @abstractmethod
     def network_differences(self, facts: FleetFacts, existing: NetworkFact) -> list[str]:
         """Describe how a network differs from the wanted one. The list is empty if they match."""

@@ -6,14 +6,17 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
 import pytest
-from tests.unit.backends.routed.test_slices import deploy_configs, list_membership_findings, make_routed_facts
+from tests.unit.backends.routed.test_slices import (
+    deploy_configs,
+    list_membership_findings,
+    make_routed_facts,
+    read_agent_files,
+)
 
 from overweave.agent.model.routed_bgp import BgpConfig, Router
-from overweave.agent.model.routed_config import parse_routed_config
 from overweave.agent.routed.names import RoutedContainer, encode_containers, parse_containers
 from overweave.backends.routed.segments import plan_segments
 from overweave.core.declared_networks import Subnet, WantedNetwork
-from overweave.remote.facts.installed.routed import CONFIG
 
 DEPLOYED = deploy_configs({}, 1, 2, 3)
 
@@ -28,7 +31,7 @@ def plan(configs, *networks, hosts=(1, 2, 3)):
 
 
 def apply(configs, *networks):
-    return configs | {s.host: parse_routed_config(s.files[CONFIG]) for s in plan(configs, *networks).steps}
+    return configs | {s.host: read_agent_files(s.files) for s in plan(configs, *networks).steps}
 
 
 def test_settings_without_segments_keep_the_released_format():
@@ -90,6 +93,9 @@ def test_peer_list_keeps_only_containers_that_fit_a_known_segment():
     config = apply(DEPLOYED, make_network("a", "172.28.0.0/24"))["host1"]
     good = RoutedContainer(("172.28.0.2",), ("db",), segment=1)
     body = encode_containers(
-        [good, good._replace(segment=2), good._replace(addresses=("10.211.1.2",))], frozenset()
+        [good, good._replace(segment=2), good._replace(addresses=("10.211.1.2",))],
+        frozenset(),
+        None,
+        config.segments,
     )
     assert parse_containers(body, config.slices(2), config.segments) == [good]

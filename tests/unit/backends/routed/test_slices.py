@@ -11,11 +11,11 @@ from tests.golden.site import Site, inventory_of
 from overweave.agent.model.routed_bgp import BgpConfig, Router
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.backends.routed import preflight
-from overweave.backends.routed.deploy import RoutedPlanner, resolve_routed_settings
+from overweave.backends.routed.deploy import RoutedPlanner, render_agent_files, resolve_routed_settings
 from overweave.backends.routed.removal import _plan_member_removal
 from overweave.backends.routed.slices import choose_slice_length
 from overweave.remote.facts.installed.bgp import BgpFacts
-from overweave.remote.facts.installed.routed import CONFIG, RoutedFacts
+from overweave.remote.facts.installed.routed import CONFIG, LEDGER, RoutedFacts
 
 SITE = Site(inventory_of(6)).facts()
 
@@ -34,19 +34,22 @@ def make_routed_facts(configs, *numbers, subnet="10.211.0.0/16", **settings):
     return replace(SITE, fleet=resolve_routed_settings(fleet, hosts), hosts=hosts)
 
 
+def read_agent_files(files):
+    return parse_routed_config(files[CONFIG], files[LEDGER])
+
+
 def deploy_configs(configs, *numbers, **more):
     """Return every host's config after a deployment to the hosts with these ``numbers``."""
     plan = RoutedPlanner(make_routed_facts(configs, *numbers, **more))
-    return configs | {
-        name: parse_routed_config(plan.build_host_config(name).text()) for name in plan.slices.numbers
-    }
+    files = {name: render_agent_files(plan.build_host_config(name)) for name in plan.slices.numbers}
+    return configs | {name: read_agent_files(its) for name, its in files.items()}
 
 
 def retire_dead_host(configs, dead, *numbers, **more):
     steps = _plan_member_removal(
         make_routed_facts(configs, *numbers, **more), configs[dead].local_member, dead, retire=True
     )
-    return configs | {step.host: parse_routed_config(step.files[CONFIG]) for step in steps}
+    return configs | {step.host: read_agent_files(step.files) for step in steps}
 
 
 def get_slices_by_host(configs):

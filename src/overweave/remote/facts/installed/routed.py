@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from overweave.agent.model.policy import DENY_ALL_RULES, MAX_POLICY_BYTES, POLICY_FILE, Rule, parse_policy
 from overweave.agent.model.policy import GATE_FILE as GATE_FILE
 from overweave.agent.model.records import load_json_text
-from overweave.agent.model.routed_config import VXLAN, RoutedConfig, parse_routed_config
+from overweave.agent.model.routed_config import LEDGER_NAME, VXLAN, RoutedConfig, parse_routed_config
 from overweave.agent.routed.errors import MAX_MESSAGE_LENGTH, parse_errors
 from overweave.core.command import CommandResult, query_file
 from overweave.core.frozen import frozen
@@ -32,7 +32,8 @@ FOLDER = f"{STATE_FOLDER}/routed"
 START, PROGRAM, CONFIG, KEY = (f"{FOLDER}/{name}" for name in ("start.sh", "agent.py", "config.json", "key"))
 TUNNEL_SED_SCRIPT = f"{FOLDER}/tunnel.sed"
 """The tunnel edits its list of peers with this script, which adds their slices."""
-FILES = (START, PROGRAM, CONFIG, TUNNEL_SED_SCRIPT, UNIT_FILE)
+LEDGER = f"{FOLDER}/{LEDGER_NAME}"
+FILES = (START, PROGRAM, CONFIG, LEDGER, TUNNEL_SED_SCRIPT, UNIT_FILE)
 POLICY, GATE = POLICY_FILE, "overweave-policy.service"
 POLICY_REVISION_FILE = f"{FOLDER}/policy.revision"
 """The file with a number that grows with each change of the policy, and the digest of the policy that the
@@ -83,10 +84,10 @@ class RoutedFacts(ServiceFacts):
         return self.there and (self.config is None or self.config.network == network)
 
 
-def parse_config_or_none(text: str) -> RoutedConfig | None:
-    """Parse the routed network agent's config.json; None if it is empty or invalid."""
+def parse_config_or_none(text: str, ledger: str = "") -> RoutedConfig | None:
+    """Parse the routed network agent's config.json and its ledger; None if they are invalid."""
     try:
-        return parse_routed_config(text)
+        return parse_routed_config(text, ledger)
     except ValueError:
         return None
 
@@ -132,6 +133,7 @@ POLICY_QUERY = query_file(f'head -c {MAX_POLICY_BYTES} "$1"', POLICY)
 
 @define_question(
     CONFIG_QUERY,
+    query_file('head -c 1048576 "$1"', LEDGER),
     query_file(f'(sh "$1" check 2>&1 || echo {CHECK_FAILED}) | head -c 8192', START),
     query_file('head -c 262144 "$1" | tr -s " "', f"{RUN_FOLDER}/state.json"),
     POLICY_QUERY,
@@ -142,6 +144,7 @@ POLICY_QUERY = query_file(f'head -c {MAX_POLICY_BYTES} "$1"', POLICY)
 )
 def question(
     config: CommandResult,
+    ledger: CommandResult,
     gaps: CommandResult,
     state: CommandResult,
     policy: CommandResult,
@@ -154,7 +157,7 @@ def question(
     policy, errors and systemd state, and the parts of its setup that are missing from the kernel."""
     return RoutedFacts(
         **parse_service_fields(DIGESTED_FILES, *service),
-        config=parse_config_or_none(config.stdout),
+        config=parse_config_or_none(config.stdout, ledger.stdout),
         gaps=tuple(
             to_safe_line(line, 200) for line in re.findall(r".+", gaps.stdout) if line != CHECK_FAILED
         ),
