@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
@@ -28,6 +29,7 @@ import docker
 import docker.errors
 import requests
 import yaml
+from tests.harness.second_try import boot_with_second_try
 from tests.lab.preloaded import Preloaded
 
 from overweave.core.errors import DeadlineExceeded
@@ -96,7 +98,9 @@ def create_fresh_lab(
     for lab in Lab.all():
         if lab.name == name:
             lab.down()
-    return Lab.up(name, hosts=hosts, subnet=subnet, engines=engines, behind_nat=behind_nat, like=like)
+    return boot_with_second_try(
+        lambda: Lab.up(name, hosts=hosts, subnet=subnet, engines=engines, behind_nat=behind_nat, like=like)
+    )
 
 
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
@@ -496,11 +500,16 @@ class Bed:
         self._load(names)
 
     def make_deployed(self) -> None:
-        """Ensure that the inventory's overlay is deployed and proven on all hosts."""
-        if self.deployed is None or self._state_or_wiped() != self.deployed:
+        """Ensure that the inventory's overlay is deployed and proven on all hosts.
+
+        If that fails on what an earlier test has left, the hosts are wiped first. On clean hosts it is a
+        wrong result, and gets no second try.
+        """
+        before = self._state_or_wiped()
+        if before != self.deployed:
             ran = self.deploy("--replace-network")
-            if ran.status:
-                # As of an engine that one test has left stuck in half a namespace.
+            if ran.status and self.pristine and diff_persistent_state(self.pristine, before):
+                warnings.warn(f"the hosts are wiped of an earlier test's remains: {ran.said}", stacklevel=2)
                 self._wipe(host.name for host in self.hosts)
                 ran = self.deploy()
             ran.ok()

@@ -31,7 +31,7 @@ def test_dry_run_prints_plan_and_changes_nothing(clean):
     assert "      +++ as it will be\n" in clean.fab("plan-overlay", "--verbose").ok().out
     assert "\nengines that restart: host1, host2, host3\n" in ran.out
     plan = load_json_report(file)
-    assert (plan["kind"], plan["empty"], plan["findings"]) == ("plan", False, plan["findings"])
+    assert (plan["kind"], plan["empty"]) == ("plan", False)
     assert [stage["title"] for stage in plan["stages"]][:3] == ["configuration and store", "engines", "gate"]
     writes = [s for stage in plan["stages"] for s in stage["steps"] if s.get("path") == DROP_IN]
     assert [step["host"] for step in writes] == ["host1", "host2", "host3"]

@@ -18,7 +18,7 @@ def test_identical_host_image_definitions_have_same_cache_key():
     suite, digits = compute_image_key(get_recipe("20.10-consul")).split("-")
     assert suite == "bullseye"
     assert len(digits) == 12
-    assert int(digits, 16) >= 0
+    assert set(digits) <= set("0123456789abcdef")
 
 
 @pytest.mark.parametrize(
