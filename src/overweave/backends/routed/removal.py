@@ -255,6 +255,8 @@ def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step
             anchors = anchor.find_anchors(fleet.with_network(further), host.engine)
             yield from (RemoveContainer(name, why, container.name) for container in anchors)
             yield RemoveNetwork(name, why, further)
+        for segment in host.routed.config.segments if host.routed.config else ():
+            yield RemoveFile(name, why, f"{PROOF_RECORDS}/{segment.network}")
         yield RemoveFile(name, why, f"{PROOF_RECORDS}/{fleet.network.name}", with_folder=True)
         yield RemoveRouted(name, why)
     # Another overlay of ours still needs the image and the record.
