@@ -141,7 +141,7 @@ def follow(steps: Sequence[Step], begin: str = "", *, dry_run: bool = False) -> 
 def prove(
     c: FleetContext, inventory: str | None, *, without: str = "", choice: Choice = OVERLAY_ONLY
 ) -> None:
-    """Test the overlay's connectivity between all hosts, and stop the runbook if the test fails.
+    """Test each of the fleet's networks between all hosts, and stop the runbook if a test fails.
 
     ``without`` names hosts to leave out, with commas; ``choice`` selects the checks. Raises `Exit` on
     failure, and `Refused` if there is no overlay. A single host has no connections to test: that is reported,
@@ -158,6 +158,6 @@ def prove(
         if len(session.fleet.names) < 2:
             progress(session.fleet.names[0], "this is the only host, so there are no connections to test")
             return
-        matrix = validate.validate(session, choice)
+        matrix = validate.validate_all_networks(session, choice)
         run.print(text.render_proof(matrix))
         end_with(matrix, progress, f"{without} left out on purpose" if without else "")

@@ -10,9 +10,10 @@ from overweave.core.errors import raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay import deploy
-from overweave.overlay.fleet_networks import find_fleet_networks
+from overweave.overlay.fleet_networks import find_fleet_networks, find_outdated_networks
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 
 
@@ -29,12 +30,16 @@ class FleetDeployment:
     proofs: Mapping[str, Matrix] = field(default_factory=dict)
 
 
+def _has_further_networks(facts: FleetFacts) -> bool:
+    return bool(find_fleet_networks(facts) or find_outdated_networks(facts))
+
+
 def preview_further_networks(
     session: Session, projects: tuple[ComposeProject, ...] = (), *, replace_network: bool = False
 ) -> Plan:
     """Return the plan for the further networks that would follow the deployment which the session has just
     planned. Raises `Refused` for what would prevent it."""
-    if not projects and not find_fleet_networks(session.found):
+    if not projects and not _has_further_networks(session.found):
         return Plan()
     # Imported late: a fleet with one network does not wait for these modules.
     from overweave.networks.declared.run import gather_network_state, plan_and_check_networks
@@ -57,10 +62,12 @@ def deploy_all_networks(
     replace_network: bool = False,
     batch: Batch = ALL_AT_ONCE,
     about: Collection[str] = (),
+    prove_all: bool = False,
 ) -> FleetDeployment:
     """Deploy and prove the main network, then the networks of ``projects`` and those that the fleet has.
 
-    The arguments are those of `deploy.deploy`. A refusal of a further network comes before any change.
+    ``prove_all`` also proves the further networks that have a proof on record. The other arguments are those
+    of `deploy.deploy`. A refusal of a further network comes before any change.
     """
 
     def check_and_confirm(plan: Plan) -> None:
@@ -70,7 +77,7 @@ def deploy_all_networks(
     main = deploy.deploy(
         session, replace_network=replace_network, batch=batch, before=check_and_confirm, about=about
     )
-    if (main.matrix and main.matrix.failed) or not (projects or find_fleet_networks(main.facts)):
+    if (main.matrix and main.matrix.failed) or not (projects or _has_further_networks(main.facts)):
         return FleetDeployment(main)
     from overweave.networks.declared.run import apply_networks
     from overweave.networks.declared.selection import NetworkSelection
@@ -80,7 +87,7 @@ def deploy_all_networks(
         replaces=replace_network,
         before=lambda reconciliation: before(reconciliation.plan),
         selection=NetworkSelection(projects, listed=False),
-        prove_all=main.matrix is not None,
+        prove_all=prove_all or main.matrix is not None,
     )
     failed = next((matrix for matrix in outcome.proofs.values() if matrix.failed), None)
     plan = Plan(main.plan.stages + outcome.first.plan.stages)

@@ -23,8 +23,9 @@ from overweave.overlay.firewall.run import gather_firewall_rules
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning.leaving import LEAVE_REASON, gather_live
+from overweave.overlay.proof.each_network import list_anchored_networks
 from overweave.overlay.proof.matrix import Matrix
-from overweave.overlay.proof.proof_record import is_proven
+from overweave.overlay.proof.proof_record import find_unproven_networks
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel import phases as tunnel
 from overweave.overlay.tunnel.connections import find_lost_host_address
@@ -60,22 +61,30 @@ class MembershipChange:
     matrix: Matrix | None = None
 
 
-def plan_add_hosts(session: Session, names: Collection[str], after: Plan | None = None) -> Plan:
+def plan_add_hosts(
+    session: Session, names: Collection[str], after: Plan | None = None, *, replace_network: bool = False
+) -> Plan:
     """Plan deploying the network to the named hosts.
 
     ``after`` is a dead host's removal plan that will run first; the deployment starts from the state that
     it leaves.
     """
-    checked, facts = deploy.run_preflight(session)
+    checked, facts = deploy.run_preflight(session, replace_network=replace_network)
     if after:
         facts = backend_of(facts.fleet).removal.facts_after(facts, after)
-    return deploy.build_deployment_plan(session, facts, checked=checked, about=names)
+    return deploy.build_deployment_plan(
+        session, facts, checked=checked, about=names, replace_network=replace_network
+    )
 
 
-def add_hosts(session: Session, names: Collection[str], before_apply: BeforeApply) -> MembershipChange:
+def add_hosts(
+    session: Session, names: Collection[str], before_apply: BeforeApply, *, replace_network: bool = False
+) -> MembershipChange:
     """Deploy the network to the named hosts only, then test connectivity between all hosts. A fault of
     another host is only a warning."""
-    deployment = deploy_all_networks(session, about=names, before=before_apply).whole
+    deployment = deploy_all_networks(
+        session, about=names, before=before_apply, replace_network=replace_network
+    ).whole
     if deployment.plan:
         # An engine writes no FDB entry for a new container if it still remembers an earlier one with the same
         # address and VTEP, even one on another machine (measured). The first packets hide that.
@@ -263,16 +272,18 @@ def _prove_remaining_hosts(
 ) -> MembershipChange:
     """Test connectivity between the remaining hosts, and return ``change`` with the result.
 
-    The test is skipped if the network is missing, or if nothing changed and this state has passed before.
+    The test is skipped if a network is missing, or if nothing changed and this state has passed before.
     """
-    backend, network = backend_of(session.fleet), session.fleet.network.name
+    backend = backend_of(session.fleet)
     remaining = session.with_fleet(backend.removal.roles_after(session.fleet, change.plan).only(names))
     facts = gather_facts(remaining)
     if backend.plan_deploy(facts, ALL_AT_ONCE):
         session.progress("", "`fab deploy-overlay` has work on the other hosts: see `fab plan-overlay`")
-    if not all(host.network(network) for host in facts.hosts.values()):
-        session.progress("", f"no proof: network {network} is missing on some of the other hosts")
-        return change
-    if not change.plan and is_proven(remaining, facts):
+    networks = list_anchored_networks(facts)
+    for network in networks:
+        if not all(host.network(network.name) for host in facts.hosts.values()):
+            session.progress("", f"no proof: network {network.name} is missing on some of the other hosts")
+            return change
+    if not change.plan and not find_unproven_networks(remaining, facts, networks):
         return change
     return replace(change, matrix=changes.proven(remaining, facts))

@@ -14,7 +14,7 @@ from .interface.removal import Dead as Dead
 from .interface.removal import RemovalInterface
 from .planning import network_in_use
 from .proof.matrix import Matrix
-from .proof.proof_record import forget_proof
+from .proof.proof_record import forget_proofs
 from .session import Session
 
 
@@ -22,9 +22,8 @@ class Removal(RemovalInterface):
     """A backend's plans for removing hosts, changing their addresses and destroying the overlay."""
 
     def begin_destroy(self, session: Session) -> None:
-        """Run once before the overlay is destroyed. The default deletes the saved result of the last
-        connectivity test."""
-        forget_proof(session)
+        """Run once before the overlay is destroyed. The default deletes the records of its proofs."""
+        forget_proofs(session)
 
     def plan_destroy_without(self, session: Session, facts: FleetFacts, dead: Dead) -> Plan:
         """Plan the teardown of an overlay of which some hosts are dead."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Collection, Sequence
+from functools import cache, partial
 from typing import NoReturn, cast
 
 from overweave.core.errors import OverweaveError
@@ -26,10 +26,13 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Stage
 from overweave.remote.undo import build_network_create_args
 
+from .fleet_networks import list_networks
 from .gather import gather_facts
 from .interface.lookup import backend_of, no_store
 from .planning import anchor
 from .planning.network import build_existing_network_spec
+from .proof.booting import wait_for_boot_anchors
+from .proof.each_network import list_anchored_networks, pick_decisive_proof, prove_each_network
 from .proof.proof_target import find_running_anchors
 from .proof.retry import prove_until_settled
 from .session import Session
@@ -54,8 +57,9 @@ def step_context(session: Session) -> StepContext:
         """Run the connectivity test, and raise if a path to or from ``hosts`` fails. Also raise if no host
         pair fails but the test as a whole does, for example because of unencrypted traffic."""
         facts = gather_facts(session)
-        # Hosts whose turn in a move is still to come send in clear.
-        matrix = proven(
+        # Hosts whose turn in a move is still to come send in clear. The further networks are deployed
+        # only after the plan that this gate is in, and are proven then.
+        matrix = prove_network(
             session, facts, Choice(names=OVERLAY_CHECKS) if list_unrouted_hosts(facts) else OVERLAY_ONLY
         )
         red = [p for p in matrix.red if p.source in hosts or p.target in hosts]
@@ -102,7 +106,22 @@ def format_failed_pairs(red: Sequence[PairResult]) -> str:
 def proven(
     session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
 ) -> Matrix:
-    """Test connectivity between all hosts after a change, and return the results. After a failure, repair
+    """Prove all of the fleet's networks after a change, as `prove_network` does. Return the first proof that
+    failed, or else that of the main network."""
+
+    def prove_after_boot(focused: Session, focused_facts: FleetFacts) -> Matrix:
+        booted = wait_for_boot_anchors(focused, focused_facts)
+        return prove_network(focused, booted, choice, recording=recording)
+
+    return pick_decisive_proof(
+        prove_each_network(session, facts, list_anchored_networks(facts), prove_after_boot)
+    )
+
+
+def prove_network(
+    session: Session, facts: FleetFacts, choice: Choice = OVERLAY_ONLY, *, recording: bool = True
+) -> Matrix:
+    """Test one network between all hosts after a change, and return the results. After a failure, repair
     stale kernel entries and retry. ``choice`` selects the checks; ``recording`` saves the outcome for
     later runs.
 
@@ -126,19 +145,30 @@ def proven(
 
 
 def prove_with_egress(session: Session, facts: FleetFacts) -> Matrix:
-    """Run a deployment's final connectivity test: between all hosts, and from containers to the outside
-    (egress).
+    """Run a deployment's final proof of the main network."""
+    return pick_decisive_proof(prove_deployed_networks(session, facts, {facts.fleet.network.name}))
+
+
+def prove_deployed_networks(session: Session, facts: FleetFacts, names: Collection[str]) -> dict[str, Matrix]:
+    """Run and record a deployment's final proof of these networks: between all hosts, and from containers to
+    the outside (egress).
 
     Only the test between hosts is retried. The egress test already waits out transient failures, and does
     not need the Docker engines to have discovered each other.
     """
-    measure = partial(measure_egress, session, facts)
+    networks = [network for network in list_networks(facts) if network.name in names]
+    measure = partial(measure_egress, session, facts, networks)
     # The hosts of a large fleet probe in turns to limit the load, which a parallel test would defeat.
-    egress = measure if count_probe_rounds(len(facts.hosts)) > 1 else start_in_background(measure)
-    matrix = add_egress_results(proven(session, facts, recording=False), egress())
-    if find_running_anchors(facts):
-        record_proof_result(session, session.found, matrix, is_complete=True, deployment=True)
-    return matrix
+    egress = cache(measure if count_probe_rounds(len(facts.hosts)) > 1 else start_in_background(measure))
+
+    def prove_and_record(focused: Session, focused_facts: FleetFacts) -> Matrix:
+        matrix = prove_network(focused, focused_facts, recording=False)
+        matrix = add_egress_results(matrix, egress().get(matrix.network, ()))
+        if find_running_anchors(focused_facts):
+            record_proof_result(focused, focused.found, matrix, is_complete=True, deployment=True)
+        return matrix
+
+    return prove_each_network(session, facts, networks, prove_and_record)
 
 
 def restore_anchors(session: Session, plan: Plan, failure: OverweaveError) -> None:

@@ -9,6 +9,7 @@ from overweave.remote.steps import Plan
 
 from . import changes
 from .deploy import deploy
+from .fleet_networks import find_fleet_networks
 from .proof.matrix import Matrix
 from .session import Session
 from .tunnel.phases import plan_tunnel_key_rotation
@@ -26,9 +27,12 @@ def deploy_new_ca(
     """
     result = deploy(session, batch=batch, before=before)
     assert result.matrix is not None
-    if not tunnel or result.matrix.failed:
-        return result.plan, result.matrix
+    matrix = result.matrix
+    if matrix.green and find_fleet_networks(result.facts):
+        matrix = changes.proven(session, result.facts)
+    if not tunnel or matrix.failed:
+        return result.plan, matrix
     # Planned only now: the deployment may have changed what the tunnels know of each other.
     key_plan = plan_tunnel_key_rotation(result.facts)
     changes.apply_plan(session, key_plan)
-    return Plan(result.plan.stages + key_plan.stages), result.matrix
+    return Plan(result.plan.stages + key_plan.stages), matrix

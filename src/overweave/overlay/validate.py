@@ -17,10 +17,12 @@ from .doctor.lower_layers import explain_hanging_engines, refuse_with_root_cause
 from .engines import python
 from .engines.image_sources import provide_images_temporarily
 from .engines.images import choose_probe_image, make_busybox_step, make_image_step
+from .fleet_networks import list_networks
 from .gather import gather_facts
 from .interface.lookup import backend_of
 from .planning import anchor, gateway_bridge
 from .planning.network import has_leftover_probes, remove_left_over_probes
+from .proof.each_network import pick_decisive_proof, prove_each_network
 from .proof.proof_target import find_running_anchors, refuse_without_network, require_two_hosts
 from .session import Session
 
@@ -50,6 +52,18 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
         session, facts, new=needs_probes, joining=session.fleet.names if needs_probes else ()
     ):
         return prove(session, facts, choice)
+
+
+def validate_all_networks(session: Session, choice: Choice) -> Matrix:
+    """Validate each of the fleet's networks. Return the first proof that failed, or else the main one's."""
+    facts = gather_facts(session)
+    proofs = prove_each_network(
+        session,
+        facts,
+        list_networks(facts),
+        lambda focused, focused_facts: validate(focused, choice, focused_facts),
+    )
+    return pick_decisive_proof(proofs)
 
 
 @contextlib.contextmanager

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
+from overweave.core.waiting import holds_within
 from overweave.overlay import changes
 from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
 from overweave.overlay.firewall.run import open_firewalls_first
@@ -16,12 +17,14 @@ from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.units import monitor
 from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.installed import boot_unit
 from overweave.remote.facts.swarm.rejoin import gather_connections, read_rejoin_record
 from overweave.remote.steps import Plan
 
 from . import rejoin
 from .managers import require_manager
 
+CONTAINER_START_SECONDS = 120.0
 REJOIN_COST = (
     "its containers run on, and are off the swarm's networks for some seconds; tasks of services restart"
 )
@@ -90,4 +93,18 @@ def apply_address_change(session: Session, plan: Plan, name: str) -> Matrix:
     except OverweaveError as e:
         e.also.append("the same command resumes from here")
         raise
-    return changes.proven(session, gather_facts(session))
+    return changes.proven(session, _await_containers(session, name))
+
+
+def _await_containers(session: Session, name: str) -> FleetFacts:
+    """Wait until the boot unit has started the containers that could not start without the swarm, and return
+    current facts. If that takes too long, the run fails at its end."""
+
+    def have_started() -> bool:
+        host = gather_facts(session).hosts[name]
+        return not host.boot.running or all(container.running for container in host.containers)
+
+    if not holds_within(CONTAINER_START_SECONDS, have_started, session.clock, interval=1):
+        hint = f"`journalctl -u {boot_unit.UNIT}` there says which, and why"
+        session.unstarted.append(OverweaveError("some containers have not started yet", host=name, hint=hint))
+    return session.found

@@ -104,7 +104,12 @@ def deploy_overlay(
             return
         ask = asking(session, yes=options.yes, stderr=files.on_stdout)
         result = deploy_all_networks(
-            session, projects, replace_network=options.replace_network, batch=batches, before=ask
+            session,
+            projects,
+            replace_network=options.replace_network,
+            batch=batches,
+            before=ask,
+            prove_all=files.need_proof,
         )
         deployed, matrix = result.whole, result.whole.matrix
         for line in render_short_proofs(result.proofs):
@@ -327,6 +332,8 @@ def change_network(
 ) -> None:
     """After confirmation, recreate the overlay network with another subnet or MTU, and test its
     connectivity."""
+    from overweave.hosts.deployment import deploy_all_networks
+
     options = replace(
         make_runbook_options("change-network", inventory, yes), network=network, subnet=subnet, mtu=mtu
     )
@@ -336,10 +343,10 @@ def change_network(
         def confirm_replacement(plan: Plan) -> None:
             """Show the plan, and ask before the network is removed and recreated."""
             asking(run.session, yes=yes, stderr=False)(plan)
-            if any(isinstance(step, RemoveNetwork) for step in plan.steps):
+            if any(isinstance(step, RemoveNetwork) and step.name == wanted.name for step in plan.steps):
                 confirm(f"Network {wanted.name} is removed and made again with {wanted.subnet}.", yes=yes)
 
-        deployed = deploy.deploy(run.session, replace_network=True, before=confirm_replacement)
+        deployed = deploy_all_networks(run.session, replace_network=True, before=confirm_replacement).whole
         if deployed.matrix is None:
             run.print(f"nothing to do: network {wanted.name} is as wanted, and proven")
         else:

@@ -16,7 +16,8 @@ from overweave.cli.execution.session import confirm, open_session
 from overweave.cli.report import data
 from overweave.core.errors import UsageError
 from overweave.core.model import ALL_AT_ONCE
-from overweave.overlay import changes, deploy
+from overweave.hosts.deployment import deploy_all_networks
+from overweave.overlay import changes
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.apply.run import apply
@@ -146,5 +147,5 @@ def recover_swarm(
         if dry_run:
             overlay.show_deployment(run, ALL_AT_ONCE)
             return
-        deploy.deploy(session, before=overlay.asking(session, yes=yes, stderr=False))
+        deploy_all_networks(session, before=overlay.asking(session, yes=yes, stderr=False))
         end_recovery(run, "swarm", lost_quorum.proven(session, survivor, again=not planned.plan))

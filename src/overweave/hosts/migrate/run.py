@@ -187,7 +187,7 @@ def _prove_hosts(session: Session, backend: str, names: Collection[str]) -> Matr
     """Test container connectivity between the named hosts, which all use ``backend``, and return the result
     for each pair."""
     narrowed = _narrow_session(session, backend, names)
-    return changes.proven(narrowed, gather_facts(narrowed))
+    return changes.prove_network(narrowed, gather_facts(narrowed))
 
 
 def _narrow_session(session: Session, backend: str, names: Collection[str]) -> Session:

@@ -9,24 +9,33 @@ from overweave.core.declared_networks import PARENT_INTERFACE_DRIVERS, WantedNet
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
-from overweave.core.model import Fleet
+from overweave.core.model import ANCHOR_LABEL, Fleet
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
 from overweave.overlay.converge import converge
 from overweave.overlay.firewall.plans import plan_firewall_opening
-from overweave.overlay.fleet_networks import find_fleet_networks
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning.replacement import plan_detaching
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
+from overweave.overlay.proof.proof_record import find_unproven_networks, forget_proofs
 from overweave.overlay.proof.run import prove
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.docker.networks import HostNetworks, gather_networks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.declared_networks import parse_shim_network_name
-from overweave.remote.steps import CreateNetwork, InstallUnit, Plan, RemoveNetwork, Stage, make_plan
+from overweave.remote.steps import (
+    CreateNetwork,
+    InstallUnit,
+    Plan,
+    RemoveNetwork,
+    RunContainer,
+    Stage,
+    make_plan,
+)
 from overweave.remote.steps.endpoints import ReattachContainer
 
 from .parents import ParentFacts, gather_parents
@@ -147,8 +156,8 @@ def apply_networks(
     selection: NetworkSelection = LISTED_ONLY,
     prove_all: bool = False,
 ) -> ApplyNetworksOutcome:
-    """Give the hosts the selected networks, and test the connectivity of new ones that span hosts, and of
-    those of the selected projects. ``prove_all`` tests the others, too.
+    """Give the hosts the selected networks, and prove those that have changed or have no valid proof on
+    record. ``prove_all`` proves the others, too.
 
     ``replaces`` allows recreating networks whose settings differ. ``before`` is called with the plan; if it
     raises, nothing changes. Raises `Refused`, or `FleetError` with several of them, for everything that
@@ -164,7 +173,10 @@ def apply_networks(
     for note in reconciliation.notes:
         session.progress("", f"warning: {note}")
     before(reconciliation)
-    done = Done()
+    done, former = Done(), list_networks(session.found)
+    changed = _list_changed_networks(reconciliation.plan)
+    # First, so that the run after an interrupted one proves them.
+    forget_proofs(session, changed)
 
     def plan_again() -> Plan:
         """Read the hosts' networks again, and return the plan for what still differs from the inventory."""
@@ -181,14 +193,20 @@ def apply_networks(
         plan_again,
         failure_message=failure_message,
     )
-    changed = _list_changed_networks(reconciliation.plan)
-    # No proof of a project's network is recorded, and the last one may have failed.
-    networks = [
-        network
-        for network in add_selected_networks(session.found, selection)[0].fleet.networks or ()
-        if prove_all or network.name in changed or (network.project and not network.kept)
-    ]
-    return ApplyNetworksOutcome(reconciliation, done, _prove_networks(session, networks))
+    facts = session.found
+    _, *further = networks = list_networks(facts)
+    names = {network.name for network in networks}
+    forget_proofs(session, {network.name for network in former} - names - changed)
+    due = (
+        {network.name for network in further}
+        if prove_all
+        else find_unproven_networks(session, facts, further)
+    )
+    proofs = changes.prove_deployed_networks(session, facts, due if session.fleet.names[1:] else ())
+    unproven = (
+        network for network in session.fleet.networks or () if network.name in changed - proofs.keys()
+    )
+    return ApplyNetworksOutcome(reconciliation, done, proofs | _prove_with_probes(session, unproven))
 
 
 def validate_macvlan_network(session: Session, network: WantedNetwork, choice: Choice) -> Matrix:
@@ -218,17 +236,17 @@ def find_declared_non_overlay(fleet: Fleet) -> WantedNetwork | None:
 
 
 def _list_changed_networks(plan: Plan) -> set[str]:
-    """Return the networks that a plan creates, moves containers to, or gives a host-side interface."""
+    """Return the networks that a plan creates, removes, or gives an anchor or a host-side interface."""
     changed = {step.name for step in plan.steps if isinstance(step, CreateNetwork | RemoveNetwork)}
+    changed |= {step.spec["Labels"][ANCHOR_LABEL] for step in plan.steps if isinstance(step, RunContainer)}
     return changed | {
         parse_shim_network_name(step.unit) for step in plan.steps if isinstance(step, InstallUnit)
     }
 
 
-def _prove_networks(session: Session, networks: Iterable[WantedNetwork]) -> dict[str, Matrix]:
-    """Test the connectivity of those networks that connect hosts, and return the results by network name."""
-    proofs, latest = {}, session.found
-    anchored = find_fleet_networks(latest)
+def _prove_with_probes(session: Session, networks: Iterable[WantedNetwork]) -> dict[str, Matrix]:
+    """Prove networks that are not in the fleet's list, such as a macvlan, between temporary containers."""
+    proofs = {}
     for network in networks:
         hosts = [name for name in network.hosts if name in session.fleet.names]
         if not network.connects_hosts:
@@ -240,12 +258,9 @@ def _prove_networks(session: Session, networks: Iterable[WantedNetwork]) -> dict
         session.progress("", f"proof of network {network.name}")
         if network.is_fleet_wide:
             with_network = session.with_fleet(session.fleet.with_network(network.name))
-            has_anchors = network.name in anchored
-            facts = latest.with_fleet(with_network.fleet) if has_anchors else gather_facts(with_network)
-            # Engines need a moment to learn of new anchors, so that proof is repeated until it settles.
-            run_proof = changes.proven if has_anchors else prove
-            with overlay_validate.prepare_hosts_for_proof(with_network, facts, new=not has_anchors):
-                proofs[network.name] = run_proof(with_network, facts, recording=False)
+            facts = gather_facts(with_network)
+            with overlay_validate.prepare_hosts_for_proof(with_network, facts, new=True):
+                proofs[network.name] = prove(with_network, facts, recording=False)
         else:
             proofs[network.name] = validate_macvlan_network(session, network, OVERLAY_ONLY)
     return proofs

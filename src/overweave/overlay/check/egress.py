@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import replace
 
 from overweave.agent.model.records import EGRESS, NO_TARGET, Accept
 from overweave.core.model import ANCHOR_LABEL
-from overweave.overlay.planning.network import find_existing_overlay
+from overweave.overlay.fleet_networks import FleetNetwork, focus_on_network
 from overweave.overlay.proof.matrix import UNMEASURED, Cause, EgressResult, Matrix
 from overweave.overlay.proof.proof_target import find_running_anchors
 from overweave.overlay.session import Session
@@ -25,19 +25,26 @@ EGRESS_FIX_HINT = (
 )
 
 
-def measure_egress(session: Session, facts: FleetFacts) -> tuple[EgressResult, ...]:
-    """Test outbound connections from the idle anchor container on each host. Return nothing for an internal
-    network, or for a single host without egress targets in the inventory."""
+def measure_egress(
+    session: Session, facts: FleetFacts, networks: Iterable[FleetNetwork]
+) -> dict[str, tuple[EgressResult, ...]]:
+    """Test outbound connections from these networks' anchors, and return the results by network. There are
+    none for an internal network, or for a single host without egress targets in the inventory."""
     fleet = facts.fleet
-    network = find_existing_overlay(facts)
-    if (network and network.internal) or not (fleet.names[1:] or fleet.check.egress):
-        return ()
+    internal = {n.name for host in facts.hosts.values() for n in host.networks if n.internal}
+    anchors = {
+        network.name: find_running_anchors(focus_on_network(facts, network))
+        for network in networks
+        if network.name not in internal
+    }
+    if not anchors or not (fleet.names[1:] or fleet.check.egress):
+        return {}
     # It is not red here, so nobody has to wait and see whether it lasts.
     check = replace(fleet.check, accept=(*fleet.check.accept, Accept(NO_TARGET)))
     facts = facts.with_fleet(replace(fleet, check=check))
     with closing(CheckAgents(session)) as agents:
         probed = run_probes(session, agents, facts, kinds=(EGRESS,), label=ANCHOR_LABEL)
-    return tuple(extract_anchor_egress(probed, find_running_anchors(facts)))
+    return {name: tuple(extract_anchor_egress(probed, by_host)) for name, by_host in anchors.items()}
 
 
 def extract_anchor_egress(probed: ProbeOutcome, anchors: Mapping[str, str]) -> Iterator[EgressResult]:

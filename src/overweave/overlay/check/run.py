@@ -25,10 +25,12 @@ from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import start_in_background
 from overweave.overlay.doctor.examine import examine
 from overweave.overlay.doctor.silent import add_silent_host_faults
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import load_data_paths
 from overweave.overlay.layers import rank_finding
 from overweave.overlay.proof.choice import ISOLATION, OVERLAY_ONLY, Choice
+from overweave.overlay.proof.each_network import pick_decisive_proof, prove_each_network
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.overlay.validate import validate
@@ -70,8 +72,8 @@ def run_check(session: Session) -> CheckVerdict:
     found = downgrade_drained_findings(
         f.finding for f in add_silent_host_faults(checkup.faults, missing, session.fleet.control_plane)
     )
-    proof = _try_proof(session, live.facts)
-    found += list_proof_findings(proof, found) if isinstance(proof, Matrix) else [proof]
+    proofs, proof_findings = _prove_networks(session, live.facts, found)
+    found += proof_findings
     findings, accepted = apply_accept_rules(
         session.fleet.check.accept, sorted((*found, *notes), key=rank_finding), probed.results
     )
@@ -81,7 +83,7 @@ def run_check(session: Session) -> CheckVerdict:
         tuple(attach_likely_cause(failure, findings) for failure in failed),
         findings,
         accepted,
-        proof if isinstance(proof, Matrix) else None,
+        pick_decisive_proof(proofs) if proofs else None,
         session.clock.monotonic() - started,
         build_reach_matrix(probed.results, probed.endpoints, _list_hosts_in_policies(facts)),
     )
@@ -160,6 +162,25 @@ def _explain_failures(
             failure_groups, find_state_differences(session, failure_groups, endpoints), strict=True
         )
     ]
+
+
+def _prove_networks(
+    session: Session, facts: FleetFacts, known: Sequence[Finding]
+) -> tuple[dict[str, Matrix], list[Finding]]:
+    """Prove the fleet's networks. Return the proofs by name, and their findings beyond the ``known`` ones."""
+    findings: list[Finding] = []
+
+    def prove_and_explain(focused: Session, focused_facts: FleetFacts) -> Matrix | None:
+        proof = _try_proof(focused, focused_facts)
+        if not isinstance(proof, Matrix):
+            findings.append(proof)
+            return None
+        prefix = "" if focused is session else f"network {proof.network}: "
+        causes = list_proof_findings(proof, (*known, *findings))
+        findings.extend(replace(cause, seen=prefix + cause.seen) for cause in causes)
+        return proof
+
+    return prove_each_network(session, facts, list_networks(facts), prove_and_explain), findings
 
 
 def _try_proof(session: Session, facts: FleetFacts) -> Matrix | Finding:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import json
+from collections.abc import Iterable
 
 from overweave.core.command import change_script, query_script
 from overweave.core.errors import StoreError
 from overweave.core.parallel import run_parallel
+from overweave.overlay.fleet_networks import FleetNetwork, list_networks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 
+from .each_network import focus_session
 from .matrix import Matrix
 
 PROOF_RECORDS = "/var/lib/overweave/proven"
@@ -65,6 +68,17 @@ def record_proof_result(
 def forget_proof(session: Session) -> None:
     """Delete the saved record that the network passed its connectivity test, since it no longer holds."""
     backend_of(session.fleet).write_proof(session, b"")
+
+
+def forget_proofs(session: Session, names: Iterable[str] | None = None) -> None:
+    """Delete the records of these networks; by default, of all the fleet's networks."""
+    for name in [network.name for network in list_networks(session.found)] if names is None else names:
+        forget_proof(session.with_fleet(session.fleet.with_network(name)))
+
+
+def find_unproven_networks(session: Session, facts: FleetFacts, networks: Iterable[FleetNetwork]) -> set[str]:
+    """Return the names of those networks that have no passed proof on record for their current state."""
+    return {network.name for network in networks if not is_proven(*focus_session(session, facts, network))}
 
 
 def is_proven(session: Session, facts: FleetFacts) -> bool:

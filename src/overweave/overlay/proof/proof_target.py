@@ -195,7 +195,10 @@ def find_running_anchors(facts: FleetFacts) -> dict[str, str]:
         name: anchor.find_anchors(facts.fleet, facts.hosts[name].engine) for name in facts.fleet.names
     }
     return {
-        name: c.name for name, containers in existing.items() for c in reversed([*containers]) if c.running
+        name: c.name
+        for name, containers in existing.items()
+        for c in reversed([*containers])
+        if c.running and c.networks
     }
 
 
