@@ -33,6 +33,7 @@ from .planning import anchor
 from .planning.network import build_existing_network_spec
 from .proof.booting import wait_for_boot_anchors
 from .proof.each_network import list_anchored_networks, pick_decisive_proof, prove_each_network
+from .proof.moves import find_adopted_networks, require_connected_hosts
 from .proof.proof_target import find_running_anchors
 from .proof.retry import prove_until_settled
 from .session import Session
@@ -94,8 +95,19 @@ def step_context(session: Session) -> StepContext:
 
 def apply_plan(session: Session, plan: Plan, done: Done | None = None) -> Done:
     """Run a plan's steps on the session's hosts, and return the record of completed steps, continuing
-    ``done`` if given."""
-    return apply(plan, step_context(session), done)
+    ``done`` if given. A move that cuts running containers off is rolled back."""
+    return apply(plan, step_context(session), done, then=partial(_verify_moves, session, plan))
+
+
+def _verify_moves(session: Session, plan: Plan) -> None:
+    """Raise if the containers that the plan has moved from a local bridge are cut off."""
+    if not (adopted := find_adopted_networks(plan)):
+        return
+    session.progress("", "testing the new networks while the move can still be rolled back")
+    for name, matrix in prove_deployed_networks(
+        session, gather_facts(session), adopted, recording=False
+    ).items():
+        require_connected_hosts(name, adopted[name], matrix)
 
 
 def format_failed_pairs(red: Sequence[PairResult]) -> str:
@@ -149,9 +161,11 @@ def prove_with_egress(session: Session, facts: FleetFacts) -> Matrix:
     return pick_decisive_proof(prove_deployed_networks(session, facts, {facts.fleet.network.name}))
 
 
-def prove_deployed_networks(session: Session, facts: FleetFacts, names: Collection[str]) -> dict[str, Matrix]:
-    """Run and record a deployment's final proof of these networks: between all hosts, and from containers to
-    the outside (egress).
+def prove_deployed_networks(
+    session: Session, facts: FleetFacts, names: Collection[str], *, recording: bool = True
+) -> dict[str, Matrix]:
+    """Run a deployment's final proof of these networks: between all hosts, and from containers to
+    the outside (egress). ``recording`` saves the outcomes.
 
     Only the test between hosts is retried. The egress test already waits out transient failures, and does
     not need the Docker engines to have discovered each other.
@@ -164,7 +178,7 @@ def prove_deployed_networks(session: Session, facts: FleetFacts, names: Collecti
     def prove_and_record(focused: Session, focused_facts: FleetFacts) -> Matrix:
         matrix = prove_network(focused, focused_facts, recording=False)
         matrix = add_egress_results(matrix, egress().get(matrix.network, ()))
-        if find_running_anchors(focused_facts):
+        if recording and find_running_anchors(focused_facts):
             record_proof_result(focused, focused.found, matrix, is_complete=True, deployment=True)
         return matrix
 

@@ -36,11 +36,19 @@ remove_namespaces() { # NOTE: those of overlays that are gone. An engine that st
     rm -f "$space"
   done
 }
-create() { # WORDS… NAME: a network that was replaced, unless there is one of that name
+create() { # --driver DRIVER WORDS… NAME: a network that was replaced, unless it is there
   for name; do :; done
   # An engine that has just left a network may reach its store only at the next try (moby#39036).
-  tries=10
-  until docker network inspect "$name" > /dev/null 2>&1 || said=$(docker network create "$@" 2>&1); do
+  # An overlay that took the name stays until the other hosts have left it, and one of them has removed it.
+  tries=40
+  until
+    if driver=$(docker network inspect "$name" --format '{{.Driver}}' 2> /dev/null); then
+      said="network $name is still an overlay"
+      [ "$driver" != overlay ] || [ "$2" = overlay ]
+    else
+      said=$(docker network create "$@" 2>&1)
+    fi
+  do
     tries=$((tries - 1))
     [ "$tries" -gt 0 ] || { echo "$said"; return 1; }
     sleep 1

@@ -77,13 +77,13 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
             if step.host in members:
                 yield from images.pop(step.host, ())
                 yield (
-                    _adapt_to_listed_network(step, name, next(addresses, ""))
+                    adapt_to_listed_network(step, name, next(addresses, ""))
                     if isinstance(step, RunContainer)
                     else step
                 )
 
 
-def _adapt_to_listed_network(step: RunContainer, network: str, address: str) -> RunContainer:
+def adapt_to_listed_network(step: RunContainer, network: str, address: str) -> RunContainer:
     """Return a copy of ``step`` whose container joins ``network`` and is labelled as created for that
     inventory entry. ``address`` is its static IP, or "" for none."""
     endpoint = {"IPAMConfig": {"IPv4Address": address}} if address else {}

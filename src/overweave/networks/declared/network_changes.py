@@ -8,6 +8,7 @@ from typing import Any
 from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.declared_networks import (
     BRIDGE,
+    BRIDGE_NAME_OPTION,
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
     WantedAttachment,
@@ -15,12 +16,14 @@ from overweave.core.declared_networks import (
 )
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import Fleet
+from overweave.core.model import MTU_OPTION, Fleet
 from overweave.overlay.engines.engine_defaults import get_default_option_keys
+from overweave.overlay.fleet_networks import find_outdated_networks
 from overweave.overlay.interface.backend import PerHostNetworks
 from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.network import build_existing_network_spec
+from overweave.overlay.planning.network_in_use import list_network_user_containers
 from overweave.remote.facts.docker.containers import ContainerFact
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.docker.networks import HostNetworks
@@ -37,6 +40,7 @@ from .spec import (
 )
 
 REPLACE_OPTIONS = "--replace-network (for apply-networks: --replace)"
+MOVE_HINT = f"{REPLACE_OPTIONS} moves its containers to the fleet's network while they run"
 
 
 @frozen
@@ -63,8 +67,7 @@ class NetworkChanges:
       removed.
     - ``drift``: the differences found between existing networks and the inventory.
     - ``refused``: the errors that prevent the changes.
-    - ``moved``: for each local bridge that makes way for a Compose project's network, its removal and the
-      network that its containers move to.
+    - ``moved``: the removals of bridges whose containers, anchors included, move to a successor.
     - ``untouched``: the names of Overweave's networks that this run is not about.
     - ``per_host``: the backend's plan, if a network across hosts is a Docker network on each of them.
     - ``ahead``: whether a deployment that has not run yet counts as done.
@@ -79,7 +82,8 @@ class NetworkChanges:
         ahead: bool = False,
     ) -> None:
         self.facts, self.on_hosts, self.per_host, self.ahead = facts, on_hosts, per_host, ahead
-        self.moved: list[tuple[RemoveNetwork, CreateNetwork]] = []
+        self.moved: list[RemoveNetwork] = []
+        self._outdated = {(host, fact.name) for host, fact in find_outdated_networks(facts)}
         # A routed fleet and a swarm can share hosts.
         kind = backend_of(facts.fleet).data_path.kind
         spanning = (fact for _, fact in self.iter_existing_networks() if fact.spans_hosts)
@@ -95,9 +99,7 @@ class NetworkChanges:
         settings is refused, unless Overweave created it and ``replace`` is set."""
         existing = {}
         for host, found in self.iter_existing_networks():
-            if found.name == network.name and _is_bridge_of_project(found, network):
-                self._plan_move(network, host, found, replace=replace)
-            elif found.name == network.name:
+            if found.name == network.name and not self._make_way(network, host, found, replace=replace):
                 existing[host] = found
         self.refused += _refuse_duplicate_names(network, self.facts.fleet)
         is_overlay = network.is_fleet_wide and not self.per_host
@@ -111,16 +113,11 @@ class NetworkChanges:
             hint = backend_of(self.facts.fleet).data_path.no_overlay_hint
             self.refused.append(Refused(f"no engine here can create the overlay {network.name}", hint=hint))
         for host in hosts:
-            spec, scope = self._build_spec(network, host), get_network_scope(network, self.facts.fleet)
+            spec = self._build_spec(network, host)
             if (fact := existing.get(host)) is None:
                 why = f"project {network.project} needs it" if network.project else LISTED_REASON
                 self.create.append(CreateNetwork(host, why, network.name, spec))
-                continue
-            if network.kept and fact.spans_hosts:
-                continue
-            defaults = get_default_option_keys(self.facts.hosts[host], spec["Driver"])
-            without_defaults = strip_engine_defaults(fact, spec, defaults)
-            if differing := diff_network(spec, scope, without_defaults, shim=network.shim):
+            elif differing := self._compare(network, host, spec, fact):
                 drift = NetworkDrift(
                     host, network.name, differing, ours=DECLARED_NETWORK_LABEL in fact.labels
                 )
@@ -128,28 +125,56 @@ class NetworkChanges:
                 why = "; ".join(map(str, differing))
                 creates = not is_overlay or host == hosts[0]
                 if not drift.ours or not replace:
-                    self.refused.append(_refuse_drift(drift, network.project))
-                elif self._plan_removal(fact, host, why, network.containers) and creates:
+                    self.refused.append(_refuse_drift(drift, network, fact))
+                elif self._plan_replacement(network, host, fact, why) and creates:
                     self.create.append(CreateNetwork(host, why, network.name, spec))
+
+    def _compare(
+        self, network: WantedNetwork, host: str, spec: Mapping[str, Any], fact: NetworkFact
+    ) -> tuple[AttributeDifference, ...]:
+        """Return how a host's network differs from its create request. If the network is only kept, just what
+        the fleet decides counts: the host's addresses, the bridge and the MTU."""
+        if network.kept and fact.spans_hosts and not fact.routed:
+            return ()
+        defaults = get_default_option_keys(self.facts.hosts[host], spec["Driver"])
+        fact = strip_engine_defaults(fact, spec, defaults)
+        if network.kept:
+            decided = {k: v for k, v in spec["Options"].items() if k in (BRIDGE_NAME_OPTION, MTU_OPTION)}
+            spec = {**spec, "Labels": fact.labels, "Options": fact.options | decided}
+        return diff_network(spec, get_network_scope(network, self.facts.fleet), fact, shim=network.shim)
 
     def _build_spec(self, network: WantedNetwork, host: str) -> Mapping[str, Any]:
         if network.is_fleet_wide and self.per_host:
             return self.per_host.specs[network.name, host]
         return build_create_body(network, host, self.facts)
 
-    def _plan_move(self, network: WantedNetwork, host: str, bridge: NetworkFact, *, replace: bool) -> None:
-        """Plan to remove a bridge that Compose has created, if ``replace`` allows moving its containers."""
-        if replace:
-            why = "it is a local bridge, and the fleet's network takes its name"
-            removal = RemoveNetwork(host, why, network.name, build_existing_network_spec(bridge))
-            self.moved.append(
-                (removal, CreateNetwork(host, why, network.name, self._build_spec(network, host)))
-            )
+    def _make_way(self, network: WantedNetwork, host: str, fact: NetworkFact, *, replace: bool) -> bool:
+        """Return whether ``fact`` is a bridge that stands in the place of the fleet's network. If so, plan
+        its replacement, or refuse that for want of ``replace``."""
+        if is_adoptable_bridge(fact, network):
+            state = "a local bridge here"
+        elif network.is_fleet_wide and (host, fact.name) in self._outdated:
+            state = "outdated here: the fleet replaced it while this host was away"
+            replace = replace or not list_network_user_containers(self.facts.engines[host], fact.name)
         else:
-            hint = f"{REPLACE_OPTIONS} moves its containers to the fleet's network while they run"
-            self.refused.append(
-                Refused(f"network {network.name} is a local bridge here", host=host, hint=hint)
-            )
+            return False
+        if replace:
+            self._plan_replacement(network, host, fact, f"it is {state}")
+        else:
+            self.refused.append(Refused(f"network {fact.name} is {state}", host=host, hint=MOVE_HINT))
+        return True
+
+    def _plan_replacement(self, network: WantedNetwork, host: str, fact: NetworkFact, why: str) -> bool:
+        """Plan to remove a network so that a rollback restores it, and return whether that is allowed.
+
+        `add_reconnections` moves the containers of a bridge to a network of the fleet. Any other network may
+        have only containers that the inventory connects.
+        """
+        removal = RemoveNetwork(host, why, fact.name, build_existing_network_spec(fact))
+        if network.is_fleet_wide and fact.driver == BRIDGE and fact.scope == "local":
+            self.moved.append(removal)
+            return True
+        return self._plan_removal(fact, removal, network.containers, reconnects=not network.kept)
 
     def remove_unlisted(self, wanted: Mapping[str, WantedNetwork], why: str) -> None:
         """Plan removing the networks that Overweave created from an inventory and that are no longer
@@ -161,7 +186,7 @@ class NetworkChanges:
             can_remove = (fact.scope != "swarm" or host in creators) and fact.name not in self.untouched
             if DECLARED_NETWORK_LABEL in fact.labels and not listed and can_remove and fact.id not in decided:
                 decided.add(fact.id)
-                self._plan_removal(fact, host, why)
+                self._plan_removal(fact, RemoveNetwork(host, why, fact.name))
 
     def iter_existing_networks(self) -> Iterator[tuple[str, NetworkFact]]:
         """Yield (host name, network) for every network on every host."""
@@ -169,14 +194,21 @@ class NetworkChanges:
             yield from ((host, network.fact) for network in self.on_hosts[host].networks or ())
 
     def _plan_removal(
-        self, fact: NetworkFact, host: str, why: str, listed: Collection[WantedAttachment] = ()
+        self,
+        fact: NetworkFact,
+        removal: RemoveNetwork,
+        listed: Collection[WantedAttachment] = (),
+        *,
+        reconnects: bool = True,
     ) -> bool:
         """Plan to disconnect a network's containers and remove it, and return whether that is allowed. It is
-        refused if a container is neither ``listed`` nor recorded as connected by Overweave."""
+        refused if a container is neither ``listed`` nor recorded as connected by Overweave. That record
+        counts only in a run that ``reconnects`` what the inventory lists."""
+        host, why = removal.host, removal.why
         listed_containers = {(joining.host, joining.container) for joining in listed}
         unmanaged_containers = []
         for name in [host] if fact.scope == "local" else self.on_hosts:
-            recorded = self.facts.hosts[name].notes.connected.get(fact.name, {})
+            recorded = self.facts.hosts[name].notes.connected.get(fact.name, {}) if reconnects else {}
             anchors = {c.name for c in anchor.find_listed_network_anchors(self.facts.hosts[name])}
             for container in _iter_attached_containers(self.on_hosts[name], fact):
                 if container.name in anchors:
@@ -193,14 +225,19 @@ class NetworkChanges:
         if unmanaged_containers:
             self.refused.append(_refuse_removal(fact, host, unmanaged_containers))
         else:
-            self.remove[fact.id] = RemoveNetwork(host, why, fact.name)
+            self.remove[fact.id] = removal
         return not unmanaged_containers
 
 
-def _is_bridge_of_project(fact: NetworkFact, network: WantedNetwork) -> bool:
-    """Return whether Compose has created this network on one host, for the project that wants ``network``."""
-    is_local_bridge = fact.driver == BRIDGE and not fact.spans_hosts
-    return is_local_bridge and bool(network.project) and fact.labels.get(PROJECT_LABEL) == network.project
+def is_adoptable_bridge(fact: NetworkFact, network: WantedNetwork) -> bool:
+    """Return whether ``fact`` is a local bridge whose place ``network`` may take.
+
+    A project takes only what Compose has created for it. An external network takes any bridge of its name.
+    """
+    is_local_bridge = (fact.name, fact.driver, fact.scope, fact.routed) == (network.name, BRIDGE, "local", "")
+    return (
+        is_local_bridge and network.is_fleet_wide and network.project in ("", fact.labels.get(PROJECT_LABEL))
+    )
 
 
 def _select_hosts_to_change(
@@ -230,9 +267,11 @@ def _list_overlay_creators(facts: FleetFacts) -> list[str]:
     return [name for name in facts.fleet.names if name in facts.engines and can_create(facts.hosts[name])]
 
 
-def _refuse_drift(drift: NetworkDrift, project: str) -> Refused:
+def _refuse_drift(drift: NetworkDrift, network: WantedNetwork, fact: NetworkFact) -> Refused:
     """Return the error for an existing network that differs from the inventory and may not be replaced."""
-    if drift.ours and project:
+    if drift.ours and fact.routed and network.is_fleet_wide:
+        return Refused(str(drift), host=drift.host, hint=MOVE_HINT)
+    if drift.ours and (project := network.project):
         hint = f"run `docker compose -p {project} down` on all hosts; then {REPLACE_OPTIONS} recreates it"
         return Refused(str(drift), host=drift.host, hint=hint)
     if drift.ours:

@@ -21,15 +21,13 @@ from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.declared_networks import CONNECTED_FILE, render_connected_record
-from overweave.remote.steps import CreateNetwork, Plan, RemoveFile, Stage, Step, WriteFile, make_plan
+from overweave.remote.steps import Plan, RemoveFile, Stage, Step, WriteFile, make_plan
 
 from . import anchors, shim
 from .connections import UNLISTED_REASON, ConnectionChanges, plan_connection_changes
 from .network_changes import NetworkChanges, NetworkDrift
 from .selection import LISTED_ONLY, NetworkSelection
 from .subnets import assign_subnets
-
-LOCAL_BRIDGES_STAGE = "local bridges"
 
 
 @frozen
@@ -40,7 +38,6 @@ class Reconciliation:
     - ``refused``: the errors that prevent the plan from running.
     - ``waiting``: the containers that the inventory lists but that don't exist yet.
     - ``harmed``: the hosts whose engines need a restart afterwards, since they leave an overlay.
-    - ``moved``: for each local bridge that is replaced, the network that its containers move to.
     - ``notes``: what the user should know about Compose projects' networks.
     """
 
@@ -49,7 +46,6 @@ class Reconciliation:
     refused: tuple[Refused, ...] = ()
     waiting: tuple[WantedAttachment, ...] = ()
     harmed: tuple[str, ...] = ()
-    moved: tuple[CreateNetwork, ...] = ()
     notes: tuple[str, ...] = ()
 
 
@@ -104,7 +100,7 @@ def plan_wanted_networks(
     if not listed:
         existing = (fact for _, fact in networks.iter_existing_networks())
         networks.untouched |= {
-            fact.name for fact in existing if COMPOSE_LABEL not in fact.labels
+            fact.name for fact in existing if not (fact.routed or COMPOSE_LABEL in fact.labels)
         } - wanted.keys()
         hosts = []
     for network in wanted.values():
@@ -128,7 +124,6 @@ def plan_wanted_networks(
         tuple(refused),
         waiting,
         anchors.list_hosts_needing_restart(networks),
-        tuple(successor for _, successor in networks.moved),
     )
 
 
@@ -160,7 +155,8 @@ def _assemble_stages(
     facts = networks.facts
     disconnect = (*networks.disconnect.values(), *(s for changes in connections for s in changes.disconnect))
     connect = tuple(step for changes in connections for step in changes.connect)
-    changes_networks = networks.remove or networks.create or disconnect or connect
+    removals = (*networks.remove.values(), *networks.moved)
+    changes_networks = removals or networks.create or disconnect or connect
     probes = [step for host in facts.hosts.values() for step in remove_left_over_probes(host)]
     records = [
         _plan_connection_record(host, changes) for host, changes in zip(hosts, connections, strict=True)
@@ -171,8 +167,7 @@ def _assemble_stages(
         Stage("containers off networks", disconnect),
         Stage("old anchors", tuple(anchors.plan_anchor_removal(wanted, networks, why))),
         Stage("old shims", tuple(s for h in hosts for s in _plan_shim_removals(h, wanted, networks, why))),
-        Stage("old networks", tuple(networks.remove.values())),
-        Stage(LOCAL_BRIDGES_STAGE, tuple(removal for removal, _ in networks.moved), guarded=True),
+        Stage("old networks", removals, guarded=any(step.former for step in removals)),
         Stage("agents", networks.per_host.steps if networks.per_host else (), guarded=True),
         Stage("networks", tuple(networks.create), guarded=True),
         Stage(

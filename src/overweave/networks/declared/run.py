@@ -17,7 +17,7 @@ from overweave.overlay.firewall.plans import plan_firewall_opening
 from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning.replacement import plan_detaching
+from overweave.overlay.planning.replacement import add_reconnections
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import find_unproven_networks, forget_proofs
@@ -33,13 +33,10 @@ from overweave.remote.steps import (
     Plan,
     RemoveNetwork,
     RunContainer,
-    Stage,
-    make_plan,
 )
-from overweave.remote.steps.endpoints import ReattachContainer
 
 from .parents import ParentFacts, gather_parents
-from .plan import LOCAL_BRIDGES_STAGE, Reconciliation, reconcile_networks
+from .plan import Reconciliation, reconcile_networks
 from .preflight import check_declared_networks
 from .prove_macvlan import prove_macvlan_network
 from .selection import LISTED_ONLY, NetworkSelection, add_selected_networks
@@ -117,19 +114,9 @@ def plan_and_check_networks(
     refused = (*reconciliation.refused, *findings_to_refusals(host_findings), *node_refusals)
     # An encrypted network needs ESP.
     opening = Plan() if selection.ahead else plan_firewall_opening(facts)
-    plan = Plan(opening.stages + _add_container_moves(session, facts, reconciliation).stages)
+    plan = Plan(opening.stages + reconciliation.plan.stages)
+    plan = plan if refused else add_reconnections(session, facts, plan)
     return replace(reconciliation, plan=plan, refused=refused, notes=tuple(notes)), host_findings
-
-
-def _add_container_moves(session: Session, facts: FleetFacts, reconciliation: Reconciliation) -> Plan:
-    """Return the plan with the steps that move containers from replaced bridges to the fleet's networks."""
-    detached = [step for network in reconciliation.moved for step in plan_detaching(session, facts, network)]
-    stages = (
-        replace(stage, steps=(*detached, *stage.steps)) if stage.title == LOCAL_BRIDGES_STAGE else stage
-        for stage in reconciliation.plan.stages
-    )
-    reattached = tuple(ReattachContainer(step.host, step.why, step) for step in reversed(detached))
-    return make_plan(*stages, Stage("moved containers", reattached, guarded=True))
 
 
 def _refuse_unschedulable_nodes(facts: FleetFacts, plan: Plan) -> list[Refused]:

@@ -1,81 +1,205 @@
-"""Moves the users' containers from a network that is replaced to its successor."""
+"""Moves running containers from a network that a plan replaces to its successor.
+
+That works for every network that exists separately on each host: a local bridge, or a routed network. An
+overlay in use is refused instead. Each host rolls back alone, and so could not count on its return.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
+from typing import Any
 
-from overweave.core.errors import Refused
+from overweave.core.declared_networks import OVERLAY
+from overweave.core.errors import Refused, raise_refusals
+from overweave.core.grouping import group_by_key
 from overweave.core.protocols import call_ignoring_404
-from overweave.overlay.planning.network_in_use import list_network_user_containers
+from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.parsing import get_nested
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.migration import extract_endpoint_settings
-from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, Step
+from overweave.remote.steps import (
+    CreateNetwork,
+    LeaveNetwork,
+    Plan,
+    RemoveContainer,
+    RemoveNetwork,
+    RunContainer,
+    Stage,
+    Step,
+    abbreviate_names,
+    make_plan,
+)
 from overweave.remote.steps.endpoints import DetachContainer, ReattachContainer
 
+from .network import build_existing_network_spec, find_existing_overlay
+from .network_in_use import list_network_user_containers
+
 REPLACEMENT_REASON = "its network is replaced"
+DEFAULT_OVERLAY_POOL = {"Subnet": "10.0.0.0/24"}
+"""Has the size of the subnet that an engine chooses for an overlay."""
+
+Place = tuple[str, str]
+"""The names of a host and of a network there."""
 
 
 def add_reconnections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:
-    """Return the plan with steps that detach containers from a replaced network and reattach them. Raises
-    `Refused` if a container could not be reattached."""
-    replaced = {step.host for step in plan.steps if isinstance(step, RemoveNetwork)}
-    created = {s.host: s for s in plan.steps if isinstance(s, CreateNetwork) and s.host in replaced}
-    detached = session.each(created, lambda host: plan_detaching(session, facts, created[host])).all()
+    """Return the plan with steps that detach containers from the replaced networks and reattach them. Raises
+    `Refused`, or `FleetError` with several of them, if a container could not be reattached."""
+    if not (successors := _find_successors(facts, plan)):
+        return plan
+    detached = session.each(successors, lambda place: _plan_detaching(session, facts, plan, *place)).all()
+    raise_refusals(check_moves(facts, successors, [step for steps in detached.values() for step in steps]))
+
+    def plan_reattaching(places: Sequence[Place]) -> list[Step]:
+        steps = (step for place in places for step in reversed(detached.get(place, [])))
+        return [ReattachContainer(step.host, step.why, step) for step in steps]
 
     def expand_step(step: Step) -> list[Step]:
-        """Return ``step`` in a list, adding steps that detach the host's containers before a
-        `RemoveNetwork`, or reattach them after a `CreateNetwork`."""
-        containers = detached.get(step.host, [])
         if isinstance(step, RemoveNetwork):
-            return [*containers, step]
-        if isinstance(step, CreateNetwork):
-            return [
-                step,
-                *(
-                    ReattachContainer(step.host, REPLACEMENT_REASON, substep)
-                    for substep in reversed(containers)
-                ),
-            ]
+            return [*detached.get((step.host, step.name), []), step]
+        if isinstance(step, CreateNetwork) and step.spec["Driver"] != OVERLAY:
+            return [step, *plan_reattaching([(step.host, step.name)])]
         return [step]
 
-    return Plan(
-        tuple(
-            replace(stage, steps=tuple(substep for s in stage.steps for substep in expand_step(s)))
-            for stage in plan.stages
-        )
+    stages = [
+        replace(stage, steps=tuple(substep for step in stage.steps for substep in expand_step(step)))
+        for stage in plan.stages
+    ]
+    # One host creates an overlay for all, and the anchors bring it to the others.
+    ready = 1 + max(
+        index
+        for index, stage in enumerate(stages)
+        if any(isinstance(step, RemoveNetwork | CreateNetwork | RunContainer) for step in stage.steps)
+    )
+    joining = plan_reattaching([place for place, spec in successors.items() if spec["Driver"] == OVERLAY])
+    return make_plan(
+        *stages[:ready], Stage("moved containers", tuple(joining), guarded=True), *stages[ready:]
     )
 
 
-def plan_detaching(session: Session, facts: FleetFacts, creation: CreateNetwork) -> list[DetachContainer]:
-    """Return the steps that detach a host's user containers from the network that ``creation`` replaces.
-    Raises `Refused` if one could not be reattached.
+def _find_successors(facts: FleetFacts, plan: Plan) -> dict[Place, Mapping[str, Any]]:
+    """Return the successor's create request, for each network of a single host that the plan replaces."""
+    created = {
+        ("" if step.spec["Driver"] == OVERLAY else step.host, step.name): step.spec
+        for step in plan.steps
+        if isinstance(step, CreateNetwork)
+    }
+    successors = {}
+    for step in plan.steps:
+        if not (isinstance(step, RemoveNetwork) and step.former) or step.former["Driver"] == OVERLAY:
+            continue
+        if spec := created.get((step.host, step.name)) or created.get(("", step.name)):
+            successors[step.host, step.name] = spec
+        elif overlay := find_existing_overlay(facts, step.name):
+            successors[step.host, step.name] = build_existing_network_spec(overlay)
+    return successors
+
+
+def _plan_detaching(
+    session: Session, facts: FleetFacts, plan: Plan, host: str, network: str
+) -> list[DetachContainer]:
+    """Plan to detach the containers which the plan leaves on a host's network. Raises `Refused`.
 
     Containers with fixed addresses come last. Reattachment and rollback run in reverse order, so they get
     their addresses back before Docker can give them to other containers.
     """
-    subnets = [ip_network(pool["Subnet"]) for pool in creation.spec["IPAM"]["Config"]]
+    planned = [step for step in plan.steps if step.host == host]
+    leaving = {step.name for step in planned if isinstance(step, RemoveContainer)}
+    leaving |= {s.container for s in planned if isinstance(s, LeaveNetwork) and s.network_name == network}
     steps = []
-    for user in list_network_user_containers(facts.engines[creation.host], creation.name):
-        inspected = call_ignoring_404(session.hosts[creation.host].engine.container, user.name) or {}
-        if (endpoint := get_nested(inspected, "NetworkSettings", "Networks", creation.name)) is None:
+    for container in facts.hosts[host].containers:
+        name, mode = container.name, container.mode
+        if network not in container.networks or name in leaving:
             continue
-        settings = extract_endpoint_settings(endpoint, user.id)
-        for address in filter(None, (get_nested(settings, "IPAMConfig", f"IPv{n}Address") for n in (4, 6))):
-            if not any(ip_address(address) in subnet for subnet in subnets):
-                raise Refused(
-                    f"{user.name} has the fixed address {address}, which the new network lacks on this host",
-                    host=creation.host,
-                    hint="remove that container first, and create it with another address afterwards",
-                )
-        if user.mode not in (*user.networks, "") and str(endpoint.get("NetworkID")).startswith(user.mode):
+        inspected = call_ignoring_404(session.hosts[host].engine.container, name) or {}
+        if (endpoint := get_nested(inspected, "NetworkSettings", "Networks", network)) is None:
+            continue
+        if mode not in (*container.networks, "") and str(endpoint.get("NetworkID")).startswith(mode):
             raise Refused(
-                f"{user.name} was created with the id of network {creation.name}, "
-                "so it could not start again",
-                host=creation.host,
-                hint=f"create it again with `--network {creation.name}` first",
+                f"{name} was created with the id of network {network}, so it could not start again",
+                host=host,
+                hint=f"create it again with `--network {network}` first",
             )
-        steps.append(DetachContainer(creation.host, REPLACEMENT_REASON, user.name, creation.name, settings))
-    return sorted(steps, key=lambda step: "IPAMConfig" in step.settings)
+        settings = extract_endpoint_settings(endpoint, container.id)
+        steps.append(DetachContainer(host, REPLACEMENT_REASON, name, network, settings))
+    return sorted(steps, key=lambda step: (bool(step.fixed_addresses), step.container))
+
+
+def check_moves(
+    facts: FleetFacts, successors: Mapping[Place, Mapping[str, Any]], steps: Sequence[DetachContainer]
+) -> list[Refused]:
+    """Return the reasons why the containers that ``steps`` detach can't all join the successors. Pure."""
+    refusals: list[Refused] = []
+    for network, moving in group_by_key((step.network, step) for step in steps).items():
+        specs = {step.host: successors[step.host, network] for step in moving}
+        refusals += _check_fixed_addresses(specs, moving)
+        if (spec := specs[moving[0].host])["Driver"] == OVERLAY:
+            refusals += _check_capacity(facts, spec, list(facts.engines), moving)
+            refusals += _check_unique_names(facts, network)
+        else:
+            refusals += (r for host in specs for r in _check_capacity(facts, specs[host], [host], moving))
+    return refusals
+
+
+def _check_fixed_addresses(
+    specs: Mapping[str, Mapping[str, Any]], moving: Sequence[DetachContainer]
+) -> Iterator[Refused]:
+    holders: dict[str, DetachContainer] = {}
+    for step, address in ((s, a) for s in moving for a in s.fixed_addresses):
+        pools = specs[step.host]["IPAM"]["Config"]
+        if not any(ip_address(address) in ip_network(pool["Subnet"]) for pool in pools):
+            problem = "which the new network lacks on this host"
+        elif any(address == pool.get("Gateway") for pool in pools):
+            problem = "which is the new network's gateway"
+        elif (holder := holders.setdefault(address, step)).host != step.host:
+            problem = f"and so has {holder.container} on {holder.host}"
+        else:
+            continue
+        yield Refused(
+            f"{step.container} has the fixed address {address}, {problem}",
+            host=step.host,
+            hint="remove that container first, and create it with another address afterwards",
+        )
+
+
+def _check_capacity(
+    facts: FleetFacts, spec: Mapping[str, Any], hosts: Sequence[str], moving: Sequence[DetachContainer]
+) -> Iterator[Refused]:
+    """Yield a refusal if the addresses that ``hosts`` share are too few for their running containers."""
+    network, is_overlay = spec["Name"], spec["Driver"] == OVERLAY
+    fixed = {(s.host, s.container): a for s in moving for a in s.fixed_addresses if ":" not in a}
+    needed = sum(
+        (container.running or container.paused) and (host, container.name) not in fixed
+        for host in hosts
+        for container in list_network_user_containers(facts.engines[host], network)
+    )
+    # Each host has an anchor, and in a swarm also a load balancer.
+    free = -len(hosts) * (2 if is_overlay and spec.get("Attachable") else 1)
+    for pool in spec["IPAM"]["Config"] or [DEFAULT_OVERLAY_POOL]:
+        if isinstance(subnet := ip_network(pool["Subnet"]), IPv4Network):
+            part = IPv4Network(pool.get("IPRange") or subnet)
+            reserved = (pool.get("Gateway") or part[1], *pool.get("AuxiliaryAddresses", {}).values())
+            taken = {subnet[0], subnet[-1], *map(IPv4Address, (*reserved, *fixed.values()))}
+            free += part.num_addresses - sum(address in part for address in taken)
+    if needed > (free := max(free, 0)):
+        yield Refused(
+            f"{needed} containers run on network {network}, and the new network has addresses for {free}"
+            + ("" if is_overlay else " on this host"),
+            host="" if is_overlay else hosts[0],
+            hint=f"give the network a larger subnet, or stop {needed - free} of them first",
+        )
+
+
+def _check_unique_names(facts: FleetFacts, network: str) -> Iterator[Refused]:
+    engines = facts.engines if backend_of(facts.fleet).unique_names else {}
+    users = ((c.name, host) for host in engines for c in list_network_user_containers(engines[host], network))
+    for name, hosts in group_by_key(users).items():
+        if hosts[1:]:
+            yield Refused(
+                f"{abbreviate_names(hosts)} each have a container {name} on network {network}: "
+                "with a cluster store, each name can be there only once",
+                hint="give the containers different names: `docker rename`",
+            )

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from ipaddress import IPv4Interface
 
-from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import FleetError, Refused, UsageError, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
@@ -53,7 +52,6 @@ class ProofTarget:
       not to be checked.
     - ``closed``: the drained and paused hosts, from `Backend.drained`.
     - ``transport``: how packets travel between the hosts.
-    - ``listed``: whether `apply-networks` created the network.
     """
 
     network: str
@@ -68,12 +66,11 @@ class ProofTarget:
     encryption: ExpectedEncryption | None = None
     closed: Mapping[str, str] = field(default_factory=dict)
     transport: Transport = field(default_factory=Transport)
-    listed: bool = False
 
     @property
     def is_foreign(self) -> bool:
         """Whether the network was created by something other than a deployment."""
-        return self.listed or not self.anchors
+        return not self.anchors
 
     @property
     def has_vxlan(self) -> bool:
@@ -161,7 +158,6 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
         images={name: choose_probe_image(fleet, facts.hosts[name]) for name in fleet.names},
         busybox=fleet.images.busybox,
         anchors=anchors,
-        listed=DECLARED_NETWORK_LABEL in network_fact.labels,
         avoid=_gather_isolation_targets(session, facts, network_fact) if choice.isolation else {},
         encryption=_get_expected_encryption(facts, network_fact, transport) if choice.clear else None,
         transport=transport,

@@ -65,7 +65,7 @@ def prove(
             ),
         )
     # Nobody would ever remove the record of a network that Overweave has not deployed.
-    if recording and place.anchors:
+    if recording and not place.is_foreign:
         record_proof_result(session, facts, matrix, is_complete=choice.whole)
     return matrix
 

@@ -86,22 +86,34 @@ class DetachContainer(HostStep):
     def __str__(self) -> str:
         return f"disconnect {self.container} from {self.network} for a moment"
 
+    @property
+    def fixed_addresses(self) -> list[str]:
+        """The addresses that the user has chosen for the container."""
+        chosen = self.settings.get("IPAMConfig", {})
+        return [address for version in (4, 6) if (address := chosen.get(f"IPv{version}Address"))]
+
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)
         context.retry(lambda: _ensure_disconnected(engine, self.network, self.container))
 
     def undo(self) -> UndoRecord:
-        """Return the rollback script that reconnects the container with its former settings."""
-        name, networks_template = (
-            shlex.quote(self.container),
-            "{{range $k, $_ := .NetworkSettings.Networks}}{{println $k}}{{end}}",
+        """Return the rollback script that reconnects the container with its former settings, and fails
+        unless it then has the network.
+
+        After a failed connect, Docker lists the network for a running container that has no endpoint on it.
+        """
+        template = (
+            "{{range $name, $_ := .NetworkSettings.Networks}}"
+            "{{if or .EndpointID (not $.State.Running) $.State.Restarting}}{{println $name}}{{end}}{{end}}"
         )
-        is_connected = (
-            f"docker inspect -f '{networks_template}' {name} | grep -qxF {shlex.quote(self.network)}"
-        )
+        inspect = shlex.join(("docker", "container", "inspect", "-f", template, self.container))
         connect = shlex.join(_build_connect_argv(self.network, self.container, self.settings))
+        problem = shlex.quote(f"{self.container} is not on {self.network}: `{connect}` connects it")
+        restore = f"connected || {{ {connect}; connected; }} || ! echo {problem} >&2"
         return UndoRecord(
-            "engine", render_if_exists("container", self.container, f"{is_connected} || {connect}")
+            "engine",
+            f"connected() {{ {inspect} | grep -qxF {shlex.quote(self.network)}; }}\n"
+            + render_if_exists("container", self.container, f"{{ {restore}; }}"),
         )
 
 

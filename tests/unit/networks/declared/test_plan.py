@@ -400,8 +400,7 @@ def test_existing_bridge_with_name_of_declared_overlay_yields_exactly_one_error(
     world = SimulatedFleet({"mesh": MESH}, overlay=True)
     world.make("host1", "mesh")
     (refused,) = world.refused()
-    assert refused.startswith("host1: network mesh differs: driver bridge (local), wanted overlay (global)")
-    assert len(world.decide().drift) == 1
+    assert refused.startswith("host1: network mesh is a local bridge here\n  -> --replace-network")
 
 
 def test_blocked_overlay_removal_is_reported_once_for_all_hosts():
