@@ -22,7 +22,7 @@ from overweave.remote.facts.live import Live
 
 from .checks import run_doctor_checks
 from .endpoints import gather_aliases
-from .fault import Checkup, Fault, fold_fault_effects
+from .fault import FAULT_GRACE_SECONDS, Checkup, Fault, fold_fault_effects
 from .lower_layers import find_hanging_host_outages, probe_for_dead_paths
 
 CHANGING_ERROR_SECONDS = 20.0
@@ -78,7 +78,8 @@ def keep_persistent_faults(
     a crash loop does. Its last errors are kept, but without repair steps, since none was seen to last.
 
     An error of a host or the fleet can hide other faults: a swarm without a leader lists no containers to
-    compare FDB entries with. So faults that show once all such errors are gone get their own grace period.
+    compare FDB entries with. So faults that show once all such errors are gone get their own grace period,
+    and so do those that show beside a lasting fault which does not explain them.
     """
     suspects = {fault.key for fault in latest if _needs_recheck(fault)}
     never_healthy = {fault.finding.host for fault in latest if _is_host_error(fault)}
@@ -115,10 +116,19 @@ def keep_persistent_faults(
     has_new_fault = any(_needs_recheck(fault) and fault.key not in suspects for fault in latest)
     if had_host_error and has_new_fault and not any(map(_is_host_error, latest)):
         return keep_persistent_faults(latest, recheck, clock, relays)
-    return (
+    kept = (
         *(replace(fault, remedies=()) for fault in list_changing_errors()),
         *(fault for fault in latest if fault.key in suspects or not _needs_recheck(fault)),
     )
+    if not has_new_fault or not any(map(_needs_recheck, kept)):
+        return kept
+    late = {fault.key for fault in fold_fault_effects(latest, relays)} - {fault.key for fault in kept}
+
+    def select_late(faults: Sequence[Fault]) -> list[Fault]:
+        late.intersection_update(fault.key for fault in faults)
+        return [fault for fault in faults if fault.key in late]
+
+    return *kept, *keep_persistent_faults(select_late(latest), lambda: select_late(recheck()), clock, relays)
 
 
 def gather_live_state(session: Session, facts: FleetFacts | None = None, *, quiet: bool = False) -> Live:
@@ -139,9 +149,11 @@ def gather_live_state(session: Session, facts: FleetFacts | None = None, *, quie
 
 
 def _needs_recheck(fault: Fault) -> bool:
-    """Return whether a fault must be seen again before it is reported: true for errors and for faults with
-    repair steps. Other faults are not transient."""
-    return bool(fault.remedies) or fault.finding.severity is Severity.ERROR
+    """Return whether a fault must be seen again before it is reported: true for errors, and for faults with
+    repair steps or a long grace period. Other faults are not transient."""
+    return (
+        bool(fault.remedies) or fault.moment > FAULT_GRACE_SECONDS or fault.finding.severity is Severity.ERROR
+    )
 
 
 def _is_host_error(fault: Fault) -> bool:

@@ -63,3 +63,13 @@ def test_host_that_passes_through_errors_while_it_starts_is_healthy():
 def test_fault_that_a_passing_host_error_has_hidden_is_reported_if_it_lasts(afterwards, told):
     passes = iter([[PENDING], [FDB_FAULT]])
     assert keep_persistent_faults([PENDING], lambda: next(passes, afterwards), FakeClock()) == told
+
+
+@pytest.mark.parametrize(("ends", "is_reported"), [(99, True), (5, False)])
+def test_fault_that_shows_while_another_hosts_error_remains_is_reported_if_it_lasts(ends, is_reported):
+    clock = FakeClock()
+
+    def again():
+        return [PANIC, STALE] if clock.now - clock.started < ends else [PANIC]
+
+    assert keep_persistent_faults([PANIC], again, clock) == ((PANIC, STALE) if is_reported else (PANIC,))
