@@ -32,7 +32,7 @@ from overweave.remote.steps import LeaveNetwork, Plan
 from .overlay import end_with
 
 NEW_HOST_OPTIONS = CHANGING_NETWORK.plus("install_docker", "open_firewall")
-ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable")
+ADD_HOST_OPTIONS = NEW_HOST_OPTIONS.plus("skip_unreachable", "replace_network")
 
 
 @cluster_task(
@@ -73,9 +73,11 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
     with start_run(c, options, among=wanted) as run:
         if run.skipped and (silent := [name for name in names if name in run.skipped.errors]):
             raise run.skipped.errors[silent[0]]
+        replaces = options.replace_network
         if options.dry_run:
-            planned = membership.plan_add_hosts(run.session, names)
-            run.show_plan(Plan(planned.stages + preview_further_networks(run.session).stages))
+            planned = membership.plan_add_hosts(run.session, names, replace_network=replaces)
+            further = preview_further_networks(run.session, replace_network=replaces)
+            run.show_plan(Plan(planned.stages + further.stages))
             return
 
         def confirm_plan(plan: Plan) -> None:
@@ -83,7 +85,7 @@ def add_host(c: FleetContext, host: str, options: Options = ADD_HOST_OPTIONS) ->
             if plan:
                 run.ask(run.render_plan(plan), text.describe_interruptions(plan))
 
-        result = membership.add_hosts(run.session, names, confirm_plan)
+        result = membership.add_hosts(run.session, names, confirm_plan, replace_network=replaces)
         listed = ", ".join(names)
         done = f"added: {listed}" if result.plan else f"nothing to do: {listed} is up to date, and proven"
         _show_host_change(run, "host-added", names, result, done)
