@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import field, replace
 from functools import cached_property
 
 from overweave.agent.model.records import (
@@ -64,6 +64,8 @@ class CheckVerdict:
     - ``proof``: the result of the connectivity test between all hosts. None if it could not run; a finding
       then says why.
     - ``reach``: the table of which groups of containers reach each other; None without a network policy.
+    - ``further_proofs``: the proofs of the networks beside the main one, by name. If one failed, ``proof``
+      is that one.
     """
 
     hosts: tuple[str, ...]
@@ -74,6 +76,7 @@ class CheckVerdict:
     proof: Matrix | None
     seconds: float
     reach: ReachMatrix | None = None
+    further_proofs: Mapping[str, Matrix] = field(default_factory=dict)
 
     @property
     def kinds(self) -> tuple[str, ...]:
