@@ -191,8 +191,8 @@ def test_macvlan_connectivity_proof_reports_switch_that_drops_container_macs(apa
 def test_changed_network_settings_need_replace_flag_and_failed_apply_rolls_back(apart):
     run_apply_networks(apart, {"shop": make_declared_networks()["shop"]}).ok()
     changed = {"shop": make_declared_networks(mtu=1400)["shop"]}
-    shown = run_apply_networks(apart, changed, "--dry-run").ok()
-    assert "MTU: is 1500, wanted 1400" in shown.out
+    shown = run_apply_networks(apart, changed, "--dry-run")
+    assert (shown.status, "MTU: is 1500, wanted 1400" in shown.out) == (4, True)
     refused = run_apply_networks(apart, changed)
     assert (refused.status, "network shop differs: MTU 1500, wanted 1400" in refused.said) == (4, True)
     run_apply_networks(apart, changed, "--replace", "--yes").ok()

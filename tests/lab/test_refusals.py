@@ -362,7 +362,7 @@ def test_deploy_reports_all_preflight_errors_at_once(untouched):
 @pytest.mark.long
 def test_subnet_change_is_refused_until_network_replacement_is_confirmed(deployed):
     before = deployed.state()
-    network = "network overweave exists with other attributes: subnet 10.211.0.0/16, wanted 10.212.0.0/16"
+    network = "network overweave exists with other attributes: subnets 10.211.0.0/16, wanted 10.212.0.0/16"
     hint = (
         "\n  -> ask for it as it is, choose another name with --network, or replace it with --replace-network"
     )

@@ -1,22 +1,28 @@
-"""The Docker network that each host has for its slice. Pure."""
+"""The Docker network that each host has for its slice, and for each segment. Pure."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from ipaddress import IPv4Network
 from typing import Any
 
 from overweave.agent.model.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, RoutedConfig
+from overweave.agent.model.segments import Segment
+from overweave.core.declared_networks import BRIDGE_NAME_OPTION, DECLARED_NETWORK_LABEL, WantedNetwork
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
 from overweave.core.printable import quote_if_invisible
 from overweave.overlay.planning.network import (
+    build_request,
     choose_new_underlay_mtu,
     compute_container_mtu,
     compute_mtu_option,
     compute_needed_underlay_mtu,
     find_matching_overlay,
 )
+from overweave.overlay.planning.network_diff import diff_network
 from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -60,7 +66,7 @@ def compute_mtu_and_overhead(facts: FleetFacts) -> tuple[int, int]:
 
 def _build_driver_options(fleet: Fleet) -> dict[str, str]:
     # The engine's masquerade would hide the sender from other slices.
-    fixed = {f"{BRIDGE_OPTION_PREFIX}name": BRIDGE, f"{BRIDGE_OPTION_PREFIX}enable_ip_masquerade": "false"}
+    fixed = {BRIDGE_NAME_OPTION: BRIDGE, f"{BRIDGE_OPTION_PREFIX}enable_ip_masquerade": "false"}
     return {ICC_OPTION: "true", **fleet.network.options, **fixed}
 
 
@@ -70,22 +76,53 @@ def build_network_spec(fleet: Fleet, config: RoutedConfig, engine: Engine, overh
     pools = zip(config.slices(config.number), config.gateways(config.number), strict=True)
     gateway_options = {} if parse_docker_version(engine.version)[:1] == (27,) else UNPROTECTED_OPTIONS
     options_label = {OPTIONS_LABEL: " ".join(sorted(fleet.network.options))} if fleet.network.options else {}
-    return {
-        "Name": config.network,
-        "Driver": "bridge",
-        "CheckDuplicate": True,
-        "EnableIPv6": bool(config.subnet6),
-        "IPAM": {
-            "Driver": "default",
-            "Config": [{"Subnet": str(subnet), "Gateway": gateway} for subnet, gateway in pools],
-        },
-        "Options": _build_driver_options(fleet) | gateway_options | {MTU_OPTION: str(config.mtu)},
-        "Labels": {ROUTED_LABEL: config.subnet, OVERHEAD_LABEL: str(overhead), **options_label},
-    }
+    return _build_bridge_request(
+        config,
+        ({"Subnet": str(subnet), "Gateway": gateway} for subnet, gateway in pools),
+        _build_driver_options(fleet) | gateway_options,
+        options_label,
+        overhead,
+    )
+
+
+def build_segment_spec(network: WantedNetwork, segment: Segment, host_number: int) -> dict[str, Any]:
+    """Build the body of ``POST /networks/create`` for one host's bridge of a segment."""
+    pools = zip(
+        segment.ranges, segment.list_blocks(host_number), segment.list_gateways(host_number), strict=True
+    )
+    return _build_bridge_request(
+        segment,
+        ({"Subnet": subnet, "IPRange": str(block), "Gateway": gateway} for subnet, block, gateway in pools),
+        {**network.options, BRIDGE_NAME_OPTION: segment.bridge, ICC_OPTION: "true"},
+        {**network.labels, DECLARED_NETWORK_LABEL: network.name},
+        VXLAN_OVERHEAD,
+    ) | {"Internal": segment.internal}
+
+
+def _build_bridge_request(
+    settings: RoutedConfig | Segment,
+    pools: Iterable[Mapping[str, str]],
+    options: Mapping[str, str],
+    labels: Mapping[str, str],
+    overhead: int,
+) -> dict[str, Any]:
+    """Build the create request of any routed network from the agent's settings for it."""
+    return build_request(
+        settings.network,
+        "bridge",
+        pools,
+        {**options, MTU_OPTION: str(settings.mtu)},
+        EnableIPv6=bool(settings.subnet6),
+        Labels={**labels, ROUTED_LABEL: settings.subnet, OVERHEAD_LABEL: str(overhead)},
+    )
 
 
 def list_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
-    """Describe each way in which an existing Docker network differs from the wanted one."""
+    """Describe each way in which an existing Docker network differs from the wanted one.
+
+    A host's addresses and MTU depend on whether the network stays, so no request has them yet. They are
+    judged by the fleet's settings.
+    """
     fleet = facts.fleet
     if not network.routed:
         return [f"driver {network.driver} and scope {network.scope}, wanted a routed network"]
@@ -114,9 +151,8 @@ def list_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     # The engine adds its `default-network-opts` to every new network, so only our own keys are compared.
     options, wanted = {ICC_OPTION: "true", **network.options}, _build_driver_options(fleet)
     keys = {*wanted, *network.labels.get(OPTIONS_LABEL, "").split()} - {*UNPROTECTED_OPTIONS, MTU_OPTION}
-    mismatches += (
-        f"option {quote_if_invisible(key)}" for key in sorted(keys) if options.get(key) != wanted.get(key)
-    )
+    request, found = build_request(network.name, "bridge", (), wanted), replace(network, options=options)
+    mismatches += map(str, diff_network(request, "local", found, {*options, *wanted} - keys))
     engines = (engine for engine in facts.engines.values() if network in engine.networks)
     if not UNPROTECTED_OPTIONS.keys() <= network.options.keys() and any(
         parse_docker_version(e.version) >= (28,) for e in engines

@@ -7,7 +7,6 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from itertools import count, pairwise
 from shlex import quote
-from typing import Any
 
 from overweave.agent.model.routed_config import TUNNEL, VXLAN, RoutedConfig
 from overweave.agent.model.segments import (
@@ -18,10 +17,10 @@ from overweave.agent.model.segments import (
     Segment,
     SegmentLedger,
 )
-from overweave.core.declared_networks import BRIDGE_NAME_OPTION, DECLARED_NETWORK_LABEL, WantedNetwork
+from overweave.core.declared_networks import BRIDGE_NAME_OPTION, WantedNetwork
 from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, findings_to_refusals
-from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD
+from overweave.core.model import VXLAN_OVERHEAD
 from overweave.overlay.interface.backend import PerHostNetworks
 from overweave.overlay.underlay.free_subnets import find_free_overlay_subnet
 from overweave.remote.facts.fleet import FleetFacts
@@ -29,7 +28,7 @@ from overweave.remote.steps import abbreviate_names
 
 from . import slices
 from .deploy import RoutedPlanner, plan_agent_update
-from .network import BRIDGE_OPTION_PREFIX, ICC_OPTION
+from .network import build_segment_spec
 from .network_list import check_bridges_are_free, describe_origin, merge_configs
 
 BLOCK_LENGTH, MIN_CHOSEN_BLOCKS = 25, 32
@@ -67,7 +66,7 @@ def plan_segments(facts: FleetFacts, networks: Sequence[WantedNetwork], *, ahead
     )
     by_name = {segment.network: segment for segment in segments}
     specs = {
-        (network.name, name): _build_network_spec(network, by_name[network.name], config.number)
+        (network.name, name): build_segment_spec(network, by_name[network.name], config.number)
         for network in networks
         for name, config in configs.items()
     }
@@ -263,36 +262,3 @@ def _refuse_unsupported(facts: FleetFacts, network: WantedNetwork) -> None:
 def _derive_ipv6_subnet(name: str) -> IPv6Network:
     """Derive a unique local subnet (RFC 4193) from a network's name, so that every run finds the same."""
     return IPv6Network((b"\xfd" + hashlib.sha256(name.encode()).digest()[:7] + bytes(8), 64))
-
-
-def _build_network_spec(network: WantedNetwork, segment: Segment, host_number: int) -> dict[str, Any]:
-    """Build the body of ``POST /networks/create`` for one host's bridge of a segment."""
-    pools = zip(
-        segment.ranges, segment.list_blocks(host_number), segment.list_gateways(host_number), strict=True
-    )
-    options = {
-        f"{BRIDGE_OPTION_PREFIX}name": segment.bridge,
-        MTU_OPTION: str(segment.mtu),
-        ICC_OPTION: "true",
-    }
-    labels = {
-        DECLARED_NETWORK_LABEL: network.name,
-        ROUTED_LABEL: segment.subnet,
-        OVERHEAD_LABEL: str(VXLAN_OVERHEAD),
-    }
-    return {
-        "Name": network.name,
-        "Driver": "bridge",
-        "CheckDuplicate": True,
-        "Internal": segment.internal,
-        "EnableIPv6": bool(segment.subnet6),
-        "IPAM": {
-            "Driver": "default",
-            "Config": [
-                {"Subnet": subnet, "IPRange": str(block), "Gateway": gateway}
-                for subnet, block, gateway in pools
-            ],
-        },
-        "Options": {**network.options, **options},
-        "Labels": {**network.labels, **labels},
-    }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from invoke.exceptions import Exit
 from rich.console import Group
 
 from overweave.cli.execution import output_files
@@ -10,7 +11,7 @@ from overweave.cli.execution.options import CHANGING, READING, Options, exit_unl
 from overweave.cli.execution.runner import start_run
 from overweave.cli.report import text
 from overweave.cli.report.networks.compose import projects_to_json
-from overweave.core.errors import UsageError
+from overweave.core.errors import Refused, UsageError
 from overweave.networks.declared.plan import Reconciliation
 from overweave.networks.declared.selection import NetworkSelection
 from overweave.overlay.fleet_networks import find_fleet_networks
@@ -18,6 +19,7 @@ from overweave.overlay.gather import gather_facts
 from overweave.remote.steps import LeaveNetwork, RemoveNetwork
 from overweave.remote.steps.endpoints import DetachContainer
 
+APPLY_OPTIONS = CHANGING.plus("skip_unreachable")
 NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
 
 
@@ -28,15 +30,12 @@ NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
         "remove": "remove the networks of this Compose project, or one of them by its name; may be repeated",
         "yes": "don't ask before networks are removed and containers disconnected",
         "dry-run": "print the plan and how the networks differ from the inventory, and change nothing",
-        "replace": (
-            "recreate networks that differ from the inventory, which briefly disconnects the containers "
-            "listed for them"
-        ),
+        "replace": "recreate networks that differ, and adopt local bridges; briefly disconnects containers",
     },
 )
 def apply_networks(
     c: FleetContext,
-    options: Options = CHANGING,
+    options: Options = APPLY_OPTIONS,
     replace: bool = False,
     compose: list[str] | None = None,
     remove: list[str] | None = None,
@@ -76,6 +75,8 @@ def apply_networks(
                 declared_networks.render_reconciliation(decided, names),
                 declared_networks.networks_plan_to_json(decided) | projects_to_json(projects),
             )
+            if decided.refused:
+                raise Exit(code=Refused.exit_code)
             run.print_next_commands(projects)
             return
 

@@ -13,6 +13,7 @@ from overweave.core.model import MANAGER_PORT, SPEC_LABEL, compute_spec_digest
 from overweave.core.names import make_container_name
 from overweave.overlay.engines.images import plan_image_removal
 from overweave.overlay.planning import anchor
+from overweave.overlay.planning.network import build_request
 from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.units import boot_unit
 from overweave.remote.facts.docker.docker_unit import DockerUnit
@@ -190,19 +191,9 @@ def build_swarm_network_spec(overlay: StoreOverlay) -> dict[str, object]:
     parts = [
         {"Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.range} for pool in overlay.pools
     ]
-    return {
-        "Name": overlay.name,
-        "Driver": "overlay",
-        "CheckDuplicate": True,
-        "Attachable": True,
-        "Internal": overlay.internal,
-        "IPAM": {
-            "Driver": "default",
-            "Config": [{key: value for key, value in part.items() if value} for part in parts],
-        },
-        "Options": dict(overlay.options),
-        "Labels": dict(overlay.labels),
-    }
+    pools = ({key: value for key, value in part.items() if value} for part in parts)
+    fields = {"Attachable": True, "Internal": overlay.internal, "Labels": dict(overlay.labels)}
+    return build_request(overlay.name, "overlay", pools, overlay.options, **fields)
 
 
 def hold_addresses(move: HostMove) -> Stage:

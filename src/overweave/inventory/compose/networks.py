@@ -9,7 +9,15 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from overweave.agent.model.policy import PROJECT_LABEL
-from overweave.core.declared_networks import BRIDGE, COMPOSE_LABEL, OVERLAY, Subnet, WantedNetwork
+from overweave.core.declared_networks import (
+    BRIDGE,
+    BRIDGE_NAME_OPTION,
+    COMPOSE_KEY_LABEL,
+    COMPOSE_LABEL,
+    OVERLAY,
+    Subnet,
+    WantedNetwork,
+)
 from overweave.core.grouping import group_by_key
 from overweave.core.model import ENCRYPTED, MTU_OPTION
 from overweave.core.printable import to_safe_line
@@ -20,9 +28,6 @@ from .normalize import require_list, require_mapping
 from .text import ComposeError, get_location
 
 T = TypeVar("T")
-NETWORK_LABEL = "com.docker.compose.network"
-"""Compose adopts a network that has this label and that of the project. Without its third label, a hash of
-the settings, it never recreates the network."""
 KNOWN_KEYS = frozenset(
     (
         "name",
@@ -39,7 +44,7 @@ KNOWN_KEYS = frozenset(
 )
 IGNORED_OPTIONS = {
     MTU_OPTION: "its MTU is what fits between the hosts, and not that of `driver_opts`",
-    "com.docker.network.bridge.name": "its bridge does not get the name of `driver_opts`",
+    BRIDGE_NAME_OPTION: "its bridge does not get the name of `driver_opts`",
 }
 FLAGS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(("false", "no", "n", "off"), False)
 
@@ -115,7 +120,10 @@ class NetworkReader:
             subnets=tuple(map(self._read_subnet, pools4)),
             internal=self._read_flag(network.get("internal")),
             encrypted=ENCRYPTED in options,
-            labels=labels | {PROJECT_LABEL: project, NETWORK_LABEL: str(self._key), COMPOSE_LABEL: project},
+            # Compose adopts a network with its two labels. Without the third, a hash of the settings, it
+            # never recreates the network.
+            labels=labels
+            | {PROJECT_LABEL: project, COMPOSE_KEY_LABEL: str(self._key), COMPOSE_LABEL: project},
             options={
                 key: value for key, value in options.items() if key not in (*IGNORED_OPTIONS, ENCRYPTED)
             },

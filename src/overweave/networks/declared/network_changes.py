@@ -8,7 +8,6 @@ from typing import Any
 from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.declared_networks import (
     BRIDGE,
-    BRIDGE_NAME_OPTION,
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
     WantedAttachment,
@@ -16,13 +15,13 @@ from overweave.core.declared_networks import (
 )
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
-from overweave.core.model import MTU_OPTION, Fleet
-from overweave.overlay.engines.engine_defaults import get_default_option_keys
+from overweave.core.model import Fleet
 from overweave.overlay.fleet_networks import find_outdated_networks
 from overweave.overlay.interface.backend import PerHostNetworks
 from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.network import build_existing_network_spec
+from overweave.overlay.planning.network_diff import AttributeDifference
 from overweave.overlay.planning.network_in_use import list_network_user_containers
 from overweave.remote.facts.docker.containers import ContainerFact
 from overweave.remote.facts.docker.engine import NetworkFact
@@ -31,13 +30,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import CreateNetwork, LeaveNetwork, RemoveNetwork, abbreviate_names
 
 from .connections import LISTED_REASON, Connection, is_attached
-from .spec import (
-    AttributeDifference,
-    build_create_body,
-    diff_network,
-    get_network_scope,
-    strip_engine_defaults,
-)
+from .spec import build_create_body, compare_network, get_network_scope
 
 REPLACE_OPTIONS = "--replace-network (for apply-networks: --replace)"
 MOVE_HINT = f"{REPLACE_OPTIONS} moves its containers to the fleet's network while they run"
@@ -117,7 +110,7 @@ class NetworkChanges:
             if (fact := existing.get(host)) is None:
                 why = f"project {network.project} needs it" if network.project else LISTED_REASON
                 self.create.append(CreateNetwork(host, why, network.name, spec))
-            elif differing := self._compare(network, host, spec, fact):
+            elif differing := compare_network(network, spec, fact, host, self.facts):
                 drift = NetworkDrift(
                     host, network.name, differing, ours=DECLARED_NETWORK_LABEL in fact.labels
                 )
@@ -128,20 +121,6 @@ class NetworkChanges:
                     self.refused.append(_refuse_drift(drift, network, fact))
                 elif self._plan_replacement(network, host, fact, why) and creates:
                     self.create.append(CreateNetwork(host, why, network.name, spec))
-
-    def _compare(
-        self, network: WantedNetwork, host: str, spec: Mapping[str, Any], fact: NetworkFact
-    ) -> tuple[AttributeDifference, ...]:
-        """Return how a host's network differs from its create request. If the network is only kept, just what
-        the fleet decides counts: the host's addresses, the bridge and the MTU."""
-        if network.kept and fact.spans_hosts and not fact.routed:
-            return ()
-        defaults = get_default_option_keys(self.facts.hosts[host], spec["Driver"])
-        fact = strip_engine_defaults(fact, spec, defaults)
-        if network.kept:
-            decided = {k: v for k, v in spec["Options"].items() if k in (BRIDGE_NAME_OPTION, MTU_OPTION)}
-            spec = {**spec, "Labels": fact.labels, "Options": fact.options | decided}
-        return diff_network(spec, get_network_scope(network, self.facts.fleet), fact, shim=network.shim)
 
     def _build_spec(self, network: WantedNetwork, host: str) -> Mapping[str, Any]:
         if network.is_fleet_wide and self.per_host:

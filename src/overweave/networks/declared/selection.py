@@ -10,10 +10,9 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.overlay.fleet_networks import find_fleet_networks
+from overweave.overlay.planning.network_diff import ENGINE_ADDED_OPTIONS
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
-
-from .spec import ENGINE_ADDED_OPTIONS
 
 
 @frozen

@@ -7,7 +7,6 @@ from typing import Any
 
 from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
 from overweave.core.model import MTU_OPTION, OWN_LABELS, PROBE_LABEL, VNIS_OPTION, WIREGUARD_OVERHEAD, Fleet
-from overweave.core.printable import quote_if_invisible
 from overweave.overlay.engines.engine_defaults import get_default_option_keys, supports_default_options
 from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
@@ -19,39 +18,66 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RemoveNetwork
 
 from . import anchor
+from .network_diff import ENGINE_ADDED_OPTIONS, diff_network
 
 LEFTOVER_PROBE_REASON = "a proof that was broken off left it"
 
 
-def build_network_spec(facts: FleetFacts) -> dict[str, object]:
-    """Build the body of ``POST /networks/create`` for the fleet's overlay."""
-    fleet = facts.fleet
-    options = add_mtu_option(
-        facts, compute_mtu_option(facts, choose_new_underlay_mtu(facts)), fleet.network.options
-    )
-    spec: dict[str, object] = {
-        "Name": fleet.network.name,
-        "Driver": "overlay",
+def build_request(
+    name: str, driver: str, pools: Iterable[Mapping[str, Any]], options: Mapping[str, str], **fields: Any
+) -> dict[str, Any]:
+    """Build a body of ``POST /networks/create``. ``fields`` are its further keys."""
+    ipam = {"Driver": "default", "Config": list(pools)}
+    return {
+        "Name": name,
+        "Driver": driver,
         "CheckDuplicate": True,
-        "IPAM": {"Driver": "default", "Config": [{"Subnet": str(fleet.network.subnet)}]},
-        "Options": options,
+        "IPAM": ipam,
+        "Options": dict(options),
+        **fields,
     }
-    return spec | {"Attachable": True} if backend_of(fleet).attachable else spec
+
+
+def build_overlay_request(
+    facts: FleetFacts,
+    name: str,
+    pools: Iterable[Mapping[str, Any]],
+    options: Mapping[str, str],
+    *,
+    mtu: int,
+    attachable: bool = True,
+    **fields: Any,
+) -> dict[str, Any]:
+    """Build the create request of any of the fleet's overlays. ``mtu`` is the value of the MTU option."""
+    # Since Docker 24, each engine would otherwise use the size in its own `default-network-opts`.
+    if mtu != 1500 or any(map(supports_default_options, facts.engines.values())):
+        options = {MTU_OPTION: str(mtu), **options}
+    # With a cluster store, an engine refuses this key as a swarm's. Containers can join its overlays anyway.
+    if backend_of(facts.fleet).attachable:
+        fields["Attachable"] = attachable
+    return build_request(name, "overlay", pools, options, **fields)
+
+
+def build_network_spec(facts: FleetFacts, mtu: int | None = None) -> dict[str, Any]:
+    """Build the create request of the main overlay. Its MTU option is ``mtu``, or what fits the paths."""
+    network, mtu = facts.fleet.network, mtu or compute_mtu_option(facts, choose_new_underlay_mtu(facts))
+    return build_overlay_request(
+        facts, network.name, [{"Subnet": str(network.subnet)}], network.options, mtu=mtu
+    )
 
 
 def build_existing_network_spec(network: NetworkFact) -> dict[str, Any]:
-    """Build the body of ``POST /networks/create`` that recreates an existing network as it is."""
-    return {
-        "Name": network.name,
-        "Driver": network.driver,
-        "CheckDuplicate": True,
-        "IPAM": {"Driver": "default", "Config": [_build_ipam_pool_spec(pool) for pool in network.pools]},
+    """Build the request that recreates an existing network as it is."""
+    return build_request(
+        network.name,
+        network.driver,
+        map(_build_ipam_pool_spec, network.pools),
         # The swarm chooses the VNI.
-        "Options": {key: value for key, value in network.options.items() if key != VNIS_OPTION},
-        "Labels": network.labels,
-        "Internal": network.internal,
-        "Attachable": network.attachable,
-    }
+        {key: value for key, value in network.options.items() if key != VNIS_OPTION},
+        Labels=network.labels,
+        Internal=network.internal,
+        Attachable=network.attachable,
+    )
 
 
 def _build_ipam_pool_spec(pool: IpamPool) -> dict[str, Any]:
@@ -87,16 +113,6 @@ def choose_extra_network_mtu(facts: FleetFacts, name: str) -> int:
     ):
         return interface_option
     return min(interface_option, compute_needed_underlay_mtu(fleet_overlay))
-
-
-def add_mtu_option(facts: FleetFacts, size: int, options: Mapping[str, str]) -> dict[str, str]:
-    """Return an overlay's options with the MTU option added, unless all engines are sure to use that size
-    anyway.
-
-    Since Docker 24, each engine would otherwise use the size in its own `default-network-opts`.
-    """
-    is_implied = size == 1500 and not any(map(supports_default_options, facts.engines.values()))
-    return dict(options) if is_implied else {MTU_OPTION: str(size), **options}
 
 
 def compute_mtu_option(facts: FleetFacts, mtu: int | None) -> int:
@@ -164,31 +180,14 @@ def list_overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[st
 
     This implements `Backend.network_differences` for Docker's overlay driver.
     """
-    fleet = facts.fleet
-    scope = backend_of(fleet).scope
-    if network.driver != "overlay" or network.scope != scope:
-        return [f"driver {network.driver} and scope {network.scope}, wanted overlay and {scope}"]
-    differences = []
-    if backend_of(fleet).attachable and not network.attachable:
-        differences.append("not attachable")
-    wanted = str(fleet.network.subnet)
-    if network.subnets != (wanted,):
-        differences.append(f"subnet {', '.join(network.subnets) or 'none'}, wanted {wanted}")
-    spec = {MTU_OPTION: str(compute_mtu_option(facts, fleet.network.mtu)), **fleet.network.options}
-    default: dict[str, str | None] = {MTU_OPTION: "1500"}
+    mtu = compute_mtu_option(facts, facts.fleet.network.mtu)
     # If nobody has asked for a size, a smaller one than possible works too.
-    if fleet.network.mtu is None and MTU_OPTION not in fleet.network.options:
-        accepted_mtu = min(int(spec[MTU_OPTION]), compute_needed_underlay_mtu(network))
-        spec = {**spec, MTU_OPTION: str(accepted_mtu)}
-    engine_added_keys = {VNIS_OPTION}.union(
-        *(get_default_option_keys(host, "overlay") for host in facts.hosts.values())
-    )
-    for key in sorted(spec.keys() | (network.options.keys() - engine_added_keys)):
-        values = [options.get(key, default.get(key)) for options in (network.options, spec)]
-        if values[0] != values[1]:
-            shown = ("unset" if value is None else quote_if_invisible(value) for value in values)
-            differences.append(f"option {quote_if_invisible(key)} {', wanted '.join(shown)}")
-    return differences
+    if facts.fleet.network.mtu is None and network.driver == "overlay":
+        mtu = min(mtu, compute_needed_underlay_mtu(network))
+    spec = build_network_spec(facts, mtu)
+    defaults = (get_default_option_keys(host, "overlay") for host in facts.hosts.values())
+    ignored = ENGINE_ADDED_OPTIONS.union(*defaults) - {MTU_OPTION, *spec["Options"]}
+    return list(map(str, diff_network(spec, backend_of(facts.fleet).scope, network, ignored)))
 
 
 def list_user_containers(engine: Engine | Absent) -> tuple[str, ...]:

@@ -177,11 +177,11 @@ class EngineApi:
 
     def stop_container(self, name: str) -> None:
         with self._api_call(f"stopping container {name}") as client:
-            client.stop(name)
+            client.end_gracefully(name, "stop")
 
     def restart_container(self, name: str) -> None:
         with self._api_call(f"restarting container {name}") as client:
-            client.restart(name)
+            client.end_gracefully(name, "restart")
 
     def remove_container(self, name: str) -> None:
         # 409: "removal of container … is already in progress", which ends the same way.

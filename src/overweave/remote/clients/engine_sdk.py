@@ -71,6 +71,12 @@ class DockerStreamClient(StreamSession, docker.APIClient):  # type: ignore[misc]
         url, headers = self._url("/distribution/{0}/json", image), {"X-Registry-Auth": login} if login else {}
         return self._result(self._get(url, headers=headers, timeout=REGISTRY_SECONDS), json=True)
 
+    def end_gracefully(self, container: str, verb: str) -> None:
+        """Stop or restart a container, and wait for its own grace period, where the SDK assumes 10 s."""
+        seconds = int(self.inspect_container(container)["Config"].get("StopTimeout") or 0)
+        url = self._url("/containers/{0}/{1}", container, verb)
+        self._raise_for_status(self._post(url, timeout=CALL_TIMEOUT_SECONDS + max(seconds, 0)))
+
     def send_json(self, path: str, body: Mapping[str, Json], **params: Any) -> Json:
         """POST a JSON body to an API path, with ``params`` as the query string, and return the decoded
         answer."""

@@ -24,6 +24,7 @@ from overweave.remote.undo import (
 
 from .base import HostStep, MoveStep, Removal
 from .context import StepContext
+from .endpoints import NOT_FOUND_ERRORS
 
 ENDPOINT_EXISTS_ERROR = "endpoint with name"
 """The engine's error goes on: "… already exists in network …"."""
@@ -199,7 +200,12 @@ class StartContainers(MoveStep):
         engine = context.engine(self.host)
 
         def start_with_retry(name: str) -> None:
-            call_ignoring_404(context.retry, lambda: start_existing_container(engine, name))
+            try:
+                context.retry(lambda: start_existing_container(engine, name), also=NOT_FOUND_ERRORS)
+            except EngineError as e:
+                # A missing network has the same status as a missing container.
+                if e.status != 404 or call_ignoring_404(engine.container, name) is not None:
+                    raise
 
         context.each(self.names, start_with_retry)
 

@@ -65,7 +65,7 @@ def test_overlay_overrides_daemon_default_mtu_but_accepts_other_default_network_
     network = make_network_fact(build_network_spec(facts), "swarm", added)
     assert network.options[MTU_OPTION] == "1500"
     assert list_network_differences(facts, network) == []
-    assert list_network_differences(make_facts(), network) == ["option dsr , wanted unset"]
+    assert list_network_differences(make_facts(), network) == ["option dsr '', wanted unset"]
 
 
 def test_routed_network_accepts_daemon_default_options_but_always_sets_enable_icc():
@@ -84,7 +84,9 @@ def test_existing_routed_network_without_enable_icc_option_still_matches_invento
 
 def test_option_removed_from_inventory_but_still_on_routed_network_is_reported_as_drift():
     network = make_routed_network(make_facts("routed", {HOST_BINDING_OPTION: "127.0.0.1"}), {})
-    assert routed.list_differences(make_facts("routed"), network) == [f"option {HOST_BINDING_OPTION}"]
+    assert routed.list_differences(make_facts("routed"), network) == [
+        f"option {HOST_BINDING_OPTION} 127.0.0.1, wanted unset"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -90,8 +90,8 @@ def test_encrypted_network_mtu_leaves_room_for_esp():
     assert compute_needed_underlay_mtu(make_network(encrypted="")) == 1500
 
 
-BRIDGE_MISMATCH = "driver bridge and scope local, wanted overlay and global"
-SWARM_SCOPE_MISMATCH = "driver overlay and scope swarm, wanted overlay and global"
+BRIDGE_MISMATCH = "driver bridge (local), wanted overlay (global)"
+SWARM_SCOPE_MISMATCH = "driver overlay (swarm), wanted overlay (global)"
 
 
 @pytest.mark.parametrize(
@@ -102,13 +102,13 @@ SWARM_SCOPE_MISMATCH = "driver overlay and scope swarm, wanted overlay and globa
         (make_network(**{"com.docker.network.driver.overlay.vxlanid_list": "256"}), []),
         (make_network("bridge", "local"), [BRIDGE_MISMATCH]),
         (make_network(scope="swarm"), [SWARM_SCOPE_MISMATCH]),
-        (make_network(subnets=("10.51.0.0/24",)), ["subnet 10.51.0.0/24, wanted 10.50.0.0/24"]),
-        (make_network(subnets=()), ["subnet none, wanted 10.50.0.0/24"]),
+        (make_network(subnets=("10.51.0.0/24",)), ["subnets 10.51.0.0/24, wanted 10.50.0.0/24"]),
+        (make_network(subnets=()), ["subnets none, wanted 10.50.0.0/24"]),
         (
             make_network(subnets=("10.50.0.0/24", "10.1.0.0/24")),
-            ["subnet 10.50.0.0/24, 10.1.0.0/24, wanted 10.50.0.0/24"],
+            ["subnets 10.50.0.0/24, 10.1.0.0/24, wanted 10.50.0.0/24"],
         ),
-        (make_network(**{MTU_OPTION: "9000"}), [f"option {MTU_OPTION} 9000, wanted 1500"]),
+        (make_network(**{MTU_OPTION: "9000"}), ["MTU 9000, wanted 1500"]),
         # One host of 1450 has left since: it works as before.
         (make_network(**{MTU_OPTION: "1450"}), []),
         (make_network(b="1", a="2"), ["option a 2, wanted unset", "option b 1, wanted unset"]),
@@ -119,23 +119,23 @@ def test_existing_network_is_compared_with_inventory_by_driver_scope_subnet_and_
     assert list_network_differences(fake_site.facts(), network) == differences
 
 
-GLOBAL_SCOPE_MISMATCH = "driver overlay and scope global, wanted overlay and swarm"
+GLOBAL_SCOPE_MISMATCH = "driver overlay (global), wanted overlay (swarm)"
 
 
 @pytest.mark.parametrize(
     ("network", "differences"),
     [
         (replace(make_network(scope="swarm"), attachable=True), []),
-        (make_network(scope="swarm"), ["not attachable"]),
+        (make_network(scope="swarm"), ["attachable no, wanted yes"]),
         (
             make_network(scope="swarm", subnets=("10.51.0.0/24",)),
-            ["not attachable", "subnet 10.51.0.0/24, wanted 10.50.0.0/24"],
+            ["subnets 10.51.0.0/24, wanted 10.50.0.0/24", "attachable no, wanted yes"],
         ),
         (replace(make_network(), attachable=True), [GLOBAL_SCOPE_MISMATCH]),
-        (make_network("bridge", "local"), ["driver bridge and scope local, wanted overlay and swarm"]),
+        (make_network("bridge", "local"), ["driver bridge (local), wanted overlay (swarm)"]),
         (
             replace(make_network(scope="swarm", encrypted=""), attachable=True),
-            ["option encrypted , wanted unset"],
+            ["encrypted yes, wanted no"],
         ),
     ],
 )
@@ -156,7 +156,7 @@ def test_network_spec_is_attachable_in_swarm():
 def test_existing_network_with_smaller_mtu_than_inventory_sets_is_reported_as_different():
     fake_site = make_site(mtu=1500)
     differences = list_network_differences(fake_site.facts(), make_network(**{MTU_OPTION: "1450"}))
-    assert differences == [f"option {MTU_OPTION} 1450, wanted 1500"]
+    assert differences == ["MTU 1450, wanted 1500"]
 
 
 def test_missing_network_option_is_reported_as_difference():
