@@ -23,6 +23,7 @@ class Container(Namespace):
         self.id, self.name, self.labels, self.aliases = os.urandom(32).hex(), name, labels, aliases
         self.address, self.address6 = self.addresses = addresses
         self.port, self.health = f"veth{self.id[:7]}", ""
+        self.mac = (b"\2" + os.urandom(5)).hex(":")
         self.sandbox, self.published = f"/run/docker/netns/{self.port}", {}
 
     def describe(self):
@@ -30,6 +31,7 @@ class Container(Namespace):
         endpoint = {
             "NetworkID": self.network,
             "EndpointID": self.id[::-1],
+            "MacAddress": self.mac,
             "IPAddress": self.address,
             "GlobalIPv6Address": self.address6,
             "Aliases": self.aliases,
@@ -76,6 +78,9 @@ class EngineRequestHandler(BaseHTTPRequestHandler):
         answers = {f"/containers/{one.id}/json": one.describe() for one in self.server.containers.copy()}
         answers["/containers/json"] = list(answers.values())
         answers |= {"/networks": [self.server.network], f"/networks/{NETWORK}": self.server.network}
+        for name, bridge in self.server.bridges.copy().items():
+            options = {"Options": {"com.docker.network.bridge.name": bridge}}
+            answers[f"/networks/{name}"] = answers.get(f"/networks/{name}", {}) | options
         body = json.dumps(answers.get(self.path)).encode()
         self.send_response_only(200 if self.path in answers else 404)
         self.send_header("Content-Length", str(len(body)))
@@ -88,7 +93,7 @@ class Engine(socketserver.ThreadingUnixStreamServer):
 
     def __init__(self, path, subnet):
         super().__init__(str(path), EngineRequestHandler)
-        self.containers, self.listeners = [], []
+        self.containers, self.listeners, self.bridges = [], [], {}
         self.network = {"Name": NETWORK, "Driver": "bridge", "Labels": {ROUTED_LABEL: subnet}}
 
     def announce(self, action, container, **attributes):

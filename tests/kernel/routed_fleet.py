@@ -151,8 +151,10 @@ class Host(Namespace):
             f"ip link set {container.port} master {bridge}; ip neigh flush dev {bridge}"
         )
         container.sh(
-            f"ip link set eth0 mtu {self.config.mtu}\n" + _make_interface_script("eth0", addresses, gateways)
+            f"ip link set eth0 address {container.mac} mtu {self.config.mtu}\n"
+            + _make_interface_script("eth0", addresses, gateways)
         )
+        self.engine.bridges[network] = bridge
         self.engine.containers.append(container)
         self.engine.announce("start", container)
         return container

@@ -16,7 +16,28 @@ from overweave.agent.model.routed_config import BRIDGE
 from overweave.agent.model.segments import SEGMENT_INTERFACE
 
 GET_LINK, LINK_BYTES, NAME, MASTER, PEER_NAMESPACE = 18, 16, 3, 10, 37
+NEW_LINK, LINK_GROUP, HAS_CARRIER = 16, 0x1, 1 << 16
 GET_NAMESPACE, NAMESPACE, PID, DESCRIPTOR = 90, 1, 2, 3
+
+
+def list_links() -> dict[bytes, dict[int, bytes]]:
+    """Return the netlink attributes of each of the host's interfaces, by its packed index."""
+    with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
+        listed = send_netlink_request(sock, GET_LINK, bytes(LINK_BYTES), DUMP)
+        return {message[4:8]: parse_attributes(message[LINK_BYTES:]) for message in listed}
+
+
+def get_link_name(link: dict[int, bytes]) -> str:
+    return link[NAME].rstrip(b"\0").decode("ascii", "replace")
+
+
+def parse_port_event(kind: int, message: bytes) -> dict[int, bytes]:
+    """Return the attributes of a link that a notification is about, if that link has a carrier and leads into
+    another namespace; else none."""
+    if kind != NEW_LINK or message[0] or not struct.unpack_from("=I", message, 8)[0] & HAS_CARRIER:
+        return {}
+    link = parse_attributes(message[LINK_BYTES:])
+    return link if PEER_NAMESPACE in link else {}
 
 
 def list_bridge_ports() -> dict[bytes, dict[int, str]]:
@@ -24,10 +45,8 @@ def list_bridge_ports() -> dict[bytes, dict[int, str]]:
 
     Each namespace has its ports' names by the number of their segment, the oldest port first.
     """
-    with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
-        listed = send_netlink_request(sock, GET_LINK, bytes(LINK_BYTES), DUMP)
-        links = {message[4:8]: parse_attributes(message[LINK_BYTES:]) for message in listed}
-    names = {index: link[NAME].rstrip(b"\0").decode("ascii", "replace") for index, link in links.items()}
+    links = list_links()
+    names = {index: get_link_name(link) for index, link in links.items()}
     ports: dict[bytes, dict[int, str]] = {}
     for index in sorted(links, key=lambda index: struct.unpack("=I", index)):
         bridge = names.get(links[index].get(MASTER, b""), "")

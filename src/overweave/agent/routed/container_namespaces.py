@@ -32,7 +32,15 @@ from overweave.agent.model.routed_config import ROUTE_PROTOCOL, RoutedConfig
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.runtime.service import notify_systemd, take_inherited_sockets
 
-from .bridge_ports import find_namespace_id, list_oldest_ports
+from .bridge_ports import (
+    LINK_GROUP,
+    MASTER,
+    PEER_NAMESPACE,
+    find_namespace_id,
+    get_link_name,
+    list_oldest_ports,
+    parse_port_event,
+)
 from .dns_redirect import (
     has_redirect,
     install_redirect,
@@ -53,8 +61,8 @@ ROUTE_HEADER = struct.Struct("=BBxxBBBB4x")
 """Family, length of the prefix, table, protocol, scope and type."""
 DESTINATION, INTERFACE, GATEWAY = 1, 4, 5
 MAIN_TABLE, UNICAST, EXCLUSIVE = 254, 1, 0x200
-NETLINK_GROUPS = 0x10 | 0x40 | 0x400
-"""Changes of IPv4 addresses, and of the routes of both families."""
+NETLINK_GROUPS = LINK_GROUP | 0x10 | 0x40 | 0x400
+"""Changes of links, of IPv4 addresses, and of the routes of both families."""
 SOL_NETLINK, LISTEN_TO_ALL_NAMESPACES, SIOCGSKNS = 270, 8, 0x894C
 SWEEP_SECONDS, RETRY_SECONDS = 30.0, 1.0
 
@@ -146,11 +154,16 @@ class NamespaceFollower:
                     self._sync_namespaces(None)
                     continue
                 break
-            # The host's own events come without the id of a namespace.
-            for kind, message in split_messages(data) if control else ():
-                if kind == NEW_ROUTE and self._is_fleet_route(message):
-                    changed.add(control[0][2])
-                has_left |= kind == DELETE_ADDRESS
+            for kind, message in split_messages(data):
+                if MASTER in (port := parse_port_event(kind, message)):
+                    # A port that is put back into its bridge brings no new route.
+                    if get_link_name(port) not in self.attachments:
+                        changed.add(port[PEER_NAMESPACE])
+                # The host's own events come without the id of a namespace.
+                elif control:
+                    if kind == NEW_ROUTE and self._is_fleet_route(message):
+                        changed.add(control[0][2])
+                    has_left |= kind == DELETE_ADDRESS
         if changed or has_left:
             self._sync_namespaces(changed)
         if has_left:

@@ -15,11 +15,14 @@ from overweave.agent.runtime.engine import EngineClient, EngineError
 
 from .bridge_ports import find_namespace_id, list_bridge_ports
 from .dns_server import encode_name
+from .loose_ports import PortKeeper
 from .names import RoutedContainer, select_valid_names
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterator
+
+    from overweave.agent.model.routed_config import RoutedConfig
 
 WATCHED_EVENTS = (
     "start",
@@ -78,9 +81,9 @@ class ContainerWatcher:
     names still resolve.
     """
 
-    def __init__(self, networks: Mapping[int, str], tell: Callable[[LocalState], None]) -> None:
-        self._segments, self._tell = {name: number for number, name in networks.items()}, tell
-        self._engine = EngineClient(ENGINE_SECONDS)
+    def __init__(self, config: RoutedConfig, tell: Callable[[LocalState], None]) -> None:
+        self._segments, self._tell = {name: number for number, name in config.networks.items()}, tell
+        self._engine, self._ports = EngineClient(ENGINE_SECONDS), PortKeeper(config)
         # A key has the container's id, and all else that needs a new inspection when it changes.
         self._known: dict[tuple[str, ...], _RunningContainer | None] = {}
         self._healthy: set[str] = set()
@@ -97,7 +100,7 @@ class ContainerWatcher:
             try:
                 events = events or self._engine.stream(EVENTS_PATH)
                 self._refresh_containers()
-            except (EngineError, LookupError, TypeError, AttributeError):
+            except (EngineError, OSError, LookupError, TypeError, AttributeError):
                 if events:
                     events.close()
                 events = None
@@ -114,15 +117,19 @@ class ContainerWatcher:
             self._report_state_if_changed()
 
     def _wait_for_event_or_exit(self, events: socket.socket | None, seconds: float) -> set[int]:
-        """Wait for an engine event or for a container's exit, and return the readable descriptors."""
-        poll = select.poll()
+        """Wait for an engine event, a container's exit or a loose port. Return the readable descriptors."""
+        poll, links, deadline = select.poll(), self._ports.events.fileno(), time.monotonic() + seconds
         for descriptor in (
+            links,
             events.fileno() if events else -1,
             *(running.ends for running in self._known.values() if running),
         ):
             if descriptor >= 0:
                 poll.register(descriptor, select.POLLIN)
-        return {descriptor for descriptor, _ in poll.poll(1000 * seconds)}
+        while True:
+            ready = {descriptor for descriptor, _ in poll.poll(1000 * max(deadline - time.monotonic(), 0))}
+            if self._ports.read_events() or ready != {links}:
+                return ready
 
     def _read_events(self, events: socket.socket) -> bool:
         """Record the containers that were told to stop, and return whether the event stream is still open.
@@ -172,6 +179,8 @@ class ContainerWatcher:
     def _refresh_containers(self) -> None:
         """List Docker's containers, inspect the relevant new or changed ones, and forget those that are
         gone."""
+        # A container that was inspected while its port was loose is known without that network.
+        known = set() if self._ports.restore(self._engine) else set(self._known)
         listed = [(entry, _find_endpoints(entry)) for entry in self._engine.get("/containers/json")]
         self._healthy = {entry["Id"] for entry, _ in listed if "(healthy)" in entry["Status"]}
         on_fleet = (endpoints for _, endpoints in listed if not self._segments.keys().isdisjoint(endpoints))
@@ -181,11 +190,13 @@ class ContainerWatcher:
             for entry, endpoints in listed
             if not shared.isdisjoint(endpoints)
         }
-        new = {key: self._engine.get(f"/containers/{key[0]}/json") for key in keys - self._known.keys()}
+        new = {key: self._engine.get(f"/containers/{key[0]}/json") for key in keys - known}
         port_names = {}
         with contextlib.suppress(OSError):
             port_names = list_bridge_ports() if new else {}
         for key, inspected in new.items():
+            if key in self._known:
+                self._mark_container_ended(key)
             self._known[key] = (
                 self._parse_inspected_container(inspected, port_names)
                 if inspected and inspected["State"]["Pid"]

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+from ipaddress import ip_network
 from typing import TYPE_CHECKING, Any
 
 from overweave.agent.linux.commands import run_command
@@ -37,9 +38,11 @@ from .guard import (
     ALLOW_PRIORITY,
     BLOCK_PRIORITY,
     IPTABLES_CHAIN,
+    PUBLISHED_PORT_RULES,
     build_firewalld_sources,
     build_iptables_accepts,
     build_xfrm_policies,
+    list_local_subnets,
     render_delete_policy_tables,
     render_delete_table,
     render_guard_table,
@@ -55,6 +58,7 @@ TUNNEL_SCRIPT = "/etc/overweave/tunnel/tunnel.sh"
 ADDRESS_LABEL = "lo:ow"
 CORRECTED_PREFIX = "corrected: "
 USER_JUMP, OWN_JUMP = "FORWARD -j DOCKER-USER", f"FORWARD -j {IPTABLES_CHAIN}"
+ISOLATION_CHAIN = "DOCKER-ISOLATION-STAGE-1"
 OLD_COMMENT = "--comment overweave-routed"
 """Earlier versions had rules with this comment in INPUT and FORWARD."""
 NFT_BATCH = ("nft", "-f", "-")
@@ -79,6 +83,7 @@ def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         _find_guard_table_drift,
         _find_xfrm_policy_drift,
         _find_iptables_drift,
+        _find_published_port_drift,
         _find_firewalld_drift,
         _find_gateway_address_drift,
         _find_vxlan_device_drift,
@@ -86,6 +91,7 @@ def find_kernel_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         _find_allowed_ips_drift,
         _find_route_drift,
         find_segment_drift,
+        _find_advertisement_drift,
     ]
     yield from find_unwanted_interfaces(config)
     for find_drift in finders if config else reversed(finders):
@@ -99,7 +105,7 @@ def converge_data_path(config: RoutedConfig | None) -> list[str]:
     for drift in find_kernel_drift(config):
         try:
             run_command(*drift.command, text=drift.text)
-            messages.append(CORRECTED_PREFIX + drift.what)
+            messages += [] if drift.routine else [CORRECTED_PREFIX + drift.what]
         except OSError as e:
             if drift.vital:
                 raise OSError(f"{drift.what}, and {drift.command[0]} fails: {e}") from e
@@ -107,8 +113,9 @@ def converge_data_path(config: RoutedConfig | None) -> list[str]:
         if config and drift.command == NFT_BATCH:
             save_run_file(GUARD_RECORD_FILE, drift.text + _list_guard_table())
             # A flow that began without the table has no NAT, and its entry lasts as long as it keeps sending.
+            senders = [ip_network(subnet.cidr) for subnet in list_local_subnets(config) if subnet.masqueraded]
             with contextlib.suppress(OSError):
-                delete_unanswered_connections(config.slices(config.number), config.ranges)
+                delete_unanswered_connections(senders, config.all_ranges)
         if drift.command[: len(FIREWALLD_ZONE_CALL)] == FIREWALLD_ZONE_CALL:
             save_run_file(
                 FIREWALLD_RECORD_FILE,
@@ -225,8 +232,7 @@ def _find_iptables_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     """Yield the fixes for the iptables and ip6tables rules that let the network's traffic be forwarded."""
     for family_index, tool in enumerate(("iptables", "ip6tables")):
         yield from _find_forward_chain_drift(
-            tool,
-            build_iptables_accepts(config, family_index) if config and config.ranges[family_index:] else [],
+            tool, build_iptables_accepts(config, family_index) if config else []
         )
 
 
@@ -269,6 +275,41 @@ def _find_forward_chain_drift(tool: str, wanted: list[str]) -> Iterator[Drift]:
         yield make_drift(f"still has the chain {IPTABLES_CHAIN}", f"-X {IPTABLES_CHAIN}")
 
 
+def _find_published_port_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield the fix that keeps `PUBLISHED_PORT_RULES` between DOCKER-USER and Docker's isolation of bridges,
+    or removes them where there is none. Up to version 27, each new network moves Docker's jumps up."""
+    forward = _list_iptables_rules("iptables", "FORWARD") or []
+    found = [rule for rule in forward if rule in PUBLISHED_PORT_RULES]
+    lines = [f"-D {rule}" for rule in found]
+    before, after = _split_at_user_jump(forward)
+    end = next((index for index, rule in enumerate(after) if rule.startswith("FORWARD -j DOCKER-")), None)
+    if config and end is not None and _list_iptables_rules("iptables", ISOLATION_CHAIN):
+        if sorted(found) == sorted(PUBLISHED_PORT_RULES) and set(found) <= set(after[:end]):
+            return
+        position = 1 + sum(rule not in found for rule in (*before, *after[:end]))
+        lines += (rule.replace("FORWARD", f"-I FORWARD {position}") for rule in PUBLISHED_PORT_RULES)
+    if lines:
+        command, text = ("iptables-restore", "-w", "10", "-n"), "\n".join(("*filter", *lines, "COMMIT\n"))
+        yield Drift("the rules for published ports are out of place", command, text, routine=True)
+
+
+def _find_advertisement_drift(config: RoutedConfig | None) -> Iterator[Drift]:
+    """Yield a fix for each bridge on which the host takes routes from router advertisements, which any
+    container may send. Docker turns that off only on the bridges that it creates itself."""
+    for bridge in config.bridges if config else ():
+        setting = f"/proc/sys/net/ipv6/conf/{bridge}/accept_ra"
+        if read_run_file(setting).strip() not in ("", "0"):
+            script = f"echo 0 > {setting} && ip -6 route flush dev {bridge} proto ra"
+            yield Drift(f"the interface {bridge} accepts router advertisements", ("sh", "-c", script))
+
+
+def _is_in_firewalld_zone(source: str) -> bool:
+    """Return whether a zone has this source. firewalld refuses it for a second one."""
+    return bool(
+        re.search(r'"\S+"', read_command_output(*FIREWALLD_ZONE_CALL, "getZoneOfSource", "s", source))
+    )
+
+
 def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     """Yield the fixes for the source ranges of firewalld's zones.
 
@@ -276,6 +317,7 @@ def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     change only its runtime configuration, not the permanent one.
     """
     recorded = read_run_file(FIREWALLD_RECORD_FILE).split()
+    segment_ranges = config.all_ranges[len(config.ranges) :] if config else ()
     for zone, wanted in build_firewalld_sources(config).items() if os.path.isdir("/etc/firewalld") else ():
         if listed := read_command_output(*FIREWALLD_ZONE_CALL, "getSources", "s", zone):
             found = re.findall(r'"([^"]+)"', listed)
@@ -284,6 +326,9 @@ def _find_firewalld_drift(config: RoutedConfig | None) -> Iterator[Drift]:
                     f"firewalld still trusts {old}", (*FIREWALLD_ZONE_CALL, "removeSource", "ss", zone, old)
                 )
             for new in (source for source in wanted if source not in found):
+                # A project may have had its subnet, and a zone for it, before it joined the fleet.
+                if new in segment_ranges and _is_in_firewalld_zone(new):
+                    continue
                 yield Drift(
                     f"firewalld does not trust {new}", (*FIREWALLD_ZONE_CALL, "addSource", "ss", zone, new)
                 )

@@ -16,12 +16,14 @@ class Drift(NamedTuple):
     - ``what``: a description of the difference.
     - ``text``: the command's standard input; "" for none.
     - ``vital``: whether a failure of the command is fatal.
+    - ``routine``: whether Docker causes it in its normal work, so that it is fixed without being reported.
     """
 
     what: str
     command: tuple[str, ...]
     text: str = ""
     vital: bool = False
+    routine: bool = False
 
 
 def read_command_output(*command: str) -> str:

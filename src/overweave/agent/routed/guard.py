@@ -1,12 +1,13 @@
-"""The packet filters of a routed network: only its containers, its hosts and the networks that BGP admits
-reach its containers.
+"""The packet filters of a routed fleet: only a network's containers, its hosts and the networks that BGP
+admits reach that network's containers.
 
 There are two layers, since `nft flush ruleset` removes the first. The second is IPsec policies that block,
-which no firewall touches. They let in what comes from the range, and what the first layer has marked.
+which no firewall touches. They let in what comes from the same range, and what the first layer has marked.
 """
 
 from __future__ import annotations
 
+from ipaddress import ip_network
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.model.routed_bgp import BgpMatches, build_bgp_matches, filter_same_family
@@ -22,7 +23,7 @@ from overweave.agent.model.routed_config import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
 ALLOW_PRIORITY, BLOCK_PRIORITY = VNI, VNI + 1
 """Priorities of the IPsec policies, by which they are found again."""
@@ -31,10 +32,58 @@ IPTABLES_CHAIN = "overweave-routed"
 them in a form that it can't load."""
 FROM_OUTSIDE = f'iifname != {{ "lo", "{BRIDGE}" }}'
 SET_MARK = f"meta mark set meta mark | {MARK:#x}"
+PUBLISHED_PORT_RULES = (
+    f"FORWARD -i {BRIDGE} -m conntrack --ctstate DNAT --ctdir ORIGINAL -j ACCEPT",
+    f"FORWARD -o {BRIDGE} -m conntrack --ctstate DNAT --ctdir REPLY -j ACCEPT",
+)
+"""These let the main network's containers reach the ports that other bridges of their host publish.
+
+Up to Docker 28, such connections go through docker-proxy, but only from bridges that Docker masquerades, as
+it does the segments. Those from other bridges get NAT, and then end in Docker's isolation of bridges.
+"""
+
+
+class LocalSubnet(NamedTuple):
+    """The addresses of one family that a network has on this host's bridge."""
+
+    bridge: str
+    cidr: str
+    internal: bool = False
+    masqueraded: bool = True
+
+
+def list_local_subnets(config: RoutedConfig) -> list[LocalSubnet]:
+    """List the subnets of all networks' bridges on this host, those of the main network first."""
+    options = {origin.number: dict(origin.options) for origin in config.ledger.origins}
+    subnets = [LocalSubnet(BRIDGE, str(subnet)) for subnet in config.slices(config.number)]
+    for segment in config.segments:
+        for cidr in segment.ranges:
+            is_masqueraded = not segment.internal and _wants_masquerade(options.get(segment.number, {}), cidr)
+            subnets.append(LocalSubnet(segment.bridge, cidr, segment.internal, is_masqueraded))
+    return subnets
+
+
+def _wants_masquerade(options: Mapping[str, str], cidr: str) -> bool:
+    """Return whether Docker masquerades a subnet of a bridge that has these options."""
+    prefix, version = "com.docker.network", ip_network(cidr).version
+    return (
+        options.get(f"{prefix}.bridge.enable_ip_masquerade", "").lower() not in ("0", "f", "false")
+        and options.get(f"{prefix}.bridge.gateway_mode_ipv{version}") != "routed"
+        and f"{prefix}.host_ipv{version}" not in options
+    )
+
+
+def _group_by_family(addresses: Iterable[str]) -> dict[str, str]:
+    """Return the right side of a match on these addresses or subnets, by nft's keyword for their family."""
+    groups: dict[str, list[str]] = {}
+    for address in addresses:
+        groups.setdefault("ip6" if ":" in address else "ip", []).append(address)
+    return {ip: format_any_of(group) for ip, group in groups.items()}
 
 
 class _FamilyAddresses(NamedTuple):
-    """The addresses of IPv4 or of IPv6 that the rules match. ``ip`` is nft's keyword for the family."""
+    """The main network's addresses of IPv4 or of IPv6, for the rules about routing between hosts, which
+    segments don't need. ``ip`` is nft's keyword for the family."""
 
     ip: str
     subnet: str
@@ -44,15 +93,17 @@ class _FamilyAddresses(NamedTuple):
 
 
 def render_guard_table(config: RoutedConfig) -> str:
-    """Return the nftables transaction for the table that isolates the routed network and masquerades its
+    """Return the nftables transaction for the table that isolates the fleet's networks and masquerades their
     egress."""
     guard = _FlannelGuard(config) if config.mode == FLANNEL else _Guard(config)
     chains = [
+        *guard.render_source_chains(),
         format_nft_chain("to_slice", guard.render_prerouting(), "filter hook prerouting priority -90"),
         format_nft_chain("passing", guard.render_forward(), "filter hook forward priority -10"),
         format_nft_chain("to_host", guard.render_input(), "filter hook input priority -10"),
         format_nft_chain("no_leak", guard.render_postrouting(), "filter hook postrouting priority 0"),
         format_nft_chain("to_outside", guard.render_source_nat(), "nat hook postrouting priority 99"),
+        format_nft_chain("after_docker", guard.render_fallback_nat(), "nat hook postrouting priority 101"),
     ]
     return render_replace_table(GUARD_TABLE, chains)
 
@@ -69,6 +120,9 @@ class _Guard:
         vnis = format_any_of((VNI, *(segment.vni for segment in config.segments)))
         self._vxlan_frames = f"udp dport {config.port} @th,96,24 {vnis}"
         self._has_vxlan = config.mode == VXLAN or bool(config.segments)
+        self._subnets, self._bridges = list_local_subnets(config), format_interfaces(config.bridges)
+        self._segment_subnets = [subnet for subnet in self._subnets if subnet.bridge != BRIDGE]
+        self._segment_bridges = format_interfaces(segment.bridge for segment in config.segments)
         self._families: list[_FamilyAddresses] = []
         slices, gateways = config.slices(config.number), config.gateways(config.number)
         for ip, subnet, local_slice, gateway in zip(("ip", "ip6"), config.ranges, slices, gateways):
@@ -84,35 +138,42 @@ class _Guard:
         for ip, _, local_slice, _, bgp in self._families:
             if bgp.arriving:
                 yield f"{bgp.arriving} {ip} daddr {local_slice} {SET_MARK}"
-            yield f"{ip} daddr {local_slice} ct status dnat {SET_MARK}"
-            yield f"{ip} daddr {local_slice} ct state established,related {SET_MARK}"
+        gateways = _group_by_family(self._config.list_all_gateways(self._config.number))
+        for ip, subnets in _group_by_family(subnet.cidr for subnet in self._subnets).items():
+            yield f"{ip} daddr {subnets} ct state established,related {SET_MARK} accept"
+            # On a new connection to the host itself, the mark means that it comes from another host.
+            yield f"ct status dnat {ip} daddr {subnets} {ip} daddr != {gateways[ip]} {SET_MARK}"
+
+    def render_source_chains(self) -> Iterator[str]:
+        """Yield a chain for each bridge, which drops the packets that must not leave its network."""
+        rules: dict[str, list[str]] = {}
+        for bridge, cidr, is_internal, _ in self._subnets:
+            if is_internal:
+                rules[bridge] = ["drop"]
+            else:
+                rules.setdefault(bridge, []).append(f"{'ip6' if ':' in cidr else 'ip'} saddr != {cidr} drop")
+        return (format_nft_chain(f"from_{bridge}", drops) for bridge, drops in rules.items())
 
     def render_forward(self) -> Iterator[str]:
-        """Yield the rules for packets that the host forwards to or from containers."""
+        """Yield the rules for packets that the host forwards to or from containers. Docker keeps networks
+        apart, too, but a firewall's reload can remove its rules."""
         yield from self._render_spoofing_drops()
+        inside = ", ".join(f'"{bridge}" . "{bridge}"' for bridge in self._config.bridges)
+        yield f"iifname . oifname {{ {inside} }} accept"
+        jumps = ", ".join(f'"{bridge}" : jump from_{bridge}' for bridge in self._config.bridges)
+        yield f"iifname vmap {{ {jumps} }}"
         yield "ct state established,related accept"
         yield "ct status dnat accept"
-        yield f'iifname "{BRIDGE}" oifname "{BRIDGE}" accept'
-        yield from self._render_segment_isolation()
+        if self._config.segments:
+            yield f"oifname {self._segment_bridges} drop"
         yield from self._render_admission()
 
-    def _render_segment_isolation(self) -> Iterator[str]:
-        """Yield the rules that keep segments apart. Docker has such rules, too, but a firewall's reload can
-        remove them."""
-        if segments := self._config.segments:
-            inside = ", ".join(f'"{segment.bridge}" . "{segment.bridge}"' for segment in segments)
-            yield f"iifname . oifname {{ {inside} }} accept"
-            yield f"oifname {format_interfaces(segment.bridge for segment in segments)} drop"
-        if internal := [segment.bridge for segment in segments if segment.internal]:
-            yield f"iifname {format_interfaces(internal)} drop"
-
     def _render_spoofing_drops(self) -> Iterator[str]:
-        """Yield the rules that stop a container from posing as another sender."""
-        for ip, _, local_slice, _, bgp in self._families:
+        """Yield the rules that stop a container from posing as its host."""
+        for *_, bgp in self._families:
             if bgp.to_router:
                 # A container could announce routes in the name of its host.
                 yield f'iifname "{BRIDGE}" {bgp.to_router} drop'
-            yield f'iifname "{BRIDGE}" oifname != "{BRIDGE}" {ip} saddr != {local_slice} drop'
         if self._has_vxlan:
             # A container's frames would leave with the address of its host.
             yield f"{self._vxlan_frames} drop"
@@ -126,13 +187,32 @@ class _Guard:
             yield f"{ip} daddr {subnet} drop"
 
     def render_input(self) -> Iterator[str]:
-        """Yield the rules that protect the host itself and its VXLAN port."""
+        """Yield the rules that protect the host itself and its routes."""
+        # Unlike the bridges' sysctls, this also holds for a network manager that reads these messages itself.
+        yield f"icmpv6 type {{ nd-router-advert, nd-redirect }} iifname {self._bridges} drop"
+        yield from self._render_host_drops()
+        if self._config.segments:
+            yield from self._render_segment_drops()
+
+    def _render_segment_drops(self) -> Iterator[str]:
+        """Yield the rules that let only a segment's local containers open connections to the host."""
+        # A frame keeps the mark of the VXLAN packet that brought it. Its addresses could be forged.
+        vnis = format_any_of(segment.vni for segment in self._config.segments)
+        yield f"udp dport {self._config.port} @th,96,24 {vnis} {SET_MARK} accept"
+        yield f"ct state new meta mark & {MARK:#x} != 0 iifname {self._segment_bridges} drop"
+        # firewalld trusts these sources.
+        inside = format_interfaces(("lo", *self._config.bridges))
+        for ip, subnets in _group_by_family(subnet.cidr for subnet in self._segment_subnets).items():
+            yield f"ct state new {ip} saddr {subnets} iifname != {inside} drop"
+
+    def _render_host_drops(self) -> Iterator[str]:
+        """Yield the rules that shield the host from the other slices, and its VXLAN port from outsiders."""
         for ip, subnet, _, gateway, _ in self._families:
             yield f"{FROM_OUTSIDE} {ip} saddr {subnet} ct state new drop"
             yield f"{FROM_OUTSIDE} {ip} daddr {gateway} ct state new drop"
         if self._has_vxlan:
             hosts = ", ".join(self._hosts)
-            yield f"{self._vxlan_frames} iifname {format_interfaces(self._config.bridges)} drop"
+            yield f"{self._vxlan_frames} iifname {self._bridges} drop"
             yield f"{self._vxlan_frames} {self._underlay_ip} saddr != {{ {hosts} }} drop"
 
     def render_postrouting(self) -> Iterator[str]:
@@ -156,6 +236,14 @@ class _Guard:
                 # Unlike `accept`, this keeps later chains from masquerading.
                 yield f"{ip} saddr {local_slice} {bgp.leaving} snat {ip} to {ip} saddr"
             yield f'{ip} saddr {local_slice} {ip} daddr != {subnet} oifname != "{BRIDGE}" masquerade'
+
+    def render_fallback_nat(self) -> Iterator[str]:
+        """Yield the rules that masquerade the segments' egress when a firewall has removed Docker's rules for
+        that. They come last, so that other source NAT takes precedence."""
+        inside = format_interfaces(("lo", *self._config.bridges))
+        senders = (subnet.cidr for subnet in self._segment_subnets if subnet.masqueraded)
+        for ip, subnets in _group_by_family(senders).items():
+            yield f"{ip} saddr {subnets} oifname != {inside} masquerade"
 
 
 class _FlannelGuard(_Guard):
@@ -190,7 +278,7 @@ class _FlannelGuard(_Guard):
         yield f"ip saddr {self._ipv4.subnet} accept"
         yield f"ip daddr {self._fleet} drop"
 
-    def render_input(self) -> Iterator[str]:
+    def _render_host_drops(self) -> Iterator[str]:
         """Yield the rules that shield the host from remote containers, its gateway address from outsiders,
         and its VXLAN port from local containers."""
         yield f"{FROM_OUTSIDE} ip saddr {self._fleet} ct state new drop"
@@ -246,9 +334,10 @@ def render_delete_policy_tables() -> str:
 def build_xfrm_policies(config: RoutedConfig) -> dict[str, str]:
     """Return the action of each wanted IPsec policy, by its selector. Those that allow come first."""
     allow, block = f"action allow priority {ALLOW_PRIORITY}", f"action block priority {BLOCK_PRIORITY}"
-    from_anywhere = list(zip(("0.0.0.0/0", "::/0"), config.guarded_ranges))
+    guarded_ranges = (*config.guarded_ranges, *config.all_ranges[len(config.ranges) :])
+    from_anywhere = [("::/0" if ":" in guarded else "0.0.0.0/0", guarded) for guarded in guarded_ranges]
     actions = {}
-    for subnet, guarded in zip(config.ranges, config.guarded_ranges):
+    for subnet, guarded in zip(config.all_ranges, guarded_ranges):
         actions[f"src {subnet} dst {guarded} dir fwd"] = allow
     for anywhere, guarded in from_anywhere:
         actions[f"src {anywhere} dst {guarded} dir fwd mark {MARK:#x} mask {MARK:#x}"] = allow
@@ -262,22 +351,26 @@ def build_iptables_accepts(config: RoutedConfig, family_index: int) -> list[str]
 
     They are needed because no table of ours can overrule the DROP policy that an engine gives to FORWARD.
     """
+    bridges = (segment.bridge for segment in config.segments if segment.ranges[family_index:])
+    bridged = [f"{IPTABLES_CHAIN} -i {bridge} -o {bridge} -j ACCEPT" for bridge in bridges]
+    if not config.ranges[family_index:]:
+        return bridged
     network_range, guarded = config.ranges[family_index], config.guarded_ranges[family_index]
     sources = dict.fromkeys(
         (network_range, *filter_same_family(config.bgp.admitted if config.bgp else (), network_range))
     )
     senders = ("" if source.endswith("/0") else f"-s {source} " for source in sources)
-    return [f"{IPTABLES_CHAIN} {sender}-d {guarded} -j ACCEPT" for sender in senders]
+    return [f"{IPTABLES_CHAIN} {sender}-d {guarded} -j ACCEPT" for sender in senders] + bridged
 
 
 def build_firewalld_sources(config: RoutedConfig | None) -> dict[str, tuple[str, ...]]:
     """Return the source ranges that each firewalld zone should have.
 
-    - "trusted" gets the network's ranges, except with flannel, where that is the administrator's decision.
+    - "trusted" gets all networks' ranges, except with flannel, where that is the administrator's decision.
     - "docker" gets this host's container subnets if BGP is configured, since firewalld forwards from
       anywhere into that zone. Trusting the allowed outside networks instead would open the host itself to
       them.
     """
     announced = config.slices(config.number) if config and config.bgp else ()
-    trusted = config.ranges if config and config.mode != FLANNEL else ()
+    trusted = config.all_ranges if config and config.mode != FLANNEL else ()
     return {"trusted": trusted, "docker": tuple(map(str, announced))}

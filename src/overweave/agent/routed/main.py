@@ -28,13 +28,14 @@ from overweave.agent.model.routed_config import (
     RoutedMember,
     read_routed_config,
 )
+from overweave.agent.runtime.engine import EngineClient, EngineError
 from overweave.agent.runtime.fleet_keys import KeyFiles
 from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.service import exit_on_thread_crash, notify_systemd
 
 from .container_dns import ContainerResolver
 from .container_namespaces import FD_STORE_NAME
-from .containers import ContainerWatcher, LocalState
+from .containers import ENGINE_SECONDS, ContainerWatcher, LocalState
 from .data_path import converge_data_path, find_kernel_drift
 from .dns_diversion import is_divert_table_installed, split_name_parts
 from .dns_server import WorkerThreads
@@ -42,6 +43,7 @@ from .errors import RUN_FOLDER, clear_error, report_error
 from .helper import PrivilegedHelper, receive_message
 from .host_dns import HostResolver
 from .keeper import DataPathKeeper
+from .loose_ports import find_port_drift
 from .names import DnsZone, NameDirectory, RoutedContainer, encode_containers, parse_containers
 from .peers import ContainerListPublisher, PeerSubscription
 from .policy_digests import TermDigests
@@ -124,9 +126,7 @@ class RoutedAgent:
             signal.SIGTERM,
             lambda *_: self._call_in_loop(self._drain_and_stop, time.monotonic() + DRAIN_SECONDS),
         )
-        follower = ContainerWatcher(
-            self._config.networks, partial(self._call_in_loop, self._on_local_containers)
-        )
+        follower = ContainerWatcher(self._config, partial(self._call_in_loop, self._on_local_containers))
         for work in (follower.run, self._keep_data_path, self._helper.exit_if_hung):
             threading.Thread(target=work, daemon=True).start()
         for peer in self._config.peers:
@@ -361,7 +361,10 @@ def main(config_path: str, key_path: str, verb: str = "serve") -> int:
             return len(failed)
         config = read_routed_config(config_path)
         if verb == "check":
-            print(*(gap.what for gap in find_kernel_drift(config)), sep="\n")
+            print(*(gap.what for gap in find_kernel_drift(config) if not gap.routine), sep="\n")
+            with contextlib.suppress(EngineError):
+                for gap in find_port_drift(config, EngineClient(ENGINE_SECONDS)):
+                    print(gap.what)
             print("" if is_divert_table_installed() else f"the table {NAMES_TABLE} of nftables is missing")
             if os.path.exists(POLICY_FILE) and not is_policy_enforced():
                 print(f"the tables {POLICY_TABLE} of nftables are missing, so the policy does not hold")
