@@ -79,8 +79,9 @@ class EngineRequestHandler(BaseHTTPRequestHandler):
         answers["/containers/json"] = list(answers.values())
         answers |= {"/networks": [self.server.network], f"/networks/{NETWORK}": self.server.network}
         for name, bridge in self.server.bridges.copy().items():
+            further = {} if name == NETWORK else {"Name": name, "Labels": {ROUTED_LABEL: f"{name}/24"}}
             options = {"Options": {"com.docker.network.bridge.name": bridge}}
-            answers[f"/networks/{name}"] = answers.get(f"/networks/{name}", {}) | options
+            answers[f"/networks/{name}"] = self.server.network | further | options
         body = json.dumps(answers.get(self.path)).encode()
         self.send_response_only(200 if self.path in answers else 404)
         self.send_header("Content-Length", str(len(body)))

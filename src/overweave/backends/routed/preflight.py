@@ -9,12 +9,12 @@ from dataclasses import dataclass, field, replace
 from shlex import quote
 
 from overweave.agent.model.routed_config import DIRECT, FLANNEL, RoutedConfig, RoutedMember
-from overweave.core.command import query_script
 from overweave.core.engine_versions import MIN_VERSION_FOR_ROUTED, parse_docker_version
 from overweave.core.findings import Finding, error
 from overweave.core.ip import is_ipv6
 from overweave.overlay.engines.python import will_install_python
-from overweave.overlay.preflight.engine import NFTABLES
+from overweave.overlay.fleet_networks import list_networks
+from overweave.overlay.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
 from overweave.overlay.preflight.no_engine import check_missing_engine
 from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
 from overweave.overlay.session import Session
@@ -22,8 +22,8 @@ from overweave.overlay.tunnel.interface import is_in_overlay
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.agent import NO_PYTHON, AgentProgram
 from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import abbreviate_names
 
 from . import flannel, slices
@@ -35,15 +35,6 @@ from .trial import try_filters
 
 PROBE_STAGE_SECONDS = 10
 USE_VXLAN_HINT = "take VXLAN, which works on any path: --mode vxlan"
-_IPV6_SETTINGS_SCRIPT = """\
-cd /proc/sys/net/ipv6/conf && grep -qx 0 lo/disable_ipv6 && grep -qx 0 default/disable_ipv6 ||
-  { echo off; exit; }
-grep -qx 0 all/forwarding || exit 0
-for link in $(ip -6 route show default proto ra | sed -n 's/.* dev \\([^ ]*\\).*/\\1/p'); do
-  ! grep -qx 1 "$link/accept_ra" || echo "ra $link"
-done
-echo no-forwarding
-"""
 
 
 def check_hosts(facts: FleetFacts) -> Iterator[Finding]:
@@ -164,17 +155,15 @@ def gather_probe_findings(session: Session, facts: FleetFacts) -> FleetFacts:
 
     def probe_host(name: str) -> list[Finding]:
         """Check one host's IPv6 settings and packet filters, and whether it is a clone of another member."""
-        words = (
-            session.hosts[name].ask(query_script(_IPV6_SETTINGS_SCRIPT))[0].stdout.split() if has_ipv6 else []
-        )
-        findings = [*_check_ipv6_settings(facts.hosts[name], words), *try_filters(session, facts, name)]
+        settings = ask_all(session.hosts[name], IPV6_SETTINGS)[IPV6_SETTINGS] if has_ipv6 else ""
+        findings = [*check_ipv6_settings(facts.hosts[name], settings), *try_filters(session, facts, name)]
         if (config := facts.hosts[name].routed.config) and has_unnamed_original(session, facts, name):
             findings.append(
                 slices.report_taken_slice(name, config, f"the host at {config.local_member.address}")
             )
         return findings
 
-    has_ipv6 = facts.fleet.network.ipv6
+    has_ipv6 = any(network.ipv6 for network in list_networks(facts))
     probe_findings = [
         finding
         for host_findings in session.each(facts.fleet.names, probe_host).all().values()
@@ -186,32 +175,6 @@ def gather_probe_findings(session: Session, facts: FleetFacts) -> FleetFacts:
             with session.turn():
                 probe_findings += _probe_direct_paths(session, planner)
     return replace(facts, measured_by_backend=tuple(probe_findings))
-
-
-def _check_ipv6_settings(host: HostFacts, words: list[str]) -> Iterator[Finding]:
-    """Check the kernel's IPv6 settings; ``words`` is the output of `_IPV6_SETTINGS_SCRIPT`."""
-    name = host.name
-    if "no-forwarding" in words and NFTABLES.is_on(host):
-        yield error(
-            "kernel.ipv6",
-            "IPv6 forwarding is off",
-            matters="an engine with the nftables backend does not turn it on, and refuses the network",
-            fix="`sysctl -w net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.forwarding=1`, and in "
-            "/etc/sysctl.d",
-            host=name,
-        )
-    match words:
-        case ["off"]:
-            fix = "`sysctl -w net.ipv6.conf.lo.disable_ipv6=0 net.ipv6.conf.default.disable_ipv6=0`"
-            yield error("kernel.ipv6", "IPv6 is turned off", fix=f"{fix}, and in /etc/sysctl.d", host=name)
-        case ["ra", link, *_] if link.replace(".", "").replace("-", "").isalnum():
-            yield error(
-                "kernel.ipv6",
-                f"its default route of IPv6 comes from router advertisements on {link}",
-                matters="the engine turns forwarding on, and the kernel then drops that route",
-                fix=f"`sysctl -w net/ipv6/conf/{link}/accept_ra=2`, and in /etc/sysctl.d",
-                host=name,
-            )
 
 
 @dataclass

@@ -14,6 +14,7 @@ from overweave.agent.routed import filter_trial as trials
 from overweave.agent.routed.errors import NFT_CRASH, NFT_CRASH_CAUSE, NFT_CRASH_FIX
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.preflight.kernel import advise_modules
 from overweave.overlay.session import Session
 from overweave.remote.agent import AgentProgram
@@ -67,7 +68,7 @@ def try_filters(session: Session, facts: FleetFacts, name: str) -> list[Finding]
     if host.python.missing:
         return []
     features = {
-        trials.IPV6: fleet.network.ipv6,
+        trials.IPV6: any(network.ipv6 for network in list_networks(facts)),
         trials.WITH_BGP: host.routed.bgp,
         trials.POLICY: policy.resolve_wanted_rules(fleet, facts.hosts),
     }

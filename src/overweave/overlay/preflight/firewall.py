@@ -27,7 +27,7 @@ from overweave.remote.firewall.evaluate import (
     pick_sample_addresses,
 )
 from overweave.remote.firewall.remedy import append_shell_comment, describe_rule, format_allow_command
-from overweave.remote.firewall.rules import Address, Packet, RuleAction, Tool
+from overweave.remote.firewall.rules import Address, Packet, RuleAction, Table, Tool
 
 from .engine import is_iptables_disabled
 from .firewall_relay import PeerSampler, check_relay_firewalls
@@ -298,6 +298,21 @@ def check_mixed_iptables(facts: FleetFacts) -> Iterator[Finding]:
             )
 
 
+def _is_unknown_to_firewalld(host: HostFacts, tables: Iterable[Table]) -> bool:
+    """Return whether firewalld has no rule for the engine's default bridge, and so rejects its packets. An
+    engine registers its bridges only if firewalld runs when the engine starts."""
+    bridge = host.interfaces.named("docker0")
+    if not (host.running and bridge and bridge.addresses) or is_iptables_disabled(host):
+        return False
+    own = [table for table in tables if table.name == "firewalld"]
+    rules = (rule for table in own for chain in table.chains.values() for rule in chain.rules)
+    if any(bridge.name in condition.names for rule in rules for condition in rule.conditions):
+        return False
+    address = bridge.addresses[0].ip
+    packet = Packet("tcp", address + 1, address + 2, 443, bridge.name, forwarded_to=bridge.name)
+    return any(dropped.certain for dropped in find_packet_drops(own, packet))
+
+
 def check_engine_chains(facts: FleetFacts) -> Iterator[Finding]:
     """Warn of hosts whose firewall lacks Docker's chains, so that containers lose their egress.
 
@@ -305,6 +320,15 @@ def check_engine_chains(facts: FleetFacts) -> Iterator[Finding]:
     """
     for name, machine in facts.machines.items():
         host, tables = facts.hosts[name], machine.firewall.tables
+        if _is_unknown_to_firewalld(host, tables):
+            yield warning(
+                "firewall.forward",
+                "firewalld started after the engine, and has the engine's bridges in no zone",
+                matters="it rejects what their containers send (docker/compose#9284)",
+                fix="`systemctl restart docker`",
+                host=name,
+            )
+            continue
         filters = (t for t in tables if (t.family, t.name) == ("ip", "filter") and t.tool is not Tool.NFT)
         forward = [table.chains["FORWARD"] for table in filters if "FORWARD" in table.chains]
         in_iptables = any(rule.target.startswith("DOCKER") for chain in forward for rule in chain.rules)

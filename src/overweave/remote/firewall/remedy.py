@@ -51,6 +51,8 @@ class _RuleSpec:
     - ``ports``: the ports to match; if empty, the rule matches all traffic on the WireGuard tunnel's
       interface.
     - ``others``: the peers' addresses to match; if empty, any address matches.
+    - ``bridge``: if set, the rule matches only by the bridge that packets come from, or go to if they are
+      ``outgoing``. A name that ends in ``*`` is a prefix.
     """
 
     protocol: str = ""
@@ -59,6 +61,7 @@ class _RuleSpec:
     outgoing: bool = False
     forwarded: bool = False
     accept: bool = True
+    bridge: str = ""
 
     @property
     def directions(self) -> tuple[str, ...]:
@@ -126,6 +129,20 @@ def format_allow_command(
     return _format_insert_command(
         firewall, (table.tool, table.family, table.name, chain), matches, first_packet.family
     )
+
+
+def format_bridge_allow_command(
+    dropped: PacketDrop, bridge: str, firewall: Firewall, *, to_bridge: bool
+) -> str:
+    """Return the command that lets the packets from a bridge, or those to it, through the forward chain that
+    drops them. Docker's own rules still decide who reaches the containers."""
+    table = dropped.table
+    if table.tool is not Tool.NFT:
+        # Here, an accepting rule would bypass Docker's.
+        return f"see `iptables -S {DOCKER_USER}`: let {bridge.replace('*', '+')} pass like Docker's bridges"
+    matches = [_RuleSpec(bridge=bridge, outgoing=to_bridge)]
+    chain_key = (table.tool, table.family, table.name, dropped.chain.name)
+    return _format_insert_command(firewall, chain_key, matches, "ip")
 
 
 def format_restrict_command(
@@ -313,7 +330,10 @@ def _format_insert_command(
     if tool is Tool.NFT:
         chain_path = f"{table_family} {_quote_name(table)} {_quote_name(chain)}"
         rules = [f"insert rule {chain_path} {_format_nft_rule(match, family)}" for match in matches]
-        commands = [f"nft {re.sub('{.*?}', lambda set_: shlex.quote(set_[0]), rule)}" for rule in rules]
+        commands = [
+            "nft " + re.sub('{.*?}|(?<=ifname )".*?"', lambda part: shlex.quote(part[0]), rule)
+            for rule in rules
+        ]
         # The file may lack its last line break.
         save = f"printf '\\n%s\\n' {shlex.join(rules)} >> {file}"
     else:
@@ -344,6 +364,8 @@ def _format_iptables_rule(match: _RuleSpec) -> str:
 
 
 def _format_nft_rule(match: _RuleSpec, family: str) -> str:
+    if match.bridge:
+        return f'{"o" if match.outgoing else "i"}ifname "{match.bridge}" accept'
     if not match.ports:
         return " ".join((*(f"{direction[0]}ifname {INTERFACE}" for direction in match.directions), "accept"))
     address_match = (

@@ -9,8 +9,9 @@ from tests.unit.backends.routed.test_policy import with_policy
 from tests.unit.backends.routed.test_slices import SITE
 from tests.unit.overlay.preflight.test_machines import machine_with_firewall, machine_with_kernel
 
-from overweave.backends.routed import policy, preflight
+from overweave.backends.routed import policy
 from overweave.backends.routed.trial import FilterTrialReport, report_trial_failures
+from overweave.overlay.preflight.ipv6 import check_ipv6_settings
 from overweave.overlay.preflight.kernel import check_kernel_settings
 from overweave.remote.packages import DockerOffer
 
@@ -79,11 +80,5 @@ def test_calico_packet_mark_conflict_is_warned_about_only_if_network_has_a_polic
 
 def test_nftables_engine_needs_ipv6_forwarding():
     host = replace(HOST, engine=replace(HOST.engine, version="29.0.0", firewall="nftables"))
-    assert [one.seen for one in preflight._check_ipv6_settings(host, ["no-forwarding"])] == [
-        "IPv6 forwarding is off"
-    ]
-    assert (
-        list(preflight._check_ipv6_settings(host, []))
-        == list(preflight._check_ipv6_settings(HOST, ["no-forwarding"]))
-        == []
-    )
+    assert [one.seen for one in check_ipv6_settings(host, "no-forwarding")] == ["IPv6 forwarding is off"]
+    assert list(check_ipv6_settings(host, "")) == list(check_ipv6_settings(HOST, "no-forwarding")) == []

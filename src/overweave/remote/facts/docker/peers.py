@@ -11,6 +11,18 @@ from overweave.core.render import read_bundled_script
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.system.dns import RESOLV_CONF_QUERY, parse_resolvers
 
+# ss shows only connections of the host, and the kernel's table also those of containers. A peer is what sends
+# to an address that the host has now: the other addresses are containers', and outlast their networks here.
+# Only addresses that may be in a private network matter. A busy web server has many thousands of others.
+_CONNECTED_SCRIPT = r"""
+own=$(ip -o -4 address | sed 's|.* inet \([0-9.]*\).*|dst=\1|')
+{
+  ss -Hntu state connected | sed -E 's/\[::ffff://g; s/.* ([0-9.]+)[^ ]* +([0-9.]+)[^ ]* *$/src=\2 dst=\1/'
+  grep -v -m 50000 UNREPLIED /proc/net/nf_conntrack
+} 2> /dev/null | grep -oE 'src=(10|100|172|192|198[.]1[89])[.][0-9.]+ dst=[0-9.]+' | grep -wF "$own" |
+  sed 's/src=//; s/ .*//' | sort -u | sed 1000q
+"""
+
 
 @frozen
 class Peers:
@@ -28,14 +40,7 @@ class Peers:
 @define_question(
     query_script(read_bundled_script("remote/came-from.sh") + "came_from"),
     RESOLV_CONF_QUERY,
-    # ss shows only connections of the host, and the kernel's table also those of containers. Only addresses
-    # that may be in a private network matter here. A busy web server has many thousands of others.
-    query_script(
-        "{\n"
-        "  ss -Hntu state connected | sed 's/[[:space:]]*$//; s/.*[[:space:]]/=/; s/\\[::ffff://'\n"
-        "  grep -v -m 50000 UNREPLIED /proc/net/nf_conntrack\n"
-        "} 2> /dev/null | grep -oE '=(10|100|172|192|198[.]1[89])[.][0-9.]+' | sort -u | sed 's/=//; 1000q'"
-    ),
+    query_script(_CONNECTED_SCRIPT),
 )
 def question(came_from: CommandResult, resolver_files: CommandResult, connected: CommandResult) -> Peers:
     """Read a host's ssh client address, its name servers, and the peers of its connections."""

@@ -46,8 +46,23 @@ def test_ssh_client_address_is_found_in_ancestor_process_environment():
 def test_open_connection_list_keeps_remote_ips_of_all_private_ranges_and_omits_public(block):
     peers = [str(block[1]), str(block[-2])]
     sockets = "".join(f"tcp ESTAB 0 0 192.0.2.1:22 {peer}:5000\n" for peer in (*peers, "198.51.100.1"))
-    script = question.queries[2].words[2].replace("/proc/net/nf_conntrack", os.devnull)
-    process = subprocess.run(
-        ["sh", "-c", f"ss() {{ cat; }}; {script}"], input=sockets, capture_output=True, text=True, check=True
+    assert list_peers(sockets) == set(peers)
+
+
+def test_containers_of_a_former_network_are_no_peers(tmp_path):
+    (tmp_path / "table").write_text(
+        "tcp src=172.28.0.2 dst=172.28.0.3 sport=1 dport=2 src=172.28.0.3 dst=172.28.0.2 sport=2 dport=1\n"
+        "tcp src=172.28.0.2 dst=10.0.0.7 sport=1 dport=2 src=10.0.0.7 dst=192.0.2.1 sport=2 dport=1\n"
+        "tcp src=10.0.0.8 dst=192.0.2.1 sport=1 dport=2 src=172.28.0.3 dst=10.0.0.8 sport=2 dport=1\n"
+        "tcp src=172.28.0.2 dst=192.0.2.10 sport=1 dport=2 src=192.0.2.10 dst=192.0.2.1 sport=2 dport=1\n"
     )
-    assert set(process.stdout.split()) == set(peers)
+    sockets = "tcp TIME-WAIT 0 0 172.28.0.1:1 172.28.0.3:80 \n"
+    sockets += "tcp ESTAB 0 0 [::ffff:192.0.2.1]:22 [::ffff:10.0.0.9]:1 \n"
+    assert list_peers(sockets, tmp_path / "table") == {"10.0.0.7", "10.0.0.8", "10.0.0.9", "192.0.2.10"}
+
+
+def list_peers(sockets, table=os.devnull):
+    """Run the query as on the host 192.0.2.1, with this output of ss and this table of connections."""
+    script = question.queries[2].words[2].replace("/proc/net/nf_conntrack", str(table))
+    tools = "ss() { cat; }; ip() { echo '2: eth0    inet 192.0.2.1/24 scope global eth0'; }"
+    return set(subprocess.check_output(["sh", "-c", f"{tools}; {script}"], input=sockets, text=True).split())
