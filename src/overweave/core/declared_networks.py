@@ -12,9 +12,13 @@ DECLARED_NETWORK_LABEL = "io.overweave.network"
 """Marks networks that Overweave created from an inventory's list. It never removes others."""
 COMPOSE_LABEL = "io.overweave.compose"
 """Names the Compose project for which Overweave created a network. It stays until it is removed by name."""
+EXTERNAL_LABEL = "io.overweave.external"
+"""Marks a network that `apply-networks --external` created. It stays until it is removed by name."""
 COMPOSE_KEY_LABEL = "com.docker.compose.network"
 """Has a network's name in its Compose file."""
 BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
+ICC_OPTION = "com.docker.network.bridge.enable_icc"
+"""Lets the containers of one host reach each other. We set it, because `default-network-opts` may not."""
 
 OVERLAY, BRIDGE, MACVLAN, IPVLAN = "overlay", "bridge", "macvlan", "ipvlan"
 PARENT_INTERFACE_DRIVERS = (MACVLAN, IPVLAN)
@@ -65,8 +69,9 @@ class WantedNetwork:
     - ``shim``: whether each host gets an extra interface through which it reaches its own containers.
     - ``containers``: the containers that are to be connected to the network.
     - ``subnet6``: the IPv6 subnet, if ``ipv6`` is set; None lets the deployment choose.
-    - ``fixed``: the static addresses of a Compose file's services.
+    - ``fixed``: the static addresses of a Compose file's services, or of the containers that it adopts.
     - ``kept``: whether the network is only wanted because it exists. Its settings are then not compared.
+    - ``shrinks``: whether it is to be replaced if its MTU exceeds what the main network allows.
     """
 
     name: str
@@ -87,6 +92,7 @@ class WantedNetwork:
     subnet6: IPv6Network | None = None
     fixed: tuple[IPv4Address, ...] = ()
     kept: bool = False
+    shrinks: bool = False
 
     @property
     def project(self) -> str:

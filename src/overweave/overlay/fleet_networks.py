@@ -7,9 +7,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from overweave.core.declared_networks import BRIDGE_NAME_OPTION, COMPOSE_LABEL, DECLARED_NETWORK_LABEL
+from overweave.core.declared_networks import (
+    BRIDGE_NAME_OPTION,
+    COMPOSE_LABEL,
+    DECLARED_NETWORK_LABEL,
+    EXTERNAL_LABEL,
+)
 from overweave.core.frozen import frozen
 from overweave.core.ip import parse_ipv4_subnets
+from overweave.core.model import ANCHOR_LABEL
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -83,11 +89,21 @@ def find_outdated_networks(facts: FleetFacts) -> list[tuple[str, NetworkFact]]:
     ]
 
 
+def _is_held_on_all_hosts(facts: FleetFacts, overlay: NetworkFact) -> bool:
+    """Return whether every host is to have an anchor on an overlay of ours.
+
+    One of the inventory has none if only services may join it, or until `apply-networks` has run after an
+    upgrade or a migration. Workers rightly lack such a network.
+    """
+    anchored = (c.labels.get(ANCHOR_LABEL) for host in facts.hosts.values() for c in host.containers)
+    return COMPOSE_LABEL in overlay.labels or EXTERNAL_LABEL in overlay.labels or overlay.name in anchored
+
+
 def _is_further_network(facts: FleetFacts, network: NetworkFact) -> bool:
     return (
         DECLARED_NETWORK_LABEL in network.labels
         and network.spans_hosts
-        and (COMPOSE_LABEL in network.labels or network.scope == "local")
+        and (network.scope == "local" or _is_held_on_all_hosts(facts, network))
         # A routed fleet and a swarm can share hosts.
         and find_data_path(network).kind == backend_of(facts.fleet).data_path.kind
     )

@@ -18,7 +18,7 @@ from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.routed import KEY
-from overweave.remote.steps import Plan, RemoveNetwork
+from overweave.remote.steps import Plan
 from overweave.remote.steps.policy import SetPolicy
 
 from . import deploy, flannel, network, network_list, preflight, segments
@@ -118,8 +118,7 @@ class RoutedBackend(BaseBackend):
     def complete_plan(self, session: Session, facts: FleetFacts, plan: Plan) -> Plan:
         """Return the plan with steps that reconnect containers if it replaces the network, and with a list of
         the connections that a new access policy would block."""
-        if any(isinstance(step, RemoveNetwork) for step in plan.steps):
-            plan = add_reconnections(session, facts, plan)
+        plan = add_reconnections(session, facts, plan)
         if not any(isinstance(step, SetPolicy) and step.rules for step in plan.steps):
             return plan
         from .cuts import add_cut_connections

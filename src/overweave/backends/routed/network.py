@@ -9,7 +9,12 @@ from typing import Any
 
 from overweave.agent.model.routed_config import BRIDGE, FLANNEL, TUNNEL, VXLAN, RoutedConfig
 from overweave.agent.model.segments import Segment
-from overweave.core.declared_networks import BRIDGE_NAME_OPTION, DECLARED_NETWORK_LABEL, WantedNetwork
+from overweave.core.declared_networks import (
+    BRIDGE_NAME_OPTION,
+    DECLARED_NETWORK_LABEL,
+    ICC_OPTION,
+    WantedNetwork,
+)
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
@@ -36,8 +41,6 @@ UNPROTECTED_OPTIONS = dict.fromkeys(
 Without these, Docker 28 drops what other hosts send to a container. Docker 27 refuses them, and earlier
 ones ignore them.
 """
-ICC_OPTION = f"{BRIDGE_OPTION_PREFIX}enable_icc"
-"""Lets the containers of one host reach each other. We set it, because `default-network-opts` may not."""
 OPTIONS_LABEL = "io.overweave.options"
 """Lists the keys of the inventory's options. Other options of a network may come from the engine."""
 

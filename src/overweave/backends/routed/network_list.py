@@ -17,6 +17,7 @@ from overweave.core.declared_networks import (
     COMPOSE_KEY_LABEL,
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
+    EXTERNAL_LABEL,
 )
 from overweave.core.findings import Finding, error
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
@@ -68,6 +69,8 @@ def describe_origin(segment: Segment, labels: Mapping[str, str], options: Mappin
         and key.removeprefix(DOCKER_OPTION_PREFIX) not in DERIVED_OPTIONS
     )
     project, key = labels.get(COMPOSE_LABEL, ""), labels.get(COMPOSE_KEY_LABEL, "")
+    # Without a project, the key tells an external network from one of the inventory.
+    key = EXTERNAL_LABEL if EXTERNAL_LABEL in labels else key
     return SegmentOrigin(segment.number, project, key, tuple(chosen))
 
 
@@ -114,6 +117,8 @@ def _describe_lost_network(segment: Segment, origin: SegmentOrigin) -> NetworkFa
             PROJECT_LABEL: origin.project,
             COMPOSE_KEY_LABEL: origin.key,
         }
+    elif origin.key == EXTERNAL_LABEL:
+        labels[EXTERNAL_LABEL] = "true"
     options = {**dict(origin.options), BRIDGE_NAME_OPTION: segment.bridge, MTU_OPTION: str(segment.mtu)}
     return NetworkFact(
         "", segment.network, BRIDGE, "local", segment.ranges, options, segment.internal, labels=labels

@@ -153,6 +153,8 @@ def _assign_segments(
         segment = (
             former if former and network.kept else _design_segment(facts, config, network, former, taken)
         )
+        if network.shrinks:
+            segment = segment._replace(mtu=min(segment.mtu, _compute_mtu_limit(config)))
         if not (former and _has_same_bridges(former, segment, config)):
             if not (last_number := next(free_numbers, 0)):
                 message = f"a routed fleet has at most {MAX_SEGMENTS} further networks"
@@ -228,8 +230,7 @@ def _design_segment(
         length, skipped = former.length, set(former.skipped)
     top = int(pool.broadcast_address)
     skipped |= {top - int(address) >> 32 - length for address in network.static_addresses if address in pool}
-    # In the tunnel, the main network needs no VXLAN.
-    mtu = config.mtu - VXLAN_OVERHEAD if config.mode == TUNNEL else config.mtu
+    mtu = _compute_mtu_limit(config)
     mtu = min(mtu, network.mtu - VXLAN_OVERHEAD if network.mtu else former.mtu if former else mtu)
     subnet6 = str(network.subnet6 or _derive_ipv6_subnet(network.name)) if network.ipv6 else ""
     number = former.number if former else 0
@@ -245,6 +246,11 @@ def _design_segment(
         mtu,
         former.id if former else 0,
     )
+
+
+def _compute_mtu_limit(config: RoutedConfig) -> int:
+    # In the tunnel, the main network needs no VXLAN.
+    return config.mtu - VXLAN_OVERHEAD if config.mode == TUNNEL else config.mtu
 
 
 def _refuse_unsupported(facts: FleetFacts, network: WantedNetwork) -> None:

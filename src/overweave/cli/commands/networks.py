@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
+
 from invoke.exceptions import Exit
 from rich.console import Group
 
@@ -25,9 +28,10 @@ NOTHING_TO_DO = "nothing to do: all listed networks are as wanted"
 
 @cluster_task(
     section=Section.CHANGE,
-    iterable=["compose", "remove"],
+    iterable=["compose", "remove", "external"],
     help={
-        "remove": "remove the networks of this Compose project, or one of them by its name; may be repeated",
+        "remove": "remove a Compose project's networks, one of them, or an external network; may be repeated",
+        "external": "create this network on all hosts, for `external: true` in Compose; may be repeated",
         "yes": "don't ask before networks are removed and containers disconnected",
         "dry-run": "print the plan and how the networks differ from the inventory, and change nothing",
         "replace": "recreate networks that differ, and adopt local bridges; briefly disconnects containers",
@@ -39,6 +43,7 @@ def apply_networks(
     replace: bool = False,
     compose: list[str] | None = None,
     remove: list[str] | None = None,
+    external: list[str] | None = None,
 ) -> None:
     """
     Make the networks that the inventory lists.
@@ -47,7 +52,7 @@ def apply_networks(
     removes networks that Overweave made and the inventory no longer lists. Networks and connections that
     somebody else made stay. Prints the differences first, and tests the new networks between hosts.
 
-    Also makes the networks of Compose projects. These stay until --remove names them.
+    Also makes the networks of Compose projects, and external ones. These stay until --remove names them.
 
     Example: fab apply-networks --inventory fleet.yml
     """
@@ -55,11 +60,21 @@ def apply_networks(
     from overweave.cli.report.networks import declared_networks
     from overweave.networks.declared.run import apply_networks, gather_network_state, plan_and_check_networks
 
+    external_names = (external,) if isinstance(external, str) else tuple(external or ())
+    _check_external_names(external_names, remove or ())
     with start_run(c, options) as run:
         names = run.session.fleet.names
         projects = run.read_projects(compose)
-        selection = NetworkSelection(projects, run.session.fleet.networks is not None, tuple(remove or ()))
-        if not (selection.listed or projects or remove or find_fleet_networks(gather_facts(run.session))):
+        selection = NetworkSelection(
+            projects, run.session.fleet.networks is not None, tuple(remove or ()), external=external_names
+        )
+        if not (
+            selection.listed
+            or projects
+            or remove
+            or external
+            or find_fleet_networks(gather_facts(run.session))
+        ):
             raise UsageError(
                 "the inventory lists no networks",
                 hint="see `fab inventory-example`; `networks: {}` removes those that were made",
@@ -75,6 +90,8 @@ def apply_networks(
                 declared_networks.render_reconciliation(decided, names),
                 declared_networks.networks_plan_to_json(decided) | projects_to_json(projects),
             )
+            for note in decided.notes:
+                run.progress("", f"warning: {note}")
             if decided.refused:
                 raise Exit(code=Refused.exit_code)
             run.print_next_commands(projects)
@@ -104,6 +121,20 @@ def apply_networks(
             run.progress("", "next: `fab repair` restarts the engines that have left an overlay")
         exit_unless(outcome.green)
         run.print_next_commands(projects)
+
+
+def _check_external_names(names: Sequence[str], removed: Sequence[str]) -> None:
+    """Raise `UsageError` for a name that --external can't create."""
+    for name in names:
+        # Imported late: a run without an inventory need not wait for its schema.
+        from overweave.inventory.fields import NAME_PATTERN
+        from overweave.inventory.networks import PREDEFINED_NETWORKS
+
+        if not re.fullmatch(NAME_PATTERN, name) or name in PREDEFINED_NETWORKS:
+            hint = "take up to 63 letters, digits, '.', '_' and '-', and none of Docker's own names"
+            raise UsageError(f"--external: a network across hosts can't be called {name!r}", hint=hint)
+        if name in removed:
+            raise UsageError(f"both --external and --remove name {name}", hint="leave one of them out")
 
 
 def _describe_losses(reconciliation: Reconciliation) -> str:

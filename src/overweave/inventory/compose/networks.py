@@ -14,6 +14,7 @@ from overweave.core.declared_networks import (
     BRIDGE_NAME_OPTION,
     COMPOSE_KEY_LABEL,
     COMPOSE_LABEL,
+    ICC_OPTION,
     OVERLAY,
     Subnet,
     WantedNetwork,
@@ -110,8 +111,6 @@ class NetworkReader:
         if second := [*subnets6[1:], *(pool.get("subnet") for pool in pools4[1:])]:
             # A bridge takes only one, and an overlay does not carry packets from one to the other.
             raise self._make_error(second[0], "it has several subnets of one IP version", "keep one of them")
-        if any(pool.get("gateway") for pool in pools):
-            self.notes.append(f"network {name}: containers don't reach their host at the file's `gateway`")
         addresses = filter(None, (endpoint.get("ipv4_address") for endpoint in endpoints))
         return WantedNetwork(
             str(name),
@@ -140,7 +139,7 @@ class NetworkReader:
             raise self._make_error(network["enable_ipv4"], "a network across hosts needs IPv4", hint)
         if (ipam.get("driver") or "default") != "default":
             raise self._make_error(ipam["driver"], "only Docker's own IPAM driver works across hosts", hint)
-        if options.get("com.docker.network.bridge.enable_icc", "").lower() in ("false", "0"):
+        if options.get(ICC_OPTION, "").lower() in ("false", "0"):
             raise self._make_error(None, "without `enable_icc`, there is nothing to connect", hint)
         if any(label.startswith(RESERVED_LABEL_PREFIX) for label in labels):
             raise self._make_error(None, f"the labels {RESERVED_LABEL_PREFIX}* are Overweave's own", hint)

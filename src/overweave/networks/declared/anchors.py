@@ -1,5 +1,4 @@
-"""Gives listed overlays an anchor on each host, where the engines need one (see `overlay.planning.anchor`).
-Pure."""
+"""Gives listed overlays an anchor on each host (see `overlay.planning.anchor`). Pure."""
 
 from __future__ import annotations
 
@@ -26,9 +25,10 @@ def select_anchored_networks(
     host never leaves the overlay.
 
     Engines with a cluster store need that. An anchor also keeps `docker compose down` and a prune from
-    removing a network, and makes a swarm's worker list it. Only networks that Overweave creates get anchors.
+    removing a network, and makes a swarm's worker list it. Only networks that Overweave creates get anchors,
+    and in a swarm only those that a plain container may join.
     """
-    needs_all = backend_of(networks.facts.fleet).needs_anchors or networks.per_host
+    must_be_attachable = backend_of(networks.facts.fleet).attachable
     managed_names = {step.name for step in networks.create}
     managed_names |= {
         fact.name for _, fact in networks.iter_existing_networks() if DECLARED_NETWORK_LABEL in fact.labels
@@ -36,7 +36,7 @@ def select_anchored_networks(
     return {
         name: network
         for name, network in wanted.items()
-        if network.is_fleet_wide and name in managed_names and (needs_all or network.project)
+        if network.is_fleet_wide and name in managed_names and (network.attachable or not must_be_attachable)
     }
 
 
@@ -69,9 +69,11 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
         facts = networks.facts.with_fleet(fleet.with_network(name))
         is_removed = any(step.name == name for step in networks.remove.values())
         is_created = any(step.name == name for step in networks.create)
-        # These assign addresses only from ranges that have no static ones.
-        has_ranges = network.project or networks.per_host
-        addresses = iter(()) if has_ranges else _iter_highest_free_addresses(network, networks.on_hosts)
+        # Other networks have ranges without static addresses. And only the inventory tells whether a subnet
+        # was configured, which a fixed address needs.
+        is_listed = not network.project and DECLARED_NETWORK_LABEL not in network.labels
+        is_fixed = is_listed and backend_of(fleet).needs_anchors
+        addresses = _iter_highest_free_addresses(network, networks.on_hosts) if is_fixed else iter(())
         is_recreated = is_created and not networks.per_host
         for step in anchor.plan_anchors(facts, already_removed=is_removed, network_recreated=is_recreated):
             if step.host in members:
@@ -100,13 +102,13 @@ def _iter_highest_free_addresses(
     An engine would hand out the lowest addresses, which users like to fix for their own containers. It
     accepts a fixed address only in a subnet that was configured.
     """
-    taken = {joining.address for joining in network.containers}
+    taken = set(map(str, network.static_addresses))
     taken |= {address for _, address in _collect_endpoints(network.name, on_hosts)}
     for host in on_hosts.values():
         # A stopped container keeps its fixed address.
         taken |= {e.fixed for c in host.containers or () for e in c.endpoints if e.network == network.name}
     for subnet in network.subnets:
-        taken |= {str(address) for address in (subnet.gateway, *subnet.reserved.values())}
+        taken.add(str(subnet.gateway))
         downwards = (str(subnet.subnet[index]) for index in range(subnet.subnet.num_addresses - 2, 0, -1))
         yield from (address for address in downwards if address not in taken)
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.declared_networks import (
     BRIDGE,
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
+    EXTERNAL_LABEL,
     WantedAttachment,
     WantedNetwork,
 )
@@ -29,6 +29,7 @@ from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import CreateNetwork, LeaveNetwork, RemoveNetwork, abbreviate_names
 
+from .adoption import is_adoptable_bridge
 from .connections import LISTED_REASON, Connection, is_attached
 from .spec import build_create_body, compare_network, get_network_scope
 
@@ -108,8 +109,7 @@ class NetworkChanges:
         for host in hosts:
             spec = self._build_spec(network, host)
             if (fact := existing.get(host)) is None:
-                why = f"project {network.project} needs it" if network.project else LISTED_REASON
-                self.create.append(CreateNetwork(host, why, network.name, spec))
+                self.create.append(CreateNetwork(host, _explain_creation(network), network.name, spec))
             elif differing := compare_network(network, spec, fact, host, self.facts):
                 drift = NetworkDrift(
                     host, network.name, differing, ours=DECLARED_NETWORK_LABEL in fact.labels
@@ -125,7 +125,7 @@ class NetworkChanges:
     def _build_spec(self, network: WantedNetwork, host: str) -> Mapping[str, Any]:
         if network.is_fleet_wide and self.per_host:
             return self.per_host.specs[network.name, host]
-        return build_create_body(network, host, self.facts)
+        return build_create_body(network, host, self.facts, ahead=self.ahead)
 
     def _make_way(self, network: WantedNetwork, host: str, fact: NetworkFact, *, replace: bool) -> bool:
         """Return whether ``fact`` is a bridge that stands in the place of the fleet's network. If so, plan
@@ -181,10 +181,10 @@ class NetworkChanges:
         reconnects: bool = True,
     ) -> bool:
         """Plan to disconnect a network's containers and remove it, and return whether that is allowed. It is
-        refused if a container is neither ``listed`` nor recorded as connected by Overweave. That record
-        counts only in a run that ``reconnects`` what the inventory lists."""
+        refused if a container is neither ``listed`` nor recorded as connected by Overweave. Both
+        count only in a run that ``reconnects`` what the inventory lists."""
         host, why = removal.host, removal.why
-        listed_containers = {(joining.host, joining.container) for joining in listed}
+        listed_containers = {(joining.host, joining.container) for joining in listed if reconnects}
         unmanaged_containers = []
         for name in [host] if fact.scope == "local" else self.on_hosts:
             recorded = self.facts.hosts[name].notes.connected.get(fact.name, {}) if reconnects else {}
@@ -202,21 +202,16 @@ class NetworkChanges:
                         f"{container.name} on {name}{'' if container.running else ' (stopped)'}"
                     )
         if unmanaged_containers:
-            self.refused.append(_refuse_removal(fact, host, unmanaged_containers))
+            self.refused.append(_refuse_removal(fact, removal, unmanaged_containers, reconnects=reconnects))
         else:
             self.remove[fact.id] = removal
         return not unmanaged_containers
 
 
-def is_adoptable_bridge(fact: NetworkFact, network: WantedNetwork) -> bool:
-    """Return whether ``fact`` is a local bridge whose place ``network`` may take.
-
-    A project takes only what Compose has created for it. An external network takes any bridge of its name.
-    """
-    is_local_bridge = (fact.name, fact.driver, fact.scope, fact.routed) == (network.name, BRIDGE, "local", "")
-    return (
-        is_local_bridge and network.is_fleet_wide and network.project in ("", fact.labels.get(PROJECT_LABEL))
-    )
+def _explain_creation(network: WantedNetwork) -> str:
+    if network.project:
+        return f"project {network.project} needs it"
+    return "all hosts share it" if network.kept or EXTERNAL_LABEL in network.labels else LISTED_REASON
 
 
 def _select_hosts_to_change(
@@ -248,7 +243,7 @@ def _list_overlay_creators(facts: FleetFacts) -> list[str]:
 
 def _refuse_drift(drift: NetworkDrift, network: WantedNetwork, fact: NetworkFact) -> Refused:
     """Return the error for an existing network that differs from the inventory and may not be replaced."""
-    if drift.ours and fact.routed and network.is_fleet_wide:
+    if drift.ours and fact.driver == BRIDGE and network.is_fleet_wide:
         return Refused(str(drift), host=drift.host, hint=MOVE_HINT)
     if drift.ours and (project := network.project):
         hint = f"run `docker compose -p {project} down` on all hosts; then {REPLACE_OPTIONS} recreates it"
@@ -283,20 +278,21 @@ def _refuse_duplicate_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Re
         first_host.setdefault(joining.container, joining.host)
 
 
-def _refuse_removal(fact: NetworkFact, host: str, unmanaged_containers: list[str]) -> Refused:
-    """Return the error for a network that can't be removed, because it has containers that Overweave did not
-    connect."""
-    network = fact.name
+def _refuse_removal(
+    fact: NetworkFact, removal: RemoveNetwork, containers: list[str], *, reconnects: bool
+) -> Refused:
+    """Return the error for a network that can't be removed, because ``containers`` would lose it."""
+    message = f"network {fact.name} can't be removed: on it are {abbreviate_names(containers)}"
+    disconnect = f"`docker network disconnect {fact.name} CONTAINER`"
     if project := fact.labels.get(COMPOSE_LABEL):
-        return Refused(
-            f"network {network} can't be removed: on it are {abbreviate_names(unmanaged_containers)}",
-            hint=f"run `docker compose -p {project} down` on their hosts, which keeps named volumes",
-        )
+        hint = f"run `docker compose -p {project} down` on their hosts, which keeps named volumes"
+    elif EXTERNAL_LABEL in fact.labels or not reconnects:
+        hint = f"remove them, or run {disconnect} on their hosts"
+    else:
+        hint = f"list them under `containers:`, or {disconnect}"
+        return Refused(f"{message}, which apply-networks did not connect", host=removal.host, hint=hint)
     return Refused(
-        f"network {network} can't be removed: on it are {abbreviate_names(unmanaged_containers)}, "
-        "which apply-networks did not connect",
-        host=host,
-        hint=f"list them under `containers:`, or `docker network disconnect {network} CONTAINER`",
+        f"{message}. It has to be replaced: {removal.why}" if removal.former else message, hint=hint
     )
 
 

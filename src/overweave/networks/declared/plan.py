@@ -8,6 +8,7 @@ from dataclasses import replace
 from overweave.core.declared_networks import (
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
+    EXTERNAL_LABEL,
     WantedAttachment,
     WantedNetwork,
 )
@@ -60,7 +61,7 @@ def reconcile_networks(
 
     ``replace_networks`` allows recreating Overweave's networks whose settings differ.
     """
-    wanted = {network.name: network for network in facts.fleet.networks or ()}
+    wanted = {n.name: replace(n, shrinks=replace_networks) for n in facts.fleet.networks or ()}
     spanning = [network for network in wanted.values() if network.is_fleet_wide]
     per_host = backend_of(facts.fleet).plan_per_host_networks(facts, spanning, ahead=selection.ahead)
     if per_host and per_host.refused:
@@ -100,7 +101,12 @@ def plan_wanted_networks(
     if not listed:
         existing = (fact for _, fact in networks.iter_existing_networks())
         networks.untouched |= {
-            fact.name for fact in existing if not (fact.routed or COMPOSE_LABEL in fact.labels)
+            fact.name
+            for fact in existing
+            if not (
+                (fact.spans_hosts and fact.scope == "local")
+                or {COMPOSE_LABEL, EXTERNAL_LABEL} & fact.labels.keys()
+            )
         } - wanted.keys()
         hosts = []
     for network in wanted.values():

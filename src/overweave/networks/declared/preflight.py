@@ -9,7 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.agent.model.segments import SEGMENT_INTERFACE
-from overweave.core.declared_networks import BRIDGE, MACVLAN, PARENT_INTERFACE_DRIVERS, WantedNetwork
+from overweave.core.declared_networks import (
+    BRIDGE,
+    EXTERNAL_LABEL,
+    MACVLAN,
+    PARENT_INTERFACE_DRIVERS,
+    WantedNetwork,
+)
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import ENCRYPTED
@@ -60,7 +66,7 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
                 matters=rule,
                 fix=f"give it another name in the {'Compose file' if network.project else 'inventory'}",
             )
-        elif network.project or backend.routes_on_hosts:
+        elif network.project or network.fixed or EXTERNAL_LABEL in network.labels or backend.routes_on_hosts:
             yield from backend.check_further_network(facts, network)
             for host in hosts:
                 if not ((existing := facts.hosts[host].network(network.name)) and existing.spans_hosts):
@@ -177,11 +183,13 @@ def _check_shadowed_peers(
     ``fleet_subnets`` are the subnets that every host must reach, such as the administrator's.
     """
     host_facts = facts.hosts[host]
-    if host_facts.network(network.name):
-        return
+    existing = host_facts.network(network.name)
+    present = set(parse_ipv4_subnets(existing.subnets if existing else ()))
     links = {route.destination for route in host_facts.interfaces.routes}
     known = [*fleet_subnets, *(peer for peer in host_facts.known if peer.subnet.prefixlen == 32)]
-    for subnet in (listed.subnet for listed in network.subnets):
+    for subnet in (
+        listed.subnet for listed in network.subnets if not any(map(listed.subnet.overlaps, present))
+    ):
         reached = (peer for peer in known if peer.subnet.overlaps(subnet) and peer.subnet not in links)
         if peer := next(reached, None):
             free = find_free_bridge_subnet(facts)

@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
+from shlex import quote
 
 from overweave.core.compose import ComposeProject
-from overweave.core.declared_networks import COMPOSE_LABEL, OVERLAY, Subnet, WantedNetwork
+from overweave.core.declared_networks import (
+    BRIDGE,
+    COMPOSE_LABEL,
+    EXTERNAL_LABEL,
+    OVERLAY,
+    Subnet,
+    WantedNetwork,
+)
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.planning.network_diff import ENGINE_ADDED_OPTIONS
 from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
+
+from .adoption import describe_external_network, keep_fixed_addresses
 
 
 @frozen
@@ -20,22 +32,26 @@ class NetworkSelection:
     """What a run is about.
 
     - ``listed``: whether it applies the inventory's ``networks``, and removes what that no longer lists.
-    - ``removed``: the Compose projects, or single networks of them, that are to go.
+    - ``removed``: the Compose projects, single networks of them, or external networks that are to go.
     - ``ahead``: whether it only previews what follows a deployment that has not run yet.
+    - ``external``: the networks that are wanted by their names alone.
     """
 
     projects: tuple[ComposeProject, ...] = ()
     listed: bool = True
     removed: tuple[str, ...] = ()
     ahead: bool = False
+    external: tuple[str, ...] = ()
 
 
 LISTED_ONLY = NetworkSelection()
 
 
-def add_selected_networks(facts: FleetFacts, selection: NetworkSelection) -> tuple[FleetFacts, list[str]]:
+def add_selected_networks(
+    facts: FleetFacts, selection: NetworkSelection, on_hosts: Mapping[str, HostNetworks] | None = None
+) -> tuple[FleetFacts, list[str]]:
     """Return the facts with all wanted networks as the fleet's ``networks``, and notes for the user. Raises
-    `Refused` if two sources contradict each other."""
+    `Refused` if two sources contradict each other. ``on_hosts`` has the containers that may be adopted."""
     fleet, deployed = facts.fleet, find_fleet_networks(facts)
     listed = {network.name: network for network in fleet.networks or ()}
     wanted = dict(listed) if selection.listed else {}
@@ -44,13 +60,16 @@ def add_selected_networks(facts: FleetFacts, selection: NetworkSelection) -> tup
         for name, network in deployed.items()
         if COMPOSE_LABEL in network.labels
     }
-    unknown = set(selection.removed) - {*owners, *owners.values()}
+    external = {name for name, network in deployed.items() if EXTERNAL_LABEL in network.labels}
+    unknown = set(selection.removed) - {*external, *owners, *owners.values()}
     notes = [f"no host has a Compose project or network {name} to remove" for name in sorted(unknown)]
     for network in (network for project in selection.projects for network in project.networks):
         subject = f"network {network.name} of project {network.project}"
-        if network.name in (fleet.network.name, *listed):
+        if network.name in (fleet.network.name, *listed, *external, *selection.external):
             hint = "declare it `external: true` in the Compose file"
-            raise Refused(f"{subject} has the name of a network of the inventory", hint=hint)
+            raise Refused(
+                f"{subject} has the name of a network of the inventory, or of an external one", hint=hint
+            )
         if {network.name, network.project} & set(selection.removed):
             raise Refused(
                 f"{subject} is both wanted and to be removed", hint="take it out of `compose:` first"
@@ -61,27 +80,48 @@ def add_selected_networks(facts: FleetFacts, selection: NetworkSelection) -> tup
             notes.append(f"{subject} belongs to project {owner}: the two share it, and their services' names")
     read = {project.name for project in selection.projects}
     for name, fact in deployed.items():
-        is_unlisted = selection.listed and name not in owners
+        is_unlisted = selection.listed and name not in {*owners, *external, *selection.external}
         if name not in wanted and not is_unlisted and not {name, owners.get(name)} & set(selection.removed):
-            wanted[name] = _keep_network(fact, fleet.names)
+            wanted[name] = _keep_network(fact, fleet.names, listed.get(name))
             if owners.get(name) in read:
                 notes.append(
                     f"no active service uses {name}: `fab apply-networks --remove {name}` removes it"
                 )
-    spanning = {
-        fleet.network.name,
-        *wanted,
-        *(n.name for h in facts.hosts.values() for n in h.networks if n.spans_hosts),
-    }
-    notes += (
-        f"the external network {name} does not span the hosts: `networks:` in the inventory can create it"
-        for name in sorted({name for project in selection.projects for name in project.external} - spanning)
+    spanning = {n.name: n for host in facts.hosts.values() for n in host.networks if n.spans_hosts}
+    needed = {*selection.external, *(name for project in selection.projects for name in project.external)}
+    for name in sorted(needed - {fleet.network.name, *wanted, *selection.removed}):
+        if (entry := listed.get(name)) and entry.is_fleet_wide:
+            wanted[name] = _keep_network(spanning[name], fleet.names, entry) if name in spanning else entry
+        elif name in selection.external:
+            wanted[name] = describe_external_network(facts, name)
+        elif name not in spanning and not entry:
+            notes += _advise_on_external_network(facts, name)
+    networks = (
+        keep_fixed_addresses(network, facts, on_hosts) if on_hosts and name not in spanning else network
+        for name, network in wanted.items()
     )
-    return facts.with_fleet(replace(fleet, networks=tuple(wanted.values()))), notes
+    return facts.with_fleet(replace(fleet, networks=tuple(networks))), notes
 
 
-def _keep_network(fact: NetworkFact, hosts: tuple[str, ...]) -> WantedNetwork:
-    """Describe an existing network so that it stays as it is, and reaches the hosts that lack it."""
+def _advise_on_external_network(facts: FleetFacts, name: str) -> list[str]:
+    """Return the note for an external network that the fleet lacks; none for a macvlan or the like."""
+    drivers = {network.driver for host in facts.hosts.values() if (network := host.network(name))}
+    if drivers - {BRIDGE} or name == BRIDGE:
+        return []
+    command = f"fab apply-networks --external {quote(name)}"
+    remedy = (
+        f"`{command} --replace` moves its containers to one that does"
+        if drivers
+        else f"`{command}` creates it"
+    )
+    return [f"the external network {name} does not span the hosts: {remedy}"]
+
+
+def _keep_network(fact: NetworkFact, hosts: tuple[str, ...], listed: WantedNetwork | None) -> WantedNetwork:
+    """Describe an existing network so that it stays as it is, and reaches the hosts that lack it. ``listed``
+    is its entry in the inventory, which knows the addresses that an overlay's anchors must avoid."""
+    if listed and listed.is_fleet_wide and fact.driver == OVERLAY:
+        return replace(listed, attachable=fact.attachable, kept=True)
     return WantedNetwork(
         fact.name,
         OVERLAY,

@@ -10,6 +10,8 @@ from typing import Any
 from overweave.core.declared_networks import (
     BRIDGE_NAME_OPTION,
     DECLARED_NETWORK_LABEL,
+    EXTERNAL_LABEL,
+    OVERLAY,
     PARENT_INTERFACE_DRIVERS,
     Subnet,
     WantedNetwork,
@@ -20,10 +22,13 @@ from overweave.inventory.yaml_text import apply_yaml_coercion
 from overweave.overlay.engines.engine_defaults import get_default_option_keys
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning.network import (
+    build_existing_network_spec,
     build_overlay_request,
     build_request,
     choose_extra_network_mtu,
+    compute_mtu_limit,
     compute_mtu_option,
+    compute_needed_underlay_mtu,
 )
 from overweave.overlay.planning.network_diff import (
     ENGINE_ADDED_OPTIONS,
@@ -36,7 +41,9 @@ from overweave.remote.facts.fleet import FleetFacts
 
 STACK_LABEL = "com.docker.stack.namespace"
 """With this label, `docker stack deploy` uses a project's network, instead of failing to create it."""
-MARKER_LABELS = (DECLARED_NETWORK_LABEL, STACK_LABEL)
+NARROWED_LABEL = "io.overweave.narrowed"
+"""Says that Overweave chose the network's range, so that the inventory need not list it."""
+MARKER_LABELS = (DECLARED_NETWORK_LABEL, EXTERNAL_LABEL, NARROWED_LABEL, STACK_LABEL)
 """Labels that are no settings. A network works without them, and Docker can't add one later."""
 SHIM_ADDRESS_NAME = "shim"
 """Name of the host's own address among the reserved ones."""
@@ -47,8 +54,10 @@ def get_network_scope(network: WantedNetwork, fleet: Fleet) -> str:
     return backend_of(fleet).scope if network.is_fleet_wide else "local"
 
 
-def build_create_body(network: WantedNetwork, host: str, facts: FleetFacts) -> dict[str, Any]:
-    """Return the body of ``POST /networks/create`` for a host."""
+def build_create_body(
+    network: WantedNetwork, host: str, facts: FleetFacts, *, ahead: bool = False
+) -> dict[str, Any]:
+    """Return the body of ``POST /networks/create`` for a host. ``ahead``: a deployment is still to run."""
     labels = {**network.labels, DECLARED_NETWORK_LABEL: network.name}
     if not network.is_fleet_wide:
         pools = [_build_ipam_config(subnet, host) for subnet in network.subnets]
@@ -56,7 +65,18 @@ def build_create_body(network: WantedNetwork, host: str, facts: FleetFacts) -> d
         return build_request(
             network.name, network.driver, pools, options, Internal=network.internal, Labels=labels
         )
+    if network.mtu:
+        mtu = compute_mtu_option(facts, network.mtu)
+    elif network.shrinks:
+        mtu = compute_mtu_limit(facts, ahead=ahead)
+    else:
+        mtu = choose_extra_network_mtu(facts, network.name)
+    if network.kept and (existing := facts.hosts[host].network(network.name)) and existing.spans_hosts:
+        options = {} if network.mtu else {MTU_OPTION: str(min(mtu, compute_needed_underlay_mtu(existing)))}
+        return build_existing_network_spec(replace(existing, options=existing.options | options))
     subnets = [_avoid_fixed_addresses(network, subnet, host, facts) for subnet in network.subnets]
+    if not network.project and tuple(subnets) != network.subnets:
+        labels[NARROWED_LABEL] = "true"
     if backend_of(facts.fleet).scope == "swarm":
         # A swarm drops reserved addresses without a word. They are outside the range instead.
         subnets = [replace(subnet, reserved={}) for subnet in subnets]
@@ -66,9 +86,7 @@ def build_create_body(network: WantedNetwork, host: str, facts: FleetFacts) -> d
         network.name,
         [_build_ipam_config(subnet, host) for subnet in subnets],
         {**network.options, ENCRYPTED: ""} if network.encrypted else network.options,
-        mtu=compute_mtu_option(facts, network.mtu)
-        if network.mtu
-        else choose_extra_network_mtu(facts, network.name),
+        mtu=mtu,
         attachable=network.attachable,
         Internal=network.internal,
         Labels=labels,
@@ -81,17 +99,18 @@ def _avoid_fixed_addresses(network: WantedNetwork, subnet: Subnet, host: str, fa
     Otherwise anchors and load balancers would take these first. An existing range stays, if it can.
     """
     pool = subnet.ranges.get(host, subnet.subnet)
-    existing = facts.hosts[host].network(network.name) if network.project else None
-    present = parse_ipv4_subnets(p.range for p in existing.pools) if existing and existing.spans_hosts else ()
-    avoided = (
-        *network.fixed,
-        *(subnet.reserved.values() if backend_of(facts.fleet).scope == "swarm" else ()),
-    )
+    is_swarm = backend_of(facts.fleet).scope == "swarm"
+    avoided, present = network.static_addresses if is_swarm else set(network.fixed), []
+    if (existing := facts.hosts[host].network(network.name)) and existing.spans_hosts:
+        # A container that the inventory lists later is no reason to replace the network.
+        avoided &= {*network.fixed, *subnet.reserved.values()}
+        if network.project or NARROWED_LABEL in existing.labels:
+            present = list(parse_ipv4_subnets(p.range for p in existing.pools))
     candidates = deque((*(part for part in present if part.subnet_of(pool)), pool))
     while candidates:
         part = candidates.popleft()
         if not any(address in part for address in avoided):
-            return replace(subnet, ranges={host: part})
+            return subnet if part == pool else replace(subnet, ranges={host: part})
         candidates += reversed([*part.subnets()]) if part.num_addresses > 1 else ()
     return subnet
 
@@ -121,7 +140,7 @@ def compare_network(
     network: WantedNetwork, spec: Mapping[str, Any], found: NetworkFact, host: str, facts: FleetFacts
 ) -> tuple[AttributeDifference, ...]:
     """Return how a host's network differs from its create request ``spec``, where that matters."""
-    if network.kept and found.spans_hosts and not found.routed:
+    if network.kept and found.driver == OVERLAY and not network.shrinks:
         return ()
     defaults = get_default_option_keys(facts.hosts[host], spec["Driver"]) - spec["Options"].keys()
     if IPV6_OPTION in defaults and not spec.get("EnableIPv6"):

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from ipaddress import IPv4Network
 
-from overweave.core.declared_networks import BRIDGE, COMPOSE_LABEL, OVERLAY
+from overweave.core.declared_networks import BRIDGE, OVERLAY
 from overweave.overlay.planning import gateway_bridge
 from overweave.overlay.preflight.subnet_overlaps import find_swarm_pool_overlaps
 from overweave.overlay.underlay.free_subnets import (
@@ -56,9 +56,9 @@ def _choose_subnets(steps: list[CreateNetwork], facts: FleetFacts) -> Mapping[tu
     subnets = {}
     # Each host's anchor and load balancer take two addresses, which should be at most a quarter of all.
     crowded_length = 32 - (8 * len(facts.fleet.names) - 1).bit_length()
+    is_crowded = crowded_length < OVERLAY_PREFIX_LENGTH
     for step in steps:
         driver, taken_subnets = step.spec["Driver"], [range_ for range_ in chosen.values() if range_]
-        is_crowded = COMPOSE_LABEL in step.spec["Labels"] and crowded_length < OVERLAY_PREFIX_LENGTH
         if step.name not in chosen and driver == OVERLAY and is_crowded:
             chosen[step.name] = find_free_overlay_subnet(facts, crowded_length, taken_subnets)
         elif step.name not in chosen and driver == OVERLAY and is_pool_taken:

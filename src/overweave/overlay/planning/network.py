@@ -106,13 +106,18 @@ def choose_extra_network_mtu(facts: FleetFacts, name: str) -> int:
     It is what the hosts' interfaces allow, capped at the main overlay's option, which fits the paths
     between hosts. A network that already exists with the uncapped value keeps that value.
     """
-    interface_option, fleet_overlay = compute_mtu_option(facts, None), find_existing_overlay(facts)
-    existing = find_existing_overlay(facts, name)
-    if fleet_overlay is None or (
-        existing and existing.options.get(MTU_OPTION, "1500") == str(interface_option)
-    ):
-        return interface_option
-    return min(interface_option, compute_needed_underlay_mtu(fleet_overlay))
+    interface_option, existing = compute_mtu_option(facts, None), find_existing_overlay(facts, name)
+    is_uncapped = existing and existing.options.get(MTU_OPTION, "1500") == str(interface_option)
+    return interface_option if is_uncapped else compute_mtu_limit(facts)
+
+
+def compute_mtu_limit(facts: FleetFacts, *, ahead: bool = False) -> int:
+    """Return the largest MTU option that both the hosts' interfaces and the main overlay allow. With
+    ``ahead``, that is the main overlay which the deployment is going to leave."""
+    limit, main = compute_mtu_option(facts, None), find_existing_overlay(facts)
+    if ahead and not find_matching_overlay(facts):
+        return min(limit, int(build_network_spec(facts)["Options"].get(MTU_OPTION, 1500)))
+    return min(limit, compute_needed_underlay_mtu(main)) if main else limit
 
 
 def compute_mtu_option(facts: FleetFacts, mtu: int | None) -> int:

@@ -40,7 +40,11 @@ def check_network_attributes(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_replaced_network_unused(facts: FleetFacts) -> Iterator[Finding]:
-    """Report the users of a network that is to be replaced, since they prevent its removal."""
+    """Report the users of a network that is to be replaced, since they prevent its removal.
+
+    Only a backend without a control plane moves them. A new swarm or store comes up between the removal and
+    the creation, and its docker_gwbridge may take the subnet that a rollback would need.
+    """
     if choose_advertise_addresses(facts)[1] or backend_of(facts.fleet).reconnects_containers:
         return
     name = facts.fleet.network.name

@@ -1,4 +1,4 @@
-"""Listed overlays of a cluster store have an anchor on each host."""
+"""Listed overlays have an anchor on each host."""
 
 from __future__ import annotations
 
@@ -54,10 +54,14 @@ def test_stopped_anchor_container_that_keeps_host_on_overlay_is_replaced():
     assert step.startswith(f"host2: replace container {TWO}")
 
 
-def test_swarm_and_user_created_overlays_get_no_idle_anchor_containers():
-    swarm = SimulatedFleet({"mesh": MESH}, site=make_deployed_site(inventory_of(2, **SWARM_SETTINGS)))
+def test_swarm_overlay_gets_anchors_unless_it_is_for_services_or_the_users_own():
+    swarm = SimulatedFleet(
+        {"mesh": MESH, "tasks": {"driver": "overlay", "attachable": False}},
+        site=make_deployed_site(inventory_of(2, **SWARM_SETTINGS)),
+    )
     swarm.apply()
-    assert swarm.anchors == {"host1": {}, "host2": {}}
+    assert [list(anchors) for anchors in swarm.anchors.values()] == [[ONE], [TWO]]
+    assert list_anchor_addresses(swarm) == ["", ""]
     swarm.wanted = {}
     assert swarm.decide().harmed == ()
 
