@@ -192,7 +192,8 @@ def test_deploy_recreates_removed_network(deployed):
     for number in (1, 2, 3):
         deployed.do(f"host{number}", f"docker rm -f overweave-anchor-overweave-host{number}")
     deployed.do("host2", "docker network rm overweave")
-    assert "network: no overlay network\n" in deployed.fab("status").ok().out
+    status = deployed.fab("status")
+    assert (status.status, "network: no overlay network\n" in status.out) == (1, True), status
     refused = deployed.fab("validate-overlay")
     assert (refused.status, refused.said) == (
         4,

@@ -66,6 +66,8 @@ class Checks:
     """How severe it is that two hosts have one name, and why."""
     harm_of_live_restore = ""
     """Why live-restore deserves a warning, if it does."""
+    main_network_check = ""
+    """The name of doctor's findings on a missing main network or anchor, if the backend has its own."""
     not_joined = "is not part of the overlay"
     """The text that follows "the running engine" in the message about an engine outside the overlay."""
     engines_register = False
@@ -140,6 +142,11 @@ class Checks:
         ``live`` is the hosts' observed state, and ``places`` says where each container and endpoint is.
         """
         return {}
+
+    def plan_missing_main_network(self, facts: FleetFacts) -> Sequence[Step]:
+        """Plan to create the main network as deployed, on the hosts that have lost it. An overlay needs no
+        step: it returns with its anchor."""
+        return ()
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]

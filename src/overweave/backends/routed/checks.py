@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from overweave.agent.model.routed_config import PEER_PORT
+from overweave.agent.model.routed_config import PEER_PORT, VXLAN
 from overweave.core.findings import Finding, Severity
+from overweave.core.model import VXLAN_OVERHEAD
 from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
 from overweave.overlay.preflight.needed_ports import PYTHON_PROCESS_NAMES, RequiredPort
 from overweave.remote.facts.between.report import Port
-from overweave.remote.steps import Plan, Stage, Step, make_plan
+from overweave.remote.steps import CreateNetwork, Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted
 
-from . import flannel, policy, preflight, segments, slices
+from . import flannel, network, policy, preflight, segments, slices
 from .deploy import uses_bgp
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class RoutedChecks(Checks):
     """The checks and repairs that a routed network adds to `fab preflight`, `fab doctor` and `fab repair`."""
 
     same_host_name = (Severity.NOTE, "a routed network knows its hosts by their slices")
+    main_network_check = "routed.network"
     not_joined = "has no slice of the routed network"
 
     def preflight(self) -> Added[Check]:
@@ -102,6 +104,18 @@ class RoutedChecks(Checks):
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
         """Return the names of the network's member hosts that were not given to this command."""
         return [member.name for member in slices.list_unnamed_members(facts)]
+
+    def plan_missing_main_network(self, facts: FleetFacts) -> Sequence[Step]:
+        """Plan to create the missing slices from their agents' settings."""
+        steps = []
+        for name, config in slices.collect_configs(facts.fleet, facts.hosts).items():
+            if (engine := facts.engines.get(name)) and not engine.network(config.network):
+                overhead = VXLAN_OVERHEAD if config.mode == VXLAN else 0
+                spec = network.build_network_spec(facts.fleet, config, engine, overhead)
+                steps.append(
+                    CreateNetwork(name, "it is the host's slice of the network", config.network, spec)
+                )
+        return steps
 
     def first_repair(
         self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]

@@ -17,7 +17,6 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.layers import OVERLAY_OUTAGE
-from overweave.overlay.proof.proof_target import find_running_anchors
 from overweave.remote.agent import NO_PYTHON, bundle_program
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -35,14 +34,12 @@ RECONNECT_SECONDS = 7.0
 
 
 def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
-    """Yield the faults of each host's routing agent, its settings, its Docker network, and the idle anchor
-    container that keeps that network in use."""
+    """Yield the faults of each host's routing agent and its settings."""
     facts, network = live.facts, live.fleet.network.name
     configs, latest = (
         slices.collect_configs(facts.fleet, facts.hosts),
         slices.find_newest_config(facts.fleet, facts.hosts),
     )
-    anchors = find_running_anchors(facts)
     for name in facts.fleet.names:
         host, config = facts.hosts[name], configs.get(name)
         agent = host.routed
@@ -77,20 +74,10 @@ def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
             yield Fault(error("routed.error", f"its agent reports: {message}", fix=fix, host=name))
         if (config.members, config.segments) != (latest.members, latest.segments):
             problem = (
-                "it is outdated: its list of hosts is not that of the others, as it was away during a change"
+                "it is outdated: its list of hosts or networks is not that of the others, "
+                "as it was away during a change"
             )
             yield Fault(error("routed.settings", problem, fix=DEPLOY_HINT, host=name))
-        if host.running and not host.network(network):
-            yield Fault(
-                error("routed.network", f"its engine has no network {network}", fix=DEPLOY_HINT, host=name)
-            )
-        elif host.running and name not in anchors:
-            matters = "`docker network prune` would remove the network"
-            yield Fault(
-                warning(
-                    "routed.network", "its anchor does not run", matters=matters, fix=DEPLOY_HINT, host=name
-                )
-            )
 
 
 def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
@@ -210,19 +197,10 @@ def check_slices(live: Live, places: Places) -> Iterator[Fault]:
 
 
 def check_segments(live: Live, places: Places) -> Iterator[Fault]:
-    """Report further networks that no engine has any more, and addresses that several containers have. Each
-    engine accepts a static address without asking the others."""
+    """Report addresses that several containers have. Each engine accepts a static address of a further
+    network without asking the others. On the main network, it accepts only those of its own slice."""
     facts = live.facts
-    latest, existing = slices.find_newest_config(facts.fleet, facts.hosts), find_fleet_networks(facts)
-    for segment in latest.segments if latest and len(facts.engines) == len(latest.members) else ():
-        if segment.network not in existing:
-            fix = (
-                "deploy its project again with --compose and --replace-network, or forget it: "
-                f"`fab apply-networks --remove {segment.network}`"
-            )
-            yield Fault(
-                error("network.missing", f"no engine has the fleet's network {segment.network}", fix=fix)
-            )
+    existing = find_fleet_networks(facts)
     ids = {
         n.id for engine in facts.engines.values() for n in engine.networks if n.routed and n.name in existing
     }

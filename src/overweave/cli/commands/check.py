@@ -15,6 +15,8 @@ from overweave.cli.execution.options import CHECKING_NETWORK, PROOF_REPORT_HELP,
 from overweave.cli.execution.runner import TaskRun, start_run
 from overweave.cli.report import not_asked
 from overweave.cli.report.check import check_text
+from overweave.core.errors import Refused, UsageError
+from overweave.core.findings import Finding, warning
 from overweave.core.not_asked import UnreachableHosts
 from overweave.overlay.check.run import run_check
 from overweave.overlay.check.verdict import CheckVerdict
@@ -27,16 +29,20 @@ CHECK_OPTIONS = CHECKING_NETWORK.plus(*PROOF_REPORT_HELP)
     section=Section.START,
     featured=1,
     read_only=True,
-    help={option: words.replace("the proof", "the result") for option, words in PROOF_REPORT_HELP.items()},
+    help={option: words.replace("the proof", "the result") for option, words in PROOF_REPORT_HELP.items()}
+    | {
+        "compose": "compare this Compose file with the deployed networks; repeat the option for more projects"
+    },
+    iterable=["compose"],
 )
-def check(c: FleetContext, options: Options = CHECK_OPTIONS) -> None:
+def check(c: FleetContext, options: Options = CHECK_OPTIONS, compose: list[str] | None = None) -> None:
     """
     Is my network fine? Measure it from each container.
 
     Probes from the network namespace of every running container on every overlay: its peers, also with
     full-size packets, their names, its egress, and its published ports. With a policy, what it allows must
     arrive, and what it forbids must not. Applications notice nothing. Adds the findings of `fab doctor` and
-    the proof of `fab validate-overlay`. Exit code 0 if everything was measured and passed.
+    the proof of each network. Exit code 0 if everything was measured and passed.
 
     Example: fab check -H host1,host2
     """
@@ -45,7 +51,7 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS) -> None:
         _print_log_path_early(),
         start_run(c, options, skip_unreachable=True) as run,
     ):
-        verdict = run.gather(run_check)
+        verdict = run.gather(run_check, _compare_compose_files(run, compose))
         if run.files.on_stdout:
             last.callback(run.progress, "", verdict.summary)
         else:
@@ -53,6 +59,21 @@ def check(c: FleetContext, options: Options = CHECK_OPTIONS) -> None:
         if run.files.files:
             _write_reports(run, verdict)
         exit_unless(verdict.healthy)
+
+
+def _compare_compose_files(run: TaskRun, files: list[str] | None) -> list[Finding]:
+    """Return how the Compose files of the inventory and of --compose differ from the deployed networks."""
+    if not files and not run.session.fleet.compose:
+        return []
+    from overweave.networks.declared.project_drift import compare_projects
+
+    try:
+        return run.gather(compare_projects, run.read_projects(files))
+    except (UsageError, Refused) as e:
+        if files:
+            raise
+        # A machine that only monitors may have the inventory, and not the projects.
+        return [warning("network.files", f"the Compose files were not compared: {e.message}", fix=e.hint)]
 
 
 @contextlib.contextmanager

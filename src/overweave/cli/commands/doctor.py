@@ -18,6 +18,7 @@ from overweave.cli.report import data, not_asked, text
 from overweave.core.errors import UsageError
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.wording import format_count, split_comma_list
+from overweave.hosts.network_repair import add_network_remedies, prove_restored_networks
 from overweave.overlay import changes
 from overweave.overlay.doctor import examine
 from overweave.overlay.doctor.endpoints import RETURNING_HOST_HINT
@@ -27,6 +28,7 @@ from overweave.overlay.doctor.repair import plan_next_repair
 from overweave.overlay.doctor.repair import repair as repair_faults
 from overweave.overlay.doctor.silent import add_silent_host_faults
 from overweave.remote.steps import DisconnectEndpoint, Plan, RejoinNetwork
+from overweave.remote.steps.containers import RestartSidecar
 
 UNCONFIRMED_MESSAGE = "what needs a yes was not changed"
 
@@ -76,9 +78,9 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
     Fix what doctor finds, and check again.
 
     Begins with what disturbs least: heals the gossip without a restart, fixes FDB and neighbour entries,
-    disconnects stale endpoints, removes leftover VXLAN interfaces. What stops containers for a moment comes
-    last, and only after a yes; after a no, the earlier fixes stay. Faults without a known cause are reported
-    and left alone.
+    disconnects stale endpoints, removes leftover VXLAN interfaces, brings pruned networks back and proves
+    them. What stops containers for a moment comes last, and only after a yes; after a no, the earlier fixes
+    stay. Faults without a known cause are reported and left alone.
 
     A host that does not answer may return with its containers. Its endpoints are removed only if you say that
     it won't, when asked or with --gone. Exit code 0 only if nothing is left; with --dry-run, only if
@@ -102,7 +104,9 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
                 describe_interruptions(plan), yes=options.yes, otherwise=UNCONFIRMED_MESSAGE
             ),
             lost,
+            add_network_remedies,
         )
+        result = prove_restored_networks(run.session, result)
         seconds = run.progress.seconds
         if steps := len(result.done.steps):
             failed = ", then it failed" if result.failed else ""
@@ -127,8 +131,9 @@ def repair(c: FleetContext, options: Options = CHANGING_NETWORK, gone: list[str]
 def _show_repair_plan(run: TaskRun, gone_addresses: frozenset[str]) -> None:
     """Show the faults and planned repairs for a dry run, and fail if an error has no repair.
     ``gone_addresses`` are hosts declared lost for good."""
-    checkup, facts = examine.examine(run.session)
-    plan = plan_next_repair(run.session, facts, checkup, gone_addresses)
+    checkup, live = examine.examine(run.session)
+    checkup = add_network_remedies(run.session, live.facts, checkup)
+    plan = plan_next_repair(run.session, live, checkup, gone_addresses)
     unfixed = list_unfixable_errors(checkup, plan, gone_addresses)
     parts = [text.render_checkup(checkup)]
     if plan or not unfixed:
@@ -146,7 +151,9 @@ def describe_interruptions(plan: Plan) -> str:
         return f"This changes the node of {host} in the swarm, and the networks of its containers."
     rejoins = [step for step in plan.steps if isinstance(step, RejoinNetwork)]
     return text.describe_interruptions(
-        plan, *(f"the connections of {s.container} on {s.host}" for s in rejoins)
+        plan,
+        *(f"the connections of {s.container} on {s.host}" for s in rejoins),
+        *(f"{s.container} on {s.host}" for s in plan.steps if isinstance(s, RestartSidecar)),
     )
 
 

@@ -17,6 +17,7 @@ from overweave.core.errors import Refused
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.parallel import run_parallel
 from overweave.overlay.gather import await_engines, gather_facts
+from overweave.overlay.network_gaps import describe_network_outages
 from overweave.overlay.session import Session
 from overweave.overlay.status import summarize
 from overweave.remote.facts.system import audit_log
@@ -28,20 +29,23 @@ def status(c: FleetContext, options: Options = READING_NETWORK) -> None:
     Show engines, swarm or store, gossip and networks.
 
     Ends with a verdict. Exit code 1 if something is down: an engine, a node, the store, the leader, a peer
-    of the tunnel or a monitor; or if an address pool is full. Sends no packets between containers:
-    `fab validate-overlay` does.
+    of the tunnel or a monitor; if a host lacks a network; or if an address pool is full. Sends no packets
+    between containers: `fab validate-overlay` does.
 
     Example: fab status -H host1,host2
     """
     with start_run(c, options, skip_unreachable=True) as run:
-        state, missing = summarize(run.gather(gather_facts)), run.session.not_asked or UnreachableHosts()
+        facts = run.gather(gather_facts)
+        state, missing = summarize(facts), run.session.not_asked or UnreachableHosts()
         if missing:
             # A member that seems unknown is most likely a host that does not answer.
             state = replace(state, unlisted=())
         elif state.led_elsewhere and not c.host_names:
             state = replace(state, down=(*state.down, f"the inventory has no {state.words.member}"))
         full_pools = tuple(str(pool) for pool in state.addresses if pool.used >= pool.size)
-        state = replace(state, down=state.down + state.monitors_down + full_pools)
+        state = replace(
+            state, down=state.down + describe_network_outages(facts) + state.monitors_down + full_pools
+        )
         verdict_keys = {
             "healthy": state.healthy and not missing,
             "verdict": status_verdict.format_status_verdict(state, missing),

@@ -59,9 +59,9 @@ PROOF_CHOICE = Choice(names=(*OVERLAY_ONLY.names, ISOLATION))
 MAX_EXPLAINED_FAILURES = 6
 
 
-def run_check(session: Session) -> CheckVerdict:
+def run_check(session: Session, known: Sequence[Finding] = ()) -> CheckVerdict:
     """Run `fab check`: combine the container probes, doctor's diagnosis and the host-to-host connectivity
-    test into one verdict."""
+    test into one verdict, together with the findings that are already ``known``."""
     started = session.clock.monotonic()
     facts = gather_facts(session)
     # The proof comes last: it opens ports in the anchors, and may start containers.
@@ -75,7 +75,7 @@ def run_check(session: Session) -> CheckVerdict:
     proofs, proof_findings = _prove_networks(session, live.facts, found)
     found += proof_findings
     findings, accepted = apply_accept_rules(
-        session.fleet.check.accept, sorted((*found, *notes), key=rank_finding), probed.results
+        session.fleet.check.accept, sorted((*known, *found, *notes), key=rank_finding), probed.results
     )
     return CheckVerdict(
         missing.hosts,
@@ -86,6 +86,7 @@ def run_check(session: Session) -> CheckVerdict:
         pick_decisive_proof(proofs) if proofs else None,
         session.clock.monotonic() - started,
         build_reach_matrix(probed.results, probed.endpoints, _list_hosts_in_policies(facts)),
+        {name: proof for name, proof in proofs.items() if name != session.fleet.network.name},
     )
 
 

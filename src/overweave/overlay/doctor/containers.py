@@ -6,13 +6,16 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
+from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.findings import error, warning
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning.network import list_user_containers
 from overweave.overlay.planning.network_in_use import list_network_user_containers
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
+from overweave.remote.steps.containers import RestartSidecar
 
 from .fault import Fault
 from .places import Places
@@ -31,12 +34,16 @@ def check_missing_networks(live: Live, places: Places) -> Iterator[Fault]:
     The check is skipped while the cluster store or the Swarm managers are unavailable, because Docker then
     lists no overlays.
     """
-    if live.records is None:
+    if live.records is None and backend_of(live.fleet).scope != "local":
         return
     existing = {network.id for host in live.facts.hosts.values() for network in host.networks}
-    existing |= live.records.networks.keys()
-    fleet_networks = {live.fleet.network.name, *(network.name for network in live.fleet.networks or ())}
+    existing |= live.networks.keys()
+    fleet_networks = {network.name for network in list_networks(live.facts)}
+    fleet_networks |= {network.name for network in live.fleet.networks or ()}
     for host, live_host in live.hosts.items():
+        # Beside a routed network, nobody has asked the swarm for its networks.
+        if live.records is None and live.facts.hosts[host].member.there:
+            continue
         for attachment in live_host.attachments or ():
             if _may_be_started(attachment) and attachment.network not in existing:
                 make_finding = error if attachment.network_name in fleet_networks else warning
@@ -79,32 +86,57 @@ def _may_be_started(attachment: Attachment) -> bool:
 
 
 def check_detached_containers(live: Live, places: Places) -> Iterator[Fault]:
-    """Report running containers that have lost the overlay.
+    """Report running containers that have lost one of the fleet's networks.
 
     When an engine leaves its swarm, its running containers lose the swarm's networks. They don't get them
     back when the engine joins again, nor when they restart (20.10).
     """
-    name = live.fleet.network.name
+    names = {network.name for network in list_networks(live.facts)}
     for host, engine in live.facts.engines.items():
-        for container in list_user_containers(engine) if engine.network(name) else ():
+        for container in list_user_containers(engine):
             fact = engine.container(container)
-            if fact is not None and fact.mode == name and not fact.networks:
+            if fact and (name := fact.mode) in names and engine.network(name) and not fact.networks:
                 message = f"{container} runs without its network {name}: the host has left the swarm since"
                 fix = f"`docker network connect {name} {container}` there, with --ip and --alias as they were"
                 yield Fault(error("containers.unplugged", message, fix=fix, host=host))
 
 
+def check_sidecars(live: Live, places: Places) -> Iterator[Fault]:
+    """Report containers that use the network of another one, which has since restarted or was recreated.
+
+    That is an error if the other container or the Compose project is on one of the fleet's networks.
+    """
+    networks = {network.name for network in list_networks(live.facts)}
+    for host, live_host in live.hosts.items():
+        members = [a for a in live_host.attachments or () if a.network_name in networks]
+        projects = {c.name: c.labels.get(PROJECT_LABEL) for c in live.facts.hosts[host].containers}
+        for sidecar, owner in live_host.stranded.items():
+            is_member = any(a.container == owner or a.project == projects.get(sidecar) for a in members)
+            cause = f"{owner}, which has restarted" if owner else "a container that is gone"
+            finding = (error if is_member else warning)(
+                "containers.sidecar",
+                f"{sidecar} has no network: it shared that of {cause}",
+                matters="it stays in the former namespace (docker/compose#10263)",
+                fix=f"`docker restart {sidecar}` there" if owner else "recreate the container",
+                host=host,
+            )
+            yield Fault(
+                finding, (RestartSidecar(host, finding.seen, sidecar),) if owner and is_member else ()
+            )
+
+
 def check_network_modes(live: Live, places: Places) -> Iterator[Fault]:
-    """Report containers on the fleet's network that can't restart, because the network they were created with
-    (their NetworkMode) is gone. The engine looks for that network at each start."""
-    fleet_network = live.fleet.network.name
+    """Report containers on the fleet's networks that can't restart, because the network they were created
+    with (their NetworkMode) is gone. The engine looks for that network at each start."""
+    fleet_networks = list_networks(live.facts)
     known = [network for host in live.facts.hosts.values() for network in host.networks]
     if backend_of(live.fleet).hides_networks(live.facts):
         return
     for host, engine in live.facts.engines.items():
         # A worker lists only the swarm's networks that it uses.
         networks = [*engine.networks, *(network for network in known if network.scope != "local")]
-        for container in list_network_user_containers(engine, fleet_network):
+        users = {c.name: c for n in fleet_networks for c in list_network_user_containers(engine, n.name)}
+        for container in users.values():
             exists = any(
                 container.mode == network.name or network.id.startswith(container.mode)
                 for network in networks

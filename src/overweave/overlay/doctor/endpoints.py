@@ -8,6 +8,7 @@ from ipaddress import IPv4Address
 from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.probing.syn_verdicts import format_sorted_names
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import Attachment, inspect_aliases
@@ -147,14 +148,14 @@ def check_alias_collisions(live: Live, places: Places) -> Iterator[Fault]:
     Compose makes a service's name an alias on each of its networks, and an overlay has one DNS for all
     projects. Replicas share their alias on purpose.
     """
-    for network, members in _iter_dns_scopes(live):
+    for network_ids, members in _iter_dns_scopes(live):
         holders = group_by_key(
             (name, (host, attachment))
             for host, attachment in members
             for name in attachment.names(live.aliases)
         )
         for name, owners in sorted(holders.items()):
-            on_overlay = [attachment for _, attachment in owners if attachment.network == network]
+            on_overlay = [attachment for _, attachment in owners if attachment.network in network_ids]
             if on_overlay and len({attachment.project for _, attachment in owners}) > 1:
                 yield _make_alias_fault(name, on_overlay[0].network_name, owners)
 
@@ -180,27 +181,32 @@ def _make_alias_fault(name: str, network: str, holders: list[tuple[str, Attachme
     return Fault(finding)
 
 
-def _iter_dns_scopes(live: Live) -> Iterator[tuple[str, list[tuple[str, Attachment]]]]:
-    """Yield each overlay's ID with the (host, endpoint) pairs that its containers can resolve by DNS.
-    Endpoints on the containers' other networks count: a name on the overlay can hide a Compose project's
-    private name."""
+def _iter_dns_scopes(live: Live) -> Iterator[tuple[set[str], list[tuple[str, Attachment]]]]:
+    """Yield the IDs of each network across hosts, with the (host, endpoint) pairs that its containers can
+    resolve by DNS. Endpoints on the containers' other networks count: a name on a shared network can hide a
+    Compose project's private name."""
+    projects = {network.name: network.project for network in list_networks(live.facts)}
+    listed = [
+        n for host in live.facts.hosts.values() for n in host.networks if n.spans_hosts and n.name in projects
+    ]
+    # A network that is a bridge on each host has another ID on each.
+    names = {id_: id_ for id_ in live.networks} | {network.id: network.name for network in listed}
+    private = {network.id for network in listed if projects[network.name]}
     running = [
         (host, attachment)
         for host, live_host in live.hosts.items()
         for attachment in live_host.attachments or ()
         if attachment.running
     ]
-    for network in live.networks:
-        members = {
-            (host, attachment.container) for host, attachment in running if attachment.network == network
-        }
+    for ids in map(set, group_by_key((name, id_) for id_, name in names.items()).values()):
+        members = {(host, attachment.container) for host, attachment in running if attachment.network in ids}
         visible_networks = {
             attachment.network for host, attachment in running if (host, attachment.container) in members
         }
-        # Other overlays have their own turn.
-        visible_networks -= live.networks.keys() - {network}
+        # Other networks across hosts have their own turn, but a project's also counts beside a shared one.
+        visible_networks -= names.keys() - (ids if ids & private else ids | private)
         yield (
-            network,
+            ids,
             [
                 (host, attachment)
                 for host, attachment in running

@@ -9,28 +9,33 @@ from typing import TypeVar
 from overweave.core.findings import Severity
 from overweave.core.grouping import group_by_key
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.planning.gateway_bridge import prepend_bridge_creation
 from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.system.before import REJOIN_FILE
 from overweave.remote.steps import (
     AnnounceLeft,
     AwaitLeader,
+    CreateNetwork,
     DisconnectEndpoint,
     HoldAddresses,
     InstallTunnel,
     JoinGossip,
     PassGate,
     Plan,
+    ProvideImage,
     RejoinNetwork,
     RemoveFile,
     RemoveVxlan,
     RepairFdb,
     RestartEngine,
+    RunContainer,
     Stage,
     Step,
     UnlockSwarm,
     make_plan,
 )
+from overweave.remote.steps.containers import RestartSidecar
 from overweave.remote.steps.firewall import ChangeFirewall
 from overweave.remote.steps.monitor import StartMonitor
 
@@ -85,19 +90,37 @@ def plan_repair(
             "left devices",
             _select_unique_steps(steps, RemoveVxlan, lambda s: (s.host, s.namespace, s.device)),
         ),
+        *_plan_network_restoration(live, steps).stages,
         Stage("monitors", _select_unique_steps(steps, StartMonitor, lambda s: s.host)),
         Stage(
             "new addresses",
             _select_unique_steps(steps, RejoinNetwork, lambda s: (s.host, s.container, s.network)),
         ),
+        Stage("sidecars", _select_unique_steps(steps, RestartSidecar, _get_interruption_key)),
         *_plan_rolling_restarts(live, _select_unique_steps(steps, RestartEngine, lambda s: s.host)),
     )
+
+
+def _plan_network_restoration(live: Live, steps: Sequence[Step]) -> Plan:
+    """Plan the return of networks and anchors. An engine that needs a restart gets them in the next round."""
+    restarting = {step.host for step in steps if isinstance(step, RestartEngine)}
+    steps = [step for step in steps if step.host not in restarting]
+    plan = make_plan(
+        Stage("images", _select_unique_steps(steps, ProvideImage, lambda s: (s.host, s.image))),
+        Stage("networks", _select_unique_steps(steps, CreateNetwork, lambda s: (s.host, s.name))),
+        Stage(
+            "anchors", _select_unique_steps(steps, RunContainer, lambda s: (s.host, s.name)), in_turns=True
+        ),
+    )
+    return prepend_bridge_creation(plan, live.facts)
 
 
 def _get_interruption_key(step: Step) -> tuple[str, ...]:
     """Return a key for the engine or the container that a step interrupts, or () if it interrupts nothing."""
     if isinstance(step, RestartEngine):
         return (step.host,)
+    if isinstance(step, RestartSidecar):
+        return (step.host, step.container)
     return (step.host, step.container, step.network) if isinstance(step, RejoinNetwork) else ()
 
 
@@ -116,9 +139,9 @@ def split_by_interruption(plan: Plan) -> tuple[Plan, Plan]:
         return Plan(), plan
 
     def is_interrupting(stage: Stage) -> bool:
-        """Return whether a plan stage reconnects a container, restarts an engine, or is the health check
+        """Return whether a plan stage interrupts a container or an engine, or is the health check
         after a restart."""
-        return any(isinstance(step, RejoinNetwork | RestartEngine | PassGate) for step in stage.steps)
+        return any(_get_interruption_key(step) or isinstance(step, PassGate) for step in stage.steps)
 
     return (
         make_plan(*(stage for stage in plan.stages if not is_interrupting(stage))),

@@ -1,62 +1,55 @@
-"""The traps of Compose projects that span hosts, and hosts that lack one of the fleet's further networks."""
+"""The traps of Compose projects that span hosts."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from overweave.agent.model.policy import PROJECT_LABEL, SERVICE_LABEL
-from overweave.core.declared_networks import BRIDGE, COMPOSE_LABEL
+from overweave.core.declared_networks import BRIDGE
 from overweave.core.findings import error, warning
 from overweave.core.grouping import group_by_key
-from overweave.core.model import ANCHOR_LABEL
 from overweave.core.printable import to_safe_line
-from overweave.overlay.fleet_networks import find_fleet_networks
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.fleet_networks import list_networks
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
 
-from .engines import DEPLOY_HINT
 from .fault import Fault
+from .networks import CUT_OFF_IMPACT
 from .places import Places
 
 ONE_OFF_LABEL = "com.docker.compose.oneoff"
-CUT_OFF_IMPACT = "its containers don't reach those on other hosts"
 
 
-def check_fleet_networks(live: Live, places: Places) -> Iterator[Fault]:
-    """Report hosts on which a further network is a local bridge, is missing, or has no anchor."""
-    backend, networks = backend_of(live.fleet), find_fleet_networks(live.facts)
-    projects = {
-        network.labels[COMPOSE_LABEL] for network in networks.values() if COMPOSE_LABEL in network.labels
-    }
-    if not networks or backend.hides_networks(live.facts):
-        return
-    for host in sorted(
-        {*live.participating} & live.facts.engines.keys() - backend.drained(live.facts).keys()
-    ):
-        engine = live.facts.engines[host]
-        local = {n.name: n for n in engine.networks if n.driver == BRIDGE and not n.spans_hosts}
-        anchored = {c.labels.get(ANCHOR_LABEL) for c in engine.containers if c.running and c.networks}
-        for name in networks:
-            if name in local:
-                message = f"network {name} is a local bridge here, in place of the fleet's network"
-                fix = "`fab apply-networks --replace` moves its containers to the fleet's network"
-                yield Fault(error("network.local", message, matters=CUT_OFF_IMPACT, fix=fix, host=host))
-            elif not engine.network(name):
-                matters = "Compose would create a local bridge in its place"
-                message = f"its engine has no network {name}"
-                yield Fault(error("network.missing", message, matters=matters, fix=DEPLOY_HINT, host=host))
-            elif name not in anchored:
-                matters = "`docker compose down` or a prune would remove the network"
-                message = f"its anchor on {name} does not run"
-                yield Fault(warning("network.anchor", message, matters=matters, fix=DEPLOY_HINT, host=host))
-        for name in sorted(local.keys() - networks.keys()):
-            if (project := local[name].labels.get(PROJECT_LABEL)) in projects:
-                message = f"network {to_safe_line(name, 70)} of project {project} is only on this host"
-                fix = "deploy the project's current files and profiles with --compose and --replace-network"
-                yield Fault(
-                    warning("network.undeployed", message, matters=CUT_OFF_IMPACT, fix=fix, host=host)
-                )
+def check_undeployed_networks(live: Live, places: Places) -> Iterator[Fault]:
+    """Report local bridges of deployed projects, as Compose creates them for an added or renamed network.
+
+    That is an error if it separates containers: other hosts use a bridge of that name, too, or a container
+    has no network in common with the project's containers there.
+    """
+    projects = {network.name: network.project for network in list_networks(live.facts)}
+    engines = live.facts.engines
+    running = [(host, c) for host, engine in engines.items() for c in engine.containers if c.running]
+    for host, bridge in ((host, network) for host, engine in engines.items() for network in engine.networks):
+        project, name = bridge.labels.get(PROJECT_LABEL), bridge.name
+        is_local = bridge.driver == BRIDGE and not bridge.spans_hosts and name not in projects
+        if not (is_local and project and project in projects.values()):
+            continue
+        remote = [c for other, c in running if other != host and c.labels.get(PROJECT_LABEL) == project]
+        is_split = any(name in container.networks for container in remote)
+        local = [c for other, c in running if other == host and name in c.networks]
+        cut_off = [c.name for c in local if is_split or (remote and projects.keys().isdisjoint(c.networks))]
+        message = f"network {to_safe_line(name, 70)} of project {project} is only on this host"
+        yield Fault(
+            (error if cut_off else warning)(
+                "network.undeployed",
+                f"{message}: it was added or renamed after the deployment",
+                matters=f"it cuts off {abbreviate_names(cut_off)} from the other hosts"
+                if cut_off
+                else CUT_OFF_IMPACT,
+                fix="deploy the project's current files and profiles with --compose and --replace-network",
+                host=host,
+            )
+        )
 
 
 def check_split_volumes(live: Live, places: Places) -> Iterator[Fault]:

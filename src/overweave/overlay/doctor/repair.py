@@ -14,6 +14,7 @@ from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
     AnnounceLeft,
@@ -100,12 +101,14 @@ def repair(
     show: ShowPlan,
     ask: ConfirmPlan,
     gone: Callable[[Checkup], Collection[str]] = lambda checkup: (),
+    add_remedies: Callable[[Session, FleetFacts, Checkup], Checkup] = lambda session, facts, checkup: checkup,
 ) -> RepairOutcome:
     """Run `fab repair`: fix the network faults that have a known remedy, and check again; see
     `repair_in_rounds`.
 
     ``show`` displays each plan, and ``ask`` confirms disruptive ones. ``gone`` returns the addresses of hosts
-    that won't come back. Only their endpoints are disconnected.
+    that won't come back. Only their endpoints are disconnected. ``add_remedies`` adds the steps that only a
+    higher layer can plan.
     """
 
     def examine_and_plan(done: Iterable[Step]) -> tuple[Checkup, Plan]:
@@ -116,6 +119,7 @@ def repair(
         lost = gone(checkup)
         if session.clock.monotonic() - asked_at > SLOW_PROMPT_SECONDS:
             checkup, live = examine(session)
+        checkup = add_remedies(session, live.facts, checkup)
         return checkup, plan_next_repair(session, live, checkup, lost, done)
 
     def apply_repair_plan(plan: Plan, done: Done) -> None:

@@ -15,7 +15,7 @@ from overweave.remote.facts.store.records import EndpointRecord, NetworkRecord, 
 from overweave.remote.facts.swarm.contents import AssignedAddresses
 
 from .base.parsing import translate_parse_errors
-from .docker import attachments, containers
+from .docker import attachments, containers, sidecars
 from .docker.attachments import Attachment
 from .docker.docker_unit import UNIT
 from .fleet import FleetFacts
@@ -56,6 +56,7 @@ class HostLive:
       the engine's own endpoints.
     - ``peers``: the addresses that the engine sees in each network's gossip, by network ID; empty outside a
       swarm.
+    - ``stranded``: the result of `find_stranded_sidecars`.
     """
 
     attachments: tuple[Attachment, ...] | None
@@ -65,6 +66,7 @@ class HostLive:
     journal: str = ""
     inspected: frozenset[str] = frozenset()
     peers: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    stranded: Mapping[str, str] = field(default_factory=dict)
 
 
 @frozen
@@ -124,8 +126,8 @@ class Live:
 def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
     """Gather a host's container attachments, network namespaces and engine journal.
 
-    This takes one round trip and one call to the engine. With ``engine_died`` the call is skipped, because it
-    would hang.
+    Without sidecars, this takes one round trip and one call to the engine. With ``engine_died`` the call is
+    skipped, because it would hang.
 
     Raises `ConnectionProblem` if the host can't be reached. Raises `OverweaveError` if not even the host's
     own namespace can be read: then it is unknown which FDB entries exist.
@@ -141,6 +143,7 @@ def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
         "the engine's containers make no sense", "`docker ps -a`", OverweaveError, host=host
     ):
         attached = None if raw_containers is None else attachments.parse_attachments(raw_containers)
+        stranded = sidecars.find_stranded_sidecars(reader, raw_containers or ())
     namespaces_by_name = namespaces.parse_host_namespaces(listing, namespace_query.mark, host)
     return HostLive(
         attachments=attached,
@@ -150,6 +153,7 @@ def gather_overlay(reader: Reader, *, engine_died: bool = False) -> HostLive:
         },
         named={name: namespace for name, namespace in namespaces_by_name.items() if name.startswith("/")},
         journal=journal.stdout,
+        stranded=stranded,
     )
 
 

@@ -22,7 +22,7 @@ from overweave.remote.undo import (
     render_undo_call,
 )
 
-from .base import HostStep, MoveStep, Removal
+from .base import HostStep, MoveStep, Removal, Repair
 from .context import StepContext
 from .endpoints import NOT_FOUND_ERRORS
 
@@ -253,3 +253,20 @@ class FinishBoot(MoveStep):
     def run(self, context: StepContext) -> None:
         """Restart overweave-boot.service without waiting for it."""
         context.do(self.host, change("systemctl", "--no-block", "restart", boot_unit.UNIT))
+
+
+@frozen
+class RestartSidecar(Repair):
+    """Restart a container that has `--network container:X`, so that it joins X's current namespace."""
+
+    container: str
+
+    def __str__(self) -> str:
+        return f"restart container {self.container}"
+
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        return (self.container,)
+
+    def run(self, context: StepContext) -> None:
+        context.engine(self.host).restart_container(self.container)

@@ -37,6 +37,7 @@ def verdict_to_json(result: CheckVerdict) -> JsonObject:
         ],
         policy=_reach_to_json(result.reach) if result.reach else None,
         proof=data.proof_to_json(result.proof) if result.proof else None,
+        proofs=result.further_proofs,
     )
 
 

@@ -59,6 +59,7 @@ def _render_probe_counts(result: CheckVerdict) -> Iterator[Text]:
         counts = {state: result.counts.get((kind, state), 0) for state in (FAILED, PASSED, ACCEPTED)}
         summary = ", ".join(f"{count} {state}" for state, count in counts.items() if count)
         yield Text(f"{kind:<8}{summary or 'nothing to probe'}", style="red" if counts[FAILED] else "")
-    if proof := result.proof:
+    proofs = {proof.network: proof for proof in (result.proof, *result.further_proofs.values()) if proof}
+    for proof in proofs.values():
         green = f"{len(proof.pairs) - len(proof.red)} of {len(proof.pairs)} directed pairs green"
         yield Text(f"proof   {green} on {proof.network}", style="red" if proof.failed else "")
