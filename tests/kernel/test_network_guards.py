@@ -47,13 +47,36 @@ def test_egress_is_masqueraded_again_after_a_flush(fleet):
     assert assert_arrives(project, fleet.outsider, port=82) == "192.0.2.77"
 
 
-def test_network_that_turns_masquerading_off_gets_none(stack):
+def start_fleet_with_origin(stack, **settings):
     fleet = Fleet(stack, segments=(FRONT,))
-    origin = SegmentOrigin(1, options=(("com.docker.network.bridge.enable_ip_masquerade", "false"),))
-    ledger = format_ledger((FRONT,), SegmentLedger(origins=(origin,)))
-    fleet.host1.find_file(CONFIG).with_name(LEDGER_NAME).write_text(ledger)
-    web = fleet.start_agents().host1.run("web", segment=FRONT)
+    ledger = format_ledger((FRONT,), SegmentLedger(origins=(SegmentOrigin(FRONT.number, **settings),)))
+    for host in fleet.hosts:
+        host.find_file(CONFIG).with_name(LEDGER_NAME).write_text(ledger)
+    return fleet.start_agents()
+
+
+def test_network_that_turns_masquerading_off_gets_none(stack):
+    fleet = start_fleet_with_origin(
+        stack, options=(("com.docker.network.bridge.enable_ip_masquerade", "false"),)
+    )
+    web = fleet.host1.run("web", segment=FRONT)
     assert assert_arrives(web, fleet.outsider) == web.address
+
+
+def test_each_container_reaches_its_own_host_at_the_files_gateway(stack):
+    fleet = start_fleet_with_origin(stack, gateway="10.77.1.1")
+    webs = [host.run("web", segment=FRONT) for host in fleet.hosts]
+    fleet.set_policy([{"from": {}, "allow": [{"to": {"host": "*"}}]}])
+    for host, web in zip(fleet.hosts, webs, strict=True):
+        assert assert_arrives(web, host, "10.77.1.1") == web.address
+        assert f"via {FRONT.list_gateways(host.config.number)[0]} " in web.sh("ip route get 10.77.1.1")
+
+
+def test_gateway_in_a_hosts_block_stays_a_containers_address(stack):
+    fleet = start_fleet_with_origin(stack, gateway="10.77.1.226")
+    db, web = (host.run("web", segment=FRONT) for host in fleet.hosts)
+    assert_arrives(fleet.host2, db, "10.77.1.226")
+    assert_arrives(web, db, "10.77.1.226")
 
 
 def test_container_cannot_leave_with_the_address_of_another_network(fleet):

@@ -292,7 +292,7 @@ def test_check_and_monitor_report_faults_of_routed_project_networks(tmp_path):
         wait_for(lambda: not is_monitor_healthy(bed.hosts[1]), 90, "a red monitor")
         bed.do("host2", "tc qdisc delete dev ow-vx1 root")
 
-        bed.do("host2", "systemctl stop overweave-routed; nft flush ruleset")
+        bed.do("host2", "systemctl stop overweave-routed; nft flush ruleset; ip xfrm policy flush")
         assert "reaches network shop_back" in bed.fab("check", "--json").out
 
 

@@ -7,6 +7,7 @@ from dataclasses import field, replace
 
 from overweave.core.compose import ComposeProject
 from overweave.core.errors import raise_refusals
+from overweave.core.findings import Severity
 from overweave.core.frozen import frozen
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay import deploy
@@ -35,10 +36,14 @@ def _has_further_networks(facts: FleetFacts) -> bool:
 
 
 def preview_further_networks(
-    session: Session, projects: tuple[ComposeProject, ...] = (), *, replace_network: bool = False
+    session: Session,
+    projects: tuple[ComposeProject, ...] = (),
+    *,
+    replace_network: bool = False,
+    warns: bool = True,
 ) -> Plan:
     """Return the plan for the further networks that would follow the deployment which the session has just
-    planned. Raises `Refused` for what would prevent it."""
+    planned. Raises `Refused` for what would prevent it. With ``warns``, it also prints the warnings."""
     if not projects and not _has_further_networks(session.found):
         return Plan()
     # Imported late: a fleet with one network does not wait for these modules.
@@ -47,10 +52,13 @@ def preview_further_networks(
 
     selection = NetworkSelection(projects, listed=False, ahead=True)
     observed = gather_network_state(session, selection, session.found)
-    reconciliation, _ = plan_and_check_networks(
+    reconciliation, findings = plan_and_check_networks(
         session, observed, replaces=replace_network, selection=selection
     )
     raise_refusals(reconciliation.refused)
+    for finding in findings:
+        if warns and finding.severity is Severity.WARNING:
+            session.progress(finding.where, finding.line)
     return reconciliation.plan
 
 
@@ -71,7 +79,7 @@ def deploy_all_networks(
     """
 
     def check_and_confirm(plan: Plan) -> None:
-        preview_further_networks(session, projects, replace_network=replace_network)
+        preview_further_networks(session, projects, replace_network=replace_network, warns=False)
         before(plan)
 
     main = deploy.deploy(

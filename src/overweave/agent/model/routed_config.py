@@ -105,7 +105,19 @@ class RoutedConfig(NamedTuple):
     def list_all_gateways(self, number: int) -> tuple[str, ...]:
         """Return a host's own addresses on the main network and on all segments."""
         on_segments = (gateway for segment in self.segments for gateway in segment.list_gateways(number))
-        return (*self.gateways(number), *on_segments)
+        shared = self.find_shared_gateways().values() if number == self.number else ()
+        return (*self.gateways(number), *on_segments, *shared)
+
+    def find_shared_gateways(self) -> dict[Segment, str]:
+        """Return the address of each segment at which containers reach their own host, whichever that is. It
+        is the gateway of the user's subnet, as long as no host assigns addresses from its block."""
+        wanted = {origin.number: origin.gateway for origin in self.ledger.origins}
+        return {
+            segment: gateway
+            for segment in self.segments
+            if (gateway := wanted.get(segment.number))
+            and not any(ip_address(gateway) in segment.list_blocks(host.number)[0] for host in self.members)
+        }
 
     @property
     def local_member(self) -> RoutedMember:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from ipaddress import IPv4Network, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from typing import Any, NamedTuple
 
 from .records import load_json_text
@@ -99,12 +99,14 @@ class SegmentOrigin(NamedTuple):
 
     - ``project``, ``key``: the Compose project, and the network's name in its file; "" for other networks.
     - ``options``: the options of Docker's bridge driver that the user has set.
+    - ``gateway``: the gateway of the user's own subnet; "" for none.
     """
 
     number: int
     project: str = ""
     key: str = ""
     options: tuple[tuple[str, str], ...] = ()
+    gateway: str = ""
 
 
 class SegmentLedger(NamedTuple):
@@ -138,8 +140,14 @@ def parse_ledger(
     raw = load_json_text(text)
     ids = {(number, network): identity for number, network, identity in raw["ids"]}
     origins = tuple(
-        SegmentOrigin(number, str(project), str(key), tuple((str(k), str(v)) for k, v in options))
-        for number, project, key, options in raw["origins"]
+        SegmentOrigin(
+            number,
+            str(project),
+            str(key),
+            tuple((str(k), str(v)) for k, v in options),
+            str(IPv4Address(gateway)) if gateway else "",
+        )
+        for number, project, key, options, gateway in raw["origins"]
     )
     ledger = SegmentLedger(raw["revision"], raw["last_number"], tuple(raw["removed"]), origins)
     numbers = (*ledger[:2], *ledger.removed, *ids.values(), *(origin.number for origin in origins))

@@ -14,7 +14,7 @@ import os
 import re
 import socket
 import struct
-from ipaddress import IPv4Network
+from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, NamedTuple
 
 from overweave.agent.linux.namespaces import enter_namespace
@@ -93,10 +93,8 @@ class NamespaceFollower:
         """Subscribe to address and route changes in all namespaces. ``send`` passes a message with file
         descriptors to the agent's main process."""
         self.attachments: dict[str, Attachment] = {}
-        self._loop, self._config, self._send = loop, config, send
-        self._slices = config.slices(config.number)
-        subnets = (IPv4Network(segment.subnet) for segment in config.segments)
-        self._segment_routes = {(subnet.network_address.packed, subnet.prefixlen) for subnet in subnets}
+        self._loop, self._send = loop, send
+        self._routes = _build_container_routes(config)
         self._error, self._is_retrying = "", False
         self._events = open_netlink_socket(socket.NETLINK_ROUTE, NETLINK_GROUPS)
         self._events.setsockopt(SOL_NETLINK, LISTEN_TO_ALL_NAMESPACES, 1)
@@ -161,7 +159,7 @@ class NamespaceFollower:
                         changed.add(port[PEER_NAMESPACE])
                 # The host's own events come without the id of a namespace.
                 elif control:
-                    if kind == NEW_ROUTE and self._is_fleet_route(message):
+                    if kind == NEW_ROUTE and _parse_destination(message) in self._routes:
                         changed.add(control[0][2])
                     has_left |= kind == DELETE_ADDRESS
         if changed or has_left:
@@ -169,20 +167,6 @@ class NamespaceFollower:
         if has_left:
             # The port outlives the address for a moment.
             self._loop.call_later(RETRY_SECONDS, lambda: self._sync_namespaces(set()))
-
-    def _is_fleet_route(self, route: bytes) -> bool:
-        """Return whether a netlink route leads to this host's slice or to a segment."""
-        destination = parse_attributes(route[ROUTE_HEADER.size :]).get(DESTINATION)
-        return (destination, route[1]) in self._segment_routes or self._find_slice(route) is not None
-
-    def _find_slice(self, route: bytes) -> int | None:
-        """Return 0 if a netlink route leads to this host's IPv4 container subnet, 1 for its IPv6 subnet, or
-        else None."""
-        destination = parse_attributes(route[ROUTE_HEADER.size :]).get(DESTINATION)
-        for position, subnet in enumerate(self._slices):
-            if (destination, route[1]) == (subnet.network_address.packed, subnet.prefixlen):
-                return position
-        return None
 
     def _sync_namespaces(self, changed: set[bytes] | None) -> None:
         """Set up routes and DNS in the container namespaces with the ids in ``changed`` (None for all), and
@@ -252,31 +236,45 @@ class NamespaceFollower:
         os.close(attachment.namespace)
 
     def _add_routes(self) -> None:
-        """In the current container namespace, route the network's whole range through this host's bridge
-        gateway.
-
-        Docker gives the default route to only one of a container's networks. The routes vanish with the
-        interface.
-        """
+        """In the current container namespace, add the routes of its networks. They vanish with the
+        interface."""
         with open_netlink_socket(socket.NETLINK_ROUTE) as sock:
             for route in list(send_netlink_request(sock, GET_ROUTE, bytes(ROUTE_HEADER.size), DUMP)):
                 interface = parse_attributes(route[ROUTE_HEADER.size :]).get(INTERFACE)
-                if interface and (position := self._find_slice(route)) is not None:
+                if interface and (added := self._routes.get(_parse_destination(route))):
                     with contextlib.suppress(FileExistsError):
-                        request = self._encode_route(route[0], position) + pack_attribute(
-                            INTERFACE, interface
-                        )
+                        request = added + pack_attribute(INTERFACE, interface)
                         list(send_netlink_request(sock, NEW_ROUTE, request, ACK | CREATE | EXCLUSIVE))
 
-    def _encode_route(self, family: int, position: int) -> bytes:
-        """Encode a netlink route to the network's range through the bridge gateway. ``position`` is 0 for
-        IPv4, and 1 for IPv6."""
-        address, _, length = self._config.ranges[position].partition("/")
-        return (
-            ROUTE_HEADER.pack(family, int(length), MAIN_TABLE, int(ROUTE_PROTOCOL), 0, UNICAST)
-            + pack_attribute(DESTINATION, socket.inet_pton(family, address))
-            + pack_attribute(GATEWAY, (self._slices[position].network_address + 1).packed)
-        )
+
+def _build_container_routes(config: RoutedConfig) -> dict[tuple[bytes, int], bytes]:
+    """Return the encoded route that a container needs beside its route to each local subnet; empty for none.
+
+    The main network's range needs one, because Docker gives the default route to only one of a container's
+    networks. A segment's shared gateway needs one, because all hosts would answer an ARP request for it.
+    """
+    number, shared = config.number, config.find_shared_gateways()
+    routes = dict(zip(config.slices(number), map(_encode_route, config.ranges, config.gateways(number))))
+    for segment in config.segments:
+        route = _encode_route(shared[segment], segment.list_gateways(number)[0]) if segment in shared else b""
+        routes[ip_network(segment.subnet)] = route
+    return {(subnet.network_address.packed, subnet.prefixlen): route for subnet, route in routes.items()}
+
+
+def _encode_route(destination: str, gateway: str) -> bytes:
+    """Encode a netlink route, without its interface."""
+    subnet = ip_network(destination)
+    family = socket.AF_INET6 if subnet.version == 6 else socket.AF_INET
+    return (
+        ROUTE_HEADER.pack(family, subnet.prefixlen, MAIN_TABLE, int(ROUTE_PROTOCOL), 0, UNICAST)
+        + pack_attribute(DESTINATION, subnet.network_address.packed)
+        + pack_attribute(GATEWAY, ip_address(gateway).packed)
+    )
+
+
+def _parse_destination(route: bytes) -> tuple[bytes, int]:
+    """Return the packed address and the prefix length to which a netlink route leads."""
+    return parse_attributes(route[ROUTE_HEADER.size :]).get(DESTINATION, b""), route[1]
 
 
 def release_socket(sock: socket.socket) -> None:

@@ -339,7 +339,7 @@ def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
     interface.
 
     The host uses them as source addresses to reach containers. The bridge has the same addresses, but only
-    while Docker runs.
+    while Docker runs. The segments' shared gateways are here, too.
     """
 
     def format_address_entry(address: str) -> str:
@@ -357,7 +357,8 @@ def _find_gateway_address_drift(config: RoutedConfig | None) -> Iterator[Drift]:
         for a in assigned
         if a.get("label") == ADDRESS_LABEL or a["local"].startswith(PREFIX6)
     ]
-    wanted = [format_address_entry(gateway) for gateway in config.gateways(config.number)] if config else []
+    gateways = (*config.gateways(config.number), *config.find_shared_gateways().values()) if config else ()
+    wanted = list(map(format_address_entry, gateways))
     yield from _diff_entries("address", IP_BATCH, found, wanted, "address add {}", "address delete {}")
 
 

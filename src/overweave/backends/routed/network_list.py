@@ -18,6 +18,7 @@ from overweave.core.declared_networks import (
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
     EXTERNAL_LABEL,
+    WantedNetwork,
 )
 from overweave.core.findings import Finding, error
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
@@ -72,6 +73,16 @@ def describe_origin(segment: Segment, labels: Mapping[str, str], options: Mappin
     # Without a project, the key tells an external network from one of the inventory.
     key = EXTERNAL_LABEL if EXTERNAL_LABEL in labels else key
     return SegmentOrigin(segment.number, project, key, tuple(chosen))
+
+
+def describe_wanted_origin(segment: Segment, network: WantedNetwork) -> SegmentOrigin:
+    """Return what the hosts record of a wanted network, with the gateway that its bridge has on one host."""
+    origin = describe_origin(segment, network.labels, network.options)
+    lacks_address = any(key.endswith(".inhibit_ipv4") or value == "isolated" for key, value in origin.options)
+    for pool in () if network.kept or lacks_address else network.subnets:
+        if pool.gateway in pool.subnet and pool.gateway not in network.static_addresses:
+            return origin._replace(gateway=str(pool.gateway))
+    return origin
 
 
 def _match_networks(

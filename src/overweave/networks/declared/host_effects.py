@@ -80,6 +80,7 @@ def check_host_effects(session: Session, facts: FleetFacts, plan: Plan) -> list[
             new.setdefault(step.host, []).append(
                 (network, Bridge(step.spec["Options"][BRIDGE_NAME_OPTION], subnets))
             )
+            findings += check_block_gateway(facts, network, step)
         elif network.project:
             # The hosts have no address and no route in an overlay, so only its way out matters.
             findings += check_overlay_gateway(network)
@@ -113,10 +114,20 @@ def check_host_effects(session: Session, facts: FleetFacts, plan: Plan) -> list[
 def check_overlay_gateway(network: WantedNetwork) -> Iterator[Finding]:
     """Warn that the gateway of a file's own subnet does not lead to the host."""
     for subnet in () if network.kept else network.subnets:
-        yield report_lost_gateway(network.name, str(subnet.gateway), "hosts have no address on an overlay")
+        yield _report_lost_gateway(network.name, str(subnet.gateway), "hosts have no address on an overlay")
 
 
-def report_lost_gateway(network: str, gateway: str, reason: str) -> Finding:
+def check_block_gateway(facts: FleetFacts, network: WantedNetwork, step: CreateNetwork) -> Iterator[Finding]:
+    """Warn if a host gets the block with the gateway of the user's subnet: hosts then can't share it."""
+    gateways = {str(pool.gateway) for pool in network.subnets if not network.kept}
+    for config in filter(None, (host.routed.config for host in facts.hosts.values())):
+        gateways.update(origin.gateway for origin in config.ledger.origins if origin.gateway)
+    block = IPv4Network(step.spec["IPAM"]["Config"][0]["IPRange"])
+    for gateway in sorted(gateway for gateway in gateways if ip_address(gateway) in block):
+        yield _report_lost_gateway(network.name, gateway, f"{step.host} assigns the addresses of {block}")
+
+
+def _report_lost_gateway(network: str, gateway: str, reason: str) -> Finding:
     """Return the warning that containers don't reach their host where they do on one host."""
     return warning(
         "networks.gateway",

@@ -35,6 +35,7 @@ from overweave.remote.steps import (
     RunContainer,
 )
 
+from .host_effects import check_host_effects
 from .parents import ParentFacts, gather_parents
 from .plan import Reconciliation, reconcile_networks
 from .preflight import check_declared_networks
@@ -109,7 +110,10 @@ def plan_and_check_networks(
     """
     facts, notes = add_selected_networks(observed.facts, selection)
     reconciliation = reconcile_networks(facts, observed.hosts, replace_networks=replaces, selection=selection)
-    host_findings = list(check_declared_networks(facts, observed.parents))
+    host_findings = [
+        *check_declared_networks(facts, observed.parents),
+        *check_host_effects(session, facts, reconciliation.plan),
+    ]
     node_refusals = [] if selection.ahead else _refuse_unschedulable_nodes(facts, reconciliation.plan)
     refused = (*reconciliation.refused, *findings_to_refusals(host_findings), *node_refusals)
     # An encrypted network needs ESP.
