@@ -29,7 +29,7 @@ from overweave.remote.steps import abbreviate_names
 from . import slices
 from .deploy import RoutedPlanner, plan_agent_update
 from .network import build_segment_spec
-from .network_list import check_bridges_are_free, describe_origin, merge_configs
+from .network_list import check_bridges_are_free, describe_wanted_origin, merge_configs
 
 BLOCK_LENGTH, MIN_CHOSEN_BLOCKS = 25, 32
 """A subnet that we choose has blocks of this prefix length, and at least so many."""
@@ -165,7 +165,7 @@ def _assign_segments(
         taken.append(IPv4Network(segment.subnet))
         segments.append(segment)
         kept = recorded.get(segment.number) if network.kept else None
-        origins.append(kept or describe_origin(segment, network.labels, network.options))
+        origins.append(kept or describe_wanted_origin(segment, network))
     if (sorted(segments), sorted(origins)) == (list(config.segments), list(ledger.origins)):
         return config
     gone = {s.identity for s in config.segments} - {s.identity for s in segments}
