@@ -1,15 +1,27 @@
 """The hosts' part of `check` finds the containers, probes what they use, and names what fails."""
 
+import json
 import subprocess
 
 import pytest
 from tests.kernel.namespaces import assert_arrives
 from tests.kernel.resolvers import RESOLVER, UPSTREAM, add_engine_resolver, await_answer, serve_upstream
-from tests.kernel.routed_fleet import MEMBERS, OUTSIDER, RANGES
+from tests.kernel.routed_fleet import MEMBERS, OUTSIDER, RANGES, Fleet
 from tests.kernel.test_policy import DB, WEB
+from tests.kernel.test_segments import BACK, FRONT
 
-from overweave.agent.model.records import KINDS, Host, ProbeSettings, Result, Target, decode_records
+from overweave.agent.model.records import (
+    ANCHOR_PREFIX,
+    KINDS,
+    Host,
+    ProbeSettings,
+    Result,
+    Target,
+    decode_records,
+)
 from overweave.agent.model.routed_config import POLICY_TABLE
+from overweave.agent.monitor.state import MonitorState
+from overweave.lab.waiting import wait_for
 
 pytestmark = pytest.mark.kernel
 HOSTS = tuple(Host(one.name, one.address, 22, one.address) for one in MEMBERS)
@@ -144,3 +156,22 @@ def test_check_passes_with_enforced_policy_and_fails_once_its_nft_rules_are_dele
     problems = list_problems(run_check_round(site, ["policy"]))
     assert {check for check, _, _ in problems} == {"policy.forbidden"}
     assert any(source == "web" and f"reaches {site.db.address}:80," in seen for _, source, seen in problems)
+
+
+def test_rounds_of_a_monitor_find_a_way_between_two_networks_and_keep_probing_it(stack):
+    host = Fleet(stack, segments=(FRONT, BACK)).start_agents().host1
+    for number, segment in enumerate((None, FRONT, BACK)):
+        host.run(f"{ANCHOR_PREFIX}{number}", segment=segment)
+    host.stop_agent()
+    program = host.start_program("watch", "host1", "/run/no.service", "/run")
+    program.ask("start", ProbeSettings("host1", HOSTS[:1]))
+
+    def run_round():
+        print('["measure", {}]', file=program.process.stdin, flush=True)
+        # The other lines are for the journal.
+        answer = next(line for line in program.process.stdout if line.startswith("token answer"))
+        return MonitorState.decode(json.loads(answer.split()[2])[1])
+
+    assert ("peers", "passed", 3) in run_round().counts
+    host.sh("nft flush ruleset; ip xfrm policy flush")
+    wait_for(lambda: [one.check for one in run_round().failed] == ["peers.isolation"] * 6, 60, "all six ways")

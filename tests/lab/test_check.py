@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import itertools
 import json
+import shlex
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from tests.lab import remedies, routed
 from tests.lab.marks import on_both, on_current
 
 from overweave.lab import faults
@@ -126,6 +128,9 @@ def test_check_locates_unexplained_failures_and_passes_once_inventory_accepts_th
     assert failures["peers.reach"]["differences"][0] == f"only in web2 (host2): iptables filter -A {rule}"
     assert failures["egress.fleet"]["differences"][0].startswith("missing in web3 (host3): route default")
 
+    assert failures["peers.reach"]["cause"]["seen"].startswith(f"in web2, `-A {rule}`")
+    assert failures["egress.fleet"]["cause"]["seen"].startswith("in web3, the missing default route")
+
     accept = [
         {"finding": "peers", "containers": "web[2]", "reason": "quarantine"},
         {"finding": "egress.fleet", "hosts": ["host3"]},
@@ -134,6 +139,30 @@ def test_check_locates_unexplained_failures_and_passes_once_inventory_accepts_th
     ]
     accepted = run_check(fleet, accept=accept)["accepted"]
     assert [bool(one["probes"]) for one in accepted] == [True, True, True, False]
+
+
+@on_current
+def test_check_names_the_retired_name_server_that_an_engine_still_asks(deployed):
+    retired, current = (deployed.lab.host(name).address for name in ("host2", "host3"))
+    original = shlex.quote(deployed.do("host1", "cat /etc/resolv.conf"))
+    deployed.do("host3", f"systemd-run -q --collect --unit t-dns python3 -c {shlex.quote(routed.RESOLVER)}")
+    deployed.undo.append(lambda: deployed.do("host3", "systemctl stop t-dns"))
+    deployed.undo.append(
+        lambda: deployed.do("host1", f"printf %s {original} > /etc/resolv.conf; {REMOVE_CONTAINERS}")
+    )
+    deployed.do("host1", f"echo nameserver {retired} > /etc/resolv.conf")
+    run_container(deployed, "host1", f"--name early {make_unused_address_options()}")
+    deployed.do("host1", f"echo nameserver {current} > /etc/resolv.conf")
+    # The anchor has the name servers from before this test.
+    accept = [{"finding": "egress.names", "containers": "overweave-*"}]
+
+    report = run_check(deployed, 1, accept=accept)
+
+    (failure,) = report["failures"]
+    assert f"outside names to {retired}, but the host now uses {current}" in failure["cause"]["seen"]
+    for host, command in remedies.list_fixes(report):
+        remedies.run_fix(deployed, host, command)
+    run_check(deployed, accept=accept)
 
 
 @pytest.mark.long

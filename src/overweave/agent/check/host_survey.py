@@ -1,5 +1,5 @@
 """Finds what a host's running containers don't show: the routing mesh, containers that failed to start, and
-how full the address pools are."""
+how full the address pools and the conntrack table are."""
 
 from __future__ import annotations
 
@@ -55,12 +55,14 @@ class HostSurvey(NamedTuple):
     - ``unstarted``: the containers that a network error kept from starting, each with the engine's error.
     - ``pools``: how much of each address pool is in use.
     - ``skipped``: the parts of the survey for which the engine gave no answer, each with the reason.
+    - ``connections``: the entries of the conntrack table, and their limit; 0 for none.
     """
 
     mesh: tuple[MeshPort, ...] = ()
     unstarted: tuple[tuple[str, str], ...] = ()
     pools: tuple[PoolUse, ...] = ()
     skipped: tuple[tuple[str, str], ...] = ()
+    connections: tuple[int, int] = (0, 0)
 
 
 class HostSurveyor:
@@ -98,6 +100,7 @@ class HostSurveyor:
             collect_or_skip("a stopped container", self._list_failed_starts(names, running)),
             collect_or_skip("an address pool", self._count_pool_usage(networks)),
             tuple(skipped),
+            (_read_conntrack_number("count"), _read_conntrack_number("max")),
         )
 
     def _get_cached(self, path: str, reduce: Callable[[Any], Any]) -> Any:
@@ -151,6 +154,12 @@ class HostSurveyor:
             if 0 < size <= MAX_COUNTED_POOL:
                 used = self._get_cached(f"/networks/{network_id}?verbose=true", _count_used_addresses)
                 yield PoolUse(network["Name"], used, size)
+
+
+def _read_conntrack_number(name: str) -> int:
+    with contextlib.suppress(OSError), open(f"/proc/sys/net/netfilter/nf_conntrack_{name}", "rb") as file:
+        return int(file.read())
+    return 0
 
 
 def _find_ingress_network_id(networks: Any) -> str:

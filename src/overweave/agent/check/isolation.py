@@ -26,14 +26,30 @@ MAX_PAIRS = 3000
 """Enough for all pairs of 55 networks. With more, each network is still a source and a target."""
 
 
-def plan_isolation_probes(containers: Iterable[SurveyedContainer]) -> Iterator[PlannedMeasurement]:
-    """Plan a probe from the anchor of each network to those of the other networks."""
+def plan_isolation_probes(
+    containers: Iterable[SurveyedContainer], turn: int | None, failing: Iterable[tuple[str, ...]]
+) -> Iterator[PlannedMeasurement]:
+    """Plan a probe from the anchor of each network to those of the other networks.
+
+    A monitor passes the number of its round as ``turn``. Each anchor then probes one other, and those for
+    which ``failing`` has a key.
+    """
     single = (container.endpoints[0] for container in containers if len(container.endpoints) == 1)
     anchors = list({e.network_id: e for e in single if e.container.startswith(ANCHOR_PREFIX)}.values())
+    breached = {key[1:3] for key in failing}
+
+    def is_due(step: int, source: Endpoint, target: Endpoint) -> bool:
+        if turn is None or (source.id, target.id) in breached:
+            return True
+        # Only a routed network, whose id is its range, has an interface on the host. No rule can open a way
+        # into an overlay, and probes for one would keep leaving by the default route.
+        return "/" in target.network_id and step == 1 + turn % (len(anchors) - 1)
+
     pairs = (
         (source, anchors[index - step])
         for step in range(1, len(anchors))
         for index, source in enumerate(anchors)
+        if is_due(step, source, anchors[index - step])
     )
     for source, target in islice(pairs, MAX_PAIRS):
         subject = add_result_target(start_result_from(ISOLATED, source), target)

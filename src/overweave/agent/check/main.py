@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import contextlib
+import glob
 import socket
 import sys
 from typing import Any
@@ -13,8 +14,10 @@ from overweave.agent.linux.namespaces import HOST_NAMESPACE, enter_namespace
 from overweave.agent.model.records import (
     Hop,
     Listing,
+    LookupTrace,
     ProbeSettings,
     Result,
+    Route,
     encode_json_word,
     load_json_text,
 )
@@ -24,7 +27,10 @@ from overweave.agent.probe.syn import open_syn_watcher
 from overweave.agent.runtime.engine import EngineError
 from overweave.agent.runtime.protocol import report
 
+from .lookup_trace import trace_lookup
+from .namespace_state import NamespaceWatch
 from .rounds import RoundRunner
+from .route_lookup import look_up_route
 from .survey import ContainerSurveyor
 
 ENGINE_SECONDS = 30
@@ -118,8 +124,34 @@ class CheckRequestHandler:
         ]
 
     def hops(self) -> list[Hop]:
-        """Return where the capture last saw each probe on this host."""
-        return self._capture.read_last_hops()
+        """Return where the capture saw each probe on this host."""
+        return self._capture.read_hops()
+
+    def watch_counters(self, patterns: list[str]) -> None:
+        """Note the counters of the host's namespace, and of those whose paths match the patterns."""
+        self._watches = {}
+        for path in {HOST_NAMESPACE, *(path for pattern in patterns for path in glob.glob(pattern))}:
+            with contextlib.suppress(OSError):
+                self._watches[path] = NamespaceWatch(path)
+
+    def read_namespaces(self) -> dict[str, object]:
+        """Return the state of each namespace of `watch_counters` that can still be read, by path."""
+        states: dict[str, object] = {}
+        for path, watch in self._watches.items():
+            with contextlib.suppress(OSError, ValueError):
+                states[path] = watch.read_state()
+        return states
+
+    def look_up_route(self, path: str, *packet: Any) -> list[Route]:
+        """Return a packet's route in a namespace, or nothing if that is gone."""
+        with contextlib.suppress(OSError, ValueError), enter_namespace(path):
+            return [look_up_route(*packet)]
+        return []
+
+    def trace_lookup(self, endpoint_id: str, name: str, peer: str) -> list[LookupTrace]:
+        """Repeat a lookup in the container with this endpoint, or return nothing if that is gone."""
+        owners = (c for c in self._survey.containers if any(e.id == endpoint_id for e in c.endpoints))
+        return [trace_lookup(container, name, peer) for container in owners]
 
 
 def main(token: str) -> None:

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 DISCARD_PORT = 9
 """The port for a container that listens at none. Its kernel answers with a reset."""
 MAX_EGRESS_HOSTS = 2
+INITIAL_TTLS = (64, 128, 255)
 
 
 class MeasurementOutcome(NamedTuple):
@@ -106,7 +107,7 @@ def measure_tcp_reach(
     large = [Probe(namespace, address, port, full=namespace != HOST_NAMESPACE) for port in ports]
     (first,) = yield large[:1]
     if first.source == address:
-        return MeasurementOutcome(check, f"the sender has the address {address} itself")
+        return MeasurementOutcome(check, f"the sender has the address {address} itself", large[0])
     if first.kind in accepted_kinds:
         return MeasurementOutcome(check)
     small = [probe._replace(full=False) for probe in large]
@@ -153,7 +154,7 @@ def measure_allowed_probe(probe: Probe) -> Measurement:
 
 
 def measure_egress_to_hosts(
-    namespace: str, hosts: Sequence[Host], find_denial: Outward | None = None
+    namespace: str, hosts: Sequence[Host], find_denial: Outward | None = None, *, masqueraded: bool = False
 ) -> Measurement:
     """Measure a container's outbound connectivity: probe one of ``hosts`` from both the container's
     ``namespace`` and this host, and expect the same answer.
@@ -161,6 +162,9 @@ def measure_egress_to_hosts(
     The comparison keeps the remote host's firewall from causing a false alarm. Pings are only a fallback,
     because they would miss a fault that affects only TCP. An address and port are skipped if
     ``find_denial`` says that the policy forbids them.
+
+    Unlike the outside, a host can answer a container's own address, through the network that they share. So
+    the answer to a ``masqueraded`` container must have been routed by its host, which lowers the TTL.
     """
     nearest_hosts = hosts[:MAX_EGRESS_HOSTS]
     choices = [
@@ -195,6 +199,9 @@ def measure_egress_to_hosts(
             )
         host, probe, expected = answered[0]
         (answer,) = yield [_build_container_probe(namespace, probe)]
+    if masqueraded and answer.ttl in INITIAL_TTLS and answer.ttl >= expected.ttl:
+        problem = f"its packets reach {probe.address} without masquerading, so only the fleet can answer"
+        return MeasurementOutcome(TO_FLEET, problem, probe, host.name)
     outcome = yield from _compare_with_host_answer(
         _build_container_probe(namespace, probe), answer, expected.kind
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 from functools import partial
 from typing import TYPE_CHECKING
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING
 from overweave.agent.linux.listeners import ANY_ADDRESS
 from overweave.agent.linux.namespaces import HOST_NAMESPACE
 from overweave.agent.model.records import (
+    CONNTRACK_FULL,
     EGRESS,
     KINDS,
     NAMES,
@@ -54,6 +56,8 @@ if TYPE_CHECKING:
     from .pairing import Pair
 
 WILDCARD_TO_LOOPBACK = {ANY_ADDRESS: "127.0.0.1", "::": "::1"}
+FULL_CONNTRACK_SHARE = 0.9
+"""A table that overflows hovers below its limit, because the kernel evicts entries."""
 
 
 def find_stale_hosts_entries(survey: Survey, endpoints: Iterable[Endpoint]) -> Iterator[tuple[Pair, str]]:
@@ -80,8 +84,7 @@ class RoundRunner:
     ) -> None:
         self._kinds, self._proxies, self._grace = kinds, DockerProxyCache(), GracePeriodTracker()
         self._trials = PolicyTrialPlanner(settings.host, in_turns=in_turns)
-        # On an overlay these probes leave by the default route, so a monitor does not keep sending them.
-        self._proves_isolation = not in_turns
+        self._turns = itertools.count() if in_turns else None
         self.apply_settings(settings)
 
     def apply_settings(self, settings: ProbeSettings) -> None:
@@ -109,6 +112,10 @@ class RoundRunner:
             for name, error in survey.host.unstarted
         )
         results = [(result, False) for result in (*more, *differing, *unstarted)]
+        tracked, limit = survey.host.connections
+        if tracked >= FULL_CONNTRACK_SHARE * limit > 0:
+            problem = f"its conntrack table has {tracked} of at most {limit} entries"
+            results.append((Result(CONNTRACK_FULL, source_host=self._settings.host, problem=problem), False))
         for (subject, _, young), outcome in zip(
             planned, run_measurements([item.measurement for item in planned])
         ):
@@ -150,7 +157,9 @@ class RoundRunner:
                     network=source.network
                 )
                 yield PlannedMeasurement(subject, measurement, source.young or target.young)
-        yield from plan_isolation_probes(survey.containers) if self._proves_isolation else ()
+        yield from plan_isolation_probes(
+            survey.containers, next(self._turns) if self._turns else None, self._grace.failing
+        )
         yield from plan_service_calls(local_listing.endpoints, endpoints.values())
         yield from plan_mesh_calls(
             self._settings.host,
@@ -200,10 +209,13 @@ class RoundRunner:
         if expected and (client := find_policy_endpoint(container.endpoints, container.outward)):
             find_denial = partial(expected.find_outbound_denial, client)
             can_resolve = expected.can_query_name_servers(client, (*container.resolvers, *container.upstream))
-        for host in self._outside[:1]:
+        # Other hosts drop a container's own address if it comes from outside their networks.
+        for host in () if container.keeps_address else self._outside[:1]:
             yield PlannedMeasurement(
                 subject,
-                measure_egress_to_hosts(endpoint.namespace, self._outside, find_denial),
+                measure_egress_to_hosts(
+                    endpoint.namespace, self._outside, find_denial, masqueraded=container.masqueraded
+                ),
                 endpoint.young,
             )
             if find_denial and (denied := find_denial(host.address, host.port)):

@@ -24,6 +24,7 @@ from overweave.agent.model.records import (
     Published,
     is_ip,
 )
+from overweave.agent.model.routed_config import BRIDGE
 from overweave.agent.probe.dns import RESOLVER
 from overweave.agent.probe.sender import Probe, send_probes
 from overweave.agent.runtime.engine import EngineClient, EngineError
@@ -31,6 +32,7 @@ from overweave.agent.runtime.resolv_conf import (
     ResolverOptions,
     list_default_upstream,
     parse_name_servers,
+    parse_recorded_upstream,
     parse_resolver_options,
 )
 
@@ -65,7 +67,10 @@ class SurveyedContainer(NamedTuple):
       /etc/hosts.
     - ``outward``: the source address of its default route, for use on a routed network; "" if it has no such
       route or the address was not needed.
-    - ``upstream``: the name servers that it was given with --dns, for use on a routed network.
+    - ``upstream``: the name servers that it was given with --dns.
+    - ``recorded_upstream``: the name servers to which the engine says that it forwards.
+    - ``masqueraded``: whether only the fleet's networks lead it outside, which masquerade by default.
+    - ``keeps_address``: whether the options of one of them turn that off.
     """
 
     endpoints: tuple[Endpoint, ...]
@@ -76,6 +81,9 @@ class SurveyedContainer(NamedTuple):
     outward: str = ""
     upstream: tuple[str, ...] = ()
     options: ResolverOptions = ResolverOptions()
+    recorded_upstream: tuple[str, ...] = ()
+    masqueraded: bool = False
+    keeps_address: bool = False
 
 
 class Survey(NamedTuple):
@@ -109,6 +117,7 @@ class _NetworkInfo(NamedTuple):
     - ``bypasses_host``: whether its traffic to the outside bypasses the host, as for macvlan or ipvlan.
     - ``described``: the network's name and IPAM data, as the engine reports them.
     - ``is_routed``: whether it is a network of Overweave's routed backend.
+    - ``keeps_address``: whether it is a routed network whose options turn masquerading off.
     """
 
     id: str
@@ -117,6 +126,7 @@ class _NetworkInfo(NamedTuple):
     bypasses_host: bool
     described: Any
     is_routed: bool
+    keeps_address: bool
 
 
 class _InspectedContainer(NamedTuple):
@@ -231,6 +241,7 @@ class ContainerSurveyor:
                 bypasses_host=driver in ("macvlan", "ipvlan") and is_open,
                 described={key: raw.get(key) for key in ("Name", "IPAM")},
                 is_routed=bool(routed),
+                keeps_address=bool(routed) and _is_masquerade_off(raw.get("Options") or {}),
             )
         return self._networks[network_id]
 
@@ -276,7 +287,15 @@ class ContainerSurveyor:
         published = tuple(_list_published_ports(endpoints[0], ports, outward))
         upstream = tuple(filter(is_ip, raw["HostConfig"].get("Dns") or ()))
         return _InspectedContainer(
-            SurveyedContainer(endpoints, published, egress, outward=outward, upstream=upstream),
+            SurveyedContainer(
+                endpoints,
+                published,
+                egress,
+                outward=outward,
+                upstream=upstream,
+                masqueraded=all(n.spans for n in kinds if n.routed_by_host),
+                keeps_address=any(n.keeps_address for n in kinds),
+            ),
             raw["State"]["Pid"],
             datetime.fromisoformat(raw["State"]["StartedAt"][:19] + "+00:00").timestamp(),
             raw["ResolvConfPath"],
@@ -288,6 +307,15 @@ class ContainerSurveyor:
             bool(SANDBOXED_RUNTIME.search(raw["HostConfig"].get("Runtime") or "")),
             build_container_terms(name, labels) if is_routed else frozenset(),
         )
+
+
+def _is_masquerade_off(options: dict[str, str]) -> bool:
+    name, enabled, mode = (
+        options.get(f"com.docker.network.bridge.{key}", "")
+        for key in ("name", "enable_ip_masquerade", "gateway_mode_ipv4")
+    )
+    # On the main network, the agent masquerades in place of Docker.
+    return name != BRIDGE and (enabled.lower() in ("0", "f", "false") or mode == "routed")
 
 
 def choose_dns_name(name: str, container_id: str, network: str, *, knows_all_names: bool) -> str:
@@ -404,6 +432,7 @@ def _add_live_state(
         endpoints=tuple(map(refresh_endpoint, inspected.container.endpoints)),
         published=tuple(port._replace(young=young) for port in inspected.container.published),
         resolvers=parse_name_servers(resolv_conf),
+        recorded_upstream=parse_recorded_upstream(resolv_conf),
         options=parse_resolver_options(resolv_conf, inspected.container.upstream or upstream),
         pinned=tuple(
             entry

@@ -88,11 +88,11 @@ def open_udp_sniffer(family: socket.AddressFamily, token: str) -> socket.socket:
 
 def read_pending_payloads(sock: socket.socket) -> Iterator[bytes]:
     """Yield the packets that wait in a raw socket, without the IP header, which only IPv4 delivers."""
-    return (payload for payload, _ in read_payloads_with_senders(sock))
+    return (payload for payload, _, _ in read_payloads_with_senders(sock))
 
 
-def read_payloads_with_senders(sock: socket.socket) -> Iterator[tuple[bytes, str]]:
-    """Yield the IP payload and the sender's address of each packet that waits in a raw socket."""
+def read_payloads_with_senders(sock: socket.socket) -> Iterator[tuple[bytes, str, int]]:
+    """Yield the IP payload, the sender and the TTL (0 for IPv6) of each packet that waits in a raw socket."""
     has_header = sock.family == socket.AF_INET
     for packet, sender in read_pending_packets(sock):
-        yield strip_ipv4_header(packet) if has_header else packet, sender[0]
+        yield (strip_ipv4_header(packet), sender[0], packet[8]) if has_header else (packet, sender[0], 0)

@@ -31,6 +31,7 @@ TO_FLEET, TO_TARGET, NO_TARGET = "egress.fleet", "egress.target", "egress.unmeas
 EGRESS_SIZE, OUTSIDE_NAMES = "egress.size", "egress.names"
 SERVICE_CHECKS = SERVICE_NAME, VIRTUAL_ADDRESS, MESH_PORT = "names.service", "peers.service", "ports.mesh"
 NOT_STARTED, POOL_FULL = "containers.start", "addresses.use"
+CONNTRACK_FULL = "kernel.conntrack"
 LOCAL_PORT, REMOTE_PORT = "ports.local", "ports.remote"
 ALLOWED, FORBIDDEN, OTHER_POLICY = "policy.allowed", "policy.forbidden", "policy.differs"
 NO_ENGINE, NO_PEER, AGENT_ERROR = "monitor.engine", "monitor.peer", "monitor.agent"
@@ -141,7 +142,11 @@ class Result(NamedTuple):
 
 
 class Hop(NamedTuple):
-    """An interface at which a traced SYN probe, or the ``reply`` to it, was captured."""
+    """An interface at which a traced SYN probe, or the ``reply`` to it, was captured.
+
+    ``addressed`` says that the frame came in for this interface's MAC address. The fields after it are from
+    the packet's outermost headers.
+    """
 
     trace: int = 0
     reply: bool = False
@@ -149,6 +154,45 @@ class Hop(NamedTuple):
     interface: str = ""
     outgoing: bool = False
     in_vxlan: bool = False
+    addressed: bool = False
+    source_address: str = ""
+    target_address: str = ""
+    source_port: int = 0
+    port: int = 0
+    length: int = 0
+    ttl: int = 0
+
+
+class Route(NamedTuple):
+    """How a kernel routes a packet.
+
+    - ``entry``: the matching route, as `ip route` prints it.
+    - ``refusal``: the route, rule or policy that stops the packet, as the subject of a sentence.
+    """
+
+    interface: str = ""
+    gateway_address: str = ""
+    source_address: str = ""
+    entry: str = ""
+    refusal: str = ""
+
+
+class LookupTrace(NamedTuple):
+    """The name servers that take part in a container's lookup.
+
+    - ``resolvers``: those in its resolv.conf.
+    - ``pinned_address``: what its /etc/hosts gives for the name.
+    - ``own_servers``, ``host_servers``: those from ``--dns``, and those that a new container would get.
+    - ``recorded``: those to which the engine says that it forwards.
+    - ``asked``: those to whose port 53 the query was seen to go.
+    """
+
+    resolvers: tuple[str, ...] = ()
+    pinned_address: str = ""
+    own_servers: tuple[str, ...] = ()
+    host_servers: tuple[str, ...] = ()
+    recorded: tuple[str, ...] = ()
+    asked: tuple[str, ...] = ()
 
 
 class Accept(NamedTuple):
@@ -259,7 +303,7 @@ class ProbeSettings(NamedTuple):
 
 FIELDS_IN_FORMAT_1: dict[type, int] = {Endpoint: 13, Result: 12}
 """Monitors of that format write so many fields, and accept no more."""
-R = TypeVar("R", Endpoint, Published, Result, Hop, Accept, Host, Target)
+R = TypeVar("R", Endpoint, Published, Result, Hop, Route, LookupTrace, Accept, Host, Target)
 
 
 def encode_json_word(value: object) -> str:

@@ -20,9 +20,10 @@ SO_TIMESTAMPNS = 35
 class CapturedPacket(IpPacket):
     """An IP packet on an interface. ``time`` is the kernel's, in seconds and nanoseconds."""
 
-    def __init__(self, data: bytes, interface: str, time: tuple[int, ...], *, outgoing: bool) -> None:
+    def __init__(self, data: bytes, interface: str, time: tuple[int, ...], kind: int) -> None:
         super().__init__(data)
-        self.interface, self.time, self.outgoing = interface, time, outgoing
+        self.interface, self.time = interface, time
+        self.outgoing, self.addressed = kind == socket.PACKET_OUTGOING, kind == socket.PACKET_HOST
 
 
 def open_hop_socket(*filters: Filter) -> socket.socket:
@@ -38,4 +39,4 @@ def read_captured_packets(sock: socket.socket) -> Iterator[CapturedPacket]:
         while True:
             data, stamps, _, (interface, _, kind, *_) = sock.recvmsg(SNAP_BYTES, 64, socket.MSG_DONTWAIT)
             time = struct.unpack("ll", stamps[0][2])
-            yield CapturedPacket(data, interface, time, outgoing=kind == socket.PACKET_OUTGOING)
+            yield CapturedPacket(data, interface, time, kind)

@@ -66,14 +66,14 @@ class HopCapture:
             with contextlib.suppress(OSError), enter_namespace(path):
                 self._sockets[path] = open_hop_socket(*filters)
 
-    def read_last_hops(self) -> list[Hop]:
-        """Return the last interface at which each traced SYN probe, and its answer, was captured."""
+    def read_hops(self) -> list[Hop]:
+        """Return the interfaces at which the traced SYN probes and their answers were captured, in order."""
         seen = sorted(
             timed_hop
             for path, sock in self._sockets.items()
             for timed_hop in self._read_timestamped_hops(path, sock)
         )
-        return list({(hop.trace, hop.reply): hop for _, hop in seen}.values())
+        return list(dict.fromkeys(hop for _, hop in seen))
 
     def _read_timestamped_hops(self, path: str, sock: socket.socket) -> Iterator[tuple[tuple[int, ...], Hop]]:
         """Yield when and at which interface each traced SYN or answer was captured in the namespace at
@@ -87,4 +87,21 @@ class HopCapture:
             number = read_big_endian(header, ACK_NUMBER_OFFSET if reply else SEQUENCE_OFFSET, 4)
             if number & RUN_ID_MASK == self._run and (reply or flags == SYN):
                 trace, in_vxlan = (number - self._run) >> 16, packet.protocol == UDP
-                yield packet.time, Hop(trace, reply, path, packet.interface, packet.outgoing, in_vxlan)
+                yield (
+                    packet.time,
+                    Hop(
+                        trace,
+                        reply,
+                        path,
+                        packet.interface,
+                        packet.outgoing,
+                        in_vxlan,
+                        packet.addressed,
+                        packet.source,
+                        packet.target,
+                        read_big_endian(packet.payload, 0, 2),
+                        packet.port,
+                        min(packet.length, 0xFFFF),
+                        packet.ttl,
+                    ),
+                )

@@ -23,12 +23,14 @@ class EchoSocket:
 
     - ``on_message``: called with the sender and the bytes of each ICMP message received.
     - ``max_burst``: the maximum number of messages to read at a time; None for no limit.
+    - ``ttl``: the TTL of the message that is being reported.
     """
 
     def __init__(
         self, raw: socket.socket, on_message: Callable[[str, bytes], object], max_burst: int | None = None
     ) -> None:
         self._raw, self._on_message, self._max_burst = raw, on_message, max_burst
+        self.ttl = 0
         self.request_type, self.reply_type, self.ip_header_bytes = (
             (ECHO_REQUEST, ECHO_REPLY, IPV4_HEADER)
             if raw.family == socket.AF_INET
@@ -46,5 +48,6 @@ class EchoSocket:
 
     def read_messages(self) -> None:
         """Pass the waiting ICMP messages, with their senders, to the ``on_message`` callback."""
-        for message, sender in itertools.islice(read_payloads_with_senders(self._raw), self._max_burst):
+        for message, sender, ttl in itertools.islice(read_payloads_with_senders(self._raw), self._max_burst):
+            self.ttl = ttl
             self._on_message(sender, message)

@@ -96,6 +96,7 @@ class ProbeAnswer:
     - ``error``: why the probe could not be sent, or why a DNS reply has no addresses.
     - ``source``: the address from which the probe left.
     - ``size``: the probe's size in bytes.
+    - ``ttl``: the TTL with which the answer to an IPv4 SYN or ping arrived.
     - ``addresses``: the addresses in a DNS reply.
     - ``truncated``: whether the DNS reply is marked as truncated.
     - ``arrived``: for each watched network namespace that the probe reached, the port at which it arrived.
@@ -103,7 +104,7 @@ class ProbeAnswer:
 
     def __init__(self) -> None:
         self.kind = self.error = self.source = ""
-        self.size = 0
+        self.size = self.ttl = 0
         self.addresses: list[str] = []
         self.truncated = False
         self.arrived: dict[str, int] = {}
@@ -213,13 +214,13 @@ class _ProbeBatch:
         self._answers[probe].error = reason
         self._unanswered.pop(probe, None)
 
-    def _record_answer(self, probe: Probe | None, kind: str) -> ProbeAnswer | None:
+    def _record_answer(self, probe: Probe | None, kind: str, ttl: int = 0) -> ProbeAnswer | None:
         """Record and return the first answer to a probe. Return None for an unknown probe or a later
         answer."""
         if probe is None or not self._unanswered.pop(probe, None):
             return None
         answer = self._answers[probe]
-        answer.kind, answer.error = kind, ""
+        answer.kind, answer.error, answer.ttl = kind, "", ttl
         if not self._unanswered:
             self._loop.stop()
         return answer
@@ -259,14 +260,18 @@ class _ProbeBatch:
                 open_raw_socket(family, TCP, load_payload(2, 2) + match_one_of(*ports), before_traffic=True)
             )
             disable_fragmentation(raw)
-            syns = SynSocket(raw, lambda number, kind: self._record_answer(probes[number], kind))
-            self._loop.on_readable(raw, syns.read_answers)
+            syns = self._await_syn_answers(raw, probes)
             for number, port in source_ports.items():
                 probe = probes[number]
                 answer, sequence = self._answers[probe], probe.sequence or self._run + number
                 self._unanswered[probe] = syns.prepare_probe(
                     number, (answer.source, port), (probe.address, probe.port), sequence, answer.size - header
                 )
+
+    def _await_syn_answers(self, raw: socket.socket, probes: dict[int, Probe]) -> SynSocket:
+        syns: SynSocket = SynSocket(raw, lambda n, kind: self._record_answer(probes[n], kind, syns.ttl))
+        self._loop.on_readable(raw, syns.read_answers)
+        return syns
 
     def _prepare_udp_probes(self, probes: dict[int, Probe]) -> None:
         """Queue the empty datagrams for sending, and listen for ICMP "port unreachable" answers."""
@@ -318,8 +323,9 @@ class _ProbeBatch:
             return
         tests = load_payload(0, 1) + match_one_of(ECHO_REPLY) + load_payload(8) + match_one_of(self._run)
         raw = self._register_socket(open_raw_socket(socket.AF_INET, ICMP, tests, before_traffic=True))
-        echoes = EchoSocket(
-            raw, lambda _, reply: self._record_answer(probes.get(read_big_endian(reply, 6, 2)), REPLY)
+        echoes: EchoSocket = EchoSocket(
+            raw,
+            lambda _, reply: self._record_answer(probes.get(read_big_endian(reply, 6, 2)), REPLY, echoes.ttl),
         )
         for number, probe, _ in self._select_routable(probes):
             body = struct.pack("!HI", number, self._run)

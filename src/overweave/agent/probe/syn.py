@@ -68,6 +68,7 @@ class SynSocket:
     - ``on_answer``: called with the number of the answered probe, and `OPEN` or `CLOSED`.
     - ``match_by_sequence``: whether to match an answer by the sequence number that it acknowledges, which NAT
       does not change. Otherwise it is matched by its sender and ports.
+    - ``ttl``: the TTL of the answer that is being reported.
     """
 
     def __init__(
@@ -75,6 +76,7 @@ class SynSocket:
     ) -> None:
         self._raw, self._on_answer, self._match_by_sequence = raw, on_answer, match_by_sequence
         self._numbers: dict[int | tuple[str, int, int], int] = {}
+        self.ttl = 0
 
     def prepare_probe(
         self, number: int, source: tuple[str, int], target: tuple[str, int], sequence: int, size: int = 0
@@ -89,7 +91,8 @@ class SynSocket:
     def read_answers(self) -> None:
         """Match each waiting SYN-ACK or reset to its probe, and tell ``on_answer`` that the port is open or
         closed."""
-        for header, sender in read_payloads_with_senders(self._raw):
+        for header, sender, ttl in read_payloads_with_senders(self._raw):
+            self.ttl = ttl
             ends = sender, read_big_endian(header, 0, 2), read_big_endian(header, 2, 2)
             number = self._numbers.get(read_big_endian(header, 8, 4) - 1 if self._match_by_sequence else ends)
             # A bare ACK is of an old connection with these ports. The kernel resets that for the next try.

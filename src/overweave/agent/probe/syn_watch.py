@@ -25,7 +25,7 @@ def main(token: str, first_number: str, *paths: str) -> None:
     watched: list[tuple[str, socket.socket]] = []
 
     def report_arrived_syns(path: str, sock: socket.socket) -> None:
-        for header, source in read_payloads_with_senders(sock):
+        for header, source, _ in read_payloads_with_senders(sock):
             report(token, "saw", path, read_big_endian(header, 4, 4), source)
 
     def flush_and_say_bye(*_: str) -> None:

@@ -76,15 +76,20 @@ def parse_resolver_options(resolv_conf: bytes, upstream: Iterable[str]) -> Resol
     ndots = [int(option[6:]) for option in options if re.fullmatch(r"ndots:\d{1,3}", option)]
     *_, search = "", *re.findall(r"(?m)^(?:search|domain)[ \t](.*)", text)
     domains = [domain.strip(".") for domain in search.split() if re.fullmatch(r"\w[\w.-]{0,180}", domain)]
-    commented_servers = re.findall(r"[\da-f:.]+", " ".join(re.findall(r"(?m)^# ExtServers:(.*)", text)))
     # Without any, the engine takes public ones.
-    servers = list(filter(is_ip, commented_servers)) or list(upstream)
+    servers = parse_recorded_upstream(resolv_conf) or tuple(upstream)
     is_private = bool(servers) and not any(
         map(is_public_address, (*servers, *_parse_nameserver_lines(resolv_conf)))
     )
     return ResolverOptions(
         tuple(domains[:MAX_SEARCH_DOMAINS]), ndots[-1] if ndots else 1, "use-vc" in options, is_private
     )
+
+
+def parse_recorded_upstream(resolv_conf: bytes) -> tuple[str, ...]:
+    """Return the name servers to which the engine forwards, if it has noted them in a container's file."""
+    comments = re.findall(r"(?m)^# ExtServers:(.*)", resolv_conf.decode("ascii", "replace"))
+    return tuple(filter(is_ip, re.findall(r"[\da-f:.]+", " ".join(comments))))
 
 
 def list_default_upstream() -> list[str]:

@@ -24,6 +24,8 @@ from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.overlay.layers import Layer, get_caused_outages, get_check_layer, list_finding_hosts
 
+from .causes.places import LAYER_BY_CAUSE
+
 FROM, TO, BOTH = "from", "to", "from and to"
 FORWARDING_CHECK = "kernel.forwarding"
 """A check that counts as a cause, although doctor only warns of it because the overlay works without
@@ -183,7 +185,11 @@ def _list_suspect_hosts(result: Result) -> tuple[str, ...]:
 
 def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failure:
     """Return the failure with the finding that most probably explains it. ``findings`` are ordered by rank,
-    but one that names a container of the failure is preferred."""
+    but one that names a container of the failure is preferred.
+
+    A cause that was found on the probe's path stays, unless a finding in the same layer of that host has a
+    fix.
+    """
     kind = failure.results[0].kind
 
     def can_explain_failure(finding: Finding) -> bool:
@@ -217,4 +223,11 @@ def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failur
         if (f.severity is Severity.ERROR or f.check == FORWARDING_CHECK) and can_explain_failure(f)
     ]
     causes.sort(key=lambda finding: names.isdisjoint(finding.seen.replace(",", " ").split()))
-    return replace(failure, cause=next(iter(causes), None))
+    if traced := failure.cause:
+        location = traced.host, LAYER_BY_CAUSE[traced.check]
+        causes = [
+            f
+            for f in causes
+            if f.fix and (f.host, get_check_layer(f.check)) == location and not f.check.startswith("proof.")
+        ]
+    return replace(failure, cause=next(iter(causes), traced))

@@ -17,10 +17,10 @@ from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from .agents import CheckAgents, generate_sequence_base
 
 
-def trace_last_hops(
+def capture_hops(
     agents: CheckAgents, results: Sequence[Result], endpoints: Mapping[str, Endpoint]
-) -> dict[Result, str]:
-    """Resend each failed SYN, and return a sentence on where it was last seen. Pass at most 16 results."""
+) -> dict[Result, dict[str, list[Hop]]]:
+    """Resend each failed SYN, and return where each host saw it. Pass at most 16 results."""
     traced = [result for result in results if result.port and not result.protocol]
     sequence_base = generate_sequence_base()
     namespaces_by_host = group_by_key(
@@ -39,11 +39,7 @@ def trace_last_hops(
     )
     hops_by_host = agents.ask("hops", dict.fromkeys(hosts, ()), partial(decode_records, Hop))
     return {
-        result: describe_last_hop(
-            result,
-            {h: [x for x in host_items if x.trace == n] for h, host_items in hops_by_host.items()},
-            endpoints,
-        )
+        result: {host: [hop for hop in hops if hop.trace == n] for host, hops in hops_by_host.items()}
         for n, result in enumerate(traced)
         if result.source_host in hops_by_host
     }
@@ -63,24 +59,27 @@ def _rebuild_probe(result: Result, endpoints: Mapping[str, Endpoint], sequence_n
     return Probe(namespace, result.address, result.port, full=full, sequence=sequence_number)
 
 
+def order_hops(result: Result, hops_by_host: Mapping[str, Sequence[Hop]]) -> list[tuple[str, Hop]]:
+    """Return a probe's hops with their hosts. The hosts' clocks differ, so the path decides the order."""
+    source, target = result.source_host, result.target_host
+    legs = dict.fromkeys(((source, False), (target, False), (target, True), (source, True)))
+    return [(host, hop) for host, reply in legs for hop in hops_by_host.get(host, ()) if hop.reply is reply]
+
+
 def describe_last_hop(
     result: Result, hops_by_host: Mapping[str, Sequence[Hop]], endpoints: Mapping[str, Endpoint]
 ) -> str:
-    """Say where a SYN or its answer was last seen. The hosts' clocks differ, so the order of the path decides
-    which sighting is the last."""
-    target_host, source_host = result.target_host, result.source_host
-    for host, reply in ((source_host, True), (target_host, True), (target_host, False), (source_host, False)):
-        for hop in hops_by_host.get(host, ()):
-            if hop.reply is reply:
-                verb = "leaving" if hop.outgoing else "entering"
-                place = _describe_namespace(hop.namespace, host, _get_probe_endpoints(result, endpoints))
-                vxlan = " in VXLAN" if hop.in_vxlan else ""
-                packet = "the answer" if reply else "the SYN"
-                return f"{packet} was last seen{vxlan} {verb} {to_safe_line(hop.interface, 20)} {place}"
+    """Say where a SYN or its answer was last seen."""
+    for host, hop in order_hops(result, hops_by_host)[-1:]:
+        verb = "leaving" if hop.outgoing else "entering"
+        place = describe_namespace(hop.namespace, host, _get_probe_endpoints(result, endpoints))
+        vxlan = " in VXLAN" if hop.in_vxlan else ""
+        packet = "the answer" if hop.reply else "the SYN"
+        return f"{packet} was last seen{vxlan} {verb} {to_safe_line(hop.interface, 20)} {place}"
     return f"the SYN does not leave the network stack of {result.source or result.source_host}"
 
 
-def _describe_namespace(path: str, host: str, ends: Sequence[Endpoint]) -> str:
+def describe_namespace(path: str, host: str, ends: Sequence[Endpoint]) -> str:
     """Return a phrase that locates a network namespace, such as "in web (host1)", using the probe's
     endpoints."""
     name = PurePosixPath(path).name

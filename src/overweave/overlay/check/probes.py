@@ -50,6 +50,7 @@ class ProbeOutcome:
     endpoints: tuple[Endpoint, ...] = ()
     skipped: tuple[SkippedContainer, ...] = ()
     lost: Mapping[str, str] = field(default_factory=dict)
+    published: tuple[Published, ...] = ()
 
     @property
     def containers(self) -> int:
@@ -96,6 +97,7 @@ def run_probes(
             SkippedContainer(host, *skip) for host, (_, skipped) in start_replies.items() for skip in skipped
         ),
         lost | agents.lost,
+        tuple(port for listing in listings.values() for port in listing.published),
     )
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 from overweave.agent.model.records import (
+    CONNTRACK_FULL,
     FAILED,
     FORBIDDEN,
     ISOLATED,
@@ -39,11 +40,11 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
 
 from .agents import CheckAgents
+from .causes.search import CauseSearch
 from .closed_ports import ClosedPorts
 from .differences import find_state_differences
 from .diverted_ports import mark_diverted_ports
 from .failures import IPVS_CHECK, Failure, attach_likely_cause, group_failures
-from .last_hop import trace_last_hops
 from .probes import ProbeOutcome, run_probes
 from .reach import build_reach_matrix
 from .verdict import (
@@ -111,7 +112,7 @@ def probe_and_explain(
         failed = (
             _append_dropping_rule(result, closed.rules)
             for result in results
-            if result.state == FAILED and result.check != NOT_STARTED
+            if result.state == FAILED and result.check not in (NOT_STARTED, CONNTRACK_FULL)
         )
         if failure_groups := group_failures(failed, (result for result in results if result.state == PASSED)):
             failure_groups[:MAX_EXPLAINED_FAILURES] = _explain_failures(
@@ -151,14 +152,18 @@ def _append_dropping_rule(result: Result, rules: Mapping[tuple[str, int], str]) 
 def _explain_failures(
     session: Session, agents: CheckAgents, failure_groups: Sequence[Failure], probed: ProbeOutcome
 ) -> list[Failure]:
-    """Return the failures with their last hops and their differences from working containers."""
+    """Return the failures with their causes, last hops and differences from working containers."""
     session.progress("", "following the probes that failed, and comparing their ends with others")
     endpoints = {endpoint.id: endpoint for endpoint in probed.endpoints}
-    hops = trace_last_hops(
-        agents, [f.results[0] for f in failure_groups if f.check not in (FORBIDDEN, ISOLATED)], endpoints
-    )
+    lost = [f.results[0] for f in failure_groups if f.check not in (FORBIDDEN, ISOLATED)]
+    search = CauseSearch(agents, lost, probed)
     return [
-        replace(failure, last_hop=hops.get(failure.results[0], ""), differences=state_differences)
+        replace(
+            failure,
+            cause=search.find_cause(failure.results[0]) if failure.results[0] in lost else None,
+            last_hop=search.describe_last_hop(failure.results[0]),
+            differences=state_differences,
+        )
         for failure, state_differences in zip(
             failure_groups, find_state_differences(session, failure_groups, endpoints), strict=True
         )

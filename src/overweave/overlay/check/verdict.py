@@ -10,6 +10,7 @@ from functools import cached_property
 
 from overweave.agent.model.records import (
     ACCEPTED,
+    CONNTRACK_FULL,
     FAILED,
     FORBIDDEN,
     ISOLATED,
@@ -38,6 +39,7 @@ from .probes import ProbeOutcome
 from .reach import ReachMatrix
 
 DRAINED_CHECK = "swarm.availability"
+CONNTRACK_LIMIT = "net.netfilter.nf_conntrack_max"
 FIXES = {
     NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory",
     FORBIDDEN: f"`systemctl restart {AGENT}` there writes the policy's tables again",
@@ -121,8 +123,8 @@ class CheckVerdict:
 
 
 def iter_probe_findings(probed: ProbeOutcome, rules: Mapping[tuple[str, int], str]) -> Iterator[Finding]:
-    """Yield findings on what was not measured, on containers that failed to start, and on closed published
-    ports. ``rules`` describes the rules that drop these ports."""
+    """Yield findings on what was not measured, on containers that failed to start, on full conntrack
+    tables, and on closed published ports. ``rules`` describes the rules that drop these ports."""
     for host, why in probed.lost.items():
         fix = "`fab deploy-overlay` installs it" if why == NO_PYTHON else ""
         yield error("probes.unmeasured", f"its containers were not probed: {why}", fix=fix, host=host)
@@ -133,6 +135,15 @@ def iter_probe_findings(probed: ProbeOutcome, rules: Mapping[tuple[str, int], st
         message = f"{name} should be running, and failed to start: {to_safe_line(result.problem, 300)}"
         fix = f"remove that cause, then `docker start {shlex.quote(name)}` there"
         yield error(NOT_STARTED, message, fix=fix, host=result.source_host)
+    for result in (r for r in probed.results if r.check == CONNTRACK_FULL and r.state == FAILED):
+        yield error(
+            CONNTRACK_FULL,
+            to_safe_line(result.problem),
+            matters="a full table drops new connections, and VXLAN packets take entries in it, too",
+            fix=f"`sysctl -w {CONNTRACK_LIMIT}=$((2 * $(sysctl -n {CONNTRACK_LIMIT})))` there doubles it; "
+            "keep the new value in /etc/sysctl.d",
+            host=result.source_host,
+        )
     failing = {host for r in probed.results if r.state == FAILED for host in (r.source_host, r.target_host)}
     for result in probed.results:
         if result.check != REMOTE_PORT:

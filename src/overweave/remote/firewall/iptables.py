@@ -50,9 +50,9 @@ INTERFACE_OPTIONS = {"-i": PacketField.INTO, "-o": PacketField.OUT_OF}
 ADDRESS_TYPE_OPTIONS = {"--dst-type": PacketField.TO_HOST, "--src-type": PacketField.FROM_HOST}
 
 
-def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
-    """Parse the output of iptables-save into tables. The ``nat`` table is left out, because it can't drop a
-    packet to or from the host."""
+def parse_iptables(text: str, tool: Tool, family: str = "ip", *, with_nat: bool = False) -> list[Table]:
+    """Parse the output of iptables-save into tables. The ``nat`` table is left out by default, because it
+    can't drop a packet to or from the host."""
     tables: list[Table] = []
     name, policies, rules = "", {}, {}  # type: str, dict[str, str], dict[str, list[Rule]]
     for line in text.splitlines():
@@ -62,7 +62,7 @@ def parse_iptables(text: str, tool: Tool, family: str = "ip") -> list[Table]:
             chain, _, policy = line[1:].partition(" ")
             policies[chain] = policy.partition(" ")[0]
             rules.setdefault(chain, [])
-        elif line.strip() == "COMMIT" and name and name != "nat":
+        elif line.strip() == "COMMIT" and name and (with_nat or name != "nat"):
             tables.append(Table(tool, family, name, _build_chains(name, policies, rules)))
         elif match := re.match(r"(?:\[\d+:\d+\] )?(-A (\S+) .*)", line):
             rules.setdefault(match[2], []).append(_parse_rule(match[1]))

@@ -64,7 +64,7 @@ class Unreadable(ValueError):
     """The text is not the output of nft."""
 
 
-def parse_nft(text: str, listing: str = "") -> list[Table]:
+def parse_nft(text: str, listing: str = "", *, families: tuple[str, ...] = FAMILIES) -> list[Table]:
     """Parse nft's JSON ruleset into tables.
 
     ``listing`` is the output of `nft -a list ruleset`, which has the text of each rule. Raises
@@ -72,7 +72,7 @@ def parse_nft(text: str, listing: str = "") -> list[Table]:
     """
     try:
         objects = json.loads(text or '{"nftables": []}')["nftables"]
-        return _RulesetParser(objects, _index_rule_texts(listing)).build_tables()
+        return _RulesetParser(objects, _index_rule_texts(listing)).build_tables(families)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as e:
         raise Unreadable(f"nft printed something that makes no sense: {type(e).__name__}") from e
 
@@ -101,11 +101,11 @@ class _RulesetParser:
             for s in self._of_kind.get(kind, ())
         }
 
-    def build_tables(self) -> list[Table]:
+    def build_tables(self, families: tuple[str, ...]) -> list[Table]:
         rules: dict[tuple[TableKey, str], list[Rule]] = {}
         for raw in self._of_kind.get("rule", ()):
             key = (str(raw["family"]), str(raw["table"]))
-            if key[0] in FAMILIES:
+            if key[0] in families:
                 rules.setdefault((key, str(raw["chain"])), []).extend(self._parse_rule(key, raw))
         chains: dict[TableKey, dict[str, Chain]] = {}
         for raw in self._of_kind.get("chain", ()):
@@ -121,7 +121,7 @@ class _RulesetParser:
                 priority if isinstance(priority, int) else 0,
             )
         return [
-            Table(Tool.NFT, *key, table_chains) for key, table_chains in chains.items() if key[0] in FAMILIES
+            Table(Tool.NFT, *key, table_chains) for key, table_chains in chains.items() if key[0] in families
         ]
 
     def _parse_rule(self, key: TableKey, raw: Json) -> Iterator[Rule]:

@@ -11,6 +11,7 @@ from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
+from overweave.overlay.check.causes.places import LAYER_BY_CAUSE
 from overweave.overlay.check.failures import Failure
 from overweave.overlay.check.verdict import FIXES, AcceptedProblems, CheckVerdict
 from overweave.overlay.proof.matrix import Matrix
@@ -58,7 +59,9 @@ def make_failure_entry(failure: Failure) -> CheckEntry:
     """Build the report entry for a group of failed probes, with their probable cause and fix."""
     lines = _truncate_lines([result.line for result in failure.results])
     lines += [("last hop", failure.last_hop), ("fix", FIXES.get(failure.check, ""))]
-    if cause := failure.cause:
+    if (cause := failure.cause) and cause.check in LAYER_BY_CAUSE:
+        lines += [("cause", f"{cause.where}: {cause.seen}"), ("fix", cause.fix)]
+    elif cause:
         location = f"{cause.where}: " if cause.where else ""
         lines.append(("probable cause", f"{location}{elide_middle(cause.seen)} (see the findings)"))
     elif failure.check not in FIXES:
