@@ -8,8 +8,8 @@ import os
 import pytest
 from tests.lab import routed
 from tests.lab.campaign.faults import FAULTS, HARMLESS
-from tests.lab.campaign.run import format_outcome_row, format_outcome_table, run_campaign
-from tests.lab.campaign.site import ON_ONE_NETWORK, ROLES, start_campaign_site
+from tests.lab.campaign.run import OUTRIGHT, format_outcome_row, format_outcome_table, run_campaign
+from tests.lab.campaign.site import ON_ONE_NETWORK, ON_PROJECT_NETWORK, ROLES, start_campaign_site
 from tests.lab.marks import CURRENT, on_both, on_current
 
 pytestmark = pytest.mark.lab
@@ -36,7 +36,7 @@ def run_and_verify_campaign(bed, faults, roles=ROLES):
     with start_campaign_site(bed, roles) as site:
         for outcome in run_campaign(site, faults, SEED):
             outcomes.append(outcome)
-            print(*format_outcome_row(outcome), sep=" | ", flush=True)
+            print(*format_outcome_row(outcome), *outcome.wrong_causes, sep=" | ", flush=True)
     print(f"\nseed {SEED}; the reports are in {bed.folder}\n{format_outcome_table(outcomes)}")
     assert not [result.fault.name for result in outcomes if result.broken and result.fault in HARMLESS]
     assert not [result.fault.name for result in outcomes if not result.right and not result.fault.limit]
@@ -50,23 +50,35 @@ def test_check_detects_a_sample_of_injected_faults_and_names_each_cause(deployed
         deployed, [fault for fault in (*FAULTS, *HARMLESS) if fault.name in SHORT_CAMPAIGN_FAULTS]
     )
     assert len(broke) == 9
-    assert not [one.fault.name for one in broke if not one.named]
+    assert not [one.fault.name for one in broke if one.named != OUTRIGHT]
+
+
+def assert_causes_are_named(broke, outright):
+    assert [one.fault.name for one in broke if not one.right] == ["connections cut after 20 kB"]
+    assert sum(one.named == OUTRIGHT for one in broke) >= outright
+    assert sum(bool(one.named) for one in broke) >= 0.9 * len(broke)
 
 
 @on_both
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_check_detects_full_set_of_injected_faults_and_names_90_percent_of_causes(deployed):
-    broke = run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS))
-    assert len(broke) >= 40
-    assert sum(bool(one.named) for one in broke) >= 0.9 * len(broke)
+    assert_causes_are_named(run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS)), 45)
+
+
+@on_current
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_check_detects_injected_faults_on_project_network_of_swarm(deployed):
+    assert_causes_are_named(run_and_verify_campaign(deployed, (*FAULTS, *HARMLESS), ON_PROJECT_NETWORK), 45)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-def test_check_detects_injected_faults_on_routed_network(tmp_path):
+@pytest.mark.parametrize("roles", [ON_ONE_NETWORK, ON_PROJECT_NETWORK], ids=["main", "project"])
+def test_check_detects_injected_faults_on_routed_network(roles, tmp_path):
     """The network uses port 4789, which the faults refer to."""
     with routed.create_routed_bed(tmp_path, [CURRENT] * 3) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"routed": {"port": 4789}})
         bed.deploy().ok()
-        assert len(run_and_verify_campaign(bed, (*FAULTS, *HARMLESS), ON_ONE_NETWORK)) >= 25
+        assert_causes_are_named(run_and_verify_campaign(bed, (*FAULTS, *HARMLESS), roles), 33)

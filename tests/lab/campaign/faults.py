@@ -109,7 +109,7 @@ ADDRESSES = (
         "address",
         CONTAINER,
         "ip address del $address/$prefix brd + dev $interface",
-        "missing.*address .*inet $subnet_start",
+        "missing.*address .*inet $subnet_start|no interface has $address",
     ),
     make_add_fault(
         "a peer's address taken",

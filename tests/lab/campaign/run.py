@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -21,8 +22,7 @@ from tests.lab.campaign.site import FaultLocation, Site
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
 
-BY_PROBE = "probe only"
-"""The message of a failed probe names the cause. That does not count for the share."""
+OUTRIGHT, AMONG_OTHERS, AS_DIFFERENCE = "outright", "among others", "difference"
 HEAL_SECONDS, FIX_SECONDS = 120, 40
 """Hosts that were cut off from each other have to find each other's gossip again."""
 
@@ -60,17 +60,38 @@ class Outcome:
         return sorted({one["check"] for one in self.report["failures"] or errors})
 
     @property
-    def named(self) -> str:
-        """The part of the report that names the cause, "" for none. A remedy that guesses does not count."""
+    def stated_causes(self) -> list[dict[str, Any]]:
+        """What the report gives as the causes of its failed probes or, if none failed, as errors."""
         failures = self.report["failures"]
-        parts = {
-            "cause": [failure["cause"]["seen"] for failure in failures if failure["cause"]],
-            "finding": [finding["seen"] for finding in self.report["findings"]],
-            "difference": [line for failure in failures for line in failure["differences"]],
-            BY_PROBE: [probe["problem"] for failure in failures for probe in failure["probes"]],
-        }
-        found = (part for part, lines in parts.items() if any(re.search(self.cause, x) for x in lines))
-        return next(found, "") if self.cause else ""
+        return (
+            [one["cause"] for one in failures if one["cause"]]
+            if failures
+            else remedies.list_errors(self.report)
+        )
+
+    @property
+    def wrong_causes(self) -> list[str]:
+        return sorted(
+            {f"{one['host']}: {one['seen']}" for one in self.stated_causes if not self._is_right(one)}
+        )
+
+    @property
+    def named(self) -> str:
+        """How the report shows the cause, "" for not at all. A probe's message and a remedy don't count.
+
+        It is named outright only if the report states causes, and each of them is the right one.
+        """
+        if self.stated_causes and not self.wrong_causes:
+            return OUTRIGHT
+        if any(map(self._is_right, (*self.stated_causes, *self.report["findings"]))):
+            return AMONG_OTHERS
+        lines = (line for failure in self.report["failures"] for line in failure["differences"])
+        return AS_DIFFERENCE if any(self._is_right({"host": "", "seen": line}) for line in lines) else ""
+
+    def _is_right(self, finding: dict[str, Any]) -> bool:
+        """Return whether a finding describes the fault, and names its host."""
+        is_located = self.spot.app.host in f"{finding['host']} {finding['seen']}"
+        return bool(self.cause and is_located and re.search(self.cause, finding["seen"]))
 
 
 def run_campaign(site: Site, faults: Iterable[Fault], seed: int) -> Iterator[Outcome]:
@@ -105,6 +126,10 @@ def _run_fault(site: Site, fault: Fault, spot: FaultLocation, namespaces: dict[s
         with ThreadPoolExecutor(1) as pool:
             probing = pool.submit(truth.find_failing_trials, site)
             ran = site.bed.fab("check", "--json", inventory=site.inventory)
+        failing = probing.result()
+        # The agent of a routed network repairs some faults between the first trials and the verdict.
+        if failing and ran.status == 0:
+            failing = truth.find_failing_trials(site)
         if ran.out and (fixes := remedies.list_fixes(json.loads(ran.out))):
             unfixed = _run_fixes(site, spot, fixes)
     finally:
@@ -120,7 +145,7 @@ def _run_fault(site: Site, fault: Fault, spot: FaultLocation, namespaces: dict[s
     report = json.loads(ran.out)
     assert ran.status == (0 if report["healthy"] else 1), f"{fault.name}: {ran.err}"
     cause = Template(fault.cause).substitute({name: re.escape(value) for name, value in variables.items()})
-    broken = tuple(sorted({trial.kind for trial in probing.result()}))
+    broken = tuple(sorted({trial.kind for trial in failing}))
     return Outcome(fault, spot, broken, report, cause, tuple(command for _, command in fixes), unfixed)
 
 
@@ -173,10 +198,8 @@ def format_outcome_table(outcomes: Sequence[Outcome]) -> str:
     ]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     broke = [outcome for outcome in outcomes if outcome.broken]
-    named, wrong = (
-        [outcome for outcome in broke if outcome.named not in ("", BY_PROBE)],
-        [outcome for outcome in outcomes if not outcome.right],
-    )
+    named = Counter(outcome.named for outcome in broke)
+    wrong = [outcome for outcome in outcomes if not outcome.right]
     return "\n".join(
         (
             *("  ".join(map(str.ljust, cells, widths)).rstrip() for cells in rows),
@@ -194,7 +217,8 @@ def format_outcome_table(outcomes: Sequence[Outcome]) -> str:
                 for outcome in outcomes
                 if outcome.unfixed
             ),
-            f"cause named: {len(named)} of {len(broke)} ({len(named) / max(len(broke), 1):.0%}),"
-            f" {sum(outcome.named == 'difference' for outcome in named)} of them only as a difference",
+            *(f"other cause: {one.fault.name}: {cause}" for one in broke for cause in one.wrong_causes),
+            f"of {len(broke)} causes, {named[OUTRIGHT]} are named outright, {named[AMONG_OTHERS]} among "
+            f"other findings, and {named[AS_DIFFERENCE]} only as a difference",
         )
     )

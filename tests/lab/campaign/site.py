@@ -1,4 +1,4 @@
-"""A user's containers on two overlays, and the places where a fault can be put."""
+"""A user's containers on the fleet's networks, and the places where a fault can be put."""
 
 from __future__ import annotations
 
@@ -21,6 +21,8 @@ ROLES = {"web": ((FIRST,), 8080), "db": ((SECOND,), 8081), "api": (NETWORKS, 808
 """Each host has one container of each role, with these networks and this published port."""
 Roles = dict[str, tuple[tuple[str, ...], int]]
 ON_ONE_NETWORK = {role: ((FIRST,), port) for role, (_, port) in ROLES.items()}
+PROJECT = "campaign"
+ON_PROJECT_NETWORK = {role: ((f"{PROJECT}_default",), port) for role, (_, port) in ROLES.items()}
 OUTSIDE_PORT = 8000
 """Each host serves HTTP here itself: it is the outside for the containers of the others."""
 LABEL, PID_FILE = "campaign", "/run/campaign.pid"
@@ -176,6 +178,8 @@ class Site:
         }
         for link in self._ip(app.host, namespaces.get(OVERLAY, namespaces[HOST]), "link"):
             if link.get("linkinfo", {}).get("info_kind") == "vxlan":
+                if link.get("master", "") not in ("br0", found["bridge"]) and spot.network != FIRST:
+                    continue
                 found |= {"vxlan": link["ifname"], "vni": link["linkinfo"]["info_data"]["id"]}
             elif link["ifindex"] == app_interface.peer_index:
                 found["veth"] = link["ifname"]
@@ -198,6 +202,8 @@ def start_campaign_site(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
     names = [host.name for host in bed.hosts]
     more = {SECOND: {"driver": "overlay"}} if SECOND in roles["api"][0] else {}
     inventory = bed.write("campaign.yml", bed.wanted() | {"networks": more})
+    compose = bed.write("campaign-compose.yml", {"name": PROJECT, "services": {"web": {"image": bed.image}}})
+    project = ("--compose", str(compose)) if roles is ON_PROJECT_NETWORK else ()
 
     def start(host: str) -> None:
         server, lines = f"sh -c {quote(SERVER)}", []
@@ -212,7 +218,7 @@ def start_campaign_site(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
         bed.do(host, "\n".join(lines))
 
     try:
-        bed.fab("apply-networks", "--yes", inventory=inventory).ok()
+        bed.fab("apply-networks", *project, "--yes", inventory=inventory).ok()
         map_hosts(start, names)
         yield Site(bed, inventory, roles)
     finally:
@@ -220,5 +226,6 @@ def start_campaign_site(bed: Bed, roles: Roles = ROLES) -> Iterator[Site]:
         end += f"; docker ps -aqf label={LABEL} | xargs -r docker rm -f"
         map_hosts(lambda host: bed.do(host, end), names)
         none = bed.write("campaign.yml", bed.wanted() | {"networks": {}})
-        if "next: `fab repair`" in bed.fab("apply-networks", "--yes", inventory=none).ok().err:
+        removal = ("--remove", PROJECT) if project else ()
+        if "next: `fab repair`" in bed.fab("apply-networks", *removal, "--yes", inventory=none).ok().err:
             bed.fab("repair", "--yes").ok()
