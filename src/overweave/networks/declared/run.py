@@ -108,7 +108,7 @@ def plan_and_check_networks(
 
     ``replaces`` allows recreating networks whose settings differ.
     """
-    facts, notes = add_selected_networks(observed.facts, selection)
+    facts, notes = add_selected_networks(observed.facts, selection, observed.hosts)
     reconciliation = reconcile_networks(facts, observed.hosts, replace_networks=replaces, selection=selection)
     host_findings = [
         *check_declared_networks(facts, observed.parents),
