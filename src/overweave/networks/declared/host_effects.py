@@ -18,6 +18,7 @@ from overweave.core.frozen import frozen
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.printable import to_safe_line
 from overweave.overlay.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
+from overweave.overlay.preflight.kernel import check_host_esp
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.question import ask_all, define_question
 from overweave.remote.facts.docker.engine import NetworkFact
@@ -25,6 +26,7 @@ from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.net import firewall
+from overweave.remote.facts.system import kernel
 from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops
 from overweave.remote.firewall.remedy import (
     DOCKER_USER,
@@ -70,44 +72,39 @@ def ipv6_routes_question(result: CommandResult) -> list[tuple[IPv6Network, str, 
 def check_host_effects(session: Session, facts: FleetFacts, plan: Plan) -> list[Finding]:
     """Check the networks across hosts that a plan creates. Hosts are asked only if there are any."""
     wanted = {network.name: network for network in facts.fleet.networks or () if network.is_fleet_wide}
-    new: dict[str, list[tuple[WantedNetwork, Bridge]]] = {}
-    findings: list[Finding] = []
-    for step in plan.steps:
-        if not (isinstance(step, CreateNetwork) and (network := wanted.get(step.name))):
-            continue
-        if step.spec["Driver"] == BRIDGE:
-            subnets = tuple(pool["Subnet"] for pool in step.spec["IPAM"]["Config"])
-            new.setdefault(step.host, []).append(
-                (network, Bridge(step.spec["Options"][BRIDGE_NAME_OPTION], subnets))
-            )
-            findings += check_block_gateway(facts, network, step)
-        elif network.project:
-            # The hosts have no address and no route in an overlay, so only its way out matters.
-            findings += check_overlay_gateway(network)
-            for name in () if network.internal else facts.fleet.names:
-                gateway = facts.hosts[name].network(GATEWAY_BRIDGE)
-                new.setdefault(name, []).append(
-                    (network, Bridge(GATEWAY_BRIDGE, gateway.subnets if gateway else ()))
-                )
-    on_bridges = {n.name: n for pairs in new.values() for n, bridge in pairs if bridge.name != GATEWAY_BRIDGE}
-    for network in on_bridges.values():
-        findings += () if network.kept else check_bridge_settings(facts, network)
+    steps = [step for step in plan.steps if isinstance(step, CreateNetwork) and step.name in wanted]
+    segments = [step for step in steps if step.spec["Driver"] == BRIDGE]
+    overlays = [wanted[step.name] for step in steps if step.spec["Driver"] != BRIDGE]
+    findings = [
+        finding for network in overlays if network.project for finding in check_overlay_gateway(network)
+    ]
+    for name in dict.fromkeys(step.name for step in segments if not wanted[step.name].kept):
+        findings += check_bridge_settings(facts, wanted[name])
 
     def check_host(name: str) -> list[Finding]:
-        """Check a host's firewall, routes and IPv6 settings against its new bridges."""
+        """Check a host's firewall, routes and kernel against its new networks."""
         host, found = facts.hosts[name], list[Finding]()
-        answers = ask_all(session.hosts[name], firewall.question, IPV6_SETTINGS, ipv6_routes_question)
-        rules, routes = answers[firewall.question], answers[ipv6_routes_question]
-        for network, bridge in new[name]:
-            found += check_forward_chains(host, rules, network, bridge)
-            if network.name in on_bridges:
-                found += check_covered_routes(host, routes, network.name, bridge)
-                settings = answers[IPV6_SETTINGS] if ":" in "".join(bridge.subnets) else ""
-                for finding in check_ipv6_settings(host, settings):
-                    found.append(replace(finding, seen=f"network {network.name} has IPv6: {finding.seen}"))
+        features = kernel.question(())
+        extra = [features] if any(network.encrypted for network in overlays) else []
+        answers = ask_all(session.hosts[name], firewall.question, IPV6_SETTINGS, ipv6_routes_question, *extra)
+        rules = answers[firewall.question]
+        # A host has no address and no route in an overlay, whose containers leave by a bridge of Docker's.
+        way_out = Bridge(GATEWAY_BRIDGE, fact.subnets if (fact := host.network(GATEWAY_BRIDGE)) else ())
+        for network in overlays:
+            found += check_forward_chains(host, rules, network, way_out)
+            found += check_host_esp(host, answers[features], network.name) if network.encrypted else ()
+        for step in (step for step in segments if step.host == name):
+            subnets = tuple(pool["Subnet"] for pool in step.spec["IPAM"]["Config"])
+            bridge = Bridge(step.spec["Options"][BRIDGE_NAME_OPTION], subnets)
+            found += check_forward_chains(host, rules, wanted[step.name], bridge)
+            found += check_covered_routes(host, answers[ipv6_routes_question], step.name, bridge)
+            found += check_block_gateway(facts, wanted[step.name], step)
+            for finding in check_ipv6_settings(host, answers[IPV6_SETTINGS] if subnets[1:] else ""):
+                found.append(replace(finding, seen=f"network {step.name} has IPv6: {finding.seen}"))
         return found
 
-    by_host = session.each(new, check_host).all() if new else {}
+    asked = facts.fleet.names if overlays else dict.fromkeys(step.host for step in segments)
+    by_host = session.each(asked, check_host).all() if asked else {}
     return findings + [finding for found in by_host.values() for finding in found]
 
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network
+from itertools import product
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.model import Fleet
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.interface.lookup import find_subnet_manager, load_data_paths
 from overweave.overlay.planning.gateway_bridge import find_overlapping_candidate, get_address_pools
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
@@ -88,20 +90,23 @@ def check_resolvers_outside_subnet(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_engine_address_pools(facts: FleetFacts) -> Iterator[Finding]:
-    """Warn of engines whose next subnets for local networks lie in the subnet of the fleet's network."""
+    """Warn of engines whose next subnets for local networks lie in the subnet of a network of the fleet."""
     if _is_flannel_mode(facts):
         return
-    wanted = facts.fleet.network.subnet
-    for name in facts.fleet.names:
+    main = facts.fleet.network.subnet
+    # A segment is a bridge on each host, whose subnet the engine avoids.
+    overlays = (network for network in find_fleet_networks(facts).values() if network.driver == "overlay")
+    subnets = (main, *(subnet for network in overlays for subnet in parse_ipv4_subnets(network.subnets)))
+    for wanted, name in product(dict.fromkeys(subnets), facts.fleet.names):
         host = facts.hosts[name]
         if subnet := find_overlapping_candidate(host, wanted):
             in_engine = f"set `default-address-pools` in /etc/docker/daemon.json to ranges outside {wanted}"
+            other = f"; or, for a new overlay, {_suggest_free_subnet(facts)}" if wanted == main else ""
             yield warning(
                 "addresses.pools",
                 f"its engine's address pools have {subnet}, which overlaps the subnet {wanted}",
                 matters="a new local network may hide a part of the overlay, or find no free subnet",
-                fix=f"{in_engine}, and restart the engine; or, for a new overlay, "
-                f"{_suggest_free_subnet(facts)}",
+                fix=f"{in_engine}, and restart the engine{other}",
                 host=name,
             )
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import VNIS_OPTION
 from overweave.overlay.backend_checks import Vnis
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.fleet import FleetFacts
@@ -39,8 +40,7 @@ def check_vxlan_port_conflicts(facts: FleetFacts) -> Iterator[Finding]:
 def check_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
     """Report other programs' VXLAN devices that have the VNI of an existing or planned network.
 
-    A conflict with the fleet's main overlay is an error. One with any other network is a warning, because
-    the main overlay still works.
+    A conflict with one of the fleet's networks is an error, and one with any other network a warning.
     """
     devices = [(host, device) for host, device in _find_devices_on_vxlan_port(facts) if not device.mode]
     if not devices:
@@ -50,7 +50,7 @@ def check_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
     for host, device in devices:
         if name := in_use.get(device.vni) or planned.get(device.vni):
             owner_text = f"as {name} has" if in_use else f"which a {noun} gives to {name}"
-            yield (error if name == facts.fleet.network.name else warning)(
+            yield (error if any(name == network.name for network in list_networks(facts)) else warning)(
                 "vxlan.foreign",
                 f"{_describe_device(device)}, {owner_text}",
                 matters=f"nothing on this host can join {name}: {VNI_CONFLICT_ERROR}",

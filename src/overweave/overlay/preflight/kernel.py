@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from overweave.core.findings import Finding, Severity, error, note, warning
 from overweave.core.model import ENCRYPTED
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -87,21 +88,25 @@ def check_kernel_settings(facts: FleetFacts) -> Iterator[Finding]:
 
 
 def check_esp_support(facts: FleetFacts) -> Iterator[Finding]:
-    """Report kernels without ESP if the overlay is to be encrypted.
+    """Report kernels without ESP if one of the fleet's overlays is encrypted.
 
     Without ESP, containers fail to join, and the engine prints its keys in its journal (measured).
     """
-    if ENCRYPTED not in facts.fleet.network.options:
-        return
-    for name, machine in facts.machines.items():
-        if why := machine.kernel.unencrypted:
-            yield error(
-                "kernel.encryption",
-                f"the kernel can't encrypt packets (ESP): {to_safe_line(why, 200)}",
-                matters=f"no container could join the encrypted network {facts.fleet.network.name}",
-                fix=advise_modules(facts.hosts[name], "esp4"),
-                host=name,
-            )
+    for network in (facts.fleet.network, *find_fleet_networks(facts).values()):
+        for name, machine in facts.machines.items() if ENCRYPTED in network.options else ():
+            yield from check_host_esp(facts.hosts[name], machine.kernel, network.name)
+
+
+def check_host_esp(host: HostFacts, kernel: Kernel, network: str) -> Iterator[Finding]:
+    """Report that a host can't have an encrypted overlay, if its kernel lacks ESP."""
+    if why := kernel.unencrypted:
+        yield error(
+            "kernel.encryption",
+            f"the kernel can't encrypt packets (ESP): {to_safe_line(why, 200)}",
+            matters=f"no container could join the encrypted network {network}",
+            fix=advise_modules(host, "esp4"),
+            host=host.name,
+        )
 
 
 def check_neighbour_table_size(facts: FleetFacts) -> Iterator[Finding]:

@@ -7,7 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
+from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.tunnel.connections import Pair, plan_tunnel_topology
 from overweave.overlay.tunnel.phases import list_missing_tunnel_packages
 from overweave.overlay.underlay.addresses import choose_underlay_addresses
@@ -105,7 +107,7 @@ def check_tunnel_subnet(facts: FleetFacts) -> Iterator[Finding]:
     existing = {
         name: settings for name in facts.fleet.names if (settings := facts.hosts[name].tunnel.settings)
     }
-    network = facts.fleet.network
+    subnets = ((subnet, n.name) for n in list_networks(facts) for subnet in parse_ipv4_subnets(n.subnets))
     if name := next(iter(existing), ""):
         if (current_subnet := existing[name].address.network) != tunnel.subnet:
             yield error(
@@ -114,8 +116,10 @@ def check_tunnel_subnet(facts: FleetFacts) -> Iterator[Finding]:
                 fix="remove `subnet:` below `underlay:`, or run `fab destroy-overlay` first",
                 host=name,
             )
-    elif tunnel.subnet.overlaps(network.subnet):
-        seen = f"the tunnel's range {tunnel.subnet} overlaps {network.subnet} of network {network.name}"
+    elif overlaps := [
+        f"{subnet} of network {owner}" for subnet, owner in subnets if subnet.overlaps(tunnel.subnet)
+    ]:
+        seen = f"the tunnel's range {tunnel.subnet} overlaps {overlaps[0]}"
         yield error("tunnel.range", seen, fix=remove_hint)
     elif covered := next(
         (k for k in list_needed_subnets(facts) if not k.wide and k.subnet.overlaps(tunnel.subnet)), None

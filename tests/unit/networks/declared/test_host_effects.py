@@ -1,19 +1,30 @@
 """A Compose file's subnets and options are checked against every host that gets them."""
 
 from dataclasses import replace
-from ipaddress import IPv4Network, IPv6Network
+from ipaddress import IPv4Interface, IPv4Network, IPv6Network
 
 import pytest
 from tests.golden.site import Site, inventory_of
-from tests.unit.overlay.preflight.test_machines import make_iptables_tables
+from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE, make_iptables_tables
 
 from overweave.core.command import CommandResult
-from overweave.core.declared_networks import OVERLAY, Subnet, WantedNetwork
+from overweave.core.declared_networks import (
+    COMPOSE_LABEL,
+    DECLARED_NETWORK_LABEL,
+    OVERLAY,
+    Subnet,
+    WantedNetwork,
+)
 from overweave.networks.declared import host_effects
 from overweave.networks.declared.host_effects import Bridge
+from overweave.overlay.preflight.addresses import check_engine_address_pools
+from overweave.overlay.preflight.firewall import check_engine_chains
+from overweave.overlay.preflight.kernel import check_esp_support
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.net.firewall import Firewall
-from overweave.remote.facts.net.interfaces import Route
-from overweave.remote.firewall.rules import Tool
+from overweave.remote.facts.net.interfaces import Interface, Route
+from overweave.remote.firewall.rules import Chain, Condition, PacketField, Rule, RuleAction, Table, Tool
+from overweave.remote.steps import CreateNetwork
 
 FACTS = Site(inventory_of(2)).facts()
 HOST, NETWORK = FACTS.hosts["host1"], WantedNetwork("shop_default", OVERLAY, FACTS.fleet.names)
@@ -84,6 +95,36 @@ def test_user_chain_is_reported_only_if_it_prefers_dockers_bridge_names(known, c
     rules = f"-A FORWARD -j DOCKER-USER\n-A DOCKER-USER -i {known} -j RETURN\n-A DOCKER-USER -j DROP"
     firewall = Firewall(Tool.IPTABLES_NFT, make_iptables_tables(rules))
     assert len(list(host_effects.check_forward_chains(HOST, firewall, NETWORK, Bridge("ow-net1")))) == count
+
+
+@pytest.mark.parametrize(("block", "warns"), [("172.28.0.0/27", True), ("172.28.0.32/27", False)])
+def test_host_that_gets_the_block_of_the_gateway_is_warned_of(block, warns):
+    step = CreateNetwork("host1", "", NETWORK.name, {"IPAM": {"Config": [{"IPRange": block}]}})
+    assert any(host_effects.check_block_gateway(FACTS, with_subnet("172.28.0.0/24"), step)) == warns
+
+
+@pytest.mark.parametrize(("condition", "warns"), [("eth0", True), ("docker0", False)])
+def test_firewalld_that_does_not_know_dockers_bridge_is_named(condition, warns):
+    zone = Rule("", (Condition(PacketField.INTO, names=(condition,)),), RuleAction.ACCEPT)
+    chain = Chain("filter_FORWARD", (zone, Rule("reject", (), RuleAction.DROP)), "forward")
+    tables = (*make_iptables_tables(), Table(Tool.NFT, "inet", "firewalld", {chain.name: chain}))
+    bridge = Interface("docker0", 1500, (IPv4Interface("172.17.0.1/16"),))
+    host = replace(HOST, interfaces=replace(HOST.interfaces, all=(bridge,)))
+    machine = replace(HEALTHY_MACHINE, firewall=Firewall(Tool.IPTABLES_NFT, tables))
+    findings = check_engine_chains(replace(FACTS, hosts={"host1": host}, machines={"host1": machine}))
+    assert any("firewalld started after the engine" in finding.seen for finding in findings) == warns
+
+
+def test_existing_project_overlay_is_checked_against_pools_and_kernel():
+    labels = {DECLARED_NETWORK_LABEL: NETWORK.name, COMPOSE_LABEL: "shop"}
+    overlay = NetworkFact(
+        "1", NETWORK.name, OVERLAY, "global", ("172.18.0.0/24",), {"encrypted": ""}, labels=labels
+    )
+    host = replace(HOST, engine=replace(HOST.engine, networks=(overlay,)))
+    machine = replace(HEALTHY_MACHINE, kernel=replace(HEALTHY_MACHINE.kernel, unencrypted="no esp4"))
+    facts = replace(FACTS, hosts={**FACTS.hosts, "host1": host}, machines={"host1": machine})
+    assert "overlaps the subnet 172.18.0.0/24" in next(check_engine_address_pools(facts)).seen
+    assert NETWORK.name in next(check_esp_support(facts)).matters
 
 
 def test_overlay_with_its_own_subnet_warns_of_the_gateway():
