@@ -84,13 +84,24 @@ def check_members(facts: FleetFacts) -> Iterator[Finding]:
     if latest and unnamed_members and latest._replace(number=0, interface="") != planner.shared:
         yield from _check_partial_change(planner, latest, unnamed_members)
     yield from _check_direct_mode(planner) if facts.fleet.routed.mode == DIRECT else ()
-    yield from check_segments(planner.shared)
+    yield from (problems := list(check_segments(planner.shared)))
+    yield from check_shared_gateways(latest, planner.shared) if latest and not problems else ()
     for name, config in slices.collect_configs(facts.fleet, facts.hosts).items():
         if config.segments and planner.slices.numbers.get(name, config.number) != config.number:
             message = "its slice would get another number, which its blocks of the further networks depend on"
             fix = "remove those first, as with `fab apply-networks --remove PROJECT`"
             yield error("networks.blocks", message, fix=fix, host=name)
     yield from facts.measured_by_backend
+
+
+def check_shared_gateways(latest: RoutedConfig, wanted: RoutedConfig) -> Iterator[Finding]:
+    """Warn of each segment whose gateway lies in the block of a host that is added."""
+    remaining = wanted.find_shared_gateways()
+    for segment, gateway in latest.find_shared_gateways().items():
+        if segment in wanted.segments and segment not in remaining:
+            from overweave.networks.declared.host_effects import report_lost_gateway
+
+            yield report_lost_gateway(segment.network, gateway, "a new host gets the block with that address")
 
 
 def _check_partial_change(

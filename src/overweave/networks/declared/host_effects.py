@@ -17,6 +17,8 @@ from overweave.core.findings import Finding, error, warning
 from overweave.core.frozen import frozen
 from overweave.core.ip import parse_ipv4_subnets
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import FleetNetwork, focus_on_network
+from overweave.overlay.preflight.addresses import check_subnet_size
 from overweave.overlay.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
 from overweave.overlay.preflight.kernel import check_host_esp
 from overweave.overlay.session import Session
@@ -75,9 +77,9 @@ def check_host_effects(session: Session, facts: FleetFacts, plan: Plan) -> list[
     steps = [step for step in plan.steps if isinstance(step, CreateNetwork) and step.name in wanted]
     segments = [step for step in steps if step.spec["Driver"] == BRIDGE]
     overlays = [wanted[step.name] for step in steps if step.spec["Driver"] != BRIDGE]
-    findings = [
-        finding for network in overlays if network.project for finding in check_overlay_gateway(network)
-    ]
+    findings: list[Finding] = []
+    for network in (network for network in overlays if network.project):
+        findings += (*check_overlay_gateway(network), *check_overlay_size(facts, network))
     for name in dict.fromkeys(step.name for step in segments if not wanted[step.name].kept):
         findings += check_bridge_settings(facts, wanted[name])
 
@@ -98,7 +100,7 @@ def check_host_effects(session: Session, facts: FleetFacts, plan: Plan) -> list[
             bridge = Bridge(step.spec["Options"][BRIDGE_NAME_OPTION], subnets)
             found += check_forward_chains(host, rules, wanted[step.name], bridge)
             found += check_covered_routes(host, answers[ipv6_routes_question], step.name, bridge)
-            found += check_block_gateway(facts, wanted[step.name], step)
+            found += check_block_gateway(wanted[step.name], step)
             for finding in check_ipv6_settings(host, answers[IPV6_SETTINGS] if subnets[1:] else ""):
                 found.append(replace(finding, seen=f"network {step.name} has IPv6: {finding.seen}"))
         return found
@@ -111,20 +113,29 @@ def check_host_effects(session: Session, facts: FleetFacts, plan: Plan) -> list[
 def check_overlay_gateway(network: WantedNetwork) -> Iterator[Finding]:
     """Warn that the gateway of a file's own subnet does not lead to the host."""
     for subnet in () if network.kept else network.subnets:
-        yield _report_lost_gateway(network.name, str(subnet.gateway), "hosts have no address on an overlay")
+        yield report_lost_gateway(network.name, str(subnet.gateway), "hosts have no address on an overlay")
 
 
-def check_block_gateway(facts: FleetFacts, network: WantedNetwork, step: CreateNetwork) -> Iterator[Finding]:
+def check_overlay_size(facts: FleetFacts, network: WantedNetwork) -> Iterator[Finding]:
+    """Report a file's own subnet that is too small for so many hosts."""
+    for pool in network.subnets:
+        focused = focus_on_network(facts, FleetNetwork(network.name, subnets=(str(pool.subnet),)))
+        for finding in check_subnet_size(focused):
+            yield replace(
+                finding, seen=f"network {network.name}: {finding.seen}", fix="choose a larger subnet"
+            )
+
+
+def check_block_gateway(network: WantedNetwork, step: CreateNetwork) -> Iterator[Finding]:
     """Warn if a host gets the block with the gateway of the user's subnet: hosts then can't share it."""
-    gateways = {str(pool.gateway) for pool in network.subnets if not network.kept}
-    for config in filter(None, (host.routed.config for host in facts.hosts.values())):
-        gateways.update(origin.gateway for origin in config.ledger.origins if origin.gateway)
     block = IPv4Network(step.spec["IPAM"]["Config"][0]["IPRange"])
-    for gateway in sorted(gateway for gateway in gateways if ip_address(gateway) in block):
-        yield _report_lost_gateway(network.name, gateway, f"{step.host} assigns the addresses of {block}")
+    for pool in (pool for pool in network.subnets if pool.gateway in block and not network.kept):
+        yield report_lost_gateway(
+            network.name, str(pool.gateway), f"{step.host} assigns the addresses of {block}"
+        )
 
 
-def _report_lost_gateway(network: str, gateway: str, reason: str) -> Finding:
+def report_lost_gateway(network: str, gateway: str, reason: str) -> Finding:
     """Return the warning that containers don't reach their host where they do on one host."""
     return warning(
         "networks.gateway",

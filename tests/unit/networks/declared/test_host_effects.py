@@ -5,8 +5,12 @@ from ipaddress import IPv4Interface, IPv4Network, IPv6Network
 
 import pytest
 from tests.golden.site import Site, inventory_of
+from tests.golden.test_rulesets import CONFIG, SEGMENTS
 from tests.unit.overlay.preflight.test_machines import HEALTHY_MACHINE, make_iptables_tables
 
+from overweave.agent.model.routed_config import RoutedMember
+from overweave.agent.model.segments import SegmentLedger, SegmentOrigin
+from overweave.backends.routed.preflight import check_shared_gateways
 from overweave.core.command import CommandResult
 from overweave.core.declared_networks import (
     COMPOSE_LABEL,
@@ -100,7 +104,7 @@ def test_user_chain_is_reported_only_if_it_prefers_dockers_bridge_names(known, c
 @pytest.mark.parametrize(("block", "warns"), [("172.28.0.0/27", True), ("172.28.0.32/27", False)])
 def test_host_that_gets_the_block_of_the_gateway_is_warned_of(block, warns):
     step = CreateNetwork("host1", "", NETWORK.name, {"IPAM": {"Config": [{"IPRange": block}]}})
-    assert any(host_effects.check_block_gateway(FACTS, with_subnet("172.28.0.0/24"), step)) == warns
+    assert any(host_effects.check_block_gateway(with_subnet("172.28.0.0/24"), step)) == warns
 
 
 @pytest.mark.parametrize(("condition", "warns"), [("eth0", True), ("docker0", False)])
@@ -125,6 +129,19 @@ def test_existing_project_overlay_is_checked_against_pools_and_kernel():
     facts = replace(FACTS, hosts={**FACTS.hosts, "host1": host}, machines={"host1": machine})
     assert "overlaps the subnet 172.18.0.0/24" in next(check_engine_address_pools(facts)).seen
     assert NETWORK.name in next(check_esp_support(facts)).matters
+
+
+def test_overlay_that_is_too_small_for_the_hosts_is_refused():
+    (finding,) = host_effects.check_overlay_size(FACTS, with_subnet("172.28.0.0/30"))
+    assert (finding.check, finding.severity.value) == ("addresses.room", "error")
+
+
+def test_added_host_that_gets_the_block_of_a_shared_gateway_is_warned_of():
+    ledger = SegmentLedger(origins=(SegmentOrigin(1, gateway="10.77.1.1"),))
+    config = CONFIG._replace(segments=SEGMENTS, ledger=ledger)
+    for number, warns in ((7, False), (8, True)):
+        grown = config._replace(members=(*config.members, RoutedMember(number, "new", "10.0.0.99")))
+        assert any(check_shared_gateways(config, grown)) == warns
 
 
 def test_overlay_with_its_own_subnet_warns_of_the_gateway():
