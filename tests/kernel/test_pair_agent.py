@@ -86,6 +86,29 @@ def test_paths_are_measured_over_ipv6(spaces, measured):
     assert {path.vxlan.largest for path in facts.paths.values()} == {1430}
 
 
+@pytest.mark.parametrize("tool", ["iptables", "ip6tables"])
+def test_port_of_encrypted_gossip_is_measured_without_a_datagram_for_its_owner(spaces, measured, tool):
+    addresses = {name: s.add_ipv6() if tool == "ip6tables" else s.address for name, s in spaces.items()}
+    gossip, target = (PortListener(UDP, frozenset({"python3"}), ping=False),), spaces[THREE]
+    target.do(tool, "-A", "INPUT", "-s", addresses[ONE], "-p", "udp", "--dport", "7946", "-j", "DROP")
+
+    def measure_queued_bytes():
+        facts = measured(addresses=addresses, listens=gossip, more={ONE: gossip})
+        assert find_path_failures(facts) == {(ONE, THREE): {"UDP 7946"}}
+        assert facts.paths[TWO, THREE].ports == {UDP: "ok"}
+        return int(target.do("ss", "-Hlnu", "sport = :7946").split()[1])
+
+    with target.run("python3", "-c", HOLD_UDP_PORT_SCRIPT, addresses[THREE], "7946") as holder:
+        assert holder.stdout.readline() == "1\n"
+        try:
+            assert measure_queued_bytes() == 0
+            # A stateful firewall lets only the ordinary probe pass.
+            target.do(tool, "-A", "INPUT", "-m", "conntrack", "--ctstate", "INVALID", "-j", "DROP")
+            assert measure_queued_bytes() > 0
+        finally:
+            holder.kill()
+
+
 def test_single_host_gives_no_paths_and_no_errors(spaces, measured):
     facts = measured(addresses={ONE: spaces[ONE].address})
     assert (facts.paths, facts.ends[ONE].lost, facts.ends[ONE].no_vxlan) == ({}, "", "")

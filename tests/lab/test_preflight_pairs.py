@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.bed import load_json_report
-from tests.lab.marks import CURRENT_ID, mark_long, on_both, on_current
+from tests.lab.marks import mark_long, on_both, on_current
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
@@ -115,12 +115,7 @@ PORTS = [
 
 @on_both
 @pytest.mark.parametrize(("check", "protocol", "port"), PORTS)
-def test_port_blocked_in_single_direction_is_reported_as_unidirectional(
-    request, place, kind, check, protocol, port
-):
-    if (kind, check) == ("deployed", "pairs.udp-7946") and CURRENT_ID in request.node.name:
-        why = "a swarm's engine would log the probe of its encrypted gossip as an attack, so none is sent"
-        request.applymarker(pytest.mark.xfail(reason=why, strict=True))
+def test_port_blocked_in_single_direction_is_reported_as_unidirectional(place, check, protocol, port):
     drop_on_wire(place, "host2", "host3", *match_port(protocol, port))
     brief, (found,) = run_preflight(place)
     assert brief == [(check, "error", "host2", "host3")]

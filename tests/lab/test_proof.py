@@ -25,12 +25,10 @@ def test_connectivity_proof_changes_nothing_and_starts_no_containers(deployed):
     assert ALL_PAIRS_GREEN in ran.out
     assert "proof 2 of 2" in ran.err
     assert "a probe container" not in ran.err
-    # A swarm's gossip is encrypted, and answers no ping.
-    gossip = set() if deployed.hosts[0].engine == CURRENT else {"udp-7946"}
     for pair in report["pairs"]:
         assert pair["checks"]["icmp"]["milliseconds"] > 0
         assert pair["checks"]["icmp"]["loss"] == 0
-        assert set(pair["underlay"]) == {"icmp", "mtu", "udp-4789", "tcp-7946"} | gossip
+        assert set(pair["underlay"]) == {"icmp", "mtu", "udp-4789", "tcp-7946", "udp-7946"}
         assert all(check["ok"] for check in pair["underlay"].values())
     assert diff_full_state(before, deployed.state()) == []
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import struct
 
 from overweave.agent.linux.commands import run_command
 from overweave.agent.linux.packets import UDP_HEADER
@@ -18,7 +19,7 @@ from overweave.agent.runtime.loop import EventLoop
 from overweave.agent.runtime.protocol import report
 
 SOCKET_TYPES = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
-ECHO, BULK, CONNECT, GOSSIP = "echo", "bulk", "connect", "gossip"
+ECHO, BULK, CONNECT, GOSSIP, QUIET = "echo", "bulk", "connect", "gossip", "quiet"
 BULK_BYTES = 10_000
 """More than a jumbo frame."""
 MEMBERLIST_PING = b"\0\x82\xa5SeqNo\x01\xa4Node\xa0"
@@ -149,7 +150,8 @@ class PeerPortProbe:
 
     - ``mode``: what counts as an answer. With `ECHO`, ``message`` must come back. With `BULK`, it must come
       back, and then `BULK_BYTES` must pass in each direction. With `CONNECT`, the connection must be
-      accepted. With `GOSSIP`, any reply to a ping of the memberlist gossip protocol counts.
+      accepted. With `GOSSIP`, any reply to a ping of the memberlist gossip protocol counts. With `QUIET`,
+      nothing does: only the peer can tell whether the probe has arrived.
     - ``result``: the outcome of the probe; "" until it is known.
     """
 
@@ -179,11 +181,24 @@ class PeerPortProbe:
                 sock.connect(self._target)
         except OSError as error:
             return self._finish(format_errno_name(error))
+        if self._mode == QUIET:
+            return self._send_quietly(sock)
         if not is_udp:
             return self._loop.on_writable(sock, lambda: self._on_connect_result(sock))
         for delay in UDP_RETRY_DELAYS:
             self._loop.call_later(delay, lambda: self._send_message(sock))
         return self._send_message(sock)
+
+    def _send_quietly(self, sock: socket.socket) -> None:
+        """Send the probe with a wrong checksum. The peer's sniffer sees it, and its kernel then discards it,
+        so the process that holds the port has nothing to log."""
+        (source, source_port), (target, port) = sock.getsockname()[:2], self._target
+        header = struct.pack("!4H", source_port, port, UDP_HEADER + len(self._message), 1)
+        protocol = socket.IPPROTO_UDP
+        with contextlib.suppress(OSError), socket.socket(sock.family, socket.SOCK_RAW, protocol) as raw:
+            raw.bind((source, 0))
+            raw.sendto(header + self._message, socket.MSG_DONTWAIT, (target, 0))
+        self._finish("silent")
 
     def _on_connect_result(self, sock: socket.socket) -> None:
         """Handle the end of the TCP connect: finish on an error or if connecting suffices, or else send the

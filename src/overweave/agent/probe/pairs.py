@@ -7,6 +7,7 @@ Hosts have numbers, and all addresses of one family. Input, in this order::
     prepare
     probe PROTOCOL PORT NUMBER MODE         see `PeerPortProbe`
     go
+    tell                                    reports which probes have arrived so far
     again                                   sends the probes that were given since `go`
     end
 
@@ -20,6 +21,7 @@ Output, where PLANE is underlay or vxlan::
     pinged PLANE NUMBER SENT MILLISECONDS ERRNO
     done                                    or `repeated`, after `again`
     received PROTOCOL PORT NUMBER
+    told                                    after `tell`
     arrived PLANE NUMBER COUNT LARGEST
     bye
 """
@@ -37,7 +39,7 @@ from .pair_ports import PeerPortProbe, ProbeListeners
 from .pair_vxlan import ProbeVxlanDevice, derive_inner_address
 
 UNDERLAY, VXLAN = "underlay", "vxlan"
-READY, DONE, REPEATED, BYE = "ready", "done", "repeated", "bye"
+READY, DONE, TOLD, REPEATED, BYE = "ready", "done", "told", "repeated", "bye"
 POLL_SECONDS = 0.01
 """Between two checks whether all is done. Each covers all peers, and packets come by the thousand."""
 VXLAN_DELAY = 0.002
@@ -108,14 +110,18 @@ class HostPairProber:
             vxlan.start({peer: derive_inner_address(peer) for peer in self._peers}, VXLAN_DELAY)
         self._send_probes(DONE)
 
+    def tell(self) -> None:
+        """Report which probes have arrived here so far."""
+        self._report_received()
+        report(self._token, TOLD)
+
     def again(self) -> None:
         """Send the port probes that were queued since the last report, and print their results."""
         self._send_probes(REPEATED)
 
     def end(self) -> None:
         """Report which probes and pings have arrived here, and delete the VXLAN device."""
-        for received in self._listeners.received:
-            report(self._token, "received", *received)
+        self._report_received()
         for plane, pinger in self._pingers.items():
             pinger.read()
             for peer, arrived in pinger.arrived.items():
@@ -123,6 +129,10 @@ class HostPairProber:
         if self._device and VXLAN in self._pingers:
             self._device.delete()
         report(self._token, BYE)
+
+    def _report_received(self) -> None:
+        while self._listeners.received:
+            report(self._token, "received", *self._listeners.received.pop())
 
     def _add_pinger(self, plane: str, sock: socket.socket, mtu: int) -> None:
         """Create the pinger for one ``plane``: the underlay, or inside VXLAN."""

@@ -12,8 +12,8 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
-from overweave.agent.probe.pair_ports import BULK, CONNECT, ECHO, GOSSIP
-from overweave.agent.probe.pairs import BYE, DONE, READY, REPEATED
+from overweave.agent.probe.pair_ports import BULK, CONNECT, ECHO, GOSSIP, QUIET
+from overweave.agent.probe.pairs import BYE, DONE, READY, REPEATED, TOLD
 from overweave.core.errors import OverweaveError
 from overweave.core.grouping import group_by_key
 from overweave.core.ip import get_vxlan_overhead, is_ipv6
@@ -26,7 +26,7 @@ from .report import PairsAgentReport, Port
 
 LOWEST_VNI, HIGHEST_VNI = 16_000_000, (1 << 24) - 1
 """Engines count up from 256 or 4096, so they don't use these VNIs."""
-STAGE_TIMEOUT_SECONDS = {READY: 6.0, DONE: 6.0, REPEATED: 6.0, BYE: 3.0}
+STAGE_TIMEOUT_SECONDS = {READY: 6.0, DONE: 6.0, TOLD: 6.0, REPEATED: 6.0, BYE: 3.0}
 """The longest that each stage may take, in seconds. Probes give up after 1.6 s."""
 SLACK_SECONDS_PER_HOST = 0.1
 LIFE_SECONDS, LIFE_SECONDS_PER_PEER = 20, 2
@@ -88,7 +88,7 @@ def measure_host_pairs(
         )
         ports = (
             f"listen {listener.port.protocol} {listener.port.number} {listener.address or address} "
-            f"{listener.heard:d}"
+            f"{listener.is_sniffed:d}"
             for listener in listens.get(name, ())
         )
         agent.send_lines([*peers, *ports, "prepare"])
@@ -131,6 +131,12 @@ def measure_host_pairs(
         run_stage(present, DONE, lambda name: agents[name].send_lines(["go"]), width)
         by_probe = {probe: line for host_lines in lines.values() for probe, line in host_lines.items()}
         retries = _select_probes_to_retry({name: agents[name].report for name in present}, by_probe)
+        if quiet := {probe for probe, line in by_probe.items() if line.endswith(QUIET)}:
+            run_stage(present, TOLD, lambda name: agents[name].send_lines(["tell"]))
+            reports = {numbers[name]: agents[name].report for name in present}
+            for name in present:
+                for line in _list_missed_quiet_probes(reports, numbers[name], quiet):
+                    retries.setdefault(name, []).append(line)
         run_stage(retries, REPEATED, lambda name: agents[name].send_lines([*retries[name], "again"]), width)
         # No program may end before all are done, because each one answers the others.
         run_stage(present, BYE, lambda name: agents[name].send_lines(["end"]))
@@ -160,6 +166,18 @@ def _select_probes_to_retry(
     )
 
 
+def _list_missed_quiet_probes(
+    reports: Mapping[int, PairsAgentReport], sender: int, quiet: set[tuple[Port, int]]
+) -> list[str]:
+    """Return the commands that repeat a host's lost `QUIET` probes as ordinary ones. A stateful firewall
+    drops their wrong checksum at an open port, too."""
+    return [
+        f"probe {port.protocol} {port.number} {peer} {ECHO}"
+        for port, peer in sorted(quiet & reports[sender].probed.keys())
+        if (port, sender) not in reports[peer].received
+    ]
+
+
 def _describe_agent_failure(agent: AgentProgram[PairsAgentReport]) -> str:
     if agent.no_python:
         return NO_PYTHON
@@ -176,10 +194,10 @@ def _choose_port_probes(
         owner = target.taken.get((port, address))
         if listener.address or not listener.reached:
             continue
-        if (port, address) in target.listening:
+        if owner and listener.is_sniffed and not listener.heard:
+            if (port, address) in target.listening and owner.process in listener.owners:
+                yield port, QUIET
+        elif (port, address) in target.listening:
             yield port, BULK if segments and port.protocol == "tcp" else ECHO
         elif owner and owner.process in listener.owners:
-            if port.protocol == "tcp":
-                yield port, CONNECT
-            elif listener.ping:
-                yield port, GOSSIP
+            yield port, CONNECT if port.protocol == "tcp" else GOSSIP

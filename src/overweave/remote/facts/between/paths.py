@@ -20,7 +20,7 @@ class PortListener:
     - ``owners``: the names of the processes that should hold the port.
     - ``address``: the address to listen on; empty for the host's advertised address.
     - ``ping``: whether the owners may be sent a ping of the memberlist gossip protocol. A process with
-      encrypted gossip would log it as an error.
+      encrypted gossip would log it as an error, so its port is sniffed instead.
     - ``reached``: whether the other hosts must reach the port, which is possible only at the advertised
       address.
     - ``heard``: whether probes that arrive at a UDP port count as passed, whichever process holds the port.
@@ -32,6 +32,11 @@ class PortListener:
     ping: bool = True
     reached: bool = True
     heard: bool = False
+
+    @property
+    def is_sniffed(self) -> bool:
+        """Whether probes are captured if another process holds the port."""
+        return self.heard or (self.port.protocol == "udp" and not self.ping)
 
 
 @frozen

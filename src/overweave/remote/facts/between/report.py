@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from overweave.agent.probe.pairs import BYE, DONE, READY, REPEATED, UNDERLAY, VXLAN
+from overweave.agent.probe.pairs import BYE, DONE, READY, REPEATED, TOLD, UNDERLAY, VXLAN
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
 
@@ -13,7 +13,7 @@ from overweave.core.printable import to_safe_line
 _PORT, _ADDRESS, _ERRNO = r"(tcp|udp) [0-9]{1,5}", r"[0-9a-f.:]{2,45}", r"E[A-Z0-9]{1,20}"
 _PLANE, _NUMBER = f"({UNDERLAY}|{VXLAN})", r"[0-9]{1,6}"
 VALID_LINE_PATTERN = re.compile(
-    rf"{READY}|{DONE}|{REPEATED}|{BYE}|failed {_PLANE} .+"
+    rf"{READY}|{DONE}|{TOLD}|{REPEATED}|{BYE}|failed {_PLANE} .+"
     rf"|listening {_PORT} {_ADDRESS}"
     rf"|taken {_PORT} {_ADDRESS} {_ERRNO} [A-Za-z0-9._?-]{{1,40}} [0-9]{{1,9}}"
     rf"|probed {_PORT} {_NUMBER} (ok|silent|mute|stalls|{_ERRNO})"
