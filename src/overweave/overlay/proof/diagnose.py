@@ -145,6 +145,9 @@ def _build_cause(rule: Rule, location: str, pairs: list[DirectedPair], context: 
         ),
         "largest": f"the underlay carries {largest} bytes at most" if largest else "the cause is unknown",
         "smaller_mtu": _format_mtu_fix_hint(largest, context),
+        "duplicates": "; ".join(
+            sorted({text for host, text in context.duplicates.items() if any(host in pair for pair in pairs)})
+        ),
         "vxlan": context.vxlan,
         "tunnel": context.tunnel,
     }

@@ -12,6 +12,7 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.parallel import CancelFlag, run_parallel, start_in_background
 from overweave.core.protocols import Clock, Progress, Writer
+from overweave.remote.facts.docker.attachments import list_attachments
 
 from . import agents, busybox, probes
 from .agents import AgentResults, DirectedPair, ProbeEndpoint
@@ -149,10 +150,26 @@ def prove(
         encryption=place.encryption.name if place.encryption and chosen else "",
         traffic=traffic,
     )
+    duplicates = _find_duplicate_addresses(writers, endpoints, place.network, cancel) if matrix.red else {}
     context = DiagnosisContext(
-        place.vteps, tunnels.fdb, tunnels.unknown, lost=answers.lost, down=tunnels.down
+        place.vteps, tunnels.fdb, tunnels.unknown, lost=answers.lost, down=tunnels.down, duplicates=duplicates
     )
     return ProofObservations(matrix, context)
+
+
+def _find_duplicate_addresses(
+    writers: Mapping[str, Writer], endpoints: Mapping[str, ProbeEndpoint], network: str, cancel: CancelFlag
+) -> dict[str, str]:
+    """Describe, by host, each tested container whose address a container on another host has, too."""
+    by_host = run_parallel(writers, lambda host: list_attachments(writers[host].engine), cancel=cancel).values
+    tested = {endpoint.address: endpoint for endpoint in endpoints.values()}
+    return {
+        own.host: f"{own.address} is the address of {own.name} on {own.host} and {other.container} on {host}"
+        for host, attachments in by_host.items()
+        for other in attachments
+        if other.running and other.network_name == network
+        if (own := tested.get(other.address)) and own.host != host
+    }
 
 
 def _merge_ip_family_verdicts(

@@ -23,6 +23,7 @@ class Rule:
     The texts ``seen`` and ``fix`` may hold placeholders. ``{a}`` and ``{b}`` are two hosts, or one host and
     "the others", and ``{at_a}`` and ``{at_b}`` are their underlay addresses. ``{vxlan}`` and ``{tunnel}`` are
     ports. ``{why}`` says why a host took no part, and ``{largest}`` how large a packet the underlay carries.
+    ``{duplicates}`` names the containers that share an address.
 
     - ``signs``: the symptoms that a pair must all show.
     - ``seen``: the text that describes the cause.
@@ -129,6 +130,13 @@ RULES = (
         {signs.DEVICE_DOWN},
         seen="the vxlan device in the overlay's namespace is down",
         fix="`fab trace` shows it and the command that brings it up",
+    ),
+    Rule(
+        "duplicate-address",
+        {signs.DUPLICATE},
+        seen="{duplicates}",
+        fix="give one of them another address; `fab doctor` says which",
+        issues=("moby#33402",),
     ),
     Rule(
         "row-wrong",

@@ -24,6 +24,8 @@ that container says (vxlan_snoop in drivers/net/vxlan: static entries don't migr
 both directions."""
 DEVICE_DOWN = "device down"
 """The vxlan device of one of the two hosts is down, and its neighbour entries are gone."""
+DUPLICATE = "duplicate"
+"""Another container has the address of one of the two that were tested."""
 UNDERLAY_DEAD = "underlay dead"
 """Nothing that was sent between the two hosts arrived."""
 ROUTED = "routed"
@@ -64,6 +66,8 @@ class DiagnosisContext:
     tunnel: int = 0
     shared_signs: frozenset[str] = frozenset()
     """The signs that the data path gives to every pair."""
+    duplicates: Mapping[str, str] = field(default_factory=dict)
+    """By host, a sentence that says which containers share the address of its tested one."""
 
 
 def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisContext) -> frozenset[str]:
@@ -92,6 +96,8 @@ def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisConte
         signs.add(NO_NEIGHBOUR)
     if {source, target} & context.down:
         signs.add(DEVICE_DOWN)
+    if {source, target} & context.duplicates.keys():
+        signs.add(DUPLICATE)
     signs |= context.shared_signs
     if context.tunnel:
         signs.add(IN_TUNNEL)

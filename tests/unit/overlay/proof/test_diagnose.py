@@ -75,6 +75,12 @@ PATTERNS = [
         "brings it up",
     ),
     (
+        "duplicate-address",
+        {"red": (*PACKET_CHECKS, "vxlan"), "under": ()},
+        {"fdb": {("a", "b"): "10.0.0.3"}, "duplicates": {"b": "x and y have it", "d": "unrelated"}},
+        "x and y have it (moby#33402): give one of them another address; `fab doctor` says which",
+    ),
+    (
         "row-wrong",
         {"red": (*PACKET_CHECKS, "vxlan"), "under": ()},
         {"fdb": {("a", "b"): "10.0.0.3"}},
