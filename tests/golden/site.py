@@ -218,7 +218,7 @@ class SiteHost:
         """Build a container's facts. An anchor is on its own network unless others are given."""
         image, runs, labels, *more = self.containers[name]
         networks = more[0] if more else [labels[ANCHOR_LABEL]] if ANCHOR_LABEL in labels else []
-        return Container(name, image, runs, labels, tuple(networks))
+        return Container(name, image, runs, labels, tuple(networks), id=f"id of {name} on {self.name}")
 
     def facts(self, shared):
         networks = [(n, "bridge", "local", subnets, {}) for n, subnets in self.networks.items()]

@@ -68,6 +68,7 @@ class SwarmChecks(Checks):
                 swarm.check_network_gossip,
                 networks.check_address_usage,
                 networks.check_addresses_assigned,
+                networks.check_attachments,
             )
         }
 

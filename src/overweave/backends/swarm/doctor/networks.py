@@ -8,13 +8,15 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from overweave.backends.swarm.ingress import INGRESS_REMOVAL_SECONDS, check_leftover_ingress, find_ingress_ids
-from overweave.core.findings import error, warning
+from overweave.core.findings import Finding, error, warning
+from overweave.core.grouping import group_by_key
 from overweave.overlay.doctor.endpoints import make_rejoin_step, report_pool_usage
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.engines.restarts import make_restart_step
 from overweave.overlay.session import Session
 from overweave.remote.facts.base.parsing import normalize_ipv4
+from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm import contents
 from overweave.remote.facts.swarm import records as swarm_records
@@ -84,14 +86,68 @@ def check_addresses_assigned(live: Live, places: Places) -> Iterator[Fault]:
     for place in places.live.values():
         attachment = place.attachment
         if attachment.address and not attachment.fixed:
-            message = (
-                f"container {attachment.container} has {attachment.address} on {attachment.network_name}, "
-                "which the swarm did not assign to it"
-            )
-            matters = "the swarm can give the same address to another container or a service"
             fix = "`fab repair` gives it another address, after asking"
-            finding = warning("endpoints.unassigned", message, matters=matters, fix=fix, host=place.host)
-            yield Fault(finding, (make_rejoin_step(place, message),))
+            finding = _warn_of_unassigned_address(place.host, attachment, fix)
+            yield Fault(finding, (make_rejoin_step(place, finding.seen),))
+
+
+ATTACHING_SECONDS = 5.0
+"""For how long the managers and an engine may disagree about a container that starts or stops."""
+
+
+def check_attachments(live: Live, places: Places) -> Iterator[Fault]:
+    """Yield a fault wherever the managers and an engine disagree about which containers are on a network."""
+    swarm = live.facts.led_swarm
+    if swarm is None or swarm.contents is None:
+        return
+    by_node = group_by_key((joined.node, joined) for joined in swarm.contents.joined)
+    for name, host in live.facts.hosts.items():
+        node, attachments = live.facts.node(name), live.hosts[name].attachments
+        if node is None or not node.ready or attachments is None:
+            continue
+        ids = {container.name: container.id for container in host.containers}
+        listed = {(j.container, j.network) for j in by_node.get(node.id, ()) if j.network in live.networks}
+        running = {c.id: c.networks for c in host.containers if c.running or c.paused}
+        for container, network in sorted(listed):
+            if live.networks[network].name not in running.get(container, ()):
+                yield _make_stale_attachment_fault(name, container, live.networks[network].name)
+        for a in (a for a in attachments if a.fixed and not a.swarm_service and a.network in live.networks):
+            container = ids.get(a.container, "")
+            # It was on the network before the managers were asked.
+            if a.network_name in running.get(container, ()) and (container, a.network) not in listed:
+                yield _make_unknown_address_fault(live, name, a)
+
+
+def _make_stale_attachment_fault(host: str, container: str, network: str) -> Fault:
+    """Build the warning that the module `stale_attachments` explains. `repair` restarts nothing for it."""
+    finding = warning(
+        "endpoints.held",
+        f"the engine holds network {network} for a container that has left ({container[:12]})",
+        matters="its address stays taken, and the network can't be removed (moby#31068)",
+        fix="`systemctl restart docker` there, when its containers may restart",
+        host=host,
+    )
+    return Fault(finding, moment=ATTACHING_SECONDS)
+
+
+def _make_unknown_address_fault(live: Live, host: str, attachment: Attachment) -> Fault:
+    """Build the warning that a container has its fixed address without the swarm's knowledge."""
+    is_taken = attachment.address in live.assigned.get(attachment.network, AssignedAddresses()).addresses
+    fix = (
+        "give it another fixed address: the swarm has assigned this one"
+        if is_taken
+        else f"`docker restart {attachment.container}` there asks the swarm for it"
+    )
+    return Fault(_warn_of_unassigned_address(host, attachment, fix), moment=ATTACHING_SECONDS)
+
+
+def _warn_of_unassigned_address(host: str, attachment: Attachment, fix: str) -> Finding:
+    message = (
+        f"container {attachment.container} has {attachment.address} on {attachment.network_name}, "
+        "which the swarm did not assign to it"
+    )
+    matters = "the swarm can give the same address to another container or a service"
+    return warning("endpoints.unassigned", message, matters=matters, fix=fix, host=host)
 
 
 def check_ingress(live: Live, places: Places) -> list[Fault]:
