@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any
 
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import DeadlineExceeded, EngineError, StoreError
 from overweave.core.frozen import frozen
-from overweave.core.model import MTU_OPTION, OWN_PREFIXES, ROUTED_LABEL
+from overweave.core.model import MTU_OPTION, OWN_PREFIXES, ROUTED_LABEL, VNIS_OPTION
 from overweave.core.printable import quote_if_invisible
 from overweave.core.protocols import Engine, Json, call_ignoring_404
 from overweave.core.store_protocols import KeyValue
@@ -28,6 +30,8 @@ from .swarm import InitSwarm
 IN_USE_BY_TASK = "is in use by task"
 RELEASE_SECONDS = 65.0
 """How late an engine may release an attachment: it may hang twice for 30 s in joining the gossip."""
+FURTHER_VNIS = range(1_000_000, 16_000_000)
+"""Above those that a swarm counts up from 4096, and below those of preflight's probes."""
 
 
 @frozen
@@ -68,7 +72,8 @@ class CreateNetwork(HostStep):
             existing = list_existing_scopes()
         # A store that was away comes back with its networks.
         if not existing:
-            context.retry(lambda: engine.create_network(self.spec), done="already exists")
+            spec = _add_unique_vnis(self.spec)
+            context.retry(lambda: engine.create_network(spec), done="already exists")
 
     def undo(self) -> UndoRecord:
         """Return the rollback script that removes the network again."""
@@ -79,6 +84,20 @@ class CreateNetwork(HostStep):
         the network, too."""
         # A network of the swarm ends with it.
         return isinstance(earlier, InitSwarm) and self.spec.get("Attachable") is True
+
+
+def _add_unique_vnis(spec: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a creation request with random VNIs, if it is for a further overlay of a swarm.
+
+    After an election, a swarm gives the VNI and the subnet of a removed network to the next one. A host that
+    was away would then send the old network's packets to the new one's containers. The main network keeps the
+    swarm's choice, because only its own replacement follows it.
+    """
+    if "Attachable" not in spec or DECLARED_NETWORK_LABEL not in (spec.get("Labels") or ()):
+        return spec
+    count = sum(":" not in pool["Subnet"] for pool in spec["IPAM"]["Config"]) or 1
+    vnis = ",".join(str(secrets.choice(FURTHER_VNIS)) for _ in range(count))
+    return {**spec, "Options": {VNIS_OPTION: vnis, **spec["Options"]}}
 
 
 @frozen
