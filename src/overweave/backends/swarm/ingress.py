@@ -6,9 +6,13 @@ and only a restart of the engine removes it then (moby, daemon/network.go: relea
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from overweave.core.findings import Finding, error
+from overweave.overlay.engines.restarts import make_restart_step
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY
+from overweave.remote.steps import Stage
 
 INGRESS_REMOVAL_SECONDS = 10.0
 """How long engines may take to follow the removal."""
@@ -45,3 +49,18 @@ def check_leftover_ingress(facts: FleetFacts) -> list[Finding]:
                     )
                 )
     return findings
+
+
+def plan_leftover_ingress_removal(facts: FleetFacts, outside: Collection[str]) -> Stage:
+    """Plan to restart those engines that would keep an ingress network, among the deployed hosts that are
+    ``outside`` the swarm by then."""
+    keeping = {finding.host for finding in check_leftover_ingress(facts)}
+    keeping |= {
+        name
+        for name, host in facts.hosts.items()
+        if not host.member.there and any(n.is_ingress and n.scope == "swarm" for n in host.networks)
+    }
+    why = "nothing else removes the ingress network that it has kept"
+    hosts = (facts.hosts[name] for name in outside if name in keeping)
+    steps = (make_restart_step(host.name, why, host.engine, same=True) for host in hosts if host.before)
+    return Stage("leftover ingress", tuple(steps))

@@ -36,6 +36,7 @@ from overweave.remote.steps import (
 )
 
 from . import teardown as swarm_teardown
+from .ingress import plan_leftover_ingress_removal
 from .managers import ManagerSuccessor, choose_successor
 from .nodes import list_former_nodes
 
@@ -52,6 +53,7 @@ def plan_host_removal(live: Live, name: str, *, disconnect: bool) -> Plan:
         demote_manager,
         leave_swarm,
         remove_node,
+        remove_leftover_ingress,
         remove_bridge,
         remove_images_and_records,
     )
@@ -236,6 +238,13 @@ def remove_node(host: LeavingNode | DeadNode) -> Stage:
     """Plan to delete the host's node from the swarm's node list."""
     node, manager = host.node, host.manager
     return Stage("its node", (RemoveNode(manager, host.why, node.id, host.name),) if node and manager else ())
+
+
+def remove_leftover_ingress(leaving: LeavingNode) -> Stage:
+    """Plan to restart the engine if it would keep an ingress network outside the swarm."""
+    return plan_leftover_ingress_removal(
+        leaving.live.facts, () if leaving.stays_in_swarm else (leaving.name,)
+    )
 
 
 def remove_bridge(leaving: LeavingNode) -> Stage:

@@ -24,6 +24,7 @@ from overweave.remote.steps import (
 )
 
 from .deploy import plan_node_removal
+from .ingress import plan_leftover_ingress_removal
 from .managers import list_active_managers
 from .nodes import list_former_nodes, map_nodes_to_hosts
 from .user_contents import find_staying_hosts, list_hosts_joined_by_deploy, list_preexisting_managers
@@ -43,6 +44,7 @@ def plan_teardown(facts: FleetFacts) -> Plan:
         let_workers_leave,
         remove_nodes,
         let_last_manager_leave,
+        remove_leftover_ingress,
         remove_gateway_bridges,
     )
     return make_plan(*make_plan_of(phases, SwarmTeardown(facts)).stages, remove_images_and_records(facts))
@@ -82,6 +84,11 @@ class SwarmTeardown:
         """The hosts that a deployment joined to the swarm, except those that users still need in it."""
         stays = find_staying_hosts(self.facts)
         return [name for name in list_hosts_joined_by_deploy(self.facts) if name not in stays]
+
+    @property
+    def outside(self) -> list[str]:
+        """The hosts that end up outside the swarm."""
+        return [n for n, host in self.facts.hosts.items() if n in self.leaving_hosts or not host.member.there]
 
     @property
     def has_network(self) -> bool:
@@ -149,10 +156,13 @@ def let_last_manager_leave(teardown: SwarmTeardown) -> Stage:
     return Stage("the last manager", (LeaveSwarm(teardown.last, LEAVE_REASON),) if leaves else ())
 
 
+def remove_leftover_ingress(teardown: SwarmTeardown) -> Stage:
+    """Plan to restart the engines that would keep an ingress network outside the swarm."""
+    return plan_leftover_ingress_removal(teardown.facts, teardown.outside)
+
+
 def remove_gateway_bridges(teardown: SwarmTeardown) -> Stage:
     """Plan the removal of docker_gwbridge from the hosts that end up outside the swarm."""
-    outside = (
-        h for n, h in teardown.facts.hosts.items() if n in teardown.leaving_hosts or not h.member.there
-    )
+    outside = (teardown.facts.hosts[name] for name in teardown.outside)
     steps = (step for host in outside for step in remove_gateway_bridge(host, ENGINE_MADE_REASON))
     return Stage("what the engines made", tuple(steps))
