@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import focus_on_network, list_networks
 from overweave.overlay.interface.status import Membership, Status, Words
 from overweave.overlay.underlay.addresses import collect_fleet_addresses
 from overweave.remote.facts.fleet import FleetFacts
@@ -63,8 +64,8 @@ class SwarmStatus(Status):
         A worker lists only the networks that its containers use.
         """
         names = set(facts.fleet.names)
-        if network == facts.fleet.network.name:
-            return names - find_drained_hosts(facts).keys()
+        if anchored := next((listed for listed in list_networks(facts) if listed.name == network), None):
+            return names - find_drained_hosts(focus_on_network(facts, anchored)).keys()
         return {name for name in names if facts.hosts[name].member.manager}
 
 

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 
+from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
@@ -91,12 +92,19 @@ def _has_service_aliases(facts: FleetFacts, host: str, advisory: Advisory) -> bo
     return contents is not None and any(service.aliases for service in contents.services)
 
 
+def _has_encrypted_further_network(facts: FleetFacts, host: str, advisory: Advisory) -> bool:
+    return any(
+        ENCRYPTED in n.options and DECLARED_NETWORK_LABEL in n.labels for n in facts.hosts[host].networks
+    )
+
+
 CONDITIONS: Mapping[str, Callable[[FleetFacts, str, Advisory], bool]] = {
     "any": lambda *_: True,
     "mixed": _has_unaffected_engine,
     "port": lambda facts, *_: get_vxlan_port(facts) != VXLAN_PORT,
     "firewalld": _does_firewalld_flush_rules,
     "autolock": _is_autolock_enabled,
+    ENCRYPTED: _has_encrypted_further_network,
     "aliases": _has_service_aliases,
     UPGRADE_CONDITION: lambda *_: False,
 }

@@ -19,6 +19,7 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.overlay.engines.dead_engine import get_fatal_log_line
 from overweave.overlay.engines.restarts import make_restart_step
+from overweave.overlay.fleet_networks import focus_on_network, list_networks
 from overweave.overlay.planning.anchor import find_anchors
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm.nodes import LOCKED, REACHABLE
@@ -170,11 +171,14 @@ def check_node_availability(live: Live, places: Places) -> Iterator[Fault]:
     """Yield a fault for each drained or paused node.
 
     Such a node refuses even `docker run` on an overlay, because the attachment is a swarm task. The fault
-    is a warning if the deployment has skipped the node, and otherwise an error.
+    is a warning if the deployment has skipped the node on every network, and otherwise an error.
     """
-    left_out = {
-        n for n in find_drained_hosts(live.facts) if not find_anchors(live.fleet, live.facts.hosts[n].engine)
-    }
+    left_out = set(live.fleet.names)
+    for network in list_networks(live.facts):
+        facts = focus_on_network(live.facts, network)
+        left_out &= {
+            n for n in find_drained_hosts(facts) if not find_anchors(facts.fleet, facts.hosts[n].engine)
+        }
     for host, (message, fix) in describe_unavailable_nodes(live.facts, live.fleet.names).items():
         make_finding = warning if host in left_out else error
         yield Fault(

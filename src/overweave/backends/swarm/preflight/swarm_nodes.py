@@ -12,6 +12,7 @@ from overweave.core.errors import Refused
 from overweave.core.findings import Finding, error, warning
 from overweave.core.ip import is_ipv6
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import focus_on_network, list_networks
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.network import list_network_differences
 from overweave.overlay.underlay.addresses import choose_advertise_addresses, detect_swarm_family
@@ -60,6 +61,10 @@ def check_availability(facts: FleetFacts) -> Iterator[Finding]:
     networks = (host.network(facts.fleet.network.name) for host in facts.hosts.values())
     is_replaced = any(list_network_differences(facts, network) for network in networks if network)
     steps = anchor.plan_anchors(facts, already_removed=is_replaced, network_recreated=is_replaced)
+    for further in list_networks(facts)[1:]:
+        steps += anchor.plan_anchors(
+            focus_on_network(facts, further), already_removed=False, network_recreated=False
+        )
     starting = {step.host for step in steps if isinstance(step, RunContainer)}
     left_out = find_drained_hosts(facts)
     for name, (message, fix) in unavailable.items():
