@@ -31,7 +31,7 @@ CLOCK_SKEW_ALLOWANCE = timedelta(hours=1)
 CRYPTO_ERRORS = (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature, x509.ExtensionNotFound)
 """What cryptography raises for something that it can't read, or that does not fit."""
 
-SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME)
+SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
 
 
 @frozen
@@ -94,19 +94,19 @@ def parse_certificate(text: str) -> HostPemFile:
     return HostPemFile(Secret(text), leaf if key_matches else None, tuple(trusted))
 
 
-def summarize_certificate(text: str) -> tuple[datetime, datetime, str, str] | None:
-    """Return the start and end of validity, the common name and the organizational unit of the first
-    certificate in a PEM text.
+def summarize_certificate(text: str) -> tuple[datetime, datetime, str, str, str] | None:
+    """Return the start and end of validity, the common name, the organizational unit and the organization
+    of the first certificate in a PEM text.
 
-    A missing name or unit is empty. The result is None without a certificate.
+    A missing attribute is empty. The result is None without a certificate.
     """
     try:
         first, *_ = x509.load_pem_x509_certificates(text.encode())
         attributes = (first.subject.get_attributes_for_oid(oid) for oid in SUBJECT_OIDS)
-        name, unit = (str(found[0].value) if found else "" for found in attributes)
+        name, unit, organization = (str(found[0].value) if found else "" for found in attributes)
     except CRYPTO_ERRORS:
         return None
-    return first.not_valid_before_utc, first.not_valid_after_utc, name, unit
+    return first.not_valid_before_utc, first.not_valid_after_utc, name, unit, organization
 
 
 def compute_fingerprint(text: str) -> str:

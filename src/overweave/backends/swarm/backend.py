@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cached_property
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
@@ -12,6 +13,7 @@ from overweave.overlay.driver.backend import OverlayDriverBackend
 from overweave.overlay.proof.retry import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
@@ -29,7 +31,7 @@ class SwarmBackend(OverlayDriverBackend):
     """The backend that builds the network as an attachable overlay in Docker's Swarm mode."""
 
     noun = scope = "swarm"
-    attachable = keeps_addresses = ipv6 = encrypts_networks = True
+    attachable = keeps_addresses = ipv6 = encrypts_networks = skips_unreachable = True
     convergence_seconds = SWARM_SETTLE_SECONDS
     instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
 
@@ -70,6 +72,10 @@ class SwarmBackend(OverlayDriverBackend):
     def creates_networks(self, host: HostFacts) -> bool:
         """Return whether the host can create swarm-wide networks, which only an active manager can."""
         return host.member.active and host.member.manager
+
+    def list_further_networks(self, facts: FleetFacts) -> Sequence[NetworkFact]:
+        """Return the networks as the swarm's leader has them, or else as the engines remember them."""
+        return managers.list_swarm_networks(facts) or super().list_further_networks(facts)
 
     def vxlan_port(self, facts: FleetFacts) -> int:
         """Return the swarm's UDP port for VXLAN.

@@ -151,6 +151,9 @@ class SwarmPlanner(Planner):
         return {name: n for name, n in super().existing_networks().items() if n.scope != "local"}
 
     def _will_be_manager(self, name: str) -> bool:
+        # A skipped manager keeps its place.
+        if self.fleet.skip_unreachable and any(n.manager for n in swarm_nodes.list_foreign_nodes(self.facts)):
+            return self.members[name].manager
         # If a manager's machine was reinstalled, the swarm has one manager too few.
         hostname = self.facts.hosts[name].identity.hostname
         was_manager = any(node.manager and node.name == hostname for node in self.lost_nodes)

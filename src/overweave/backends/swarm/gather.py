@@ -50,6 +50,8 @@ def gather_swarm_facts(session: Session, hosts: Mapping[str, HostFacts]) -> Flee
     running nodes are ready. After an election, a run that makes changes waits longer."""
     members = {name: host.member for name, host in hosts.items() if host.member.active}
     managers = [name for name, member in members.items() if member.manager]
+    # One that knows no leader, such as a removed one, lets each call time out.
+    managers.sort(key=lambda name: bool(members[name].error))
     running = {member.node for member in members.values()}
     swarm_facts: SwarmFacts | None = None
 

@@ -10,7 +10,7 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
 from overweave.overlay.planning.roles import choose_server_count, pick_hosts_across_zones
-from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, Node, SwarmFacts
@@ -23,6 +23,8 @@ from overweave.remote.steps import (
     abbreviate_names,
     make_plan,
 )
+
+from .nodes import is_removed_node
 
 UNLOCK_REASON = "it was locked since its engine started"
 NAME_UNLOCKED_MANAGER_HINT = "also name a manager that is not locked: only that one can give the key"
@@ -102,10 +104,18 @@ def require_manager(facts: FleetFacts) -> tuple[str, SwarmFacts]:
 
 
 def list_active_managers(facts: FleetFacts) -> list[str]:
-    """Hosts whose engines say that they are working managers."""
+    """Hosts whose engines say that they are working managers, unless the swarm has removed them."""
+    members = {name: facts.hosts[name].member for name in facts.fleet.names}
     return [
-        name for name in facts.fleet.names if (member := facts.hosts[name].member).active and member.manager
+        name for name, m in members.items() if m.active and m.manager and not is_removed_node(facts, name)
     ]
+
+
+def list_swarm_networks(facts: FleetFacts) -> list[NetworkFact]:
+    """Return the networks that the managers in touch with the leader list. Any other engine lists its own
+    copies, also of networks that were removed while it was away."""
+    managers = (facts.hosts[name] for name in list_active_managers(facts) if facts.manager((name,)))
+    return [network for host in managers for network in host.networks]
 
 
 def is_electing(facts: FleetFacts) -> bool:

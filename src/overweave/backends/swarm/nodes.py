@@ -24,6 +24,27 @@ def map_nodes_to_hosts(facts: FleetFacts) -> dict[str, str]:
     return hosts
 
 
+def is_removed_node(facts: FleetFacts, name: str) -> bool:
+    """Return whether the swarm has removed a host's node, while its engine still takes itself for one.
+
+    A manager counts only if its certificate is from this swarm and it has no leader of its own. Otherwise it
+    may hold the last copy of another swarm.
+    """
+    host = facts.hosts[name]
+    if not facts.led_swarm or not host.member.there or host.member.cluster or facts.node(name):
+        return False
+    clusters = {other.member.cluster for other in facts.hosts.values() if other.member.node in facts.nodes}
+    if host.node_certificate and host.node_certificate.cluster:
+        return host.node_certificate.cluster in clusters
+    return not host.member.manager and knows_a_manager(facts, name)
+
+
+def knows_a_manager(facts: FleetFacts, name: str) -> bool:
+    """Return whether a host's engine has the address of one of the swarm's present managers."""
+    known = facts.hosts[name].member.managers
+    return any((node.raft_address or node.address) in known for node in facts.nodes.values() if node.manager)
+
+
 def find_former_nodes(facts: FleetFacts) -> dict[str, list[Node]]:
     """Return, by host, the stale swarm nodes from before the host left the swarm or was reinstalled, the
     latest first.

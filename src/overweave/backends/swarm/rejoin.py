@@ -12,7 +12,10 @@ from functools import cached_property
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.ip import join_address_port
+from overweave.core.model import ANCHOR_LABEL
+from overweave.networks.declared.anchors import adapt_to_listed_network
 from overweave.overlay.engines.images import provide_images
+from overweave.overlay.fleet_networks import focus_on_network, list_networks
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.phases import make_plan_of
 from overweave.overlay.tunnel.move import plan_tunnel_route_update
@@ -35,15 +38,19 @@ from overweave.remote.steps import (
     LeaveSwarm,
     Plan,
     ReconnectContainer,
+    RemoveContainer,
     RemoveFile,
+    RunContainer,
     Stage,
     Step,
     WriteFile,
     abbreviate_names,
 )
+from overweave.remote.steps.swarm_network import ReadmitContainer
 
 from .deploy import plan_node_removal
 from .endpoints import choose_control_addresses, find_manager_ports
+from .managers import list_swarm_networks
 from .nodes import map_nodes_to_hosts
 from .preflight import swarm_nodes
 from .strays import describe_clone, find_clones
@@ -173,8 +180,13 @@ class RejoiningNode:
     @property
     def attachments(self) -> EndpointConfigs:
         """The container attachments to restore; none on a drained or paused node, where no container can
-        join."""
-        return self.note.seats if self.note.availability == ACTIVE else {}
+        join. A network that the swarm has removed meanwhile stays removed."""
+        existing = {network.name for network in list_swarm_networks(self.facts)}
+        return {
+            container: {network: settings for network, settings in seats.items() if network in existing}
+            for container, seats in self.note.seats.items()
+            if self.note.availability == ACTIVE
+        }
 
     @cached_property
     def acting_manager(self) -> str:
@@ -193,10 +205,9 @@ class RejoiningNode:
 
     @property
     def other_networks(self) -> list[str]:
-        """The networks of the host's containers, besides the overlay."""
-        return sorted(
-            {n for seats in self.attachments.values() for n in seats} - {self.facts.fleet.network.name}
-        )
+        """The networks of the host's containers that have no anchors."""
+        anchored = {network.name for network in list_networks(self.facts)}
+        return sorted({n for seats in self.attachments.values() for n in seats} - anchored)
 
 
 def pull_images(node: RejoiningNode) -> Stage:
@@ -253,20 +264,31 @@ def join_swarm(node: RejoiningNode) -> Stage:
 
 
 def run_anchor(node: RejoiningNode) -> Stage:
-    """Plan to start the idle anchor container that keeps the rejoined host on the overlay.
+    """Plan to start the idle anchor containers that keep the rejoined host on the fleet's networks.
 
-    It must start while the old node still holds the addresses of the host's containers. Otherwise it, or the
-    node's load balancer that comes with it, may take one of those addresses.
+    They must start while the old node still holds the addresses of the host's containers. Otherwise they, or
+    the load balancers that come with them, may take one of those addresses.
     """
-    is_active = node.note.availability == ACTIVE
-    anchors = (
-        anchor.plan_anchors(node.facts, already_removed=False, network_recreated=not node.has_rejoined)
-        if is_active
-        else []
-    )
-    networks = node.other_networks if node.facts.nodes.get(node.note.node) else ()
+    listed = list_networks(node.facts)
+    anchors: list[Step] = [
+        RemoveContainer(node.name, "its network was removed", container.name)
+        for container in anchor.find_listed_network_anchors(node.host)
+        if all(container.labels[ANCHOR_LABEL] != network.name for network in listed)
+    ]
+    for network in listed if node.note.availability == ACTIVE else ():
+        steps = anchor.plan_anchors(
+            focus_on_network(node.facts, network),
+            already_removed=False,
+            network_recreated=not node.has_rejoined,
+        )
+        anchors += (
+            adapt_to_listed_network(step, network.name, "")
+            if isinstance(step, RunContainer) and not network.is_main
+            else step
+            for step in steps
+        )
     why = "the node takes an address there before its containers do"
-    temporary_connects = (ConnectContainer(node.name, why, node.anchor, network) for network in networks)
+    temporary_connects = (ConnectContainer(node.name, why, node.anchor, name) for name in node.other_networks)
     return Stage("anchor", (*(step for step in anchors if step.host == node.name), *temporary_connects))
 
 
@@ -280,8 +302,9 @@ def remove_old_node(node: RejoiningNode) -> Stage:
 
 def reconnect_containers(node: RejoiningNode) -> Stage:
     """Plan to reconnect the users' containers with their former addresses and aliases."""
+    reconnect = ReconnectContainer if node.note.node in node.facts.nodes else ReadmitContainer
     steps = (
-        ReconnectContainer(node.name, "it was there before", container, network, settings)
+        reconnect(node.name, "it was there before", container, network, settings)
         for container, attachments in node.attachments.items()
         for network, settings in attachments.items()
     )

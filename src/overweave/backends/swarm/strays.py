@@ -12,9 +12,10 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
 from overweave.remote.facts.swarm.rejoin import EndpointConfigs
 
-from .nodes import find_former_nodes
+from .nodes import find_former_nodes, is_removed_node, knows_a_manager
 
 INTERRUPTED = "a run that made it leave the swarm and join again was interrupted"
+REMOVED = "somebody has removed its node from the swarm"
 
 
 class StrayKind(Enum):
@@ -52,7 +53,6 @@ def find_stray_hosts(facts: FleetFacts) -> list[StrayHost]:
     if not facts.led_swarm:
         return []
     original_by_clone, former = find_clones(facts), find_former_nodes(facts)
-    managers = {node.raft_address or node.address for node in facts.nodes.values() if node.manager}
     stray_hosts = []
     for name in facts.fleet.names:
         host, records = facts.hosts[name], tuple(former.get(name, ()))
@@ -65,7 +65,7 @@ def find_stray_hosts(facts: FleetFacts) -> list[StrayHost]:
             stray_hosts.append(StrayHost(name, StrayKind.UNDER_WAY, INTERRUPTED, records))
         elif not host.member.there:
             stray_hosts.append(StrayHost(name, StrayKind.LEFT, "the engine has left the swarm", records))
-        elif why := _explain_cut_off(facts, name, managers):
+        elif why := _explain_cut_off(facts, name):
             stray_hosts.append(StrayHost(name, StrayKind.CUT_OFF, why, (node,) if node else ()))
         elif records and node:
             ids = ", ".join(record.id[:12] for record in records)
@@ -74,14 +74,12 @@ def find_stray_hosts(facts: FleetFacts) -> list[StrayHost]:
     return stray_hosts
 
 
-def _explain_cut_off(facts: FleetFacts, name: str, managers: set[str]) -> str:
-    """Return why the host can never reconnect to the swarm's managers, whose addresses are ``managers``; ""
-    if it can."""
+def _explain_cut_off(facts: FleetFacts, name: str) -> str:
+    """Return why the host can never reconnect to the swarm's managers; "" if it can."""
     member, node = facts.hosts[name].member, facts.node(name)
-    knows_managers = not managers.isdisjoint(member.managers)
     if node is None:
-        return "somebody has removed its node from the swarm" if knows_managers and not member.manager else ""
-    if node.state != READY and member.managers and not knows_managers:
+        return REMOVED if is_removed_node(facts, name) else ""
+    if node.state != READY and member.managers and not knows_a_manager(facts, name):
         return f"it looks for the swarm's managers at {', '.join(sorted(member.managers))}, where none is"
     return ""
 

@@ -73,7 +73,7 @@ HELP = {
         "how many seconds to wait if another Overweave run has locked the hosts (default: 0). If that "
         "run is read-only, a task that changes hosts always allows it at least 120 s to finish"
     ),
-    "skip-unreachable": "on a routed network, change the hosts that answer; a later run updates the others",
+    "skip-unreachable": "change the hosts that answer, and the others in a later run (swarm or routed)",
     "compose": "create the networks of this Compose file on all hosts; repeat the option for more projects",
     "dry-run": "print the plan, and change nothing",
     "from-step": "resume a runbook.* task at this step; when it stops, it prints the step to resume at",

@@ -12,11 +12,12 @@ from rich.console import Group, RenderableType
 from overweave.cli.report import data, not_asked, terminal, text
 from overweave.cli.report.networks.compose import render_next_commands
 from overweave.core.compose import ComposeProject, ComposeSource
-from overweave.core.errors import Refused
+from overweave.core.errors import Refused, Unreachable
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
 from overweave.core.not_asked import UnreachableHosts
+from overweave.core.parallel import ParallelResults
 from overweave.inventory.hosts_option import parse_host
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
@@ -163,13 +164,17 @@ def start_run(
 
 def _skip_unreachable(session: Session) -> UnreachableHosts:
     """Leave out the hosts that don't answer. Raises `Refused` if the backend needs them."""
+    if session.not_asked:
+        # Such a host is up: it refuses the login or sudo, or has another key.
+        errors = session.not_asked.errors
+        ParallelResults({}, {name: e for name, e in errors.items() if not isinstance(e, Unreachable)}).all()
     facts = session.read_only(lambda: gather_facts(session))
     backend = backend_of(facts.fleet)
     if session.not_asked and not (
         backend.skips_unreachable and any(map(backend.is_member, facts.hosts.values()))
     ):
         raise Refused(
-            "--skip-unreachable needs a routed network that the other hosts have already",
+            "--skip-unreachable needs a swarm or a routed network that the other hosts have already",
             hint=f"name the hosts that answer: -H {','.join(session.fleet.names)}",
         )
     skipped = session.require_remaining_hosts()

@@ -1,4 +1,4 @@
-"""Steps around the first containers on a swarm's new network. Each avoids a long wait inside the engines."""
+"""Steps around the first containers of a swarm's network or node. Each avoids a long wait in the engines."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import EngineReader, call_ignoring_404
 from overweave.core.waiting import holds_within
 from overweave.remote.facts.base.parsing import get_nested
-from overweave.remote.facts.swarm.records import INGRESS, fetch_gossiped_names
+from overweave.remote.facts.swarm.records import INGRESS, fetch_gossiped_names, is_address_free
 from overweave.remote.undo import UndoRecord, render_undo_call
 
 from .base import HostStep, MeshStep, SwarmChange
 from .containers import start_existing_container
 from .context import RETRY_SECONDS, StepContext
+from .endpoints import ReconnectContainer
 
 RESERVATION_SERVICE = "overweave-reservation"
 GOSSIP_SECONDS = 2.0
@@ -217,6 +218,22 @@ class SpreadNames(MeshStep):
     def undo_on(self, host: str) -> tuple[UndoRecord, ...]:
         """Return no rollback scripts, because this step changes nothing that lasts."""
         return ()
+
+
+@frozen
+class ReadmitContainer(ReconnectContainer):
+    """Reconnect a container of a node that the swarm had removed, which freed the container's address.
+
+    If the address is taken by now, the container gets another. To ask for it would hang for 20 s, and fail.
+    """
+
+    def run(self, context: StepContext) -> None:
+        settings, address = dict(self.settings), get_nested(self.settings, "IPAMConfig", "IPv4Address")
+        if address and not is_address_free(context.engine(self.host), self.network, address, self.container):
+            lost = f"{self.container} can't have {address} on {self.network} any more"
+            context.progress(self.host, f"warning: {lost}, and gets another address")
+            del settings["IPAMConfig"]
+        ReconnectContainer(self.host, self.why, self.container, self.network, settings).run(context)
 
 
 def _has_left_network(engine: EngineReader, network: str) -> bool:

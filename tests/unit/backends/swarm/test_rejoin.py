@@ -25,6 +25,7 @@ AUXILIARY_STEPS = (FinishBoot, InstallUnit, RemoveContainer, RemoveFile, RemoveN
 
 def make_moved_host_facts(name, managers, *, keeps_old=True):
     site = make_deployed_site(inventory_of(3, backend="swarm", store={}, swarm={"managers": managers}))
+    site.shared["shop"] = ["overlay", "swarm", ["10.0.9.0/24"], {}]
     box = site.boxes[name]
     box.interfaces = {"eth0": [1500, "10.0.0.99/24", *([f"{box.address}/24"] if keeps_old else [])]}
     box.reached_at = "10.0.0.99"
@@ -54,7 +55,7 @@ def test_manager_is_demoted_before_leaving_swarm():
 
 def test_old_node_is_removed_only_after_new_node_attaches_to_networks():
     facts = make_moved_host_facts("host2", 1)
-    plan = plan_rejoin(facts, "host2", make_rejoin_record(facts, "host2", {"web": {"shop": {}}}))
+    plan = plan_rejoin(facts, "host2", make_rejoin_record(facts, "host2", {"web": {"shop": {}, "gone": {}}}))
     kinds = " ".join(type(step).__name__ for step in plan.steps)
     assert "RunContainer ConnectContainer RemoveNode ReconnectContainer LeaveNetwork" in kinds
 

@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from overweave.backends.swarm.managers import list_swarm_networks
 from overweave.backends.swarm.rejoin import plan_rejoin, simulate_host_left
-from overweave.backends.swarm.strays import StrayHost, StrayKind, find_stray_hosts, recover_attachments
+from overweave.backends.swarm.strays import (
+    REMOVED,
+    StrayHost,
+    StrayKind,
+    find_stray_hosts,
+    recover_attachments,
+)
+from overweave.core.declared_networks import COMPOSE_LABEL
 from overweave.core.findings import Outage
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.layers import get_caused_outages
@@ -19,6 +27,8 @@ from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, RemoveVxlan, Sta
 
 from .swarm import CHECK_BY_STRAY_KIND
 
+UNKNOWN_PEER_CHECKS = ("tunnel.peer", "tunnel.handshake")
+
 
 def plan_stray_rejoin(
     session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Iterable[Step]
@@ -30,11 +40,17 @@ def plan_stray_rejoin(
     run so far, so that no host joins twice in one repair.
     """
     findings = [fault.finding for fault in faults]
+    strays = find_stray_hosts(facts)
+    # The others' tunnels have forgotten a removed host. Its rejoin tells them, so it can't wait for that.
+    removed = {stray.host for stray in strays if stray.seen == REMOVED and facts.fleet.tunnel}
+    if removed:
+        findings = [finding for finding in findings if finding.check not in UNKNOWN_PEER_CHECKS]
     if any(Outage.PATH in get_caused_outages(finding) for finding in findings):
         return Plan()
     reported = {(finding.host, finding.check) for finding in findings}
+    reported |= {(name, CHECK_BY_STRAY_KIND[StrayKind.CUT_OFF]) for name in removed}
     joined = {step.host for step in done if isinstance(step, JoinSwarm)}
-    for stray in find_stray_hosts(facts):
+    for stray in strays:
         if (stray.host, CHECK_BY_STRAY_KIND[stray.kind]) in reported and (
             stray.kind is StrayKind.TWICE or stray.host not in joined
         ):
@@ -82,7 +98,14 @@ def _build_rejoin_record(session: Session, facts: FleetFacts, stray: StrayHost) 
         return read_rejoin_record(session.hosts[name])
     record = RejoinRecord.from_node(stray.records[0]) if stray.records else RejoinRecord(facts.node_id(name))
     if stray.kind is StrayKind.CUT_OFF:
-        return replace(record, seats=gather_connections(session.hosts[name], engine))
+        certificate = facts.hosts[name].node_certificate
+        if not stray.records and certificate and certificate.manager:
+            # A removed manager gets its vote back, unless a worker has taken its place.
+            record = replace(record, manager=sum(bool(n.manager) for n in facts.nodes.values()) % 2 == 0)
+        # Meanwhile another project may have got a network's name.
+        owners = {n.name: n.labels.get(COMPOSE_LABEL) for n in list_swarm_networks(facts)}
+        own = tuple(n for n in engine.networks if owners.get(n.name) == n.labels.get(COMPOSE_LABEL))
+        return replace(record, seats=gather_connections(session.hosts[name], replace(engine, networks=own)))
     if current_node := facts.node(name):
         # What somebody has set on the new node counts more.
         record = replace(

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Network
 
+from overweave.backends.swarm.nodes import is_removed_node
+from overweave.backends.swarm.strays import REMOVED
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.ip import strip_port
@@ -126,7 +128,10 @@ def _report_inactive_member(host: HostFacts) -> Finding:
 def check_membership(facts: FleetFacts) -> Iterator[Finding]:
     """Check that all hosts in a swarm are in the same one, and that a manager is there to let others in."""
     peers = [facts.hosts[name] for name in facts.fleet.names if facts.hosts[name].member.there]
-    if inactive := [host for host in peers if not host.member.active]:
+    if removed := [host for host in peers if host.before and is_removed_node(facts, host.name)]:
+        fix = "`fab repair` on all hosts lets it join again, with its containers; then repeat this command"
+        yield from (error("swarm.other", REMOVED, fix=fix, host=host.name) for host in removed)
+    elif inactive := [host for host in peers if not host.member.active]:
         yield from map(_report_inactive_member, inactive)
     elif facts.led_swarm:
         for host in peers:

@@ -44,6 +44,7 @@ class NodeCertificate:
     - ``node``: the node's ID.
     - ``manager``: whether the node was a manager when it got this certificate.
     - ``data_path``: the address at which the node receives VXLAN; "" if that is its advertised address.
+    - ``cluster``: the ID of the swarm that issued it.
     """
 
     begins: datetime
@@ -52,6 +53,7 @@ class NodeCertificate:
     node: str = ""
     manager: bool = False
     data_path: str = ""
+    cluster: str = ""
 
     @property
     def ended(self) -> bool:
@@ -72,6 +74,8 @@ def question(result: CommandResult) -> NodeCertificate | None:
     summary = certificates.summarize_certificate(text)
     if summary is None or not (now.isascii() and now.isdigit() and len(now) < 12):
         return None
-    begins, ends, node, unit = summary
+    begins, ends, node, unit, cluster = summary
     time = datetime.fromtimestamp(int(now), UTC)
-    return NodeCertificate(begins, ends, time, node, unit == MANAGER_ORG_UNIT, normalize_ip(data_path))
+    return NodeCertificate(
+        begins, ends, time, node, unit == MANAGER_ORG_UNIT, normalize_ip(data_path), cluster
+    )

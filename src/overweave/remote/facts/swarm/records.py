@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 from dataclasses import field
-from ipaddress import IPv4Network
+from ipaddress import IPv4Network, ip_address, ip_network
 
 from overweave.core.frozen import frozen
 from overweave.core.model import VNIS_OPTION
@@ -69,6 +69,27 @@ def fetch_gossiped_names(engine: EngineReader, network: str) -> frozenset[str]:
         return frozenset(
             require_text(task["Name"]) for task in require_list(get_nested(answer, "Services", "", "Tasks"))
         )
+
+
+def is_address_free(engine: EngineReader, network: str, address: str, container: str) -> bool:
+    """Return whether a container can have an address on a network that its engine is on.
+
+    Only the gossip also knows the addresses of the nodes' load balancers.
+    """
+    answer = engine.network(network, verbose=True)
+    with translate_parse_errors(
+        f"the engine's answer about network {network} can't be read", f"`docker network inspect -v {network}`"
+    ):
+        services = (answer.get("Services") or {}).values()
+        holders = [(e.name, e.address.partition("/")[0]) for e in parse_network_endpoints(answer)]
+        holders += [(t["Name"], t["EndpointIP"]) for s in services for t in require_list(s.get("Tasks"))]
+        holders += [("", service.get("VIP")) for service in services]
+        subnets = (
+            ip_network(pool["Subnet"], strict=False)
+            for pool in require_list(get_nested(answer, "IPAM", "Config"))
+        )
+        is_taken = any(held == address and name != container for name, held in holders)
+        return not is_taken and any(ip_address(address) in subnet for subnet in subnets)
 
 
 def _parse_balancer_endpoints(answer: Json, network_id: str, locator: str) -> list[EndpointRecord]:
