@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import signal
+
 import fabric
 import pytest
 from tests.lab.bed import NOTHING_TO_DO
 from tests.lab.marks import CURRENT
 from tests.lab.swarms import create_swarm_bed, run_idle_container
+from tests.lab.test_conformance import assert_nothing_is_left
 
 from overweave.inventory.load import load_fleet
 from overweave.lab.waiting import wait_for
@@ -100,3 +103,43 @@ def test_external_bridge_is_adopted_without_harm_and_all_networks_follow_a_small
             assert bed.do("host2", "docker exec gate sh -c 'cat /sys/class/net/eth*/mtu'") == "1350\n"
         assert bed.do("host2", processes) == before
         assert bed.deploy().out == NOTHING_TO_DO
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("backend", ["routed", "swarm"])
+def test_listed_overlay_refuses_a_small_subnet_and_survives_an_interrupted_replacement(backend, tmp_path):
+    with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
+
+        def list_proxy(**settings):
+            networks = {"proxy": {"driver": "overlay", **settings}}
+            bed.write(bed.inventory.name, bed.wanted() | {"backend": backend, "networks": networks})
+
+        bed.do("host2", "docker network create proxy")
+        for name in ("app", "gate", "job"):
+            run_idle_container(bed, "host2", name, "--network proxy")
+        bed.do("host2", "docker stop job")
+        deploy = ("--compose", str(bed.write("compose.yaml", SHOP)), "--replace-network")
+        list_proxy(subnets=["172.30.0.0/29"])
+        assert "2 containers run on network proxy, and the new network has" in bed.deploy(*deploy).said
+        assert bed.do("host2", "docker ps -aqf name=overweave") == ""
+
+        list_proxy(subnets=["172.30.0.0/24"])
+        assert "green on proxy" in bed.deploy(*deploy).ok().out
+        bed.do("host2", "docker start job")
+        await_ping(bed, "host2", "job", "overweave-anchor-proxy-host1")
+
+        list_proxy(subnets=["172.30.0.0/24"], mtu=1400)
+        if backend == "swarm":
+            bed.do("host2", "docker rm -f app gate job")
+        line = "run container" if backend == "swarm" else "connect gate to proxy again"
+        failed = bed.broken_off(line, signal.SIGINT, "apply-networks", "--yes", "--replace")
+        assert "changes rolled back on host1" in failed.said, failed
+        assert "NOT rolled back" not in failed.said, failed
+        assert read_anchor_mtus(bed) == [1450] * 6
+        if backend == "routed":
+            await_ping(bed, "host2", "app", "overweave-anchor-proxy-host1")
+        bed.fab("check").ok()
+
+        bed.do("host2", "docker rm -f app gate job")
+        bed.fab("destroy-overlay", "--yes").ok()
+        assert_nothing_is_left(bed, ("host1", "host2"))

@@ -188,15 +188,21 @@ def prove_deployed_networks(
 def restore_anchors(session: Session, plan: Plan, failure: OverweaveError) -> None:
     """Recreate the idle anchor containers after a network replacement was rolled back, and add the network's
     state to ``failure``. The rollback recreates the former network, but not these containers."""
-    removal = next((s for s in plan.steps if isinstance(s, RemoveNetwork) and s.former), None)
-    if removal is None or removal.former is None:
-        return
+    removals = {s.name: s for s in reversed(plan.steps) if isinstance(s, RemoveNetwork) and s.former}
+    for removal in removals.values():
+        _restore_network_anchors(session, plan, removal, failure)
+
+
+def _restore_network_anchors(
+    session: Session, plan: Plan, removal: RemoveNetwork, failure: OverweaveError
+) -> None:
+    assert removal.former
     name = removal.name
     with session.cancel.lifted():
         try:
             network = call_ignoring_404(session.hosts[removal.host].engine.network, name)
-            if network is not None:
-                apply_plan(session, Plan((Stage("anchors", tuple(_plan_missing_anchors(session, plan))),)))
+            if network is not None and (missing := _plan_missing_anchors(session, plan, name)):
+                apply_plan(session, Plan((Stage("anchors", tuple(missing)),)))
         except OverweaveError as e:
             failure.also.append(f"network {name} may lack its anchors: {e.message}")
             return
@@ -207,23 +213,24 @@ def restore_anchors(session: Session, plan: Plan, failure: OverweaveError) -> No
         failure.also.append(f"network {name} is as it was before")
 
 
-def _plan_missing_anchors(session: Session, plan: Plan) -> list[RunContainer]:
+def _plan_missing_anchors(session: Session, plan: Plan, network: str) -> list[RunContainer]:
     """Return steps that recreate the idle anchor containers which ``plan`` removed and which are still
     missing."""
-    hosts = session.found.hosts
+    hosts, fleet = session.found.hosts, session.fleet.with_network(network)
     removed = {
         step.host: step.name
         for step in plan.steps
-        if isinstance(step, RemoveContainer)
-        and step.name == anchor.make_anchor_name(session.fleet, step.host)
+        if isinstance(step, RemoveContainer) and step.name == anchor.make_anchor_name(fleet, step.host)
     }
-    return [
+    steps = [
         RunContainer(
             host,
             "it keeps the host in the overlay",
             name,
-            anchor.build_anchor_spec(session.fleet, hosts[host]),
+            anchor.build_anchor_spec(fleet, hosts[host]),
         )
         for host, name in removed.items()
         if call_ignoring_404(session.hosts[host].engine.container, name) is None
     ]
+    is_main = network == session.fleet.network.name
+    return [step if is_main else anchor.adapt_to_listed_network(step, network, "") for step in steps]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL, WantedNetwork
 from overweave.core.errors import Refused
@@ -11,6 +10,7 @@ from overweave.core.model import ANCHOR_LABEL, ANCHOR_PREFIX
 from overweave.overlay.engines.images import provide_images
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.planning import anchor
+from overweave.overlay.planning.anchor import adapt_to_listed_network
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Step, abbreviate_names
@@ -83,15 +83,6 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
                     if isinstance(step, RunContainer)
                     else step
                 )
-
-
-def adapt_to_listed_network(step: RunContainer, network: str, address: str) -> RunContainer:
-    """Return a copy of ``step`` whose container joins ``network`` and is labelled as created for that
-    inventory entry. ``address`` is its static IP, or "" for none."""
-    endpoint = {"IPAMConfig": {"IPv4Address": address}} if address else {}
-    labels = {**step.spec["Labels"], DECLARED_NETWORK_LABEL: network}
-    spec = {**step.spec, "Labels": labels, "NetworkingConfig": {"EndpointsConfig": {network: endpoint}}}
-    return replace(step, spec=spec)
 
 
 def _iter_highest_free_addresses(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field, replace
 
 from overweave.core.declared_networks import PARENT_INTERFACE_DRIVERS, WantedNetwork
-from overweave.core.errors import Refused, raise_refusals
+from overweave.core.errors import OverweaveError, Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.frozen import frozen
 from overweave.core.model import ANCHOR_LABEL, Fleet
@@ -169,6 +169,13 @@ def apply_networks(
     # First, so that the run after an interrupted one proves them.
     forget_proofs(session, changed)
 
+    def apply_round(plan: Plan) -> None:
+        try:
+            changes.apply_plan(session, plan, done)
+        except OverweaveError as e:
+            changes.restore_anchors(session, plan, e)
+            raise
+
     def plan_again() -> Plan:
         """Read the hosts' networks again, and return the plan for what still differs from the inventory."""
         replanned, _ = plan_and_check_networks(
@@ -180,7 +187,7 @@ def apply_networks(
     failure_message = "the networks still differ from what is wanted"
     converge(
         reconciliation.plan,
-        lambda next_plan: changes.apply_plan(session, next_plan, done),
+        apply_round,
         plan_again,
         failure_message=failure_message,
     )

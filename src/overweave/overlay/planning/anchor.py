@@ -13,6 +13,7 @@ So one small container, of a megabyte, stays on every host, and the probes of a 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Any
 
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
@@ -59,6 +60,15 @@ def build_anchor_spec(fleet: Fleet, host: HostFacts) -> dict[str, Any]:
     labels = {SPEC_LABEL: compute_spec_digest(body), ANCHOR_LABEL: network}
     # The log's settings are not in the digest, because a running anchor needs no other ones.
     return body | {"HostConfig": body["HostConfig"] | {"LogConfig": OWN_LOG_CONFIG}, "Labels": labels}
+
+
+def adapt_to_listed_network(step: RunContainer, network: str, address: str) -> RunContainer:
+    """Return a copy of ``step`` whose container joins ``network`` and is labelled as created for that
+    inventory entry. ``address`` is its static IP, or "" for none."""
+    endpoint = {"IPAMConfig": {"IPv4Address": address}} if address else {}
+    labels = {**step.spec["Labels"], DECLARED_NETWORK_LABEL: network}
+    spec = {**step.spec, "Labels": labels, "NetworkingConfig": {"EndpointsConfig": {network: endpoint}}}
+    return replace(step, spec=spec)
 
 
 def find_anchors(fleet: Fleet, engine: Engine | Absent) -> tuple[Container, ...]:
