@@ -30,6 +30,7 @@ import docker.errors
 import requests
 import yaml
 from tests.harness.second_try import boot_with_second_try
+from tests.lab.bytecode_cache import install_bytecode_cache
 from tests.lab.preloaded import Preloaded
 
 from overweave.core.errors import DeadlineExceeded
@@ -535,6 +536,9 @@ def open_bed(lab: Lab, folder: Path) -> Iterator[Bed]:
         lab.write_inventory(bed.inventory)
         (bed.home / ".ssh").mkdir(parents=True, mode=0o700)
         shutil.copy(lab.known_hosts, bed.home / ".ssh/known_hosts")
+        # Hosts that imitate another system stay as users have them.
+        for host in () if lab.spec.profiles else lab.hosts:
+            install_bytecode_cache(host.etc.parent)
         yield bed
     finally:
         lab.down()

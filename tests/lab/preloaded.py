@@ -19,6 +19,12 @@ import subprocess
 import sys
 import threading
 from functools import cache
+from pathlib import Path
+
+import overweave
+from overweave.core.render import _get_jinja_environment
+from overweave.overlay.preflight.advisories import load_advisories
+from overweave.remote.agent import bundle_program
 
 MAX_REQUEST_BYTES = 1 << 16
 """Bytes of the longest request: arguments, folder and environment."""
@@ -132,16 +138,29 @@ def _exit_fast(status):
     os._exit(status)
 
 
-if __name__ == "__main__":
-    import jinja2  # noqa: F401
-
-    import overweave
-
-    # All modules: commands import many of them only when they come to need them.
-    for module in pkgutil.walk_packages(overweave.__path__, "overweave."):
+def _import_all_modules():
+    """Import the modules and build their dataclasses. A command does both only when it comes to need them."""
+    for found in pkgutil.walk_packages(overweave.__path__, "overweave."):
         # That one changes Fabric's program, which only a fabfile may do.
-        if module.name != "overweave.cli.fabfile":
-            importlib.import_module(module.name)
+        if found.name != "overweave.cli.fabfile":
+            for value in list(vars(importlib.import_module(found.name)).values()):
+                if isinstance(value, type):
+                    getattr(value, "__dataclass_fields__", None)
+
+
+def _fill_caches():
+    """Compile the templates and bundle the hosts' programs, which depend on nothing but the source."""
+    package = Path(overweave.__file__).parent
+    for template in package.rglob("*.j2"):
+        _get_jinja_environment().get_template(str(template.relative_to(package)))
+    for program in ("routed", "monitor", "check", "proof", "pairs", "path_mtu", "boot_gossip"):
+        bundle_program(program)
+    load_advisories()
+
+
+if __name__ == "__main__":
+    _import_all_modules()
+    _fill_caches()
     sys.argv = serve_fork_requests(socket.socket(fileno=int(sys.argv[1])))
     sys.path[0] = os.path.dirname(sys.argv[0])
     try:
