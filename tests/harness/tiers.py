@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.harness import machine
@@ -48,8 +49,9 @@ def pytest_runtestloop(session):
     is_whole_run = session.config.args_source != pytest.Config.ArgsSource.ARGS
     if is_whole_run and {(machine.LAB, ""), (machine.LONG, "")} & obstacles.keys():
         packages.ensure(print)
-        for engine in recipe.RECIPES:
-            image.ensure_engine_image(engine, print)
+        # A build uses one processor.
+        with ThreadPoolExecutor(os.cpu_count()) as pool:
+            list(pool.map(lambda engine: image.ensure_engine_image(engine, print), recipe.RECIPES))
     return True
 
 
