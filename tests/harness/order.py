@@ -27,7 +27,7 @@ CHAINS = (
     (
         CURRENT_ID,
         "scenarios preflight_hosts preflight_pairs images install_docker open_firewall take_back access "
-        "login nodes swarm",
+        "ssh batches commands login nodes swarm",
     ),
     (
         CURRENT_ID,

@@ -7,6 +7,7 @@ import pty
 import re
 import termios
 import threading
+from itertools import takewhile
 
 import pytest
 from tests.lab.bed import ALL_PAIRS_GREEN, COMMAND_TIMEOUT_SECONDS, NET, NOTHING_TO_DO, get_persistent_state
@@ -85,10 +86,11 @@ def images(bed):
 def parse_status_hosts(ran):
     """Return the host names in a status report, in whatever state other tests have left the hosts."""
     assert ran.status in (0, 1), ran
-    body = ran.out.partition("\n")[2].partition("\nstore: ")[0]
-    return [line.split()[0] for line in body.splitlines()]
+    rows = takewhile(lambda line: "  " in line, ran.out.splitlines()[1:])
+    return [row.split()[0] for row in rows]
 
 
+@on_current
 def test_hosts_option_works_before_or_after_task_name_and_defaults_to_inventory(bed):
     assert parse_status_hosts(bed.fab("status", "-H", "host1,host3")) == ["host1", "host3"]
     assert parse_status_hosts(bed.fab("-H", "host3,host1", "status")) == ["host3", "host1"]
@@ -97,6 +99,7 @@ def test_hosts_option_works_before_or_after_task_name_and_defaults_to_inventory(
     assert parse_status_hosts(bed.fab("status", "-H", f"ops@{NET}.13:22")) == ["host3"]
 
 
+@on_current
 def test_inventory_is_found_by_option_environment_or_parent_folder(bed, tmp_path):
     elsewhere = {"inventory": None, "program": bed.overweave, "cwd": tmp_path}
     option = ("--inventory", str(bed.inventory))
@@ -115,6 +118,7 @@ def test_inventory_is_found_by_option_environment_or_parent_folder(bed, tmp_path
     assert parse_status_hosts(bed.fab("status", **elsewhere)) == ["host1", "host2", "host3"]
 
 
+@on_current
 def test_status_works_without_inventory(bed, tmp_path):
     elsewhere = {"inventory": None, "program": bed.overweave, "cwd": tmp_path}
     ran = bed.fab("-i", str(bed.lab.key), "status", "-H", f"root@{NET}.11,root@{NET}.12:22", **elsewhere)
@@ -187,12 +191,13 @@ def run_in_terminal(bed, *words, answers, **more):
         os.close(master)
 
 
+@on_current
 def test_sudo_password_is_prompted_once_and_wrong_password_fails(bed):
     prompt = "Password for sudo on the hosts: "
     ask = ("--prompt-for-sudo-password", "status", "-H", "pwops@host1,pwops@host2")
     status, shown = run_in_terminal(bed, *ask, answers=[(prompt, SUDO_PASSWORD)])
     assert status in (0, 1), shown
-    assert "host2  20.10.5+dfsg1 up" in shown
+    assert re.search(r"host2  28\.\S+ up", shown), shown
     assert SUDO_PASSWORD not in shown
     status, shown = run_in_terminal(bed, *ask, answers=[(prompt, "wrong")])
     assert status == 3
@@ -215,6 +220,7 @@ def test_declined_destroy_confirmation_changes_nothing(deployed):
     assert deployed.state() == before
 
 
+@on_current
 def test_fabric_task_runs_per_host_and_cluster_task_runs_once(bed, fabfile):
     options = ("-i", str(bed.lab.key), "-H", f"root@{NET}.11,root@{NET}.12")
     ran = bed.run(*options, "each", "whole", cwd=fabfile)
@@ -236,6 +242,7 @@ def test_documented_fabfile_runs_custom_task_then_deploys(clean, images, tmp_pat
     assert NOTHING_TO_DO in ran.out
 
 
+@on_current
 def test_command_after_double_dash_runs_on_every_host(bed):
     options = ("-i", str(bed.lab.key), "-H", f"root@{NET}.11,root@{NET}.12")
     ran = bed.run(*options, "--", "hostname")

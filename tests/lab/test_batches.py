@@ -6,6 +6,7 @@ import re
 
 import pytest
 from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, diff_persistent_state, load_json_report
+from tests.lab.marks import on_current
 from tests.lab.test_take_back import install_engine_fault
 
 pytestmark = pytest.mark.lab
@@ -87,6 +88,7 @@ def test_failed_batch_stops_deploy_and_keeps_earlier_batches(clean):
     assert ALL_PAIRS_GREEN in ran.out
 
 
+@on_current
 @pytest.mark.parametrize("batch", ["0", "-1", "0%", "101%", "some", "1.5"])
 def test_batch_option_rejects_invalid_count_or_percentage(clean, batch):
     ran = clean.deploy(f"--batch={batch}")

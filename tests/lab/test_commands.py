@@ -10,6 +10,7 @@ import urllib.request
 
 import pytest
 from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, LAB, NET, load_json_report
+from tests.lab.marks import on_current
 
 from overweave.inventory.schema import build_json_schema
 from overweave.lab.waiting import wait_for
@@ -164,6 +165,7 @@ def test_plan_lists_user_containers_that_will_restart(clean):
     assert clean.state() == before
 
 
+@on_current
 def test_json_option_prints_pure_json_and_rejects_unwritable_path(clean):
     ran = clean.fab("plan-overlay", "--json", "-").ok()
     assert json.loads(ran.out)["kind"] == "plan"
@@ -328,6 +330,7 @@ def test_lab_lists_hosts_and_runs_commands(bed):
     )
 
 
+@pytest.mark.long
 def test_lab_fault_injects_and_clears_faults(bed):
     def fault(*words):
         return bed.run("lab.fault", "host3", "--name", LAB, *words)

@@ -7,6 +7,7 @@ import socket
 import fabric
 import pytest
 from tests.lab.bed import ALL_PAIRS_GREEN, NET
+from tests.lab.marks import on_current
 
 from overweave.core.command import query
 from overweave.core.model import Access, Fleet, Host
@@ -41,6 +42,7 @@ def test_deploy_works_when_sshd_forbids_tcp_forwarding_and_allows_only_two_sessi
     assert hardened.fab("doctor").ok().out.startswith("healthy")
 
 
+@pytest.mark.long
 def test_deploy_without_tcp_forwarding_needs_no_perl(hardened):
     hardened.do("host2", "chmod a-x /usr/bin/perl")
     hardened.undo.append(lambda: hardened.do("host2", "chmod 755 /usr/bin/perl"))
@@ -48,6 +50,7 @@ def test_deploy_without_tcp_forwarding_needs_no_perl(hardened):
     assert hardened.fab("doctor").ok().out.startswith("healthy")
 
 
+@on_current
 def test_25_hosts_share_single_jump_host_connection(bed, tmp_path):
     """Its sshd drops new connections at random while more than ten log in, and so do those of the hosts."""
     settings = tmp_path / "config"
@@ -65,6 +68,7 @@ def test_25_hosts_share_single_jump_host_connection(bed, tmp_path):
         assert answers == [f"host{1 + n % 2}\n" for n in range(25)]
 
 
+@on_current
 def test_unreachable_jump_host_is_reported_once(bed, tmp_path):
     settings = tmp_path / "config"
     settings.write_text(f"Host gate\n  HostName {NET}.13\n  Port 2222\nHost host1 host2\n  ProxyJump gate\n")

@@ -49,13 +49,12 @@ def test_deployment_waits_through_leader_election(clean, line):
 
 
 @on_current
-def test_deployment_that_starts_without_a_leader_waits_for_one(clean):
-    clean.deploy().ok()
-    for host in clean.lab.hosts[:2]:
-        clean.undo.append(lambda host=host: faults.clear_faults(host))
+def test_deployment_that_starts_without_a_leader_waits_for_one(deployed):
+    for host in deployed.lab.hosts[:2]:
+        deployed.undo.append(lambda host=host: faults.clear_faults(host))
         faults.drop_port(host, "tcp", 2377)
-    with start_and_await_line(clean, "elect a leader", "deploy-overlay", "--yes") as process:
-        clean.mend()
+    with start_and_await_line(deployed, "elect a leader", "deploy-overlay", "--yes") as process:
+        deployed.mend()
         out, err = process.communicate(timeout=COMMAND_TIMEOUT_SECONDS)
     assert (process.returncode, out) == (0, NOTHING_TO_DO), err
 
@@ -77,6 +76,7 @@ def test_workers_join_new_swarm_through_leader_election(tmp_path):
         assert_deployment_outlasts_cut(bed, "as a worker")
 
 
+@pytest.mark.long
 @on_current
 def test_join_is_repeated_after_engine_gives_it_up_in_the_background(clean):
     assert_deployment_outlasts_cut(clean, "create a swarm at", "host3", until="cluster exited with error")
