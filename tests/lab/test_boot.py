@@ -55,8 +55,12 @@ def test_host_with_several_containers_recovers_from_power_loss(populated):
     assert "no-store" not in populated.do(host.name, "systemctl cat docker.service")
 
 
-def test_overlay_recovers_after_reboot_of_store_host_and_of_all_hosts(populated):
+@pytest.mark.long
+def test_overlay_recovers_after_reboot_of_store_host(populated):
     drill.reboot_one_by_one(populated, populated.hosts[:1])
+
+
+def test_overlay_recovers_after_reboot_of_all_hosts(populated):
     drill.reboot_all_at_once(populated)
     ran = populated.fab("runbook.full-power-loss").ok()
     assert ALL_PAIRS_GREEN in ran.out

@@ -105,7 +105,7 @@ def test_overlay_lifecycle_succeeds_on_hosts_named_by_address(backend, tmp_path)
         assert_nothing_is_left(bed, ("host1", "host2"))
 
 
-@pytest.mark.parametrize("backend", [*BACKENDS, *mark_long(ETCD)])
+@pytest.mark.parametrize("backend", [*sorted({*BACKENDS} - OLD_ENGINES.keys()), *mark_long(*OLD_ENGINES)])
 def test_containers_connect_and_pass_check_on_hosts_named_by_fqdn(backend, tmp_path):
     with create_varied_bed(backend, tmp_path) as bed:
         fleet = variety.name_by_fqdn(bed)

@@ -21,8 +21,8 @@ pgrep -af 'dockerd.*[-]-cluster' || :
     ("engine", "carriers", "dead"),
     [
         ("28", 3, "host1"),
-        ("20.10-consul", 3, "host1"),
         *mark_long(
+            ("20.10-consul", 3, "host1"),
             ("28", 1, "host2"),
             ("28", 1, "host1"),
             ("28", 3, "host1,host2"),

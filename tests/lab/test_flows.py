@@ -320,6 +320,7 @@ def test_container_does_not_inherit_flows_of_previous_address_owner(fleet):
     assert f"no container has that address: {gone} -> t-db (host2) tcp/81" in found["suggestion"]
 
 
+@pytest.mark.long
 def test_flows_report_identifies_short_lived_containers_by_name(fleet):
     db = start_server(fleet, "host2", "t-db")
     job = "docker run --rm --name t-job$port --network overweave"

@@ -79,6 +79,7 @@ def create_bed(folder, *engines):
     return open_bed(create_fresh_lab(f"s{SLOT}", 3, f"{swarms.LAN}.0/24", list(engines)), folder)
 
 
+@pytest.mark.long
 @on_current
 def test_hosts_without_probe_image_build_their_own(bare):
     before, inventory = bare.state(), write_images_inventory(bare)

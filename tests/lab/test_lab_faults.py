@@ -9,7 +9,7 @@ from overweave.core.errors import ConnectionProblem, UsageError
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ from overweave.lab.recipe import SUDO_PASSWORD
 from overweave.lab.shell import must, run
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ from overweave.lab import image
 from overweave.lab.spec import cache_root
 from overweave.lab.waiting import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 def start_image_build():

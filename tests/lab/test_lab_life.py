@@ -138,6 +138,7 @@ def test_repeated_lab_up_can_only_add_hosts_and_lab_down_leaves_nothing_behind(g
     assert not any(Path(f"/proc/{pid}/root/etc/ssh/lab_authorized_keys").exists() for pid in pids)
 
 
+@pytest.mark.long
 def test_removing_last_lab_deletes_shared_directories(gone):
     life = f"from overweave.lab import Lab; Lab.up('t1', hosts=1, subnet='{SUBNET}').down()"
     # With a /run of its own, it knows of no other lab.
@@ -146,6 +147,7 @@ def test_removing_last_lab_deletes_shared_directories(gone):
     assert not {"netns", "overweave-lab"} & set(left)
 
 
+@pytest.mark.long
 def test_lab_down_removes_host_with_paused_container(gone):
     before = list_lab_resources("t1")
     lab = Lab.up("t1", hosts=1, subnet=SUBNET)
@@ -251,6 +253,7 @@ def test_lab_up_boots_only_powered_off_hosts(gone):
     assert list_lab_resources("t1") == before
 
 
+@pytest.mark.long
 def test_ctrl_c_rolls_back_lab_up(gone):
     before = list_lab_resources("t1")
     up = start_lab_subprocess(f"Lab.up('t1', hosts=2, subnet='{SUBNET}')")
@@ -260,6 +263,7 @@ def test_ctrl_c_rolls_back_lab_up(gone):
     assert list_lab_resources("t1") == before
 
 
+@pytest.mark.long
 def test_hosts_that_fail_to_boot_are_reported_and_removed(gone, tmp_path, monkeypatch):
     for name in ("lower", "upper", "work", "state"):
         (tmp_path / name).mkdir()
@@ -308,6 +312,7 @@ def test_ctrl_c_while_adding_a_host_leaves_lab_unchanged(gone):
     lab.down()
 
 
+@pytest.mark.long
 def test_lab_up_is_refused_if_its_bridge_name_is_already_taken(gone):
     before = list_lab_resources("t1")
     must("ip", "link", "add", "owbr-t1", "type", "bridge")

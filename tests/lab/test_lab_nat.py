@@ -9,7 +9,7 @@ from tests.lab.bed import CHECKOUT, FAB, create_fresh_lab, hold_machine_lock
 
 from overweave.lab import faults
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import pytest
 from tests.lab.bed import LIST_FILES_SCRIPT, NET, load_json_report
-from tests.lab.marks import CURRENT, CURRENT_ID
+from tests.lab.marks import CURRENT, CURRENT_ID, mark_long
 
 from overweave.lab.waiting import wait_for
 
@@ -335,12 +335,16 @@ def summarize_findings(found):
 
 
 CONCURRENT_FAULTS = [fault for fault in FAULTS if not fault.alone]
+FIRST_FAULTS = range(0, len(CONCURRENT_FAULTS), len(HOSTS))
+"""Where each run starts in that list. CI has a sample of the runs, and unit tests of all their checks."""
 FINDINGS_WITH_FIX_COMMAND = ("firewall.input error", "firewall.output error")
 """The findings whose fix is a command that can be run as printed."""
 
 
 @pytest.mark.parametrize(
-    "first", range(0, len(CONCURRENT_FAULTS), len(HOSTS)), ids=lambda n: str(CONCURRENT_FAULTS[n])
+    "first",
+    [*FIRST_FAULTS[::3], *mark_long(*FIRST_FAULTS[1::3], *FIRST_FAULTS[2::3])],
+    ids=lambda n: str(CONCURRENT_FAULTS[n]),
 )
 def test_preflight_reports_exactly_the_fault_injected_on_each_host(clean, saw_nothing, first):
     faults_by_host = dict(zip(HOSTS, CONCURRENT_FAULTS[first:], strict=False))

@@ -55,6 +55,7 @@ def read_offload_settings(bed):
     return bed.do("host3", "ethtool -k eth0; find /etc/systemd/system -name 'overweave-t*'")
 
 
+@pytest.mark.long
 @on_current
 def test_nic_offload_tuning_that_improves_speed_survives_reboot_and_can_be_undone(slow):
     before, state = read_offload_settings(slow), slow.state()

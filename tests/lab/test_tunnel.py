@@ -106,6 +106,7 @@ def test_encrypted_overlay_survives_reboot_and_is_fully_removed(bed):
     assert bed.do("host2", LIST_GUARD_RULES) == ""
 
 
+@pytest.mark.long
 def test_hosts_behind_nat_connect_through_relay(tmp_path):
     lab = create_fresh_lab(
         f"w{SLOT}", hosts=3, subnet=f"10.99.{70 + SLOT}.0/24", engines=[CURRENT], behind_nat=2

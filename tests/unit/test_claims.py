@@ -39,7 +39,7 @@ CLAIMS = {
     "or a power loss": "take_back new_swarm_is_rolled_back_after_host_power_loss[docker28]",
     "leaves the hosts as they were": "world deploy_and_destroy_preserve_user_workloads_and_data[28]",
     "`--encrypt` puts it": "tunnel encrypted_overlay_survives_reboot_and_is_fully_removed[docker28]",
-    "also behind NAT": "tunnel hosts_behind_nat_connect_through_relay",
+    "also behind NAT": "routed_life encrypted_routed_network_crosses_nat_and_fails_closed",
     "also while containers run": (
         "tunnel_move app_loses_no_writes_while_wireguard_is_enabled_rekeyed_and_disabled[docker28]"
     ),
