@@ -13,7 +13,6 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.core.frozen import frozen
 from overweave.core.ip import join_address_port
 from overweave.core.model import ANCHOR_LABEL
-from overweave.networks.declared.anchors import adapt_to_listed_network
 from overweave.overlay.engines.images import provide_images
 from overweave.overlay.fleet_networks import focus_on_network, list_networks
 from overweave.overlay.planning import anchor
@@ -282,7 +281,7 @@ def run_anchor(node: RejoiningNode) -> Stage:
             network_recreated=not node.has_rejoined,
         )
         anchors += (
-            adapt_to_listed_network(step, network.name, "")
+            anchor.adapt_to_listed_network(step, network.name, "")
             if isinstance(step, RunContainer) and not network.is_main
             else step
             for step in steps
