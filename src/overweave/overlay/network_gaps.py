@@ -15,6 +15,7 @@ from overweave.remote.steps import abbreviate_names
 
 from .fleet_networks import FleetNetwork, find_outdated_networks, list_networks
 from .interface.lookup import backend_of
+from .proof.each_network import list_anchored_networks
 
 
 class GapKind(Enum):
@@ -55,7 +56,8 @@ def find_network_gaps(facts: FleetFacts) -> Iterator[NetworkGap]:
     hosts = [host for host in facts.engines if members[host].registered and host not in drained]
     deployed = _find_hosts_of_main_network(facts)
     for name, network in networks.items():
-        for host in hosts:
+        listing = backend.status.listing(facts, name)
+        for host in (host for host in hosts if host in listing):
             is_expected = (host in deployed or not network.is_main) and (host, name) not in outdated
             if is_expected and (kind := _find_gap_kind(facts, facts.hosts[host], network)):
                 yield NetworkGap(host, name, kind)
@@ -100,7 +102,10 @@ def _find_gap_kind(facts: FleetFacts, host: HostFacts, network: FleetNetwork) ->
     ):
         # Docker removes no network that has anchors. Then the control plane has lost data, and reports that.
         return None if anchors else GapKind.LOST
-    # A swarm's worker gets a network when a container needs it, but Compose creates a project's before that.
-    if not found and (network.project or host.name in backend.status.listing(facts, network.name)):
-        return GapKind.MISSING
+    if not found:
+        # Earlier versions did not anchor the inventory's overlays. A worker gets one when it needs it.
+        is_optional = (
+            backend.scope != "local" and not network.project and network not in list_anchored_networks(facts)
+        )
+        return GapKind.UNANCHORED if is_optional else GapKind.MISSING
     return None if any(anchor.running and anchor.networks for anchor in anchors) else GapKind.UNANCHORED

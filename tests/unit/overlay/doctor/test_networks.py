@@ -42,6 +42,13 @@ def test_overlay_that_all_hosts_have_pruned_is_an_outage():
     )
 
 
+@pytest.mark.parametrize(("labels", "is_outage"), [(LABELS, True), ({DECLARED_NETWORK_LABEL: "x"}, False)])
+def test_overlay_without_any_anchors_is_an_outage_only_for_a_project(labels, is_outage):
+    live = SwarmOverlay(managers=1).live()
+    networks = (*live.facts.hosts["host1"].networks, replace(DEPLOYED, labels=labels))
+    assert bool(describe_network_outages(change_engines(live, "host1", networks=networks).facts)) == is_outage
+
+
 def test_network_that_was_not_deployed_needs_no_anchor():
     facts = SwarmOverlay().live().facts
     assert list(find_network_gaps(facts.with_fleet(facts.fleet.with_network("theirs")))) == []
