@@ -245,7 +245,7 @@ FILTERS = (
         "filter",
         HOST,
         make_nft_command("inet", "forward priority 10", "policy drop"),
-        "forward.*policy drop|policy.*drop.*forward",
+        "forward.*policy.* drop|policy.*drop.*forward",
     ),
     Fault(
         "DOCKER-USER drops one container's TCP",
