@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from overweave.agent.check.measurements import DISCARD_PORT
 from overweave.agent.model.records import (
+    CONNTRACK_FULL,
     EGRESS,
     FORBIDDEN,
     ISOLATED,
@@ -204,7 +205,7 @@ def attach_likely_cause(failure: Failure, findings: Sequence[Finding]) -> Failur
             return concerns_hosts and finding.check in POLICY_HOLE_CHECKS
         if finding.check == IPVS_CHECK:
             return concerns_hosts and failure.check in (VIRTUAL_ADDRESS, MESH_PORT)
-        if kind == POLICY and finding.check in POLICY_HOLE_CHECKS:
+        if finding.check == CONNTRACK_FULL or (kind == POLICY and finding.check in POLICY_HOLE_CHECKS):
             return concerns_hosts
         if kind not in CAUSE_LAYERS:
             return concerns_hosts and (

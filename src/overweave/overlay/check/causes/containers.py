@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from ipaddress import IPv4Address, ip_address
+from ipaddress import IPv4Address
 
 from overweave.agent.model.records import Endpoint, LookupTrace
 from overweave.agent.probe import dns
@@ -19,7 +19,7 @@ ENGINE, DNS_PORT = dns.RESOLVER
 
 
 def check_address(place: Place, endpoint: Endpoint) -> Iterator[Finding]:
-    if not place.find_holder(ip_address(endpoint.address)):
+    if not place.find_holder(IPv4Address(endpoint.address)):
         yield place.blame(LINK, f"no interface has {endpoint.address}, its address on {endpoint.network}")
 
 
