@@ -148,9 +148,11 @@ def report_lost_gateway(network: str, gateway: str, reason: str) -> Finding:
 def check_bridge_settings(facts: FleetFacts, network: WantedNetwork) -> Iterator[Finding]:
     """Report the subnets and driver options that do harm, or don't work, on a bridge that all hosts have."""
     subject = f"network {network.name}"
-    for subnet in (*(pool.subnet for pool in network.subnets), *filter(None, [network.subnet6])):
+    subnets: list[IPv4Network | IPv6Network] = [pool.subnet for pool in network.subnets]
+    subnets += [network.subnet6] if network.subnet6 else []
+    for subnet in subnets:
         for kind, ranges in RESERVED_RANGES.items():
-            if ip_network(subnet).overlaps(ip_network(ranges[subnet.version == 6])):
+            if subnet.overlaps(ip_network(ranges[subnet.version == 6])):
                 yield error("networks.routes", f"{subject}: {subnet} has {kind}", fix="choose another subnet")
                 break
         else:
@@ -200,8 +202,9 @@ def check_covered_routes(
     """Report a host's IPv6 routes, and the routes of a VPN's own table, that a bridge's subnets overlap.
     `preflight` compares the main IPv4 table."""
     former = _find_bridge(host.network(network))
+    routes: list[tuple[IPv4Network | IPv6Network, str, bool]] = [*ipv6_routes]
     # A VPN needs no router, even where it takes a whole private range.
-    routes = (*ipv6_routes, *((route.destination, route.interface, True) for route in host.policy_routes))
+    routes += ((route.destination, route.interface, True) for route in host.policy_routes)
     for subnet in map(ip_network, bridge.subnets):
         for destination, interface, is_routed in routes:
             is_own = SEGMENT_INTERFACE.fullmatch(interface) or (former and interface == former.name)

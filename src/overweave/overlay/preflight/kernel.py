@@ -92,9 +92,10 @@ def check_esp_support(facts: FleetFacts) -> Iterator[Finding]:
 
     Without ESP, containers fail to join, and the engine prints its keys in its journal (measured).
     """
-    for network in (facts.fleet.network, *find_fleet_networks(facts).values()):
-        for name, machine in facts.machines.items() if ENCRYPTED in network.options else ():
-            yield from check_host_esp(facts.hosts[name], machine.kernel, network.name)
+    main, further = facts.fleet.network, find_fleet_networks(facts).values()
+    for network, options in {main.name: main.options, **{n.name: n.options for n in further}}.items():
+        for name, machine in facts.machines.items() if ENCRYPTED in options else ():
+            yield from check_host_esp(facts.hosts[name], machine.kernel, network)
 
 
 def check_host_esp(host: HostFacts, kernel: Kernel, network: str) -> Iterator[Finding]:
