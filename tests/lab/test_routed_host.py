@@ -113,7 +113,10 @@ def flatten_output(result):
     return " ".join(f"{result.out} {result.err}".split())
 
 
-@pytest.mark.parametrize(("host", "tools"), [("host2", ["iptables"]), ("host3", ["iptables", "ip6tables"])])
+@pytest.mark.parametrize(
+    ("host", "tools"),
+    [pytest.param("host2", ["iptables"], marks=pytest.mark.long), ("host3", ["iptables", "ip6tables"])],
+)
 def test_docker_user_rules_apply_after_repair_engine_restart_and_reboot(fleet, host, tools):
     start_container(fleet, "host1", "t-client")
     start_container(fleet, host, "t-server", "--restart always")
@@ -264,6 +267,7 @@ def test_agent_keeps_working_and_reports_full_run_directory(fleet):
     fleet.fab("doctor").ok()
 
 
+@pytest.mark.long
 def test_nft_crash_is_reported_with_cause_until_resolved(fleet):
     def run_later_nft(command):
         """Run a newer nft on host2's ruleset, as a container with host networking and its own nft does."""

@@ -68,9 +68,8 @@ def reboot(bed, name):
 @pytest.mark.parametrize(
     ("damage", "file", "starts"),
     [
-        (": >", "config.json", False),
         (": >", "agent.py", False),
-        ("rm", "policy.json", True),
+        *mark_long((": >", "config.json", False), ("rm", "policy.json", True)),
         *mark_long((": >", "start.sh", False), (": >", "key", True), (": >", "policy.json", True)),
     ],
 )

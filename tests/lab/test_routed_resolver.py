@@ -157,6 +157,7 @@ def test_containers_on_network_resolve_dotted_aliases_but_hosts_only_container_n
         ]
 
 
+@pytest.mark.long
 def test_dns_omits_unhealthy_and_stopping_replicas_unless_none_is_healthy(fleet):
     health = "--health-cmd 'test ! -e /sick' --health-interval 1s --health-retries 1"
     # As process 1, sleep ignores SIGTERM.
@@ -198,6 +199,7 @@ def test_no_dns_lookup_fails_while_agent_restarts_or_hangs(fleet):
     assert run_on_all(hang) == [wanted] * 3
 
 
+@pytest.mark.long
 def test_local_and_external_names_resolve_while_agent_is_down(fleet):
     def try_on(host):
         wanted = [[start_server(fleet, host, f"t-{host}")], [OUTSIDE]]
