@@ -116,6 +116,7 @@ def test_routed_project_networks_are_guarded_and_restored(engine, tmp_path):
         await_connection(bed, "host2", "inner", "web", 80)
         bed.do("host1", f"systemctl stop overweave-routed; {take_out}")
         bed.fab("repair", "--yes").ok()
+        assert "takes the packets" not in bed.fab("doctor").out
         await_connection(bed, "host2", "outer", "web", 80)
 
         # The other host drops what arrives with a container's own address.
@@ -134,13 +135,15 @@ def test_swarm_project_networks_reach_no_host(tmp_path):
 
 
 @pytest.mark.long
-def test_project_networks_survive_a_firewalld_that_starts_after_docker(tmp_path):
+def test_firewalld_that_starts_after_docker_is_named_and_cuts_no_network_apart(tmp_path):
     with create_routed_bed(tmp_path, ["20.10-consul"] * 2) as bed:
         bed.deploy("--compose", str(write_project(bed))).ok()
         ports = "--add-port=8472/udp --add-port=9791/tcp"
-        bed.do("host1", f"systemctl start firewalld; firewall-cmd {ports}")
-        await_connection(bed, "host1", "overweave-anchor-shop_default-host1", bed.hosts[1].address, 22)
+        bed.do("host1", f"firewall-offline-cmd {ports}; systemctl start firewalld")
+        trusted = "firewall-cmd --zone=trusted --list-sources"
+        wait_for(lambda: len(bed.do("host1", trusted).split()) == 3, 60, "the ranges of all networks")
         bed.fab("validate-overlay", "--network", "shop_back").ok()
         assert "firewalld started after the engine" in bed.fab("doctor").out
         bed.do("host1", "systemctl restart docker")
-        assert "firewalld started after the engine" not in bed.fab("doctor").out
+        await_connection(bed, "host1", "overweave-anchor-shop_default-host1", bed.hosts[1].address, 22)
+        assert "WARNING" not in bed.fab("doctor").out

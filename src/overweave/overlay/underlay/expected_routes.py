@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface
+from itertools import chain
 
 from overweave.overlay.interface.lookup import backend_of
 from overweave.remote.facts.fleet import FleetFacts
@@ -113,5 +114,9 @@ def _sample_container_addresses(host: HostFacts, bridge: IPv4Interface) -> tuple
     routes = (*host.interfaces.routes, *host.policy_routes)
     parts = (r.destination for r in routes if r.destination.subnet_of(subnet))
     unusable = (subnet.network_address, bridge.ip, subnet.broadcast_address)
-    firsts = (next((a for a in part if a not in unusable), None) for part in (subnet, *parts))
+    # A segment's containers begin after the bridge's address, and the host may have the subnet's first one.
+    firsts = (
+        next((a for a in chain([bridge.ip + 1], part) if a in part and a not in unusable), None)
+        for part in (subnet, *parts)
+    )
     return tuple(dict.fromkeys(str(address) for address in firsts if address))
