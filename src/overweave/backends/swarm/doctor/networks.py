@@ -21,6 +21,7 @@ from overweave.remote.facts.live import Live
 from overweave.remote.facts.swarm import contents
 from overweave.remote.facts.swarm import records as swarm_records
 from overweave.remote.facts.swarm.contents import AssignedAddresses
+from overweave.remote.facts.swarm.nodes import ACTIVE
 from overweave.remote.facts.swarm.records import EngineOverlayState
 
 
@@ -103,7 +104,7 @@ def check_attachments(live: Live, places: Places) -> Iterator[Fault]:
     by_node = group_by_key((joined.node, joined) for joined in swarm.contents.joined)
     for name, host in live.facts.hosts.items():
         node, attachments = live.facts.node(name), live.hosts[name].attachments
-        if node is None or not node.ready or attachments is None:
+        if node is None or not node.ready or node.availability != ACTIVE or attachments is None:
             continue
         ids = {container.name: container.id for container in host.containers}
         listed = {(j.container, j.network) for j in by_node.get(node.id, ()) if j.network in live.networks}
