@@ -75,8 +75,10 @@ def _count_queue_drops() -> Counter[tuple[str, str]]:
     """Return the dropped packets by interface and kind of qdisc. An old `tc` prints invalid JSON."""
     drops: Counter[tuple[str, str]] = Counter()
     listing = read_command_output("tc", "-statistics", "qdisc")
-    for kind, interface, count in re.findall(r"qdisc (\S+) \S+ dev (\S+).*\n.*dropped (\d+)", listing):
-        drops[interface, kind] += int(count)
+    for entry in f"\n{listing}".split("\nqdisc ")[1:]:
+        words = entry.split()
+        if words[2:3] == ["dev"] and (dropped := re.search(r"dropped (\d+)", entry)):
+            drops[words[3], words[0]] += int(dropped[1])
     return drops
 
 
