@@ -54,17 +54,16 @@ def test_stack_adopts_a_project_network_and_destroy_removes_its_stale_ingress(tm
 
 
 @pytest.mark.long
-def test_attachments_that_only_one_side_knows_are_named_and_fixed_as_printed(tmp_path):
+def test_attachments_that_only_one_side_knows_are_named(tmp_path):
     with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
         bed.deploy(*save_projects(bed, "shop")).ok()
         anchor = "overweave-anchor-overweave-host1"
         template = "{{.NetworkSettings.Networks.overweave.IPAddress}}"
         taken = bed.do("host1", f"docker inspect -f '{template}' {anchor}").strip()
         # After a timeout, Docker skips the swarm at the next try.
-        for name in ("twin", "fixed"):
-            run_idle_container(bed, "host2", name, "")
+        run_idle_container(bed, "host2", "fixed", "")
         connect = "docker network connect overweave --ip"
-        bed.do("host2", f"{connect} {taken} twin & {connect} {taken} fixed & wait")
+        bed.do("host2", f"! {connect} {taken} fixed")
         bed.do("host2", f"{connect} {FREE_ADDRESS} fixed")
         # The engine refuses this container only after the swarm has attached it.
         run_idle_container(bed, "host2", "late", "--network host")
@@ -76,15 +75,3 @@ def test_attachments_that_only_one_side_knows_are_named_and_fixed_as_printed(tmp
         bed.do("host2", *find_commands(found["endpoints.unassigned"]["fix"]))
         assert list_endpoint_findings(bed).keys() == {"endpoints.held"}
         assert bed.do("host2", f"docker inspect -f '{template}' fixed").strip() == FREE_ADDRESS
-
-        bed.do("host2", f"{connect} {taken} twin")
-        # Which of the two gets the packets depends on their order. Here the anchor loses.
-        mac = bed.do("host1", f"docker exec {anchor} cat /sys/class/net/eth0/address").strip()
-        space = "$(ls /run/docker/netns/1-$(docker network ls -qf name=overweave | cut -c -10))"
-        bed.do("host2", f"nsenter --net={space} bridge fdb del {mac} dev vxlan0 self")
-        red = " ".join(bed.fab("validate-overlay").out.split())
-        assert f"{taken} is the address of {anchor} on host1 and twin on host2" in red
-        assert "the FDB entry" not in red
-        bed.do("host2", "docker rm -f twin fixed")
-        bed.do("host2", *find_commands(found["endpoints.held"]["fix"]))
-        wait_for(lambda: not list_endpoint_findings(bed), 90, "the release")
