@@ -108,7 +108,7 @@ def check_attachments(live: Live, places: Places) -> Iterator[Fault]:
             continue
         ids = {container.name: container.id for container in host.containers}
         listed = {(j.container, j.network) for j in by_node.get(node.id, ()) if j.network in live.networks}
-        running = {c.id: c.networks for c in host.containers if c.running or c.paused}
+        running = {c.id: c.networks for c in host.containers if c.id and (c.running or c.paused)}
         for container, network in sorted(listed):
             if live.networks[network].name not in running.get(container, ()):
                 yield _make_stale_attachment_fault(name, container, live.networks[network].name)
