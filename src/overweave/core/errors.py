@@ -109,6 +109,10 @@ class HostKeyProblem(ConnectionProblem):
     """A host's ssh key is unknown or has changed."""
 
 
+class LoginProblem(ConnectionProblem):
+    """A host answers, and does not let the user in."""
+
+
 class SudoProblem(ConnectionProblem):
     """The ssh user can't run commands as root on the host."""
 

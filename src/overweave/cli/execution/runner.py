@@ -12,7 +12,7 @@ from rich.console import Group, RenderableType
 from overweave.cli.report import data, not_asked, terminal, text
 from overweave.cli.report.networks.compose import render_next_commands
 from overweave.core.compose import ComposeProject, ComposeSource
-from overweave.core.errors import Refused, Unreachable
+from overweave.core.errors import HostKeyProblem, LoginProblem, Refused, SudoProblem
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet, Host
@@ -165,9 +165,10 @@ def start_run(
 def _skip_unreachable(session: Session) -> UnreachableHosts:
     """Leave out the hosts that don't answer. Raises `Refused` if the backend needs them."""
     if session.not_asked:
-        # Such a host is up: it refuses the login or sudo, or has another key.
+        # These show that a host is up. An unknown name does not: a stopped cloud machine loses its DNS entry.
+        of_live_host = HostKeyProblem | LoginProblem | SudoProblem
         errors = session.not_asked.errors
-        ParallelResults({}, {name: e for name, e in errors.items() if not isinstance(e, Unreachable)}).all()
+        ParallelResults({}, {name: e for name, e in errors.items() if isinstance(e, of_live_host)}).all()
     facts = session.read_only(lambda: gather_facts(session))
     backend = backend_of(facts.fleet)
     if session.not_asked and not (

@@ -10,7 +10,7 @@ from functools import partial
 import fabric
 import paramiko
 
-from overweave.core.errors import ConnectionProblem, OverweaveError, Unreachable
+from overweave.core.errors import ConnectionProblem, LoginProblem, OverweaveError, Unreachable
 
 from .login import Connection, NeedsAgent, WrongAnswer
 from .transport import PROHIBITED, Dropped, NotOpened
@@ -38,12 +38,13 @@ def translate_connect_error(
     """
     target, user = f"{connection.host} port {connection.port}", connection.user
     problem, unreachable = partial(ConnectionProblem, host=host_name), partial(Unreachable, host=host_name)
+    login_problem = partial(LoginProblem, host=host_name)
     if isinstance(error, OverweaveError):
         error.host = host_name
         return error
     if isinstance(error, NeedsAgent):
         reason, alternative = PASSPHRASE_KEY_ADVICE if error.locked else FIDO_KEY_ADVICE
-        return problem(
+        return login_problem(
             f"user {user} was not let in at {target}: {error.file} {reason}",
             hint=f"`{shlex.join(('ssh-add', str(error.file)))}`, or {alternative}",
         )
@@ -54,12 +55,12 @@ def translate_connect_error(
             "~/.ssh/config keeps other keys out",
         )
     if isinstance(error, WrongAnswer):
-        return problem(
+        return login_problem(
             f"user {user} was not let in at {target}: the answer to its prompt was wrong, or came too late",
             hint=f"try `ssh -p {connection.port} {user}@{connection.host}`",
         )
     if isinstance(error, paramiko.AuthenticationException):
-        return problem(
+        return login_problem(
             f"user {user} was not let in at {target}: no key or password was accepted",
             hint=f"try `ssh -p {connection.port} {user}@{connection.host}`; "
             "give a key with -i FILE or `key:` in the inventory",
