@@ -59,6 +59,8 @@ def preview_further_networks(
     for finding in findings:
         if warns and finding.severity is Severity.WARNING:
             session.progress(finding.where, finding.line)
+    for note in reconciliation.notes if warns else ():
+        session.progress("", f"warning: {note}")
     return reconciliation.plan
 
 
