@@ -45,6 +45,7 @@ class SwarmChecks(Checks):
                 swarm.check_settings_supported,
                 swarm.check_membership,
                 swarm.check_network_name,
+                swarm.check_stack_names,
                 swarm_nodes.check_node_addresses,
                 swarm_nodes.check_availability,
                 path_quality.check_mtu_fits_ipv6,

@@ -13,6 +13,7 @@ from overweave.core.declared_networks import (
     EXTERNAL_LABEL,
     OVERLAY,
     PARENT_INTERFACE_DRIVERS,
+    STACK_LABEL,
     Subnet,
     WantedNetwork,
 )
@@ -39,8 +40,6 @@ from overweave.overlay.planning.network_diff import (
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
-STACK_LABEL = "com.docker.stack.namespace"
-"""With this label, `docker stack deploy` uses a project's network, instead of failing to create it."""
 NARROWED_LABEL = "io.overweave.narrowed"
 """Says that Overweave chose the network's range, so that the inventory need not list it."""
 MARKER_LABELS = (DECLARED_NETWORK_LABEL, EXTERNAL_LABEL, NARROWED_LABEL, STACK_LABEL)

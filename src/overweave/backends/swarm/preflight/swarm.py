@@ -7,12 +7,14 @@ from ipaddress import IPv4Network
 
 from overweave.backends.swarm.nodes import is_removed_node
 from overweave.backends.swarm.strays import REMOVED
+from overweave.core.declared_networks import COMPOSE_LABEL, STACK_LABEL
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.ip import strip_port
 from overweave.core.model import VXLAN_PORT
 from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name
 from overweave.core.printable import to_safe_line
+from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.preflight.engine import format_swarm_leave_hint, list_swarm_blocking_settings
 from overweave.overlay.preflight.no_engine import check_missing_engine
 from overweave.overlay.preflight.subnet_overlaps import find_needed_subnet_overlaps, find_swarm_pool_overlaps
@@ -102,6 +104,20 @@ def check_port_and_pool_support(host: HostFacts, *, port: int, pool: bool) -> It
             matters="it would take the subnets of new networks from 10.0.0.0/8",
             fix="upgrade the engine to 18.09 or later, or remove `pool` from the inventory",
             host=host.name,
+        )
+
+
+def check_stack_names(facts: FleetFacts) -> Iterator[Finding]:
+    """Note the projects whose networks a stack of the same name can't use. Docker can't add the label."""
+    labels = (network.labels for network in find_fleet_networks(facts).values())
+    for project in sorted(
+        {its[COMPOSE_LABEL] for its in labels if COMPOSE_LABEL in its and STACK_LABEL not in its}
+    ):
+        yield note(
+            "swarm.stack",
+            f"`docker stack deploy` would fail for a stack called {to_safe_line(project)}",
+            matters="an earlier version has created that project's networks, without the stack's label",
+            fix="give such a stack another name, or remove the project's networks and deploy them again",
         )
 
 

@@ -13,7 +13,9 @@ from overweave.backends.swarm.preflight.swarm import (
     check_membership,
     check_network_name,
     check_settings_supported,
+    check_stack_names,
 )
+from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LABEL, STACK_LABEL
 from overweave.core.findings import Severity
 from overweave.core.names import SWARM_NAME_RULE
 from overweave.overlay.preflight import checks as everything
@@ -40,6 +42,15 @@ def list_check_errors(check, swarm_site):
 def test_fresh_and_already_joined_engines_pass_swarm_checks():
     for made in (make_swarm_site(), make_deployed_site(inventory_of(3, **SWARM))):
         assert check_engine_support(made.facts()) == list(check_membership(made.facts())) == []
+
+
+@pytest.mark.parametrize(("stack", "checks"), [({}, ["swarm.stack"]), ({STACK_LABEL: "shop"}, [])])
+def test_project_network_without_the_stacks_label_is_noted(stack, checks):
+    facts = make_deployed_site(inventory_of(3, **SWARM)).facts()
+    host, labels = facts.hosts["host1"], {COMPOSE_LABEL: "shop", DECLARED_NETWORK_LABEL: "shop_default"}
+    network = replace(host.network("overweave"), name="shop_default", labels=labels | stack)
+    hosts = {**facts.hosts, "host1": replace(host, engine=replace(host.engine, networks=(network,)))}
+    assert [finding.check for finding in check_stack_names(replace(facts, hosts=hosts))] == checks
 
 
 RELOAD = "`systemctl reload docker`"
