@@ -187,13 +187,13 @@ def edit_file(bed):
     yield "edited file", renamed | find_networks_in(ran.out, "network {} differs: internal yes, wanted no")
 
 
-ROWS = (overlap_routes, deploy_and_prove, prune_host, edit_file)
+ROWS = (overlap_routes, deploy_and_prove, prune_host, edit_file, lower_mtu)
 SLOW_ROWS = (confuse_containers, restart_engines, drop_packets)
 RUNS = (
-    pytest.param("routed", (*ROWS, lower_mtu, *SLOW_ROWS, damage_data_path), id="routed"),
-    pytest.param("swarm", (*ROWS, lower_mtu, change_address), id="swarm"),
+    pytest.param("routed", (*ROWS, *SLOW_ROWS, damage_data_path), id="routed"),
+    pytest.param("swarm", (*ROWS, change_address), id="swarm"),
     pytest.param("swarm", (deploy_and_prove, *SLOW_ROWS), id="swarm-slow", marks=pytest.mark.long),
-    pytest.param("consul", ROWS, id="consul", marks=pytest.mark.long),
+    pytest.param("consul", (*ROWS, *SLOW_ROWS), id="consul", marks=pytest.mark.long),
 )
 """Docker alone maintains an overlay's data path, and only a swarm has a task for a new address."""
 LISTED_OVERLAY = "an overlay gives hosts no route, and inventories with such a subnet must keep working"

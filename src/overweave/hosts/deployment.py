@@ -50,7 +50,7 @@ def preview_further_networks(
     from overweave.networks.declared.run import gather_network_state, plan_and_check_networks
     from overweave.networks.declared.selection import NetworkSelection
 
-    selection = NetworkSelection(projects, listed=False, ahead=True)
+    selection = NetworkSelection(projects, listed=False, ahead=True, restarts=True)
     observed = gather_network_state(session, selection, session.found)
     reconciliation, findings = plan_and_check_networks(
         session, observed, replaces=replace_network, selection=selection
@@ -96,7 +96,7 @@ def deploy_all_networks(
         session,
         replaces=replace_network,
         before=lambda reconciliation: before(reconciliation.plan),
-        selection=NetworkSelection(projects, listed=False),
+        selection=NetworkSelection(projects, listed=False, restarts=True),
         prove_all=prove_all or main.matrix is not None,
     )
     failed = next((matrix for matrix in outcome.proofs.values() if matrix.failed), None)

@@ -225,9 +225,8 @@ def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
     if not planner.removals:
         return
     fleet, facts = planner.fleet, planner.facts
-    why = "its last container has left the old network (moby#39036)"
     restarts: dict[str, Step] = {
-        name: make_restart_step(name, why, facts.hosts[name].engine, same=True)
+        name: make_restart_step(name, anchor.LEFT_OVERLAY_REASON, facts.hosts[name].engine, same=True)
         for name in fleet.names
         if anchor.find_anchors(fleet, facts.hosts[name].engine)
     }

@@ -13,10 +13,12 @@ from overweave.core.model import ANCHOR_LABEL, Fleet
 from overweave.overlay import changes
 from overweave.overlay import validate as overlay_validate
 from overweave.overlay.converge import converge
+from overweave.overlay.engines.rolling_restart import plan_restarts
 from overweave.overlay.firewall.plans import plan_firewall_opening
 from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.planning.anchor import LEFT_OVERLAY_REASON
 from overweave.overlay.planning.replacement import add_reconnections
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import Matrix
@@ -120,6 +122,9 @@ def plan_and_check_networks(
     opening = Plan() if selection.ahead else plan_firewall_opening(facts)
     plan = Plan(opening.stages + reconciliation.plan.stages)
     plan = plan if refused else add_reconnections(session, facts, plan)
+    if selection.restarts and reconciliation.harmed:
+        restarts = plan_restarts(facts, reconciliation.harmed, LEFT_OVERLAY_REASON)
+        plan = Plan(tuple(stage for part in (plan, *restarts) for stage in part.stages))
     return replace(reconciliation, plan=plan, refused=refused, notes=tuple(notes)), host_findings
 
 

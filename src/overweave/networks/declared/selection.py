@@ -35,6 +35,7 @@ class NetworkSelection:
     - ``removed``: the Compose projects, single networks of them, or external networks that are to go.
     - ``ahead``: whether it only previews what follows a deployment that has not run yet.
     - ``external``: the networks that are wanted by their names alone.
+    - ``restarts``: whether it may restart the engines that it harms, as a deployment does.
     """
 
     projects: tuple[ComposeProject, ...] = ()
@@ -42,6 +43,7 @@ class NetworkSelection:
     removed: tuple[str, ...] = ()
     ahead: bool = False
     external: tuple[str, ...] = ()
+    restarts: bool = False
 
 
 LISTED_ONLY = NetworkSelection()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.errors import UsageError, raise_refusals
@@ -29,9 +29,12 @@ from .restarts import list_auto_remove_containers, make_restart_step
 def make_rolling_restart(session: Session, facts: FleetFacts) -> list[Plan]:
     """Return one plan for each host, which restarts its engine and rejoins the gossip. The store's hosts or
     the managers come last."""
-    return _plan_host_by_host(
-        facts, {n: make_restart_step(n, "it was asked for", host.engine) for n, host in facts.hosts.items()}
-    )
+    return plan_restarts(facts, facts.hosts, "it was asked for")
+
+
+def plan_restarts(facts: FleetFacts, names: Iterable[str], why: str) -> list[Plan]:
+    """Return the plans of `make_rolling_restart` for some hosts."""
+    return _plan_host_by_host(facts, {n: make_restart_step(n, why, facts.hosts[n].engine) for n in names})
 
 
 def make_rolling_upgrade(session: Session, facts: FleetFacts, command: str, version: str) -> list[Plan]:

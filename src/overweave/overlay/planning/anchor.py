@@ -35,6 +35,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import RemoveContainer, RunContainer, abbreviate_names
 
+LEFT_OVERLAY_REASON = "its last container has left the old network (moby#39036)"
 SLEEP_FOREVER_SECONDS = 2**31 - 1
 """How long an anchor sleeps. Not every `sleep` accepts "infinity"."""
 
