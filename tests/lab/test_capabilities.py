@@ -12,10 +12,11 @@ from contextlib import suppress
 import pytest
 import yaml
 from tests.lab import drill
-from tests.lab.bed import NOTHING_TO_DO
+from tests.lab.bed import CONSUL_CURL, NOTHING_TO_DO
 from tests.lab.marks import CURRENT
 from tests.lab.swarms import LAN, create_swarm_bed, run_idle_container
 
+from overweave.backends.cluster_store.backend import PROOF_KEY_PREFIX
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for
 from overweave.overlay.proof.proof_record import PROOF_RECORDS
@@ -100,6 +101,9 @@ def deploy_and_prove(bed):
 
 def restart_engines(bed):
     def read_records():
+        if bed.wanted()["backend"] == "consul":
+            read = f"{CONSUL_CURL} 'http://127.0.0.1:8500/v1/kv/{PROOF_KEY_PREFIX}%s?raw'"
+            return {f"{name}:{bed.do('host1', read % name)}" for name in NETWORKS}
         return set(bed.do("host1", f"cd {PROOF_RECORDS}; grep . *").split())
 
     former = read_records()
