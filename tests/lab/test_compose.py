@@ -277,6 +277,23 @@ def test_project_keeps_running_while_the_fleet_enters_and_leaves_the_tunnel(back
         bed.fab("check", "-H", "host1,host2").ok()
 
 
+def assert_proof_names_duplicate_address(bed):
+    """Give a container on host2 the address of host1's anchor, and let it win the race of ARP replies."""
+    inspect = "docker inspect -f '{{.NetworkSettings.Networks.shop_back.%s}}' %s"
+    address = bed.do("host1", inspect % ("IPAddress", "overweave-anchor-shop_back-host1")).strip()
+    run_idle_container(bed, "host2", "twin", f"--network shop_back --ip {address}")
+    mac = bed.do("host2", inspect % ("MacAddress", "twin")).strip()
+    in_anchor = "nsenter -n -t $(docker inspect -f '{{.State.Pid}}' overweave-anchor-shop_back-%s) ip neigh"
+    bed.do("host2", f"{in_anchor % 'host2'} replace {address} lladdr {mac} dev eth0")
+    report = bed.fab("validate-overlay", "--network", "shop_back", "--json", "-").out
+    assert (
+        f"{address} is the address of overweave-anchor-shop_back-host1 on host1 and twin on host2" in report
+    )
+    bed.do("host2", "docker rm -f twin")
+    for host in HOSTS:
+        bed.do(host, f"{in_anchor % host} flush dev eth0 nud all")
+
+
 def test_check_and_monitor_report_faults_of_routed_project_networks(tmp_path):
     with create_shop_bed("routed", tmp_path) as (bed, file):
         bed.deploy("--compose", file, "--monitor").ok()
@@ -286,6 +303,7 @@ def test_check_and_monitor_report_faults_of_routed_project_networks(tmp_path):
             run_idle_container(bed, host, "twin", f"--network shop_back --ip {subnet.split('.0/')[0]}.5")
         assert "is the address of twin on host1 and twin on host2" in bed.fab("doctor").out
         bed.do("host2", "docker rm -f twin")
+        assert_proof_names_duplicate_address(bed)
 
         wait_for(lambda: all(map(is_monitor_healthy, bed.hosts)), 90, "healthy monitors")
         bed.do("host2", "tc qdisc add dev ow-vx1 root pfifo limit 0")

@@ -251,6 +251,13 @@ def test_validation_passes_despite_forward_drop_but_is_refused_while_consul_is_d
 
 def test_every_diagnosis_rule_is_covered_by_an_injected_fault_or_exempted():
     """Exempt are the rules for gossip, which need a restart (test_faults.py), for the tunnel
-    (test_root_cause.py) and for fleets without Python."""
-    elsewhere = {"tunnel-path", "gossip-port", "gossip-split", "vxlan-lost", "unexplained"}
+    (test_root_cause.py), for a duplicate address (test_compose.py) and for fleets without Python."""
+    elsewhere = {
+        "tunnel-path",
+        "gossip-port",
+        "gossip-split",
+        "vxlan-lost",
+        "unexplained",
+        "duplicate-address",
+    }
     assert {rule.name for rule in RULES} == {fault.rule for fault in FAULTS} | elsewhere
