@@ -91,6 +91,7 @@ def test_all_containers_restart_after_engine_is_killed(populated):
     assert said in drill.read_boot_journal(populated, "host2")
 
 
+@pytest.mark.long
 def test_boot_unit_writes_missing_fdb_entry(populated):
     """The entry is missing when the engine learns of a container from a peer that joined the gossip late."""
     drill.wait_for_recovery(populated, time.monotonic())

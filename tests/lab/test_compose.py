@@ -16,7 +16,7 @@ import yaml
 from tests.lab import drill
 from tests.lab.bed import CHECKOUT, NOTHING_TO_DO, OVERWEAVE, diff_full_state
 from tests.lab.differential import clients
-from tests.lab.marks import CURRENT
+from tests.lab.marks import CURRENT, mark_long
 from tests.lab.pages import parse_page_steps
 from tests.lab.routed import read_kernel_states
 from tests.lab.swarms import create_swarm_bed, run_idle_container
@@ -234,7 +234,7 @@ def test_running_project_moves_to_the_fleet_and_its_networks_last_until_removed(
         assert "ow-" not in "".join(read_kernel_states(bed, HOSTS).values())
 
 
-@on_both_backends
+@pytest.mark.parametrize("backend", ["routed", *mark_long("swarm")])
 def test_interrupted_move_rolls_back_and_encrypted_project_fails_closed(backend, tmp_path):
     with create_shop_bed(backend, tmp_path) as (bed, file):
         bed.deploy("--encrypt", "--monitor").ok()

@@ -52,6 +52,7 @@ def test_stale_ingress_network_is_reported_and_repaired(swarm):
     swarm.fab("doctor").ok()
 
 
+@pytest.mark.long
 def test_destroy_leaves_no_network_on_host_whose_engine_is_still_joining_ingress(swarm):
     # An engine that misses the answer to its first gossip exchange waits 30 s for it.
     rule = "INPUT -p tcp --dport 7946 -j REJECT --reject-with tcp-reset"

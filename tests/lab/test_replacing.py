@@ -7,7 +7,7 @@ import signal
 import fabric
 import pytest
 from tests.lab.bed import NOTHING_TO_DO
-from tests.lab.marks import CURRENT
+from tests.lab.marks import CURRENT, mark_long
 from tests.lab.swarms import create_swarm_bed, run_idle_container
 from tests.lab.test_conformance import assert_nothing_is_left
 
@@ -59,7 +59,7 @@ def check_restart_uses_own_grace_period(bed):
     bed.do("host1", "docker exec brief test ! -e /late; docker rm -f brief")
 
 
-@pytest.mark.parametrize("backend", ["routed", "swarm"])
+@pytest.mark.parametrize("backend", ["swarm", *mark_long("routed")])
 def test_external_bridge_is_adopted_without_harm_and_all_networks_follow_a_smaller_mtu(backend, tmp_path):
     with create_swarm_bed(CURRENT, tmp_path, hosts=2) as bed:
         bed.write(bed.inventory.name, bed.wanted() | {"backend": backend})

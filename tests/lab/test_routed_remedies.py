@@ -126,6 +126,7 @@ def test_changed_host_address_is_reported_and_fix_removes_old_firewall_rule(unha
     assert lost not in bed.do("host1", "iptables -S")
 
 
+@pytest.mark.long
 def test_readding_a_host_with_cloned_disk_does_not_disturb_the_original_host(unharmed):
     bed = unharmed
     bed.fab("remove-host", "host3", "--disconnect", "--yes").ok()

@@ -40,6 +40,7 @@ def get_container_id(bed, name):
     return bed.do("host2", f"docker inspect -f '{{{{.Id}}}}' {name}").strip()
 
 
+@pytest.mark.long
 def test_destroy_dissolves_swarm_despite_stale_attachments(swarm):
     # The engine refuses this container only after the swarm has attached it, and forgets to detach it.
     run_idle_container(swarm, "host2", "late", "--network host")

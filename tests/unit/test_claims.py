@@ -49,6 +49,9 @@ CLAIMS = {
     "and Kamal": "engines overlay_across_four_engine_versions_supports_kamal_and_compose",
 }
 """Words of the README, and their test: its file in tests/lab, and its name."""
+RETURNING_HOST = (
+    "returning_host released_projects_are_taken_over_and_a_returning_host_reaches_no_other_project[removed]"
+)
 PROMISES = {
     "encryption fails closed": (
         "tunnel_guard vxlan_escapes_tunnel_in_cleartext_only_without_leak_protection_rules[later]",
@@ -65,6 +68,11 @@ PROMISES = {
         "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[first-consul]",
         "released fleet_of_earlier_release_is_adopted_without_restarts_and_destroyed[swarm-in-a-tunnel]",
         "routed_upgrade upgrade_from_release_fails_no_request_and_restarts_no_container",
+        RETURNING_HOST,
+    ),
+    "a removed network stays removed": (
+        RETURNING_HOST,
+        "swarm_return removed_host_returns_as_printed_and_revives_no_network[leader]",
     ),
     "a failure is rolled back": (
         "take_back deploy_rolls_back_when_engine_fails_to_start",
