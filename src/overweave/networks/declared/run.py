@@ -197,7 +197,9 @@ def apply_networks(
         failure_message=failure_message,
     )
     facts = session.found
-    _, *further = networks = list_networks(facts)
+    # An engine lists its copy of a removed overlay for a moment longer.
+    wanted = {network.name for network in add_selected_networks(facts, selection)[0].fleet.networks or ()}
+    _, *further = networks = [n for n in list_networks(facts) if n.is_main or n.name in wanted]
     names = {network.name for network in networks}
     forget_proofs(session, {network.name for network in former} - names - changed)
     due = (
