@@ -199,7 +199,9 @@ def measure_egress_to_hosts(
             )
         host, probe, expected = answered[0]
         (answer,) = yield [_build_container_probe(namespace, probe)]
-    if masqueraded and answer.ttl in INITIAL_TTLS and answer.ttl >= expected.ttl:
+    # Hosts behind different NAT routers may have the same address, and then this host answers itself.
+    is_remote = expected.source != probe.address
+    if masqueraded and is_remote and answer.ttl in INITIAL_TTLS and answer.ttl >= expected.ttl:
         problem = f"its packets reach {probe.address} without masquerading, so only the fleet can answer"
         return MeasurementOutcome(TO_FLEET, problem, probe, host.name)
     outcome = yield from _compare_with_host_answer(
