@@ -152,8 +152,27 @@ class NetworkChanges:
         removal = RemoveNetwork(host, why, fact.name, build_existing_network_spec(fact))
         if network.is_fleet_wide and fact.driver == BRIDGE and fact.scope == "local":
             self.moved.append(removal)
+            if fact.spans_hosts:
+                self._release_unlisted_addresses(network, host, fact, why)
             return True
         return self._plan_removal(fact, removal, network.containers, reconnects=not network.kept)
+
+    def _release_unlisted_addresses(
+        self, network: WantedNetwork, host: str, fact: NetworkFact, why: str
+    ) -> None:
+        """Plan to disconnect the containers whose fixed address the inventory gave them and no longer lists.
+        A move would keep that address, which the successor may lack."""
+        recorded = self.facts.hosts[host].notes.connected.get(fact.name, {})
+        dynamic = {
+            entry.container for entry in network.containers if entry.host == host and not entry.address
+        }
+        for container in _iter_attached_containers(self.on_hosts[host], fact):
+            name, is_fixed = (
+                container.name,
+                any(e.fixed for e in container.endpoints if e.network == fact.name),
+            )
+            if is_fixed and name in dynamic and recorded.get(name) == container.id:
+                self.disconnect[host, fact.name, name] = LeaveNetwork(host, why, name, fact.id, fact.name)
 
     def remove_unlisted(self, wanted: Mapping[str, WantedNetwork], why: str) -> None:
         """Plan removing the networks that Overweave created from an inventory and that are no longer

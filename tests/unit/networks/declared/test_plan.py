@@ -5,11 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.golden.site import format_plan_lines, inventory_of
+from tests.golden.site import Site, format_plan_lines, inventory_of
 from tests.golden.test_plans import SWARM_SETTINGS, make_deployed_site
 from tests.unit.networks.declared.world import SimulatedFleet
 
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
+from overweave.networks.declared.plan import reconcile_networks
+from overweave.networks.declared.selection import NetworkSelection
+from overweave.remote.steps import ConnectContainer, CreateNetwork, LeaveNetwork, WriteFile
 
 LAN = {"driver": "macvlan", "parent": "eth0", "subnets": [{"subnet": "10.0.50.0/24", "slots": 4}]}
 SHOP = {"driver": "bridge", "subnets": ["10.77.0.0/24"]}
@@ -410,3 +413,23 @@ def test_blocked_overlay_removal_is_reported_once_for_all_hosts():
     world.wanted = {}
     (refused,) = world.refused()
     assert refused.startswith("host1: network mesh can't be removed: on it are theirs on host2")
+
+
+def test_container_gives_up_its_unlisted_address_when_its_routed_network_is_replaced():
+    app, site = (
+        {"host": "host1", "name": "app"},
+        Site(inventory_of(1, **SWARM_SETTINGS | {"backend": "routed"})),
+    )
+    world = SimulatedFleet({"mesh": MESH | {"containers": [app | {"address": "10.78.0.9"}]}}, site=site)
+    world.run("host1", "app")
+
+    def plan_steps(kinds):
+        facts, selection = world.facts().with_fleet(world.settled_fleet()), NetworkSelection(ahead=True)
+        plan = reconcile_networks(facts, world.seen(), replace_networks=True, selection=selection).plan
+        return [step for step in plan.steps if isinstance(step, kinds)]
+
+    for step in plan_steps(CreateNetwork | ConnectContainer | WriteFile):
+        world.do(step, "host1")
+    world.wanted = {"mesh": MESH | {"subnets": ["10.79.0.0/16"], "containers": [app]}}
+    leave, connect = plan_steps(LeaveNetwork | ConnectContainer)
+    assert (leave.container, connect.container, connect.address) == ("app", "app", "")
