@@ -67,13 +67,12 @@ def _plan_all_networks(session: Session, facts: FleetFacts) -> tuple[Step, ...]:
     """Plan to give all hosts the networks as the fleet has them, whatever the inventory says."""
     wanted, _ = add_selected_networks(facts, EXISTING_NETWORKS)
     on_hosts = gather_network_state(session, EXISTING_NETWORKS, facts).hosts
-    further = reconcile_networks(wanted, on_hosts, selection=EXISTING_NETWORKS).plan
-    # A host whose agent has missed a change needs a deployment first.
-    outdated = {step.host for stage in further.stages if stage.title == "agents" for step in stage.steps}
+    further = reconcile_networks(wanted, on_hosts, selection=EXISTING_NETWORKS)
     return (
         *backend_of(facts.fleet).checks.plan_missing_main_network(facts),
         *plan_anchors(facts, already_removed=False, network_recreated=False),
-        *(step for step in further.steps if step.host not in outdated),
+        # A host whose agent has missed a change needs a deployment first.
+        *(step for step in further.plan.steps if step.host not in further.reconfigured),
     )
 
 

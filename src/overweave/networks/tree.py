@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from overweave.core.declared_networks import PARENT_INTERFACE_DRIVERS
+from overweave.core.declared_networks import BRIDGE_NAME_OPTION, PARENT_INTERFACE_DRIVERS
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.docker.containers import SHARED_NETWORK_PREFIX, ContainerFact
@@ -16,7 +16,6 @@ from overweave.remote.facts.net.namespaces import HOST_NAMESPACE, Link, Namespac
 from .model import Device, HostTree, NetworkTree, Sandbox, SandboxMember, TreeEndpoint, VxlanDevice
 from .records import LocalEndpoint, NetworkRecord, describe_stale_endpoint
 
-BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
 DRIVERS_WITHOUT_DEVICES = ("host", "null")
 """Drivers whose endpoints have no interface."""
 HOST_SANDBOX_KEY = "default"

@@ -26,13 +26,13 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveContainer, RemoveNetwork, RunContainer, Stage
 from overweave.remote.undo import build_network_create_args
 
-from .fleet_networks import list_networks
+from .fleet_networks import list_anchored_networks, list_networks
 from .gather import gather_facts
 from .interface.lookup import backend_of, no_store
 from .planning import anchor
 from .planning.network import build_existing_network_spec
 from .proof.booting import wait_for_boot_anchors
-from .proof.each_network import list_anchored_networks, pick_decisive_proof, prove_each_network
+from .proof.each_network import pick_decisive_proof, prove_each_network
 from .proof.moves import find_adopted_networks, require_connected_hosts
 from .proof.proof_target import find_running_anchors
 from .proof.retry import prove_until_settled

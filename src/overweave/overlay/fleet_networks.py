@@ -55,6 +55,13 @@ def list_networks(facts: FleetFacts) -> tuple[FleetNetwork, ...]:
     return FleetNetwork(main.name, is_main=True, subnets=(str(main.subnet),), ipv6=bool(main.ipv6)), *further
 
 
+def list_anchored_networks(facts: FleetFacts) -> list[FleetNetwork]:
+    """Return the main network, and the others that a deployment has given anchors, running or not."""
+    return [
+        network for network in list_networks(facts) if network.is_main or _has_anchor(facts, network.name)
+    ]
+
+
 def focus_on_network(facts: FleetFacts, network: FleetNetwork) -> FleetFacts:
     """Return the facts with this network as ``fleet.network``, for code that handles one network."""
     if network.is_main:
@@ -89,14 +96,21 @@ def find_outdated_networks(facts: FleetFacts) -> list[tuple[str, NetworkFact]]:
     ]
 
 
+def _has_anchor(facts: FleetFacts, name: str) -> bool:
+    return any(c.labels.get(ANCHOR_LABEL) == name for host in facts.hosts.values() for c in host.containers)
+
+
 def _is_held_on_all_hosts(facts: FleetFacts, overlay: NetworkFact) -> bool:
     """Return whether every host is to have an anchor on an overlay of ours.
 
     One of the inventory has none if only services may join it, or until `apply-networks` has run after an
     upgrade or a migration. Workers rightly lack such a network.
     """
-    anchored = (c.labels.get(ANCHOR_LABEL) for host in facts.hosts.values() for c in host.containers)
-    return COMPOSE_LABEL in overlay.labels or EXTERNAL_LABEL in overlay.labels or overlay.name in anchored
+    return (
+        COMPOSE_LABEL in overlay.labels
+        or EXTERNAL_LABEL in overlay.labels
+        or _has_anchor(facts, overlay.name)
+    )
 
 
 def _is_further_network(facts: FleetFacts, network: NetworkFact) -> bool:

@@ -13,9 +13,8 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import abbreviate_names
 
-from .fleet_networks import FleetNetwork, find_outdated_networks, list_networks
+from .fleet_networks import FleetNetwork, find_outdated_networks, list_anchored_networks, list_networks
 from .interface.lookup import backend_of
-from .proof.each_network import list_anchored_networks
 
 
 class GapKind(Enum):

@@ -22,13 +22,12 @@ from overweave.core.declared_networks import (
 )
 from overweave.core.findings import Finding, error
 from overweave.core.model import MTU_OPTION, OVERHEAD_LABEL, ROUTED_LABEL, VXLAN_OVERHEAD, Fleet
+from overweave.overlay.planning.network_diff import DERIVED_BRIDGE_OPTIONS
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
 DOCKER_OPTION_PREFIX = "com.docker.network."
-DERIVED_OPTIONS = ("bridge.name", "bridge.enable_icc", "driver.mtu", "enable_ipv4", "enable_ipv6")
-"""The options that Overweave or the engine sets, without their prefix."""
 
 
 def merge_configs(
@@ -66,8 +65,7 @@ def describe_origin(segment: Segment, labels: Mapping[str, str], options: Mappin
     chosen = (
         (key, value)
         for key, value in sorted(options.items())
-        if key.startswith(DOCKER_OPTION_PREFIX)
-        and key.removeprefix(DOCKER_OPTION_PREFIX) not in DERIVED_OPTIONS
+        if key.startswith(DOCKER_OPTION_PREFIX) and key not in DERIVED_BRIDGE_OPTIONS
     )
     project, key = labels.get(COMPOSE_LABEL, ""), labels.get(COMPOSE_KEY_LABEL, "")
     # Without a project, the key tells an external network from one of the inventory.

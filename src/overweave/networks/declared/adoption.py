@@ -9,7 +9,6 @@ from ipaddress import IPv4Address
 from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.declared_networks import (
     BRIDGE,
-    BRIDGE_NAME_OPTION,
     EXTERNAL_LABEL,
     ICC_OPTION,
     OVERLAY,
@@ -18,9 +17,8 @@ from overweave.core.declared_networks import (
 )
 from overweave.core.errors import Refused
 from overweave.core.ip import parse_ipv4_subnets
-from overweave.core.model import MTU_OPTION
 from overweave.overlay.engines.engine_defaults import get_default_option_keys
-from overweave.overlay.planning.network_diff import ENGINE_ADDED_OPTIONS, IPV6_OPTION
+from overweave.overlay.planning.network_diff import DERIVED_BRIDGE_OPTIONS, IPV6_OPTION
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.docker.networks import HostNetworks
 from overweave.remote.facts.fleet import FleetFacts
@@ -53,7 +51,7 @@ def describe_external_network(facts: FleetFacts, name: str) -> WantedNetwork:
             raise Refused(
                 message, host=host, hint="to connect them, list it under `networks:` in the inventory"
             )
-        ignored = {*defaults, *ENGINE_ADDED_OPTIONS, BRIDGE_NAME_OPTION, ICC_OPTION, MTU_OPTION}
+        ignored = {*defaults, *DERIVED_BRIDGE_OPTIONS}
         network = replace(
             network,
             internal=network.internal or bridge.internal,

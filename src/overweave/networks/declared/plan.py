@@ -40,6 +40,7 @@ class Reconciliation:
     - ``waiting``: the containers that the inventory lists but that don't exist yet.
     - ``harmed``: the hosts whose engines need a restart afterwards, since they leave an overlay.
     - ``notes``: what the user should know about Compose projects' networks.
+    - ``reconfigured``: the hosts whose agents need new settings.
     """
 
     plan: Plan
@@ -48,6 +49,7 @@ class Reconciliation:
     waiting: tuple[WantedAttachment, ...] = ()
     harmed: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    reconfigured: tuple[str, ...] = ()
 
 
 def reconcile_networks(
@@ -130,6 +132,7 @@ def plan_wanted_networks(
         tuple(refused),
         waiting,
         anchors.list_hosts_needing_restart(networks),
+        reconfigured=tuple(step.host for step in networks.per_host.steps) if networks.per_host else (),
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
-from overweave.core.declared_networks import DEFAULT_MODES
+from overweave.core.declared_networks import BRIDGE_NAME_OPTION, DEFAULT_MODES, ICC_OPTION
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, MTU_OPTION, VNIS_OPTION
 from overweave.core.printable import quote_if_invisible
@@ -14,6 +14,8 @@ from overweave.remote.facts.docker.engine import NetworkFact
 IPV6_OPTION = "com.docker.network.enable_ipv6"
 ENGINE_ADDED_OPTIONS = frozenset({VNIS_OPTION, "com.docker.network.enable_ipv4", IPV6_OPTION})
 """Options that engines add themselves."""
+DERIVED_BRIDGE_OPTIONS = ENGINE_ADDED_OPTIONS | {BRIDGE_NAME_OPTION, ICC_OPTION, MTU_OPTION}
+"""Options of a fleet's bridge that Overweave or the engine chooses, and not the user."""
 OPTION_DEFAULTS = {MTU_OPTION: "1500"} | {f"{driver}_mode": mode for driver, mode in DEFAULT_MODES.items()}
 """Values of options that are not set."""
 OPTION_DISPLAY_NAMES = {MTU_OPTION: "MTU", ENCRYPTED: "encrypted", "parent": "parent"}

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from overweave.core.model import ANCHOR_LABEL
-from overweave.overlay.fleet_networks import FleetNetwork, focus_on_network, list_networks
+from overweave.overlay.fleet_networks import FleetNetwork, focus_on_network
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
@@ -38,12 +37,6 @@ def focus_session(session: Session, facts: FleetFacts, network: FleetNetwork) ->
     """Return a session and facts that have this network as ``fleet.network``."""
     focused = focus_on_network(facts, network)
     return session if network.is_main else session.with_fleet(focused.fleet), focused
-
-
-def list_anchored_networks(facts: FleetFacts) -> list[FleetNetwork]:
-    """Return the main network, and the others that a deployment has given anchors, running or not."""
-    anchored = {c.labels.get(ANCHOR_LABEL) for host in facts.hosts.values() for c in host.containers}
-    return [network for network in list_networks(facts) if network.is_main or network.name in anchored]
 
 
 def pick_decisive_proof(proofs: Mapping[str, Matrix]) -> Matrix:
