@@ -129,7 +129,7 @@ def test_extra_consul_overlay_is_healthy_when_created_but_needs_repair_after_rem
 
 
 @pytest.mark.long
-def test_extra_overlay_has_a_anchor_container_per_member_host_until_swarm_migration(clean):
+def test_extra_overlay_has_an_anchor_on_each_member_host(clean):
     bed = clean
     path = bed.write("mesh.yml", bed.wanted() | {"networks": MESH})
     anchors = "docker ps -a --filter name=anchor-mesh --format '{{.State}}'"
@@ -149,11 +149,19 @@ def test_extra_overlay_has_a_anchor_container_per_member_host_until_swarm_migrat
     bed.fab("destroy-overlay", "--yes", inventory=path).ok()
     assert diff_persistent_state(before, bed.state()) == []
 
-    bed.deploy().ok()
+
+@pytest.mark.long
+def test_further_networks_are_anchored_and_proven_after_a_migration_and_its_rollback(clean):
+    bed = clean
+    path = bed.write("mesh.yml", bed.wanted() | {"networks": MESH})
+    project = str(bed.write("compose.yaml", {"name": "shop", "services": {"web": {"image": "web"}}}))
+    bed.deploy("--compose", project).ok()
     bed.fab("apply-networks", inventory=path).ok()
-    bed.fab("migrate", "--to", "swarm", "--yes", inventory=path).ok()
-    bed.fab("migrate", "--finish", "--yes", inventory=path).ok()
-    assert [bed.do(host.name, anchors) for host in bed.hosts] == [""] * 3
+    for words in (("--to", "swarm"), ("--to", "consul"), ("--to", "swarm"), ("--finish",)):
+        assert "proof of network shop_default" in bed.fab("migrate", *words, "--yes", inventory=path).ok().err
+    bed.fab("status").ok()
+    assert "nothing to do" in bed.deploy("--compose", project, "--dry-run").ok().out
+    assert "pairs green on mesh" in bed.fab("apply-networks", "--yes", inventory=path).ok().out
 
 
 @pytest.mark.long

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from overweave.core.declared_networks import COMPOSE_LABEL, EXTERNAL_LABEL
+from overweave.core.model import Fleet
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.network import remove_left_over_probes
 from overweave.remote.facts.docker.engine import Engine
+from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.migration import ConnectedContainer, NetworkConnection
 from overweave.remote.steps import (
     RemoveContainer,
@@ -117,11 +120,11 @@ def _has_fixed_address(container: ConnectedContainer) -> bool:
     return any(connection.static_address for connection in container.seats.values())
 
 
-def plan_anchor(site: MigrationState, name: str, network: str, *, removed: bool) -> Iterator[Step]:
-    """Yield the steps that start the idle container (anchor) which keeps host ``name`` on the overlay,
-    unless one runs there already.
+def plan_anchors(site: MigrationState, name: str, network: str, *, removed: bool) -> Iterator[Step]:
+    """Yield the steps that start the idle containers (anchors) which keep host ``name`` on the fleet's
+    networks. The main network's comes last, and if it runs already, there is nothing to do.
 
-    ``network`` is the overlay's ID; with "", any network but the old Consul-backed one will do.
+    ``network`` is the main network's ID; with "", any network but the old Consul-backed one will do.
     ``removed`` says that earlier steps of the plan remove the existing anchors.
     """
     engine = site.host(name).engine
@@ -132,10 +135,26 @@ def plan_anchor(site: MigrationState, name: str, network: str, *, removed: bool)
         anchor_networks = [connected[container.name] for container in anchors if container.name in connected]
         if any(id_ == network if network else id_ != store_network_id for id_ in anchor_networks):
             return
-    anchor_name = anchor.make_anchor_name(site.fleet, name)
+    for overlay in site.networks.values():
+        # Only `apply-networks` knows which addresses an anchor must avoid on a network of the inventory.
+        if {COMPOSE_LABEL, EXTERNAL_LABEL} & overlay.labels.keys():
+            for step in _replace_anchor(
+                site.fleet.with_network(overlay.name), site.host(name), removed=removed
+            ):
+                yield (
+                    anchor.adapt_to_listed_network(step, overlay.name, "")
+                    if isinstance(step, RunContainer)
+                    else step
+                )
+    yield from _replace_anchor(site.fleet, site.host(name), removed=removed)
+
+
+def _replace_anchor(fleet: Fleet, host: HostFacts, *, removed: bool) -> Iterator[Step]:
+    name, anchor_name = host.name, anchor.make_anchor_name(fleet, host.name)
+    anchors = () if removed else anchor.find_anchors(fleet, host.engine)
     for container in anchors:
         if container.name != anchor_name:
             yield RemoveContainer(name, "it is on the old network", container.name)
     exists = any(container.name == anchor_name for container in anchors)
-    spec = anchor.build_anchor_spec(site.fleet, site.host(name))
+    spec = anchor.build_anchor_spec(fleet, host)
     yield RunContainer(name, "it keeps the host in the overlay", anchor_name, spec, replace=exists)

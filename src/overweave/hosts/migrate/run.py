@@ -184,10 +184,10 @@ def _require_green_proof(session: Session, to: str, turn: MigrationTurn) -> Matr
 
 
 def _prove_hosts(session: Session, backend: str, names: Collection[str]) -> Matrix:
-    """Test container connectivity between the named hosts, which all use ``backend``, and return the result
-    for each pair."""
+    """Prove the fleet's networks between the named hosts, which all use ``backend``. Return the first proof
+    that failed, or else the main network's."""
     narrowed = _narrow_session(session, backend, names)
-    return changes.prove_network(narrowed, gather_facts(narrowed))
+    return changes.proven(narrowed, gather_facts(narrowed))
 
 
 def _narrow_session(session: Session, backend: str, names: Collection[str]) -> Session:

@@ -30,7 +30,7 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .containers import plan_anchor, plan_reconnect_and_start, plan_reconnections, plan_stop
+from .containers import plan_anchors, plan_reconnect_and_start, plan_reconnections, plan_stop
 from .to_swarm import list_address_holders
 from .turn import MigrationState, MigrationTurn
 
@@ -165,9 +165,9 @@ def reconnect_containers(move: HostRollback) -> Iterable[Stage]:
 
 
 def run_anchor(move: HostRollback) -> Stage:
-    """Plan the last step of a host's rollback: run the idle container that keeps it on the overlay."""
+    """Plan the last step of a host's rollback: run the idle containers that keep it on the networks."""
     network = move.site.networks[move.site.fleet.network.name].id
-    return Stage("anchor", tuple(plan_anchor(move.site, move.name, network, removed=move.restarts)))
+    return Stage("anchor", tuple(plan_anchors(move.site, move.name, network, removed=move.restarts)))
 
 
 def check_rollback_losses(site: MigrationState, swarm: SwarmFacts | None) -> list[Refused]:

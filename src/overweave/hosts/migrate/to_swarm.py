@@ -36,7 +36,7 @@ from overweave.remote.steps import (
     make_plan,
 )
 
-from .containers import plan_anchor, plan_reconnect_and_start, plan_reconnections, plan_stop
+from .containers import plan_anchors, plan_reconnect_and_start, plan_reconnections, plan_stop
 from .turn import MigrationState, MigrationTurn
 
 ADDRESS_HOLDER_PREFIX = "overweave-hold"
@@ -286,8 +286,8 @@ def reconnect_containers(move: HostMove) -> Iterable[Stage]:
 
 
 def run_anchor(move: HostMove) -> Stage:
-    """Plan the last step of a host's migration: run the idle container that keeps it on the overlay."""
-    return Stage("anchor", tuple(plan_anchor(move.site, move.name, "", removed=move.restarts)))
+    """Plan the last step of a host's migration: run the idle containers that keep it on the networks."""
+    return Stage("anchor", tuple(plan_anchors(move.site, move.name, "", removed=move.restarts)))
 
 
 def plan_store_removal(site: MigrationState) -> Plan:
