@@ -74,7 +74,9 @@ class RoutedDataPath(DataPath):
             return Transport()
         if segment := config.find_segment(network):
             return Transport(
-                host_device=segment.device, has_ipv6=bool(segment.subnet6), signs=frozenset({signs.ROUTED})
+                host_device=segment.device,
+                has_ipv6=bool(segment.subnet6),
+                signs=frozenset({signs.ROUTED, signs.LEARNING}),
             )
         return Transport(
             has_vxlan=config.mode == VXLAN,

@@ -30,6 +30,9 @@ UNDERLAY_DEAD = "underlay dead"
 """Nothing that was sent between the two hosts arrived."""
 ROUTED = "routed"
 """The network is a routed one, so agents serve its names."""
+LEARNING = "learning"
+"""The network floods frames and learns its FDB entries, as a switch does. It has no neighbour entries, and a
+missing FDB entry is the effect of lost packets, not their cause."""
 IN_TUNNEL = "in tunnel"
 """The underlay is the tunnel, so the hosts' own interfaces see only its port."""
 
@@ -92,7 +95,7 @@ def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisConte
         signs.add(UNSEEN)
     if (source, target) in context.fdb:
         signs.add(_classify_fdb_entry((source, target), context))
-    if (source, target) in context.unknown:
+    if (source, target) in context.unknown and LEARNING not in context.shared_signs:
         signs.add(NO_NEIGHBOUR)
     if {source, target} & context.down:
         signs.add(DEVICE_DOWN)
@@ -121,7 +124,9 @@ def collect_pair_signs(pair: PairResult, matrix: Matrix, context: DiagnosisConte
 def _classify_fdb_entry(pair: tuple[str, str], context: DiagnosisContext) -> str:
     """Say whether the source host's FDB entry for the target's container is missing, right or wrong."""
     entry = context.fdb[pair]
-    return FDB_MISSING if not entry else FDB_RIGHT if entry == context.vteps.get(pair[1]) else FDB_WRONG
+    if not entry:
+        return FDB_RIGHT if LEARNING in context.shared_signs else FDB_MISSING
+    return FDB_RIGHT if entry == context.vteps.get(pair[1]) else FDB_WRONG
 
 
 def _collect_check_signs(pair: PairResult) -> set[str]:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from overweave.overlay.proof.diagnose import diagnose_causes
 from overweave.overlay.proof.matrix import OVERLAY_CHECKS, UNDERLAY_CHECKS
 from overweave.overlay.proof.rules import RULES
-from overweave.overlay.proof.signs import DiagnosisContext
+from overweave.overlay.proof.signs import LEARNING, DiagnosisContext
 
 from .test_matrix import make_proof_matrix, make_proof_pair
 
@@ -111,6 +111,13 @@ PATTERNS = [
         "vxlan-swallowed",
         {"red": PACKET_CHECKS, "under": ()},
         {"fdb": {("a", "b"): "10.0.0.2"}},
+        "the FDB entries are right, other VXLAN packets arrive, these don't: the cause is unknown: "
+        "`fab trace` shows the hop that drops them",
+    ),
+    (
+        "vxlan-swallowed",
+        {"red": PACKET_CHECKS, "under": ()},
+        {"fdb": {("a", "b"): ""}, "unknown": {("a", "b")}, "shared_signs": frozenset({LEARNING})},
         "the FDB entries are right, other VXLAN packets arrive, these don't: the cause is unknown: "
         "`fab trace` shows the hop that drops them",
     ),
