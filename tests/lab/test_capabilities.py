@@ -112,7 +112,14 @@ def restart_engines(bed):
 
 
 def drop_packets(bed):
-    probed, proven = set(), set()
+    probed, proven, monitored = set(), set(), set()
+
+    def read_monitor():
+        metrics = bed.do("host1", "curl -s 127.0.0.1:9789/metrics")
+        monitored.update(find_networks_in(metrics, 'network="{}"'))
+        return monitored
+
+    bed.deploy("--monitor").ok()
     # A red proof of the main network ends the proofs.
     for broken in (NETWORKS[1:], NETWORKS[:1]):
         for name in broken:
@@ -121,10 +128,13 @@ def drop_packets(bed):
         assert not report["healthy"]
         probed |= {probe["network"] for failure in report["failures"] for probe in failure["probes"]}
         proven |= {name for name, proof in read_proofs(report, report["proof"]).items() if not proof["green"]}
+        with suppress(DeadlineExceeded):
+            wait_for(lambda broken=broken: read_monitor() >= set(broken), 60, "the monitor's verdict")
         for name in broken:
             run_in_anchor(bed, name, "tc qdisc delete dev eth0 root")
     yield "probes of check", probed - {""}
     yield "proof of check", proven
+    yield "monitor", monitored
 
 
 def confuse_containers(bed):
