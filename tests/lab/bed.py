@@ -296,9 +296,9 @@ class Bed:
     def deploy(self, *words: str, **more: Any) -> CommandOutcome:
         return self.fab("deploy-overlay", "--yes", *words, **more)
 
-    def broken_off(self, line: str, number: signal.Signals, *words: str) -> CommandOutcome:
+    def broken_off(self, line: str, number: signal.Signals, *words: str, **more: Any) -> CommandOutcome:
         """Start a command, and send it a signal as soon as it has printed a line with ``line``."""
-        process = self.start(*words, inventory=self.inventory)
+        process = self.start(*words, **{"inventory": self.inventory} | more)
         watchdog = threading.Timer(COMMAND_TIMEOUT_SECONDS, process.kill)
         watchdog.start()
         seen = []

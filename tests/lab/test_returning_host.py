@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import shlex
+import signal
 from dataclasses import replace
 
 import pytest
 from tests.lab.bed import NOTHING_TO_DO
 from tests.lab.marks import CURRENT
-from tests.lab.policies import start_echo_server
+from tests.lab.policies import make_nsenter_prefix, make_python_command, start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.swarms import create_swarm_bed
 from tests.lab.test_compose import ASK_DATABASE, HOSTS, await_database
@@ -22,6 +23,20 @@ x-server: &server {image: IMAGE, command: httpd -f -h /etc, stop_signal: KILL}
 services:
   api: *server
   db: {<<: *server, hostname: "db-of-${COMPOSE_PROJECT_NAME}"}
+"""
+SENDER = """\
+import contextlib, socket, sys, time
+sock = socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+query = bytes.fromhex("0007 0100 0001 0000 0000 0000 02646200 0001 0001")
+while True:
+    for target in (("127.0.0.11", 53), *((address, 7777) for address in (*sys.argv[1:], "<broadcast>"))):
+        with contextlib.suppress(OSError):
+            sock.sendto(query, target)
+    time.sleep(0.05)
+    with contextlib.suppress(OSError):
+        while answer := sock.recv(512):
+            print(*(address for address in sys.argv[1:] if socket.inet_aton(address) in answer), flush=True)
 """
 
 
@@ -56,10 +71,31 @@ def take_over_projects(bed, deploy, former, zulu, lima):
     assert snapshot_running_state(bed) == before
 
 
+def read_database_addresses(bed):
+    inspect = "docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'"
+    return bed.do("host2", f"{inspect} kilo-db-1 zulu-db-1").split()
+
+
+def start_leak_watch(bed):
+    """Let zulu's API on host3 look up `db` and send to both databases without a pause, and count at these."""
+    for project in ("kilo", "zulu"):
+        bed.do("host2", f"{make_nsenter_prefix(f'{project}-db-1')} iptables -A INPUT -p udp --dport 7777")
+    sender = make_nsenter_prefix("zulu-api-1") + make_python_command(SENDER, *read_database_addresses(bed))
+    bed.do("host3", f"systemd-run --quiet -p StandardOutput=file:/run/answers {sender}")
+
+
+def assert_only_own_database_was_reached(bed):
+    def count_packets(project):
+        rule = bed.do("host2", f"{make_nsenter_prefix(f'{project}-db-1')} iptables -nvxL INPUT 1")
+        return int(rule.split()[0])
+
+    assert (count_packets("kilo"), count_packets("zulu") > 0) == (0, True)
+    assert bed.do("host3", "sort -u /run/answers").split() == read_database_addresses(bed)[1:]
+
+
 def assert_cut_off(bed, project):
     """Require that a project's API on host3 finds no database, by name or by address."""
-    addresses = "docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "
-    targets = ("db", *bed.do("host2", addresses + "kilo-db-1 zulu-db-1").split())
+    targets = ("db", *read_database_addresses(bed))
     asks = "".join(ASK_DATABASE.replace("//db", f"//{target}") + " & " for target in targets)
     assert bed.do("host3", f"docker exec {project}-api-1 sh -c '{asks} wait' 2> /dev/null") == ""
 
@@ -91,6 +127,7 @@ def test_released_projects_are_taken_over_and_a_returning_host_reaches_no_other_
         deploy(*kilo, *zulu, "--skip-unreachable").ok()
         for project in ("kilo", "zulu"):
             start_service(bed, "host2", project, "db")
+        start_leak_watch(bed)
         bed.do("host3", "tc qdisc delete dev eth0 root")
 
         assert_cut_off(bed, "zulu")
@@ -103,12 +140,16 @@ def test_released_projects_are_taken_over_and_a_returning_host_reaches_no_other_
         assert_cut_off(bed, "lima")
 
         bed.do("host3", "docker compose -p lima down 2>&1")
-        named.fab(*way_back, "--replace-network").ok()
+        words = (*way_back, "--replace-network", "-H", ",".join(named.targets))
+        failed = bed.broken_off("create bridge network kilo_default", signal.SIGINT, *words, inventory=None)
+        assert "changes rolled back" in failed.said, failed
+        bed.run(*words).ok()
         await_database(bed, "host3", "zulu")
         start_service(bed, "host3", "kilo", "api")
         await_database(bed, "host3", "kilo")
         assert not any("lima" in bed.do(host, "docker network ls") for host in HOSTS)
         named.fab("check").ok()
+        assert_only_own_database_was_reached(bed)
 
 
 @pytest.mark.long

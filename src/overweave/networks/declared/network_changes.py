@@ -7,6 +7,7 @@ from typing import Any
 
 from overweave.core.declared_networks import (
     BRIDGE,
+    BRIDGE_NAME_OPTION,
     COMPOSE_LABEL,
     DECLARED_NETWORK_LABEL,
     EXTERNAL_LABEL,
@@ -149,7 +150,11 @@ class NetworkChanges:
         `add_reconnections` moves the containers of a bridge to a network of the fleet. Any other network may
         have only containers that the inventory connects.
         """
-        removal = RemoveNetwork(host, why, fact.name, build_existing_network_spec(fact))
+        former = build_existing_network_spec(fact)
+        if (host, fact.name) in self._outdated:
+            # The agent deletes a bridge of the former name, and no container could return to it.
+            former["Options"] = {k: v for k, v in former["Options"].items() if k != BRIDGE_NAME_OPTION}
+        removal = RemoveNetwork(host, why, fact.name, former)
         if network.is_fleet_wide and fact.driver == BRIDGE and fact.scope == "local":
             self.moved.append(removal)
             if fact.spans_hosts:

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from overweave.agent.model.segments import SEGMENT_INTERFACE
 from overweave.core.declared_networks import (
     BRIDGE,
+    DECLARED_NETWORK_LABEL,
     EXTERNAL_LABEL,
     MACVLAN,
     PARENT_INTERFACE_DRIVERS,
@@ -22,6 +23,7 @@ from overweave.core.model import ENCRYPTED
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.preflight import advisories
 from overweave.overlay.underlay.free_subnets import find_free_bridge_subnet, list_common_subnets
+from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.needed_subnets import NeededSubnet
 
@@ -205,10 +207,18 @@ def _check_shadowed_peers(
             )
 
 
+def _is_fleet_bridge(network: NetworkFact) -> bool:
+    return network.driver == BRIDGE and network.spans_hosts and DECLARED_NETWORK_LABEL in network.labels
+
+
 def _check_route_overlap(network: WantedNetwork, host: str, facts: FleetFacts) -> Iterator[Finding]:
     """Yield an error for each route of the host that conflicts with a subnet of this bridge network."""
-    existing = facts.hosts[host].network(network.name)
-    existing_subnets = parse_ipv4_subnets(existing.subnets if existing else ())
+    existing_subnets = {
+        subnet
+        for fact in facts.hosts[host].networks
+        if fact.name == network.name or (network.is_fleet_wide and _is_fleet_bridge(fact))
+        for subnet in parse_ipv4_subnets(fact.subnets)
+    }
     for subnet in network.subnets:
         for route in facts.hosts[host].interfaces.routes:
             is_wider_gateway_route = route.gateway and route.destination.prefixlen < subnet.subnet.prefixlen
