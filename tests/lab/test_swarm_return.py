@@ -79,9 +79,11 @@ def test_removed_host_returns_as_printed_and_revives_no_network(case, tmp_path):
         assert (refused.status, extract_suggested_commands(refused)) == (4, ["fab repair"]), refused
         assert [ask_database(bed, away, project) for project in ("gone", "zulu")] == ["", ""]
 
-        advice = extract_suggested_commands(bed.fab("repair", "--yes").ok())
+        repaired = bed.fab("repair", "--yes")
+        assert repaired.status == (1 if machines else 0), repaired
         if machines:
-            # A stopped container knows its network by the ID.
+            # A stopped container knows its network by the ID, and stays an error until it is reconnected.
+            advice = extract_suggested_commands(repaired)
             reconnect = dict.fromkeys(one for one in advice if one.endswith("zulu_default zulu-app"))
             bed.do(away, "; ".join((*reconnect, "docker start zulu-app")))
         bed.fab("add-host", away, "--yes").ok()
