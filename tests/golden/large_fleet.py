@@ -25,9 +25,9 @@ from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.terminal import SafeConsole
 from overweave.core.model import VNIS_OPTION
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.doctor.checks import run_doctor_checks
 from overweave.overlay.doctor.fault import Checkup
-from overweave.overlay.planning.plan import plan_deployment
 from overweave.overlay.preflight.checks import run_preflight_checks
 from overweave.overlay.proof.matrix import Cause, Matrix, PairResult, VxlanEvidence
 from overweave.overlay.status import summarize

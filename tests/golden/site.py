@@ -22,8 +22,8 @@ from overweave.core.command import CommandResult, Secret
 from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
 from overweave.inventory import load
 from overweave.overlay.backend import with_backend
-from overweave.overlay.tunnel.interface import resolve_tunnel
 from overweave.overlay.underlay.addresses import ENGINE_PORT
+from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
 from overweave.overlay.units.monitor import resolve_monitor
 from overweave.remote import certificates
 from overweave.remote.certificates import Issuer

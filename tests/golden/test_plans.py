@@ -22,7 +22,7 @@ from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.core.errors import FleetError, OverweaveError
 from overweave.core.findings import findings_to_refusals
 from overweave.hosts import destroy
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.tunnel.phases import plan_unused_tunnel_removal
 from overweave.remote.steps import RestartEngine
 

@@ -19,7 +19,7 @@ from overweave.cli.report import data, terminal, text
 from overweave.core.command import Secret
 from overweave.core.errors import ConnectionProblem, EngineError, OverweaveError, StoreError
 from overweave.core.model import Access, Fleet, Host
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.status import summarize
 from overweave.remote.clients import http
 from overweave.remote.clients.consul import ConsulHttp

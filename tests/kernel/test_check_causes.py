@@ -10,8 +10,8 @@ from tests.kernel.test_segments import FRONT
 
 from overweave.agent.model.records import Listing, ProbeSettings, Result, decode_records
 from overweave.overlay.check.causes.search import CauseSearch
-from overweave.overlay.check.probes import ProbeOutcome
 from overweave.overlay.check.verdict import iter_probe_findings
+from overweave.overlay.probing.check_probes import ProbeOutcome
 
 pytestmark = pytest.mark.kernel
 DECOYS = """\

@@ -13,8 +13,8 @@ from overweave.core.parallel import CancelFlag
 from overweave.core.waiting import SystemClock
 from overweave.lab.waiting import wait_for
 from overweave.overlay.probing.agent_stages import READY, wait_for_stage
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.agents import LIGHT_STAGE, AgentReport, ProbeEndpoint, run_checks
-from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.agent import AgentProgram
 
 pytestmark = pytest.mark.kernel

@@ -23,6 +23,13 @@ LAYERS = (
     {"cli"},
 )
 """Bottom to top: a folder imports from those below it, and never from one beside it."""
+OVERLAY_ORDER = """
+    session layers converge address_use backend_checks interface fleet_networks network_gaps underlay engines
+    planning base_backend driver backend probing units required_ports tunnel firewall preflight status gather
+    gather_details deployment_plan doctor proof changes open_firewalls validate deploy backend_removal
+    rotate_keys rotate_certificates bench check watch
+"""
+"""The parts of overlay/, bottom to top."""
 MAX_ROOT_ENTRIES = 12
 """Entries of the package's root: each is a subject that a user would name."""
 MAX_MODULES_PER_FOLDER = 30
@@ -47,6 +54,7 @@ THIRD_PARTY_IMPORTERS = {
 MODULES = sorted(str(p.relative_to(SOURCE).with_suffix("")) for p in SOURCE.rglob("*.py"))
 
 
+@cache
 def parse_module(module):
     return ast.parse((SOURCE / f"{module}.py").read_text())
 
@@ -118,6 +126,19 @@ def test_modules_import_only_from_lower_layers():
     assert upward == []
 
 
+def test_parts_of_overlay_import_only_earlier_parts():
+    rank = {part: index for index, part in enumerate(("__init__", *OVERLAY_ORDER.split()))}
+    parts = {module: module.split("/")[1] for module in MODULES if module.startswith("overlay/")}
+    assert set(parts.values()) == rank.keys()
+    upward = [
+        (module, imported)
+        for module, part in parts.items()
+        for _, imported in iter_imports(module, at_run_time=True)
+        if imported.startswith("overlay/") and rank[imported.split("/")[1]] > rank[part]
+    ]
+    assert upward == []
+
+
 def list_loaded_modules(module, known):
     """Yield the modules that a module imports at run time, with the packages that Python loads for them."""
     for ours, what in iter_imports(module, at_run_time=True):
@@ -139,7 +160,7 @@ def test_no_modules_import_each_other_at_run_time():
 
 
 def test_backend_interface_imports_no_implementation():
-    allowed = ("overlay/interface/", "overlay/session/", "overlay/proof/matrix/")
+    allowed = ("overlay/interface/", "overlay/session/")
     implementations = [
         (name, what)
         for name in ("backend", "data_path", "removal")

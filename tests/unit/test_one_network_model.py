@@ -28,7 +28,8 @@ REASONS = {
     "It covers all networks but the main one, which preflight refuses.": """
         subnet_overlaps.check_overlay_overlaps""",
     "The main network's MTU limits that of the others.": """
-        tunnel_move.check_tunnel_fragmentation path_quality.compute_required_path_mtu""",
+        tunnel_move.check_tunnel_fragmentation path_quality.compute_required_path_mtu
+        underlay_choices._determine_mtu underlay_choices.explain_underlay_choices""",
     "Such a fleet can have no further network.": """
         bgp_checks.check_bgp_preconditions preflight._check_direct_mode""",
     "The main network stands for the whole fleet.": "preflight.check_hosts expectations.__init__",

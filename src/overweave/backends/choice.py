@@ -17,7 +17,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.model import AUTO, CONSUL, ETCD, ROUTED, STORE_TITLES, SWARM, Fleet, Network
 from overweave.core.protocols import Progress
 from overweave.overlay.preflight.engine import list_swarm_blocking_settings
-from overweave.overlay.tunnel.interface import is_in_overlay
+from overweave.overlay.underlay.tunnel_interface import is_in_overlay
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
 

@@ -41,7 +41,8 @@ def find_backend_path(name: str) -> str:
 
 
 def list_data_paths() -> list[str]:
-    """Return the ``module:name`` import paths of the built-in backends' ``DATA_PATH`` objects. Each
-    describes one way to carry container packets between hosts."""
+    """Return the ``module:name`` import paths of the ways to carry container packets between hosts: Docker's
+    overlay driver, and then the built-in backends' ``DATA_PATH`` objects."""
     files = sorted(Path(__file__).parents[1].glob("backends/*/data_path.py"))
-    return [f"overweave.backends.{file.parent.name}.data_path:DATA_PATH" for file in files]
+    own = (f"overweave.backends.{file.parent.name}.data_path:DATA_PATH" for file in files)
+    return ["overweave.overlay.driver.data_path:OVERLAY_DRIVER", *own]

@@ -9,9 +9,9 @@ from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Batch, Fleet
 from overweave.overlay import changes
 from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
-from overweave.overlay.firewall.run import gather_firewall_rules
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.open_firewalls import gather_firewall_rules
 from overweave.overlay.planning.network import compute_needed_underlay_mtu, find_existing_overlay
 from overweave.overlay.preflight.migration import check_no_migration_running
 from overweave.overlay.proof.matrix import Matrix

@@ -17,13 +17,14 @@ from overweave.networks.declared.plan import has_declared_networks, plan_departi
 from overweave.overlay import changes, deploy
 from overweave.overlay.converge import converge
 from overweave.overlay.doctor import repair
+from overweave.overlay.doctor.examine import gather_live
 from overweave.overlay.engines import python
 from overweave.overlay.firewall import plans as firewall
-from overweave.overlay.firewall.run import gather_firewall_rules
 from overweave.overlay.fleet_networks import list_anchored_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning.leaving import LEAVE_REASON, gather_live
+from overweave.overlay.open_firewalls import gather_firewall_rules
+from overweave.overlay.planning.leaving import LEAVE_REASON
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.proof_record import find_unproven_networks
 from overweave.overlay.session import Session

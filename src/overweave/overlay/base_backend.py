@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from functools import cached_property
 
+from overweave.core.command import change_script, query_script
+from overweave.core.parallel import run_parallel
 from overweave.remote.facts.fleet import FleetFacts
 
 from .backend_checks import Checks
@@ -11,6 +13,13 @@ from .interface.backend import Backend
 from .interface.status import Status
 from .session import Session
 from .underlay.addresses import Advertise, choose_advertise_addresses
+
+PROOF_RECORDS = "/var/lib/overweave/proven"
+"""Where hosts keep the fingerprints of proofs, unless their backend does: a file for each network."""
+WRITE_RECORD_SCRIPT = """\
+if [ "$3" ]; then mkdir -p "$1" && printf %s "$3" > "$1/$2"; else rm -f "$1/$2"; rmdir "$1" 2> /dev/null; fi
+true
+"""
 
 
 class BaseBackend(Backend):
@@ -34,12 +43,19 @@ class BaseBackend(Backend):
     def write_proof(self, session: Session, value: bytes) -> None:
         """Save the outcome of the last connectivity test on the hosts. ``value`` is the fingerprint of the
         state that passed, a marker for failed egress, or empty to clear the outcome."""
-        from .proof.proof_record import write_proof_on_hosts
-
-        write_proof_on_hosts(session, value)
+        change = change_script(WRITE_RECORD_SCRIPT, PROOF_RECORDS, session.fleet.network.name, value.decode())
+        run_parallel(
+            session.fleet.names, lambda name: session.hosts[name].do(change), cancel=session.cancel
+        ).all()
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
         """Return whether the hosts have saved ``value`` as the outcome of the last connectivity test."""
-        from .proof.proof_record import is_proof_on_hosts
-
-        return is_proof_on_hosts(session, value)
+        read_record = query_script(
+            'head -c 100 "$1/$2" 2> /dev/null', PROOF_RECORDS, session.fleet.network.name
+        )
+        outcome = run_parallel(
+            session.fleet.names, lambda name: session.hosts[name].ask(read_record), cancel=session.cancel
+        )
+        return not outcome.errors and {result.stdout for (result,) in outcome.values.values()} == {
+            value.decode()
+        }

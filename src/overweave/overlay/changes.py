@@ -13,7 +13,6 @@ from overweave.core.model import Fleet
 from overweave.core.parallel import count_probe_rounds, start_in_background
 from overweave.core.protocols import call_ignoring_404
 from overweave.core.store_protocols import KeyValue
-from overweave.overlay.check.egress import add_egress_results, measure_egress
 from overweave.overlay.doctor import repair
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice
 from overweave.overlay.proof.matrix import OVERLAY_CHECKS, Matrix, PairResult
@@ -33,6 +32,7 @@ from .planning import anchor
 from .planning.network import build_existing_network_spec
 from .proof.booting import wait_for_boot_anchors
 from .proof.each_network import pick_decisive_proof, prove_each_network
+from .proof.egress import add_egress_results, measure_egress
 from .proof.moves import find_adopted_networks, require_connected_hosts
 from .proof.proof_target import find_running_anchors
 from .proof.retry import prove_until_settled

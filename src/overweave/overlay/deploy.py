@@ -21,18 +21,18 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan
 from overweave.remote.steps.packages import list_docker_install_hosts
 
+from . import deployment_plan
 from .converge import converge
+from .deployment_plan import plan_deployment
 from .engines import image_sources, install_docker
 from .engines.images import refuse_missing_archives
 from .gather import gather_after_election
 from .gather_details import gather_details
 from .interface.lookup import backend_of
 from .layers import fold_effects, rank_finding
-from .planning import plan as overlay_plan
-from .planning.plan import plan_deployment
+from .preflight.underlay_choices import UnderlayChoices, collect_underlay_choices
 from .session import Session
 from .tunnel.connections import get_configured_relays
-from .underlay.underlay_choices import UnderlayChoices, collect_underlay_choices
 
 
 @frozen
@@ -97,7 +97,7 @@ def deploy(
         before(plan)
         opened = Done()
         if facts.fleet.open_firewall:
-            from .firewall.run import open_firewalls_first, select_provisional_hosts
+            from .open_firewalls import open_firewalls_first, select_provisional_hosts
 
             plan, opened = open_firewalls_first(
                 session, plan, measure_again, before, later=select_provisional_hosts(facts)
@@ -184,7 +184,7 @@ def build_deployment_plan(
         raise_refusals(refuse_missing_archives(session.fleet))
     problems = checked.findings if checked else None
     if problems and about:
-        problems = tuple(overlay_plan.downgrade_other_host_errors(problems, about))
+        problems = tuple(deployment_plan.downgrade_other_host_errors(problems, about))
     if planned := install_docker.plan_docker_install(facts, about or facts.fleet.names):
         raise_refusals(findings_to_refusals(problems or ()))
     else:

@@ -20,7 +20,7 @@ from .interface.lookup import backend_of, with_backend
 from .planning.network import has_leftover_probes
 from .session import Session
 from .status import summarize
-from .tunnel.interface import resolve_tunnel
+from .underlay.tunnel_interface import resolve_tunnel
 from .units.monitor import resolve_monitor
 
 MAX_HANGING_ENGINE_TRIES = 4

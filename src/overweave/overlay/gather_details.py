@@ -6,18 +6,22 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
+from overweave.core.ip import is_ipv6
 from overweave.core.parallel import start_in_background
-from overweave.overlay.preflight.needed_ports import plan_port_listeners
 from overweave.overlay.preflight.path_quality import compute_required_path_mtu
 from overweave.overlay.preflight.paths import is_path_dead
 from overweave.remote.facts import machine
 from overweave.remote.facts.between import measure as pairs
+from overweave.remote.facts.between.path_mtu import Bottleneck, find_bottleneck
 from overweave.remote.facts.between.paths import PairFacts
 from overweave.remote.facts.fleet import FleetFacts
 
 from .engines.install_docker import gather_offers
 from .interface.lookup import backend_of
 from .planning.network import find_matching_overlay
+from .preflight.path_quality import compute_path_mtus
+from .preflight.underlay_choices import explain_underlay_choices
+from .required_ports import plan_port_listeners
 from .session import Session
 from .tunnel.connections import find_valid_peer_entries, has_stale_peers
 from .tunnel.move import list_unrouted_hosts
@@ -25,8 +29,7 @@ from .tunnel.mtu import measure_tunnel_bottleneck
 from .tunnel.survey import survey_tunnel_paths
 from .underlay.addresses import Advertise, choose_advertise_addresses, get_vxlan_port
 from .underlay.expected_routes import find_vpn_interfaces, list_expected_flows
-from .underlay.path_mtu import measure_bottleneck
-from .underlay.underlay_choices import explain_underlay_choices
+from .underlay.path_mtu import ETHERNET_MTU, MIN_PATH_MTU, assume_router_bottleneck
 from .units.monitor import get_wanted_monitor
 
 HANDSHAKE_SECONDS = 5
@@ -133,3 +136,32 @@ def measure_paths(session: Session, facts: FleetFacts, *, mtu: int) -> PairFacts
         return measure_plane(data, ports=False).with_ports_of(
             measure_plane(control, ports=True, control=True)
         )
+
+
+def measure_bottleneck(session: Session, facts: FleetFacts, pairs: PairFacts) -> Bottleneck | None:
+    """Return the path between hosts with the smallest MTU, based on the measurements in ``pairs``.
+
+    With jumbo frames, paths that drop pings are probed again by UDP. Return None if all paths pass
+    ``pairs.mtu`` bytes, or if the smallest MTU is below `MIN_PATH_MTU`.
+    """
+    candidates = [Bottleneck(mtu, *pair) for pair, mtu in compute_path_mtus(pairs).items() if mtu < pairs.mtu]
+    # VXLAN frames also arrive in fragments, so without echoes they show no limit.
+    pairs_without_echo = {
+        pair: f"{pairs.ends[pair[1]].address}:{pairs.vxlan}"
+        for pair, path in pairs.paths.items()
+        if path.vxlan and path.vxlan.arrived and not is_ipv6(pairs.ends[pair[1]].address)
+        if not path.underlay or path.underlay.largest < MIN_PATH_MTU
+    }
+    if pairs_without_echo and pairs.mtu > ETHERNET_MTU:
+        clock, cancel = session.clock, session.cancel
+        by_udp = find_bottleneck(
+            session.hosts, pairs_without_echo, port=pairs.vxlan, size=pairs.mtu, clock=clock, cancel=cancel
+        )
+        candidates += [by_udp] if by_udp else []
+    unmeasured_hosts = [name for name, end in pairs.ends.items() if end.lost]
+    narrowest = min(
+        filter(None, (*candidates, assume_router_bottleneck(facts, unmeasured_hosts))),
+        key=lambda candidate: candidate.mtu,
+        default=None,
+    )
+    return narrowest if narrowest and narrowest.mtu >= MIN_PATH_MTU else None

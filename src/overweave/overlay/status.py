@@ -19,9 +19,9 @@ from overweave.remote.steps import abbreviate_names
 from .address_use import AddressUse, count_address_use
 from .interface.lookup import backend_of, find_data_path, load_data_paths
 from .interface.status import Membership, Status, Words
-from .tunnel.interface import is_tunnel_up, is_userspace_tunnel
 from .tunnel.move import list_unrouted_hosts
 from .underlay.addresses import choose_advertise_addresses
+from .underlay.tunnel_interface import is_tunnel_up, is_userspace_tunnel
 from .units.monitor import describe_stopped_monitor, get_wanted_monitor
 
 

@@ -3,20 +3,31 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from overweave.core.errors import raise_refusals
+from overweave.core.findings import findings_to_refusals
+from overweave.core.grouping import group_by_key
+from overweave.core.image_names import normalise_image_name
+from overweave.core.protocols import call_ignoring_404
 from overweave.overlay.proof.booting import wait_for_boot_anchors
 from overweave.overlay.proof.choice import Choice
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.proof.run import prove
+from overweave.remote.facts.docker.engine import parse_images
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, Stage, make_plan
+from overweave.remote.steps import Plan, ProvideImage, Stage, make_plan
 
 from .changes import apply_plan
 from .doctor.lower_layers import explain_hanging_engines, refuse_with_root_cause
 from .engines import python
-from .engines.image_sources import provide_images_temporarily
-from .engines.images import choose_probe_image, make_busybox_step, make_image_step
+from .engines.image_sources import check_image_steps
+from .engines.images import (
+    choose_probe_image,
+    make_busybox_step,
+    make_image_step,
+    make_missing_archive_error,
+)
 from .fleet_networks import list_networks
 from .gather import gather_facts
 from .interface.lookup import backend_of
@@ -99,3 +110,43 @@ def prepare_hosts_for_proof(
             if plan := make_plan(*bridges.stages, Stage("left over", left_over)):
                 apply_plan(session, plan)
             yield
+
+
+@contextlib.contextmanager
+def provide_images_temporarily(
+    session: Session, facts: FleetFacts, wanted: Iterable[ProvideImage]
+) -> Iterator[None]:
+    """Give hosts the ``wanted`` images that they lack, and remove these after the block. Raises `Refused`,
+    before any change, if a host can't get them."""
+    distinct = {(step.host, step.image): step for step in wanted}
+    by_host = group_by_key((host, step) for (host, _), step in distinct.items())
+
+    def list_missing_images(host: str) -> list[ProvideImage]:
+        # Not from the facts: since then, another reader may have brought or removed an image.
+        images = parse_images(session.hosts[host].engine.images())
+        return [step for step in by_host[host] if normalise_image_name(step.image) not in images]
+
+    def remove_lent_images(host: str) -> None:
+        """Remove the images that were put on a host only for the duration of the block."""
+        for step in missing_by_host[host]:
+            call_ignoring_404(session.hosts[host].engine.remove_image, step.image)
+
+    with session.turn():
+        missing_by_host = session.each(by_host, list_missing_images).all()
+        steps = tuple(step for host_steps in missing_by_host.values() for step in host_steps)
+        archives = {step.image: step.archive for step in steps if step.archive}
+        raise_refusals(
+            [
+                make_missing_archive_error(image, a.path)
+                for image, a in archives.items()
+                if not a.path.is_file()
+            ]
+        )
+        raise_refusals(findings_to_refusals(check_image_steps(session, facts, steps)))
+        try:
+            if plan := make_plan(Stage("image", steps)):
+                apply_plan(session, plan)
+            yield
+        finally:
+            with session.cancel.lifted():
+                session.each(missing_by_host, remove_lent_images)

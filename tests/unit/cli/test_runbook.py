@@ -8,7 +8,8 @@ from invoke.exceptions import Exit
 from overweave.cli.execution import session
 from overweave.cli.runbook import Step, follow, one_by_one
 from overweave.core.errors import Refused, UsageError
-from overweave.overlay.proof.matrix import Matrix, PairResult, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import Matrix, PairResult
 from overweave.remote.steps import Plan, RestartEngine, Stage
 
 

@@ -11,7 +11,7 @@ from overweave.core.errors import EngineError
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
 from overweave.overlay.changes import restore_anchors
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.session import Session
 from overweave.remote.lock import FleetLock
 from overweave.remote.steps import RemoveNetwork

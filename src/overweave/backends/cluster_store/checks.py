@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from overweave.core.model import Fleet
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.places import Places
+    from overweave.overlay.interface.ports import RequiredPort
     from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.preflight.needed_ports import RequiredPort
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.host import HostFacts

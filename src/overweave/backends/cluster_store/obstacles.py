@@ -5,7 +5,7 @@ from __future__ import annotations
 from overweave.core.errors import Refused
 from overweave.core.findings import findings_to_refusals
 from overweave.core.model import Fleet
-from overweave.overlay.planning import plan as overlay_plan
+from overweave.overlay import deployment_plan
 from overweave.overlay.planning.leaving import (
     check_no_attached_containers,
     list_user_attachments,
@@ -137,7 +137,9 @@ def check_only_settings_change(plan: Plan) -> list[Refused]:
     Removing a host may change only the store's settings on the remaining hosts."""
     return [
         Refused(
-            f"this would change another host: {s} ({s.why})", host=s.host, hint=overlay_plan.DEPLOY_FLEET_HINT
+            f"this would change another host: {s} ({s.why})",
+            host=s.host,
+            hint=deployment_plan.DEPLOY_FLEET_HINT,
         )
         for s in plan.steps
         if isinstance(s, RestartEngine | CreateNetwork | RemoveNetwork)

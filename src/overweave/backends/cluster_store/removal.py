@@ -11,8 +11,8 @@ from overweave.core.model import OWN_PREFIXES, Host
 from overweave.core.protocols import EngineReader
 from overweave.core.waiting import holds_within
 from overweave.overlay.backend_removal import Dead, Removal
+from overweave.overlay.doctor.examine import gather_live
 from overweave.overlay.planning import network_in_use
-from overweave.overlay.planning.leaving import gather_live
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import require_text, translate_parse_errors

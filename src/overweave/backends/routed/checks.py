@@ -9,7 +9,8 @@ from overweave.agent.model.routed_config import PEER_PORT, VXLAN
 from overweave.core.findings import Finding, Severity
 from overweave.core.model import VXLAN_OVERHEAD
 from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
-from overweave.overlay.preflight.needed_ports import PYTHON_PROCESS_NAMES, RequiredPort
+from overweave.overlay.interface.ports import RequiredPort
+from overweave.overlay.required_ports import PYTHON_PROCESS_NAMES
 from overweave.remote.facts.between.report import Port
 from overweave.remote.steps import CreateNetwork, Plan, Stage, Step, make_plan
 from overweave.remote.steps.routed import RunRouted

@@ -18,8 +18,8 @@ from overweave.overlay.preflight.ipv6 import IPV6_SETTINGS, check_ipv6_settings
 from overweave.overlay.preflight.no_engine import check_missing_engine
 from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
 from overweave.overlay.session import Session
-from overweave.overlay.tunnel.interface import is_in_overlay
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.overlay.underlay.tunnel_interface import is_in_overlay
 from overweave.remote.agent import NO_PYTHON, AgentProgram
 from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.base.question import ask_all

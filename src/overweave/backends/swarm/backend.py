@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from overweave.core.model import VXLAN_PORT, Batch
 from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name
 from overweave.overlay.driver.backend import OverlayDriverBackend
-from overweave.overlay.proof.retry import SWARM_SETTLE_SECONDS
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
 from overweave.remote.facts.docker.engine import NetworkFact
@@ -25,6 +24,10 @@ if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
     from overweave.overlay.interface.status import Status
+
+SWARM_SETTLE_SECONDS = 75.0
+"""Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,
+`rejoinClusterBootStrap`). Until then, they don't know each other's names. Seen after a lost quorum."""
 
 
 class SwarmBackend(OverlayDriverBackend):

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from overweave.core.model import Fleet
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.fault import Fault
+    from overweave.overlay.interface.ports import RequiredPort
     from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.preflight.needed_ports import RequiredPort
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.host import HostFacts
@@ -145,7 +145,8 @@ class SwarmChecks(Checks):
 
 def _make_manager_port_need(port: int) -> RequiredPort:
     """Describe a swarm manager's TCP port as a port that must be open."""
-    from overweave.overlay.preflight.needed_ports import ENGINE_PROCESS_NAMES, RequiredPort
+    from overweave.overlay.driver.data_path import ENGINE_PROCESS_NAMES
+    from overweave.overlay.interface.ports import RequiredPort
 
     return RequiredPort(
         Port("tcp", port), ENGINE_PROCESS_NAMES, "no node joins a swarm without it (swarmkit#1434)"

@@ -9,9 +9,9 @@ from overweave.core.findings import findings_to_refusals
 from overweave.core.waiting import holds_within
 from overweave.overlay import changes
 from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
-from overweave.overlay.firewall.run import open_firewalls_first
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_details
+from overweave.overlay.open_firewalls import open_firewalls_first
 from overweave.overlay.preflight import firewall, paths, tunnel
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session

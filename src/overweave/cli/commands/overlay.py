@@ -32,10 +32,10 @@ from overweave.overlay import deploy
 from overweave.overlay.doctor.silent import report_silent_hosts
 from overweave.overlay.engines import restarts
 from overweave.overlay.layers import fold_effects
+from overweave.overlay.preflight.underlay_choices import collect_underlay_choices
 from overweave.overlay.proof.choice import DEFAULT_CHECK_TIMEOUT, select_checks
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
-from overweave.overlay.underlay.underlay_choices import collect_underlay_choices
 from overweave.remote.steps import Plan, RemoveNetwork
 from overweave.remote.steps.endpoints import DetachContainer
 

@@ -9,7 +9,8 @@ from overweave.backends.choice import FleetBackendSupport
 from overweave.core.findings import Finding, Preflight
 from overweave.overlay.doctor.fault import Checkup, Fault
 from overweave.overlay.layers import get_check_layer
-from overweave.overlay.proof.matrix import Cause, Matrix, PairResult, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import Cause, Matrix, PairResult
 from overweave.overlay.status import State
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.system.audit_log import AuditEntry, AuditLog

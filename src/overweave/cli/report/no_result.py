@@ -16,8 +16,8 @@ from overweave.core.frozen import frozen
 from overweave.core.not_asked import UnreachableHosts
 from overweave.core.printable import to_safe_line, to_safe_text
 from overweave.core.render import render_template_text
-from overweave.overlay.check.probes import ProbeOutcome
 from overweave.overlay.check.verdict import CheckVerdict
+from overweave.overlay.probing.check_probes import ProbeOutcome
 from overweave.overlay.proof.matrix import Matrix
 
 from . import data, not_asked, svg

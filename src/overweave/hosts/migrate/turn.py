@@ -8,8 +8,8 @@ from functools import cached_property
 
 from overweave.core.frozen import frozen
 from overweave.core.model import SWARM, Fleet
+from overweave.overlay.engines.restarts import list_user_containers
 from overweave.overlay.interface.lookup import with_backend
-from overweave.overlay.planning.network import list_user_containers
 from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts

@@ -24,10 +24,10 @@ from overweave.agent.tools.flows import (
 from overweave.core.declared_networks import DECLARED_NETWORK_LABEL
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
-from overweave.overlay.check.agents import LIFE_SECONDS, AgentClient
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import backend_of, load_data_paths
+from overweave.overlay.probing.check_agents import LIFE_SECONDS, AgentClient
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

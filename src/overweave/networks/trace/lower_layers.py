@@ -16,7 +16,7 @@ from overweave.overlay.interface.lookup import with_backend
 from overweave.overlay.layers import find_outage_cause
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import get_configured_relays
-from overweave.overlay.tunnel.interface import resolve_tunnel
+from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import gather_host
 

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 
 from .echo import EchoResult
 from .find_container import ResolvedAlias

@@ -14,8 +14,8 @@ from overweave.core.ip import get_vxlan_overhead
 from overweave.core.model import Fleet
 from overweave.core.protocols import Reader
 from overweave.overlay.planning import anchor
-from overweave.overlay.tunnel.interface import is_userspace_tunnel
 from overweave.overlay.underlay.addresses import Advertise
+from overweave.overlay.underlay.tunnel_interface import is_userspace_tunnel
 from overweave.remote.facts.base.parsing import require_text, require_uint
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.net import namespaces

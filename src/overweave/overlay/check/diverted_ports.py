@@ -11,11 +11,10 @@ from overweave.agent.model.records import ACCEPTED, FAILED, PASSED, REMOTE_PORT,
 from overweave.agent.probe.sender import Probe
 from overweave.agent.probe.syn import OPEN
 from overweave.core.grouping import group_by_key
+from overweave.overlay.probing.check_agents import CheckAgents, generate_sequence_base
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_underlay_addresses
 from overweave.remote.facts.fleet import FleetFacts
-
-from .agents import CheckAgents, generate_sequence_base
 
 
 def mark_diverted_ports(

@@ -12,9 +12,8 @@ from overweave.agent.probe.hops import compute_trace_sequence
 from overweave.agent.probe.sender import Probe
 from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
+from overweave.overlay.probing.check_agents import CheckAgents, generate_sequence_base
 from overweave.remote.facts.net.namespaces import belongs_to_overlay
-
-from .agents import CheckAgents, generate_sequence_base
 
 
 def capture_hops(

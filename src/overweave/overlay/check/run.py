@@ -30,6 +30,8 @@ from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.gather import gather_facts
 from overweave.overlay.interface.lookup import load_data_paths
 from overweave.overlay.layers import rank_finding
+from overweave.overlay.probing.check_agents import CheckAgents
+from overweave.overlay.probing.check_probes import ProbeOutcome, run_probes
 from overweave.overlay.proof.choice import ISOLATION, OVERLAY_ONLY, Choice
 from overweave.overlay.proof.each_network import pick_decisive_proof, prove_each_network
 from overweave.overlay.proof.matrix import Matrix
@@ -39,13 +41,11 @@ from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.balancer import HAS_IPVS, MISSING_IPVS_HINT
 
-from .agents import CheckAgents
 from .causes.search import CauseSearch
 from .closed_ports import ClosedPorts
 from .differences import find_state_differences
 from .diverted_ports import mark_diverted_ports
 from .failures import IPVS_CHECK, Failure, attach_likely_cause, group_failures
-from .probes import ProbeOutcome, run_probes
 from .reach import build_reach_matrix
 from .verdict import (
     CheckVerdict,

@@ -30,12 +30,12 @@ from overweave.core.grouping import group_by_key
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.overlay.layers import find_outage_cause
+from overweave.overlay.probing.check_probes import ProbeOutcome
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.agent import NO_PYTHON
 from overweave.remote.facts.installed.routed import NAME as AGENT
 
 from .failures import Failure
-from .probes import ProbeOutcome
 from .reach import ReachMatrix
 
 DRAINED_CHECK = "swarm.availability"

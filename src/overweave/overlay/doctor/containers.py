@@ -9,9 +9,9 @@ from shlex import quote
 from overweave.agent.model.policy import PROJECT_LABEL
 from overweave.core.findings import error, warning
 from overweave.core.printable import to_safe_line
+from overweave.overlay.engines.restarts import list_user_containers
 from overweave.overlay.fleet_networks import list_networks
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning.network import list_user_containers
 from overweave.overlay.planning.network_in_use import list_network_user_containers
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from overweave.core.findings import Severity
+from overweave.core.errors import raise_refusals
+from overweave.core.findings import Severity, findings_to_refusals
 from overweave.core.protocols import Clock
 from overweave.core.waiting import holds_within
 from overweave.overlay.engines.dead_engine import get_fatal_log_line
@@ -13,6 +14,7 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.gather_details import gather_machines
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import NO_RELAYS, Relays, is_lost_peer_error
+from overweave.overlay.preflight.migration import check_no_migration_running
 from overweave.overlay.session import Session
 from overweave.overlay.tunnel.connections import get_configured_relays
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
@@ -159,3 +161,11 @@ def _needs_recheck(fault: Fault) -> bool:
 def _is_host_error(fault: Fault) -> bool:
     """Return whether a fault is an error about a host or the fleet, as opposed to single containers."""
     return fault.finding.severity is Severity.ERROR and not fault.finding.check.startswith(CONTAINER_CHECKS)
+
+
+def gather_live(session: Session) -> Live:
+    """Gather the current containers, endpoints and kernel network state of all hosts. Raises `Refused` while
+    a migration is under way."""
+    live = gather_live_state(session)
+    raise_refusals(findings_to_refusals(check_no_migration_running(live.facts)))
+    return live

@@ -8,9 +8,9 @@ from dataclasses import replace
 from overweave.core.findings import Finding, Outage, error, warning
 from overweave.core.printable import to_safe_line
 from overweave.overlay.tunnel.connections import has_endpoint_moved
-from overweave.overlay.tunnel.interface import is_tunnel_up
 from overweave.overlay.tunnel.move import list_unrouted_hosts
 from overweave.overlay.tunnel.phases import render_tunnel_files
+from overweave.overlay.underlay.tunnel_interface import is_tunnel_up
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.tunnel import GUARD, GUARD_UNIT, INTERFACE, UNIT, TunnelFacts
 from overweave.remote.facts.installed.tunnel_detour import MIN_RULE_PRIORITY, TunnelBypass

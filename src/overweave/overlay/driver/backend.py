@@ -9,11 +9,15 @@ from overweave.core.printable import to_safe_line
 from overweave.overlay.base_backend import BaseBackend
 from overweave.overlay.interface.data_path import DataPath
 from overweave.overlay.planning.network import list_overlay_differences
-from overweave.overlay.proof.retry import SETTLE_SECONDS
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
 from .data_path import OVERLAY_DRIVER
+
+SETTLE_SECONDS = 35.0
+"""An engine that restarted learns names, and where containers are, by the gossip's next full exchange at the
+latest (30 s, memberlist). Both were seen that late once, on a loaded machine, where the store's host was a
+batch of its own."""
 
 
 class OverlayDriverBackend(BaseBackend):

@@ -1,30 +1,26 @@
-"""Finds out, before any change, whether hosts can get the images that they lack; and lends images to a
-proof."""
+"""Finds out, before any change, whether hosts can get the images that they lack."""
 
 from __future__ import annotations
 
-import contextlib
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import cache
 
 from overweave.core.command import query, query_script
-from overweave.core.errors import EngineError, raise_refusals
-from overweave.core.findings import Finding, error, findings_to_refusals, note
+from overweave.core.errors import EngineError
+from overweave.core.findings import Finding, error, note
 from overweave.core.grouping import group_by_key
-from overweave.core.image_names import normalise_image_name
 from overweave.core.printable import to_safe_line
-from overweave.core.protocols import Reader, call_ignoring_404
+from overweave.core.protocols import Reader
 from overweave.overlay.session import Session
 from overweave.remote.clients import image_archive
 from overweave.remote.facts.base.parsing import get_text_at
-from overweave.remote.facts.docker.engine import parse_images
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.packages import PackageManager
-from overweave.remote.steps import ProvideImage, Stage, Step, make_plan
+from overweave.remote.steps import ProvideImage, Step
 
 from . import python
-from .images import make_missing_archive_error, plan_missing_busybox, plan_needed_images, provide_images
+from .images import plan_missing_busybox, plan_needed_images, provide_images
 
 IMAGE_ARCH_BY_MACHINE = {
     "x86_64": "amd64",
@@ -156,46 +152,3 @@ def _make_architecture_finding(step: ProvideImage, offered: frozenset[str], need
         fix=fix,
         host=step.host,
     )
-
-
-@contextlib.contextmanager
-def provide_images_temporarily(
-    session: Session, facts: FleetFacts, wanted: Iterable[ProvideImage]
-) -> Iterator[None]:
-    """Give hosts the ``wanted`` images that they lack, and remove these after the block. Raises `Refused`,
-    before any change, if a host can't get them."""
-    # Imported late: preflight does not need the modules that change hosts.
-    from overweave.overlay.changes import apply_plan
-
-    distinct = {(step.host, step.image): step for step in wanted}
-    by_host = group_by_key((host, step) for (host, _), step in distinct.items())
-
-    def list_missing_images(host: str) -> list[ProvideImage]:
-        # Not from the facts: since then, another reader may have brought or removed an image.
-        images = parse_images(session.hosts[host].engine.images())
-        return [step for step in by_host[host] if normalise_image_name(step.image) not in images]
-
-    def remove_lent_images(host: str) -> None:
-        """Remove the images that were put on a host only for the duration of the block."""
-        for step in missing_by_host[host]:
-            call_ignoring_404(session.hosts[host].engine.remove_image, step.image)
-
-    with session.turn():
-        missing_by_host = session.each(by_host, list_missing_images).all()
-        steps = tuple(step for host_steps in missing_by_host.values() for step in host_steps)
-        archives = {step.image: step.archive for step in steps if step.archive}
-        raise_refusals(
-            [
-                make_missing_archive_error(image, a.path)
-                for image, a in archives.items()
-                if not a.path.is_file()
-            ]
-        )
-        raise_refusals(findings_to_refusals(check_image_steps(session, facts, steps)))
-        try:
-            if plan := make_plan(Stage("image", steps)):
-                apply_plan(session, plan)
-            yield
-        finally:
-            with session.cancel.lifted():
-                session.each(missing_by_host, remove_lent_images)

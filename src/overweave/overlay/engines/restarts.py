@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from overweave.overlay.planning.network import list_user_containers
+from overweave.core.model import OWN_LABELS
 from overweave.remote.facts.base.absent import Absent
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.steps import Plan, RestartEngine, UpgradeEngine
@@ -38,3 +38,9 @@ def describe_deleted(plan: Plan) -> list[str]:
     steps = [step for step in plan.steps if isinstance(step, RestartEngine | UpgradeEngine)]
     gone = [f"{name} on {s.host}" for s in steps for name in s.deletes]
     return [f"The restart DELETES these, because they run with --rm: {', '.join(gone)}."] if gone else []
+
+
+def list_user_containers(engine: Engine | Absent) -> tuple[str, ...]:
+    """List the names of the running and paused containers that Overweave did not create."""
+    alive = (c for c in engine.containers if c.running or c.paused) if isinstance(engine, Engine) else ()
+    return tuple(sorted(c.name for c in alive if OWN_LABELS.isdisjoint(c.labels)))

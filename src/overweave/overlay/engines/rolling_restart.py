@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.errors import UsageError, raise_refusals
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.planning.network import list_user_containers
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -23,7 +22,7 @@ from overweave.remote.steps import (
     matches_version,
 )
 
-from .restarts import list_auto_remove_containers, make_restart_step
+from .restarts import list_auto_remove_containers, list_user_containers, make_restart_step
 
 
 def make_rolling_restart(session: Session, facts: FleetFacts) -> list[Plan]:

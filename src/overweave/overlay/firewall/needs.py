@@ -10,19 +10,18 @@ from ipaddress import ip_address
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.preflight.firewall_tunnel import predict_tunnel_connections
-from overweave.overlay.preflight.needed_ports import (
+from overweave.overlay.required_ports import (
     get_monitor_peer_port,
     list_required_ports_by_host,
     list_vxlan_udp_ports,
 )
-from overweave.overlay.tunnel.connections import list_unnamed_peers
-from overweave.overlay.tunnel.interface import get_tunnel_ips
+from overweave.overlay.tunnel.connections import list_unnamed_peers, predict_tunnel_connections
 from overweave.overlay.underlay.addresses import (
     Advertise,
     choose_advertise_addresses,
     choose_underlay_addresses,
 )
+from overweave.overlay.underlay.tunnel_interface import get_tunnel_ips
 from overweave.remote.facts.base.parsing import normalize_ip, normalize_ipv4
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts

@@ -11,7 +11,6 @@ from overweave.core import registry
 from overweave.core.errors import Refused
 from overweave.core.model import AUTO, Fleet
 from overweave.core.protocols import Progress
-from overweave.overlay.driver.data_path import OVERLAY_DRIVER
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.host import HostFacts
 
@@ -67,13 +66,14 @@ def no_store(fleet: Fleet) -> Refused:
 @cache
 def load_data_paths() -> tuple[DataPath, ...]:
     """Return all built-in data paths. A host may have several, whichever backend the fleet uses."""
-    return (OVERLAY_DRIVER, *map(resolve_name, registry.list_data_paths()))
+    return tuple(map(resolve_name, registry.list_data_paths()))
 
 
 def find_data_path(network: NetworkFact) -> DataPath:
     """Return the `DataPath` that carries an existing network's packets; Docker's overlay driver by
     default."""
-    return next((path for path in load_data_paths() if path.owns_network(network)), OVERLAY_DRIVER)
+    paths = load_data_paths()
+    return next((path for path in paths if path.owns_network(network)), paths[0])
 
 
 def find_subnet_manager(fleet: Fleet) -> str:

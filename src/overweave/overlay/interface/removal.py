@@ -5,15 +5,17 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from overweave.core.errors import Refused
 from overweave.core.model import Fleet, Host
-from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import Plan
+
+if TYPE_CHECKING:
+    from overweave.overlay.proof.matrix import Matrix
 
 
 class Dead(Protocol):

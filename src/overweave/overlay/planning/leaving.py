@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused, raise_refusals
-from overweave.core.findings import findings_to_refusals
+from overweave.core.errors import ConnectionProblem, NoWayToPorts, Refused
 from overweave.core.model import ANCHOR_LABEL, OWN_LABELS, PROBE_LABEL
-from overweave.overlay.doctor import examine
 from overweave.overlay.engines import dead_engine
-from overweave.overlay.preflight.migration import check_no_migration_running
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.docker.engine import Engine
@@ -19,14 +16,6 @@ from overweave.remote.facts.live import Live
 from overweave.remote.steps import RemoveContainer, abbreviate_names
 
 LEAVE_REASON = "the host leaves"
-
-
-def gather_live(session: Session) -> Live:
-    """Gather the current containers, endpoints and kernel network state of all hosts. Raises `Refused` while
-    a migration is under way."""
-    live = examine.gather_live_state(session)
-    raise_refusals(findings_to_refusals(check_no_migration_running(live.facts)))
-    return live
 
 
 def list_user_attachments(live: Live, name: str) -> tuple[Attachment, ...]:

@@ -6,12 +6,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from overweave.core.ip import IPV6_HEADER_EXTRA, is_ipv6
-from overweave.core.model import MTU_OPTION, OWN_LABELS, PROBE_LABEL, VNIS_OPTION, WIREGUARD_OVERHEAD, Fleet
+from overweave.core.model import MTU_OPTION, PROBE_LABEL, VNIS_OPTION, WIREGUARD_OVERHEAD, Fleet
 from overweave.overlay.engines.engine_defaults import get_default_option_keys, supports_default_options
 from overweave.overlay.interface.lookup import backend_of, find_data_path
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
-from overweave.remote.facts.base.absent import Absent
-from overweave.remote.facts.docker.engine import Engine, IpamPool, NetworkFact
+from overweave.remote.facts.docker.engine import IpamPool, NetworkFact
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -193,12 +192,6 @@ def list_overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[st
     defaults = (get_default_option_keys(host, "overlay") for host in facts.hosts.values())
     ignored = ENGINE_ADDED_OPTIONS.union(*defaults) - {MTU_OPTION, *spec["Options"]}
     return list(map(str, diff_network(spec, backend_of(facts.fleet).scope, network, ignored)))
-
-
-def list_user_containers(engine: Engine | Absent) -> tuple[str, ...]:
-    """List the names of the running and paused containers that Overweave did not create."""
-    alive = (c for c in engine.containers if c.running or c.paused) if isinstance(engine, Engine) else ()
-    return tuple(sorted(c.name for c in alive if OWN_LABELS.isdisjoint(c.labels)))
 
 
 def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:

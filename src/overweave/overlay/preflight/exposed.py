@@ -7,6 +7,8 @@ from ipaddress import IPv4Address
 
 from overweave.core.findings import Finding, warning
 from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.ports import RequiredPort
+from overweave.overlay.required_ports import list_required_ports_by_host, list_vxlan_udp_ports
 from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.between.report import Port
@@ -15,8 +17,6 @@ from overweave.remote.firewall.evaluate import find_packet_drops
 from overweave.remote.firewall.remedy import OUTSIDE_ADDRESSES, format_restrict_command, summarize_addresses
 from overweave.remote.firewall.rules import Packet
 from overweave.remote.steps import abbreviate_names
-
-from .needed_ports import RequiredPort, list_required_ports_by_host, list_vxlan_udp_ports
 
 EXPOSURE_IMPACT = "whoever sends VXLAN there can put packets into the overlay (GHSA-vwm3-crmr-xfxw)"
 GENERIC_FIX = "accept these ports only from the fleet's addresses, and drop them from all others"

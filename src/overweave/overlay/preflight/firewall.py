@@ -14,6 +14,13 @@ from overweave.core.grouping import group_by_key
 from overweave.core.model import Fleet
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import DROP_RULE_CHECKS
+from overweave.overlay.required_ports import (
+    get_monitor_peer_port,
+    get_vxlan_udp_port,
+    list_required_ports,
+    list_required_ports_by_host,
+    list_vxlan_udp_ports,
+)
 from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
 from overweave.overlay.units.monitor import resolve_peer_addresses
 from overweave.remote.facts.between.report import Port
@@ -32,13 +39,6 @@ from overweave.remote.firewall.rules import Address, Packet, RuleAction, Table, 
 from .engine import is_iptables_disabled
 from .firewall_relay import PeerSampler, check_relay_firewalls
 from .firewall_tunnel import check_tunnel_firewall as check_tunnel_firewall
-from .needed_ports import (
-    get_monitor_peer_port,
-    get_vxlan_udp_port,
-    list_required_ports,
-    list_required_ports_by_host,
-    list_vxlan_udp_ports,
-)
 
 MAX_FINDINGS_PER_HOST = 10
 """The limit on findings about the rules of one host, which may drop everything in a thousand ways."""

@@ -8,6 +8,8 @@ from ipaddress import IPv4Address, ip_address
 from itertools import permutations
 
 from overweave.core.findings import Finding, error
+from overweave.overlay.required_ports import get_vxlan_udp_port, list_required_ports
+from overweave.overlay.tunnel.connections import predict_tunnel_connections
 from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE
@@ -16,9 +18,6 @@ from overweave.remote.firewall.evaluate import PacketDrop, find_packet_drops, li
 from overweave.remote.firewall.remedy import describe_rule, format_allow_command
 from overweave.remote.firewall.rules import Packet, Table
 from overweave.remote.steps import abbreviate_names
-
-from .firewall_tunnel import predict_tunnel_connections
-from .needed_ports import get_vxlan_udp_port, list_required_ports
 
 
 class PeerSampler:

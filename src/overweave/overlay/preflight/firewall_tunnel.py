@@ -8,14 +8,17 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from ipaddress import IPv4Address
 from itertools import combinations, product
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
-from overweave.overlay.tunnel.connections import Pair, TunnelTopology, plan_tunnel_topology
+from overweave.overlay.tunnel.connections import (
+    Pair,
+    plan_tunnel_topology,
+    predict_tunnel_connections,
+)
 from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
 from overweave.remote.facts.base.parsing import normalize_ipv4, parse_uint
 from overweave.remote.facts.fleet import FleetFacts
@@ -165,21 +168,6 @@ def _evaluate_pair_firewalls(facts: FleetFacts) -> Iterator[tuple[Pair, list[_Dr
                 [loss for call in tried if call in keepalive_calls for loss in initial_drops[call]],
                 False,
             )
-
-
-def predict_tunnel_connections(facts: FleetFacts) -> TunnelTopology:
-    """Return which hosts will be WireGuard peers. This is planned from preflight's reachability
-    measurements if there are any. Otherwise only the peers in the hosts' existing tunnel configurations
-    count."""
-    if facts.survey:
-        return plan_tunnel_topology(facts)
-    names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
-    return TunnelTopology(
-        {
-            name: tuple(replace(e, host=names.get(e.key, e.host)) for e in facts.hosts[name].tunnel.entries)
-            for name in facts.fleet.names
-        }
-    )
 
 
 def _list_connection_attempts(facts: FleetFacts) -> tuple[dict[Pair, int], set[Pair], set[Pair]]:

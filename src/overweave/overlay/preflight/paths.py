@@ -9,6 +9,12 @@ from functools import cache
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.model import Fleet
 from overweave.overlay.driver.data_path import ENGINE_PROCESS_NAMES, GOSSIP, GOSSIP_ISSUES
+from overweave.overlay.required_ports import (
+    get_monitor_peer_port,
+    get_vxlan_udp_port,
+    list_required_ports,
+    list_vxlan_udp_ports,
+)
 from overweave.overlay.underlay.addresses import INFERRED_REASONS, choose_advertise_addresses
 from overweave.overlay.underlay.expected_routes import find_vpn_interfaces
 from overweave.remote.agent import NO_PYTHON
@@ -26,7 +32,6 @@ from .directions import (
     group_failing_directions,
 )
 from .firewall import find_flows_dropped_by_rules
-from .needed_ports import get_monitor_peer_port, get_vxlan_udp_port, list_required_ports, list_vxlan_udp_ports
 
 
 def check_paths_measured(facts: FleetFacts) -> Iterator[Finding]:

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
-from overweave.overlay.proof.matrix import Verdict
 
 from .service_tasks import PlacedService
 from .syn_probes import CLOSED, SynProbe
+from .verdict import Verdict
 
 MAX_LISTED_NAMES = 5
 UNRESOLVED_NAME_TEXT = "the name does not resolve"

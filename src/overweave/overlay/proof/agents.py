@@ -18,9 +18,8 @@ from overweave.core.frozen import frozen
 from overweave.core.parallel import CancelFlag, compute_probe_concurrency, count_probe_rounds, run_parallel
 from overweave.core.protocols import Clock, Reader
 from overweave.overlay.probing.agent_stages import BYE, READY, StagedReport, wait_for_stage
+from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.agent import AgentProgram
-
-from .matrix import Verdict
 
 EXPLANATIONS = {
     "ECONNREFUSED": "refused",

@@ -14,9 +14,9 @@ from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Writer
 from overweave.core.render import read_bundled_script
+from overweave.overlay.probing.verdict import Verdict
 
 from .agents import ProbeEndpoint
-from .matrix import Verdict
 
 ECHO_PORTS = range(20000, 30000)
 """Ports of the echo servers, below those that kernels give out. Two proofs may share a container."""

@@ -14,6 +14,7 @@ from functools import cached_property
 from overweave.agent.model.records import ACCEPTED, FAILED, PASSED
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
+from overweave.overlay.probing.verdict import Verdict
 
 OVERLAY_CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu", "vxlan")
 """Checks of the overlay, in the order of reports. ``udp`` is seen by the receiver, so it tests one direction
@@ -46,21 +47,6 @@ class PairState(StrEnum):
     FAILS = "fails"
     """The overlay fails; the underlay was not measured."""
     UNMEASURED = "not measured"
-
-
-@frozen
-class Verdict:
-    """The result of one connectivity check from one host to another.
-
-    - ``detail``: what was measured or, if the check failed, what went wrong.
-    - ``milliseconds``: the round-trip time; None if the check did not measure it.
-    - ``loss``: the share of lost packets, from 0 to 1; None if the check did not measure it.
-    """
-
-    ok: bool
-    detail: str
-    milliseconds: float | None = None
-    loss: float | None = None
 
 
 @frozen

@@ -12,21 +12,14 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.parallel import CancelFlag, run_parallel, start_in_background
 from overweave.core.protocols import Clock, Progress, Writer
+from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.facts.docker.attachments import list_attachments
 
 from . import agents, busybox, probes
 from .agents import AgentResults, DirectedPair, ProbeEndpoint
 from .choice import Choice
 from .cleartext_capture import capture_cleartext
-from .matrix import (
-    BETWEEN_ANCHORS,
-    HEAVY_CHECKS,
-    IsolationResult,
-    Matrix,
-    PairResult,
-    Verdict,
-    list_heavy_check_peers,
-)
+from .matrix import BETWEEN_ANCHORS, HEAVY_CHECKS, IsolationResult, Matrix, PairResult, list_heavy_check_peers
 from .proof_target import ProofTarget
 from .signs import DiagnosisContext
 from .vxlan_state import VxlanSnapshots, gather_namespaces

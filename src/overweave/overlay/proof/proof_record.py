@@ -7,9 +7,8 @@ import hashlib
 import json
 from collections.abc import Iterable
 
-from overweave.core.command import change_script, query_script
 from overweave.core.errors import StoreError
-from overweave.core.parallel import run_parallel
+from overweave.overlay.base_backend import PROOF_RECORDS as PROOF_RECORDS
 from overweave.overlay.fleet_networks import FleetNetwork, list_networks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.session import Session
@@ -19,12 +18,6 @@ from overweave.remote.facts.fleet import FleetFacts
 from .each_network import focus_session
 from .matrix import Matrix
 
-PROOF_RECORDS = "/var/lib/overweave/proven"
-"""Where hosts keep the fingerprints of proofs, unless their backend does: a file for each network."""
-WRITE_RECORD_SCRIPT = """\
-if [ "$3" ]; then mkdir -p "$1" && printf %s "$3" > "$1/$2"; else rm -f "$1/$2"; rmdir "$1" 2> /dev/null; fi
-true
-"""
 EGRESS_FAILED_MARKER = b"egress failed"
 """The value that is recorded in place of a fingerprint when egress has failed.
 
@@ -88,22 +81,3 @@ def is_proven(session: Session, facts: FleetFacts) -> bool:
     return backend_of(session.fleet).has_proof(
         session, facts, compute_proof_fingerprint(session, facts).encode()
     )
-
-
-def write_proof_on_hosts(session: Session, value: bytes) -> None:
-    """Save the fingerprint of a passed connectivity test in a file on every host. An empty ``value`` removes
-    the file."""
-    change = change_script(WRITE_RECORD_SCRIPT, PROOF_RECORDS, session.fleet.network.name, value.decode())
-    run_parallel(
-        session.fleet.names, lambda name: session.hosts[name].do(change), cancel=session.cancel
-    ).all()
-
-
-def is_proof_on_hosts(session: Session, value: bytes) -> bool:
-    """Return whether every host has saved ``value`` as the fingerprint of the network's last connectivity
-    test."""
-    read_record = query_script('head -c 100 "$1/$2" 2> /dev/null', PROOF_RECORDS, session.fleet.network.name)
-    outcome = run_parallel(
-        session.fleet.names, lambda name: session.hosts[name].ask(read_record), cancel=session.cancel
-    )
-    return not outcome.errors and {result.stdout for (result,) in outcome.values.values()} == {value.decode()}

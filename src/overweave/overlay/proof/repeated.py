@@ -6,7 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from .matrix import EncryptionTraffic, IsolationResult, Matrix, OutsideReachResult, Verdict
+from overweave.overlay.probing.verdict import Verdict
+
+from .matrix import EncryptionTraffic, IsolationResult, Matrix, OutsideReachResult
 
 T = TypeVar("T", IsolationResult, OutsideReachResult)
 

@@ -6,16 +6,10 @@ from collections.abc import Callable
 
 from overweave.core.protocols import Clock, Progress
 from overweave.core.waiting import holds_within
+from overweave.overlay.driver.backend import SETTLE_SECONDS
 
 from .matrix import Matrix
 
-SETTLE_SECONDS = 35.0
-"""An engine that restarted learns names, and where containers are, by the gossip's next full exchange at the
-latest (30 s, memberlist). Both were seen that late once, on a loaded machine, where the store's host was a
-batch of its own."""
-SWARM_SETTLE_SECONDS = 75.0
-"""Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,
-`rejoinClusterBootStrap`). Until then, they don't know each other's names. Seen after a lost quorum."""
 TRANSIENT_RULES = {"vxlan-swallowed", "names"}
 """Rules of diagnosis that also match an engine that is only late: its FDB entries and names become right."""
 REPAIRABLE_RULES = {"row-wrong", "row-missing", "other-address", "gossip-split"}

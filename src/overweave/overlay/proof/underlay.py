@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from overweave.core.model import VXLAN_PORT
+from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.facts.between.paths import MeasuredPath, PairFacts, Pings
 from overweave.remote.facts.between.report import Port
-
-from .matrix import Verdict
 
 PORT_BY_CHECK = {"tcp-7946": Port("tcp", 7946), "udp-7946": Port("udp", 7946)}
 RESULT_TEXTS = {"ok": "answered", "silent": "no answer", "mute": "connected, and nothing came back"}

@@ -8,11 +8,12 @@ from functools import cached_property
 from overweave.core.frozen import frozen
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import Reader
+from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.facts.net import namespaces
 from overweave.remote.facts.net.namespaces import Namespace
 
 from .agents import DirectedPair, ProbeEndpoint
-from .matrix import Verdict, VxlanEvidence
+from .matrix import VxlanEvidence
 from .proof_target import ProofTarget
 
 EMPTY_NAMESPACE = Namespace("", 0, (), (), (), ())

@@ -15,13 +15,12 @@ from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
 from overweave.overlay.layers import Relays
 from overweave.overlay.underlay.addresses import choose_advertise_addresses, choose_underlay_addresses
+from overweave.overlay.underlay.tunnel_interface import get_tunnel_ips, get_tunnels_by_host, is_tunnel_up
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.fleet import FleetFacts, TunnelSurvey
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.tunnel_files import PeerEntry
 from overweave.remote.steps import abbreviate_names
-
-from .interface import get_tunnel_ips, get_tunnels_by_host, is_tunnel_up
 
 Pair = tuple[str, str]
 
@@ -350,3 +349,18 @@ def get_configured_relays(facts: FleetFacts) -> Relays:
         for address in entry.allowed[1:]
         if address in names and entry.allowed[0] in names
     }
+
+
+def predict_tunnel_connections(facts: FleetFacts) -> TunnelTopology:
+    """Return which hosts will be WireGuard peers. This is planned from preflight's reachability
+    measurements if there are any. Otherwise only the peers in the hosts' existing tunnel configurations
+    count."""
+    if facts.survey:
+        return plan_tunnel_topology(facts)
+    names = {host.tunnel.key: name for name, host in facts.hosts.items() if host.tunnel.key}
+    return TunnelTopology(
+        {
+            name: tuple(replace(e, host=names.get(e.key, e.host)) for e in facts.hosts[name].tunnel.entries)
+            for name in facts.fleet.names
+        }
+    )

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Sequence
 from overweave.core.model import ALL_AT_ONCE, Batch
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
+from overweave.overlay.underlay.tunnel_interface import get_tunnels_by_host
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import ClosePorts, Plan, ProvePairs, RouteOverlay, Stage, make_plan
 
 from .connections import plan_tunnel_topology
-from .interface import get_tunnels_by_host
 from .phases import list_overlay_ports, plan_closing_outer_ports
 
 MOVE_IN_REASON, MOVE_OUT_REASON = "it is to be encrypted", "the fleet leaves the tunnel"

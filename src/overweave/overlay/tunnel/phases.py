@@ -12,8 +12,14 @@ from overweave.core.frozen import frozen
 from overweave.core.render import read_bundled_script, render_template
 from overweave.overlay.interface.lookup import serves_other_network
 from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.preflight.needed_ports import get_vxlan_udp_port, list_required_ports
+from overweave.overlay.required_ports import get_vxlan_udp_port, list_required_ports
 from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
+from overweave.overlay.underlay.tunnel_interface import (
+    assign_tunnel_addresses,
+    get_tunnels_by_host,
+    is_tunnel_up,
+    is_userspace_tunnel,
+)
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import (
     CONFIG,
@@ -50,7 +56,6 @@ from .connections import (
     plan_tunnel_topology,
     require_all_peers_named,
 )
-from .interface import assign_tunnel_addresses, get_tunnels_by_host, is_tunnel_up, is_userspace_tunnel
 
 INSTALL_REASON = "the whole overlay goes through it"
 USER_SPACE_WARNING = "it runs in user space (wireguard-go), which is many times slower than in a kernel"

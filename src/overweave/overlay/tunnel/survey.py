@@ -9,7 +9,7 @@ from ipaddress import IPv4Address
 
 from overweave.core.command import query_script
 from overweave.core.parallel import run_parallel, start_in_background
-from overweave.overlay.preflight.needed_ports import plan_port_listeners
+from overweave.overlay.required_ports import plan_port_listeners
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import choose_underlay_addresses, get_vxlan_port
 from overweave.remote.facts.base.parsing import normalize_ipv4, parse_uint

@@ -14,11 +14,12 @@ from overweave.core.model import Host, Tunnel
 from overweave.overlay.interface.advertise import ENGINE_PORT as ENGINE_PORT
 from overweave.overlay.interface.advertise import Advertise as Advertise
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.tunnel.interface import assign_tunnel_addresses, choose_tunnel_mtu, get_kept_address
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE
 from overweave.remote.facts.net.interfaces import Interface, Interfaces
+
+from .tunnel_interface import assign_tunnel_addresses, choose_tunnel_mtu, get_kept_address
 
 IPV4, IPV6 = "127.0.0.1", "::1"
 """A family, as an address of it."""

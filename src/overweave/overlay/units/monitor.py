@@ -16,8 +16,8 @@ from overweave.core.ip import is_ipv6
 from overweave.core.model import OWN_ADDRESS, Fleet, Monitor
 from overweave.core.render import render_template
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.tunnel.interface import get_tunnel_ips
 from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
+from overweave.overlay.underlay.tunnel_interface import get_tunnel_ips
 from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -226,7 +226,7 @@ def _build_wanted_settings(facts: FleetFacts, *, leaves_tunnel: bool = False) ->
     """Build the settings that each monitor should have. The order of the hosts on the command line does not
     affect them."""
     # Imported late: a fleet without monitors would wait for the agent's modules.
-    from overweave.overlay.check.settings import build_agent_settings
+    from overweave.overlay.probing.agent_settings import build_agent_settings
 
     wanted = build_agent_settings(facts, leaves_tunnel=leaves_tunnel)
     named_addresses = {host.inner_address for settings in wanted.values() for host in settings.hosts}

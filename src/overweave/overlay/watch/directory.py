@@ -8,9 +8,9 @@ import time
 from overweave.agent.model.records import ProbeSettings
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Fleet
-from overweave.overlay.check.settings import build_agent_settings
 from overweave.overlay.interface.lookup import with_backend
-from overweave.overlay.tunnel.interface import resolve_tunnel
+from overweave.overlay.probing.agent_settings import build_agent_settings
+from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 

@@ -16,7 +16,7 @@ from overweave.agent.monitor.rounds import RETRY_SECONDS
 from overweave.core.errors import HostKeyProblem, Interrupted, OverweaveError, SudoProblem, Unreachable
 from overweave.core.model import Fleet
 from overweave.core.printable import to_safe_line
-from overweave.overlay.check.agents import AgentClient
+from overweave.overlay.probing.check_agents import AgentClient
 from overweave.overlay.session import Session
 from overweave.remote.facts.host import gather_host
 from overweave.remote.facts.installed.monitor import RUN_FOLDER, UNIT_FILE

@@ -14,7 +14,8 @@ from overweave.backends.cluster_store.backup import restore as store_look
 from overweave.backends.cluster_store.preflight import external_store
 from overweave.core.errors import Refused, StoreError
 from overweave.core.model import Access, Fleet, Host, Store
-from overweave.overlay.preflight.needed_ports import GOSSIP, list_required_ports
+from overweave.overlay.driver.data_path import GOSSIP
+from overweave.overlay.required_ports import list_required_ports
 from overweave.overlay.status import summarize
 from overweave.remote.facts.docker.engine_proxy import EngineProxy
 from overweave.remote.facts.fleet import FleetFacts

@@ -13,7 +13,7 @@ from overweave.backends.cluster_store.rotation import plan_gossip_key_rotation, 
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.converge import MAX_ROUNDS
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.remote.certificates import generate_ca, is_issued_by, parse_certificate
 from overweave.remote.steps import GrantAccess, RestartEngine, RunContainer, WriteSecret
 from overweave.remote.stores.consul import SECRETS, TLS

@@ -22,8 +22,8 @@ from overweave.core.errors import Refused
 from overweave.networks.declared import run as declared_run
 from overweave.overlay import validate
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.choice import Choice
-from overweave.overlay.proof.matrix import Verdict
 from overweave.remote.steps import CreateNetwork, Stage, make_plan
 
 ACTIVATE_NODE_HINT = "`docker node update --availability active host2` on host1"

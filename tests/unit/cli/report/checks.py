@@ -9,8 +9,8 @@ from tests.unit.cli.report.fleets import make_fleet_proof, make_host_names, make
 from overweave.agent.model.records import ACCEPTED, FAILED, LOOKUP, PASSED, REACH, Accept, Endpoint, Result
 from overweave.core.findings import error, warning
 from overweave.overlay.check.failures import Failure, FailureSubject
-from overweave.overlay.check.probes import ProbeOutcome
 from overweave.overlay.check.verdict import AcceptedProblems, CheckVerdict
+from overweave.overlay.probing.check_probes import ProbeOutcome
 
 
 def make_healthy_verdict(count=3, **more):

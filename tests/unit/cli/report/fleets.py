@@ -7,7 +7,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
 
-from overweave.overlay.check.egress import add_egress_results
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.egress import add_egress_results
 from overweave.overlay.proof.matrix import (
     HEAVY_CHECKS,
     OVERLAY_CHECKS,
@@ -18,7 +19,6 @@ from overweave.overlay.proof.matrix import (
     IsolationResult,
     Matrix,
     PairResult,
-    Verdict,
     VxlanEvidence,
     list_heavy_check_peers,
 )

@@ -22,7 +22,8 @@ from tests.unit.cli.report.fleets import (
 
 from overweave.cli.report import data
 from overweave.core.findings import Finding, Preflight, Severity
-from overweave.overlay.proof.matrix import Matrix, PairResult, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import Matrix, PairResult
 from overweave.overlay.status import HostState, State
 from overweave.remote.steps import Plan, RestartEngine, Stage
 

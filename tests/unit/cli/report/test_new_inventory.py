@@ -18,7 +18,7 @@ from overweave.core.model import Access, Fleet, Host, Tunnel
 from overweave.inventory import load
 from overweave.inventory.schema import build_json_schema
 from overweave.overlay.backend import with_backend
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 
 DEFAULT_SETTINGS = {"store": {}, "images": {}}
 EXPECTED_INVENTORY = """\

@@ -16,7 +16,8 @@ from overweave.networks.declared.prove_macvlan import (
     choose_host_targets,
     evaluate_host_targets,
 )
-from overweave.overlay.proof.matrix import IsolationResult, OutsideReachResult, PairResult, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import IsolationResult, OutsideReachResult, PairResult
 
 SUBNET = Subnet(IPv4Network("10.0.0.0/24"), IPv4Address("10.0.0.1"))
 LAN = WantedNetwork("lan", "macvlan", ("a", "b"), (SUBNET,))

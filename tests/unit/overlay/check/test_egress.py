@@ -6,8 +6,8 @@ import pytest
 from tests.unit.cli.report.fleets import make_fleet_proof
 
 from overweave.agent.model.records import ACCEPTED, FAILED, NO_TARGET, PASSED, TO_FLEET, TO_TARGET, Result
-from overweave.overlay.check.egress import NO_ADDRESS_REASON, add_egress_results, extract_anchor_egress
-from overweave.overlay.check.probes import ProbeOutcome, SkippedContainer
+from overweave.overlay.probing.check_probes import ProbeOutcome, SkippedContainer
+from overweave.overlay.proof.egress import NO_ADDRESS_REASON, add_egress_results, extract_anchor_egress
 from overweave.overlay.proof.matrix import EgressResult
 from overweave.remote.agent import NO_PYTHON
 

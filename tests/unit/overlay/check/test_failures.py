@@ -10,7 +10,7 @@ from overweave.agent.model.records import FAILED, Endpoint, Hop, Host, ProbeSett
 from overweave.core.findings import error, warning
 from overweave.overlay.check.failures import attach_likely_cause, group_failures
 from overweave.overlay.check.last_hop import describe_last_hop
-from overweave.overlay.check.probes import MAX_PROBED_HOSTS, select_probed_hosts
+from overweave.overlay.probing.check_probes import MAX_PROBED_HOSTS, select_probed_hosts
 
 CONTAINERS = [(host, f"{name}-{host}") for host in "abc" for name in ("web", "db")]
 PROBES = [

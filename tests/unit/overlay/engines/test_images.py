@@ -9,9 +9,9 @@ from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import make_deployed_site
 
 from overweave.core.model import BUSYBOX, OWN_IMAGE
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.engines import python
 from overweave.overlay.engines.images import forget_deployment, provide_images, refuse_missing_archives
-from overweave.overlay.planning.plan import plan_deployment
 from overweave.remote.facts.system.before import Before
 from overweave.remote.facts.system.python import PythonFacts
 from overweave.remote.steps import Plan, ProvideImage, RemoveImage

@@ -15,8 +15,8 @@ from tests.unit.remote.firewall.test_captured import load_captured_firewall
 
 from overweave.core.command import CommandResult, query
 from overweave.core.findings import Severity
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
-from overweave.overlay.planning.plan import plan_deployment
 from overweave.overlay.preflight.firewall import apply_open_firewall_option, check_firewall_rules
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.installed.openings import Openings, RuleLocation, question

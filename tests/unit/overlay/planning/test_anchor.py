@@ -8,8 +8,8 @@ from tests.golden.site import Site
 from tests.golden.test_plans import make_deployed_site
 
 from overweave.core.model import SPEC_LABEL, Images
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.planning import anchor
-from overweave.overlay.planning.plan import plan_deployment
 
 FLEET, HOST = Site().fleet, Site().facts().hosts["host1"]
 

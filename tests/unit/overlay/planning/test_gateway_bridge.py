@@ -8,8 +8,8 @@ from ipaddress import IPv4Address, IPv4Network
 import pytest
 from tests.golden.site import Site, inventory_of
 
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.planning.gateway_bridge import find_hosts_needing_bridge, prepend_bridge_creation
-from overweave.overlay.planning.plan import plan_deployment
 from overweave.remote.facts.docker.peers import Peers
 from overweave.remote.facts.net.interfaces import Route
 from overweave.remote.steps import CreateNetwork

@@ -8,8 +8,8 @@ from tests.golden.test_plans import make_deployed_site
 
 from overweave.core.errors import OverweaveError
 from overweave.core.findings import Severity, error, note
-from overweave.overlay.planning import plan as overlay_plan
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay import deployment_plan
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.remote.steps import InstallUnit
 
 NEW_HOSTS = ("host4",)
@@ -43,7 +43,7 @@ def test_errors_about_unselected_hosts_become_warnings():
         error("f", "seen"),
         note("g", "seen", host="host1"),
     ]
-    assert [(f.check, f.severity) for f in overlay_plan.downgrade_other_host_errors(found, NEW_HOSTS)] == [
+    assert [(f.check, f.severity) for f in deployment_plan.downgrade_other_host_errors(found, NEW_HOSTS)] == [
         ("a", Severity.WARNING),
         ("b", Severity.WARNING),
         ("c", Severity.ERROR),

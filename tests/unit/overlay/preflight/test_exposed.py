@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.golden.site import Site, inventory_of
 
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.preflight.exposed import check_exposed_ports
 from overweave.remote.firewall.remedy import NOT_PERSISTENT_COMMENT
 

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.agents import AgentReport
-from overweave.overlay.proof.matrix import Verdict
 
 
 def parse_agent_lines(*lines):

@@ -8,6 +8,7 @@ from tests.contract.fakes import FakeClock
 from overweave.core.errors import ConnectionProblem, Interrupted
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.agents import (
     BYE_SECONDS,
     HEAVY_SECONDS,
@@ -18,7 +19,6 @@ from overweave.overlay.proof.agents import (
     compute_agent_lifetime,
     run_checks,
 )
-from overweave.overlay.proof.matrix import Verdict
 
 CHECKS = ("dns", "icmp", "udp", "connect", "tcp", "mtu")
 PASSING_LINES = {

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from overweave.core.command import CommandResult
 from overweave.core.parallel import CancelFlag
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.agents import ProbeEndpoint
 from overweave.overlay.proof.busybox import (
     BUSYBOX_CHECKS,
@@ -20,7 +21,6 @@ from overweave.overlay.proof.busybox import (
     parse_verdicts,
     run_checks,
 )
-from overweave.overlay.proof.matrix import Verdict
 
 # Programs, as busybox has them. What they find is in the environment:
 # DNS ("name=address …"), ALIVE, BIG and TCP (addresses that answer a ping, a full-size one, a connection;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.matrix import (
     HEAVY_CHECKS,
     OVERLAY_CHECKS,
@@ -13,7 +14,6 @@ from overweave.overlay.proof.matrix import (
     Matrix,
     PairResult,
     PairState,
-    Verdict,
     format_verdict_detail,
     list_heavy_check_peers,
 )

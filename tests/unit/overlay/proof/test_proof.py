@@ -12,6 +12,7 @@ from overweave.core.errors import EngineError, Interrupted, OverweaveError, Refu
 from overweave.core.model import PROBE_LABEL, Access, Host, ImageArchive
 from overweave.core.names import make_container_name
 from overweave.core.parallel import CancelFlag
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.choice import OVERLAY_ONLY, Choice, select_checks
 from overweave.overlay.proof.cleartext_capture import ExpectedEncryption
 from overweave.overlay.proof.diagnose import diagnose_causes
@@ -21,7 +22,6 @@ from overweave.overlay.proof.matrix import (
     RING_PEER_COUNT,
     EncryptionTraffic,
     IsolationResult,
-    Verdict,
     VxlanEvidence,
 )
 from overweave.overlay.proof.pairs import assign_checks_to_pairs, count_skipped_pairs, prove

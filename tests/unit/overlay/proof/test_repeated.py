@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.matrix import (
     OVERLAY_CHECKS,
     Cause,
@@ -11,7 +12,6 @@ from overweave.overlay.proof.matrix import (
     IsolationResult,
     OutsideReachResult,
     PairResult,
-    Verdict,
     VxlanEvidence,
 )
 from overweave.overlay.proof.repeated import merge_matrices

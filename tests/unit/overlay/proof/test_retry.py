@@ -5,8 +5,11 @@ from __future__ import annotations
 import pytest
 from tests.contract.fakes import FakeClock
 
-from overweave.overlay.proof.matrix import Cause, Matrix, PairResult, Verdict
-from overweave.overlay.proof.retry import SETTLE_SECONDS, SWARM_SETTLE_SECONDS, prove_until_settled
+from overweave.backends.swarm.backend import SWARM_SETTLE_SECONDS
+from overweave.overlay.driver.backend import SETTLE_SECONDS
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import Cause, Matrix, PairResult
+from overweave.overlay.proof.retry import prove_until_settled
 
 
 def make_proof(*rules):

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import UNDERLAY_CHECKS
 from overweave.overlay.proof.underlay import find_narrow_path_mtus, judge_underlay
 from overweave.remote.facts.between.paths import MeasuredPath, PairFacts, Pings
 from overweave.remote.facts.between.report import Port

@@ -9,7 +9,7 @@ from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import make_deployed_site
 
 from overweave.core.errors import Refused
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.tunnel.connections import find_lost_host_address, plan_tunnel_topology
 from overweave.overlay.tunnel.phases import plan_host_leaving_tunnel, plan_tunnel_peer_removal
 from overweave.remote.facts.fleet import TunnelSurvey

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.golden.site import Site, inventory_of
 
 from overweave.core.findings import Severity
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.preflight.tunnel_move import check_tunnel_fragmentation
 from overweave.overlay.tunnel.connections import (
     find_valid_peer_entries,

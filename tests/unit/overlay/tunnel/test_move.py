@@ -12,7 +12,7 @@ from tests.golden.test_plans import deploy, make_deployed_site
 from overweave.core.errors import OverweaveError
 from overweave.core.findings import Severity
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.overlay.planning.plan import plan_deployment
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.preflight.tunnel_move import check_tunnel_fragmentation
 from overweave.overlay.tunnel.move import plan_move_out_of_tunnel
 from overweave.overlay.tunnel.phases import plan_tunnel_key_rotation, plan_tunnel_removal

@@ -10,9 +10,10 @@ import pytest
 from tests.golden.site import Site, inventory_of
 
 from overweave.core.model import MTU_OPTION, Access, Host
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.planning.network import build_network_spec, choose_extra_network_mtu
-from overweave.overlay.planning.plan import plan_deployment
 from overweave.overlay.preflight.paths import check_path_reachability
+from overweave.overlay.preflight.underlay_choices import collect_underlay_choices, explain_underlay_choices
 from overweave.overlay.tunnel.survey import guess_unmeasured_endpoints
 from overweave.overlay.underlay.addresses import (
     REASON_DEFAULT_ROUTE,
@@ -20,7 +21,6 @@ from overweave.overlay.underlay.addresses import (
     choose_advertise_addresses,
 )
 from overweave.overlay.underlay.path_mtu import assume_router_bottleneck
-from overweave.overlay.underlay.underlay_choices import collect_underlay_choices, explain_underlay_choices
 from overweave.overlay.units import mtu_probing
 from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.between.paths import HostEnd, MeasuredPath, PairFacts, Pings

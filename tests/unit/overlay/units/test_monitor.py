@@ -10,8 +10,8 @@ from tests.golden.test_plans import SWARM_SETTINGS, make_deployed_site, plan_sit
 from overweave.cli.report import data
 from overweave.core.errors import FleetError
 from overweave.core.model import Check
+from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.doctor import monitors
-from overweave.overlay.planning.plan import plan_deployment
 from overweave.overlay.preflight import monitor as preflight
 from overweave.overlay.preflight import needed_ports, paths
 from overweave.overlay.status import summarize

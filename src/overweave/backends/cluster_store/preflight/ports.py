@@ -8,8 +8,9 @@ from overweave.backends.cluster_store import store_agent
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
 from overweave.core.store_versions import get_version_from_tag
+from overweave.overlay.interface.ports import RequiredPort
 from overweave.overlay.preflight.directions import format_name_list
-from overweave.overlay.preflight.needed_ports import RequiredPort, find_required_ports_in_use
+from overweave.overlay.preflight.needed_ports import find_required_ports_in_use
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts

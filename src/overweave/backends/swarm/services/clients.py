@@ -13,10 +13,10 @@ from secrets import token_hex
 from overweave.core.model import PROBE_LABEL
 from overweave.core.protocols import call_ignoring_404
 from overweave.core.waiting import holds_within
-from overweave.overlay.engines.image_sources import provide_images_temporarily
 from overweave.overlay.engines.images import make_image_step
 from overweave.overlay.probing.syn_probes import Netns
 from overweave.overlay.session import Session
+from overweave.overlay.validate import provide_images_temporarily
 from overweave.remote.facts.docker import containers
 from overweave.remote.facts.swarm import services
 

@@ -20,7 +20,7 @@ from overweave.overlay.probing.syn_verdicts import (
     format_sorted_names,
     is_failed_verdict,
 )
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE
 from overweave.remote.facts.swarm import services

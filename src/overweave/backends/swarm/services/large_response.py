@@ -12,7 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.core.ip import join_address_port
 from overweave.core.printable import to_safe_line
 from overweave.overlay.probing.syn_verdicts import NotChecked, combine_verdicts
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.session import Session
 
 from .site import SwarmSite

@@ -16,7 +16,8 @@ from overweave.overlay.probing.syn_probes import (
     Target,
 )
 from overweave.overlay.probing.syn_verdicts import NotChecked, combine_verdicts, judge_name, judge_probes
-from overweave.overlay.proof.matrix import Verdict, list_heavy_check_peers
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import list_heavy_check_peers
 from overweave.remote.facts.swarm.services import ServicePort, ServiceTask
 
 from .clients import ClientNamespaces

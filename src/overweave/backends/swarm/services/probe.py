@@ -15,7 +15,8 @@ from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Clock, Engine, Reader
 from overweave.core.waiting import wait_until
-from overweave.overlay.proof.matrix import Verdict, list_heavy_check_peers
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import list_heavy_check_peers
 from overweave.overlay.session import Session
 from overweave.remote.facts.swarm.services import inspect_service
 

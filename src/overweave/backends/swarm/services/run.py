@@ -11,12 +11,12 @@ from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import findings_to_refusals
 from overweave.core.waiting import holds_within
 from overweave.overlay.engines import python
-from overweave.overlay.engines.image_sources import provide_images_temporarily
 from overweave.overlay.engines.images import make_busybox_step, make_image_step
 from overweave.overlay.gather import gather_facts
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof import proof_target
-from overweave.overlay.proof.matrix import Verdict
 from overweave.overlay.session import Session
+from overweave.overlay.validate import provide_images_temporarily
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import callers, causes, large_response, probe

@@ -11,7 +11,7 @@ from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.ip import is_ipv6
 from overweave.overlay.probing.syn_verdicts import NotChecked, is_failed_verdict
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, READY

@@ -19,7 +19,8 @@ from overweave import __version__
 from overweave.cli.execution import called_as
 from overweave.core.printable import to_safe_line
 from overweave.core.render import render_template_text
-from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Cause, Matrix, PairResult, PairState, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Cause, Matrix, PairResult, PairState
 
 from .numbers import (
     TroubleCounts,

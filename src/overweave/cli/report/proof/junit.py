@@ -13,7 +13,8 @@ from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from overweave.agent.model.records import PASSED
 from overweave.core.printable import MAX_UNTRUSTED_LENGTH, to_safe_line
-from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Matrix, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import UNDERLAY_CHECKS, Matrix
 from overweave.remote.audit import format_timestamp
 
 from .numbers import sanitise_measurement

@@ -27,6 +27,7 @@ from overweave.core.grouping import group_by_key
 from overweave.core.not_asked import format_not_asked
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count, join_first_items
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.matrix import (
     EGRESS_STATES,
     MAX_FULL_MESH_HOSTS,
@@ -36,7 +37,6 @@ from overweave.overlay.proof.matrix import (
     Matrix,
     PairResult,
     PairState,
-    Verdict,
     format_verdict_detail,
 )
 

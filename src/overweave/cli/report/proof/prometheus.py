@@ -11,7 +11,8 @@ from datetime import datetime
 
 from overweave.agent.model.records import FAILED, PASSED
 from overweave.core.printable import to_safe_line
-from overweave.overlay.proof.matrix import Matrix, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import Matrix
 
 from .numbers import sanitise_measurement
 

@@ -12,7 +12,7 @@ from overweave.backends.swarm.services.matrix import (
 )
 from overweave.cli.report.serialise import JsonObject, build_json_report, pick_attributes
 from overweave.overlay.probing.syn_verdicts import NotChecked
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 
 
 def service_proof_to_json(result: ServiceProof) -> JsonObject:

@@ -25,9 +25,9 @@ from overweave.agent.model.records import (
 )
 from overweave.core.findings import Finding
 from overweave.core.grouping import group_by_key
-from overweave.overlay.check.agents import CheckAgents
 from overweave.overlay.check.last_hop import capture_hops, describe_last_hop, describe_namespace, order_hops
-from overweave.overlay.check.probes import ProbeOutcome
+from overweave.overlay.probing.check_agents import CheckAgents
+from overweave.overlay.probing.check_probes import ProbeOutcome
 from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
 from overweave.remote.firewall.rules import Packet
 

@@ -19,7 +19,7 @@ from overweave.core.declared_networks import COMPOSE_LABEL, DECLARED_NETWORK_LAB
 from overweave.core.findings import Severity
 from overweave.core.names import SWARM_NAME_RULE
 from overweave.overlay.preflight import checks as everything
-from overweave.overlay.preflight.needed_ports import list_required_ports, plan_port_listeners
+from overweave.overlay.required_ports import list_required_ports, plan_port_listeners
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 
 SWARM = {"backend": "swarm", "store": {}}

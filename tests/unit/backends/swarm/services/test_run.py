@@ -12,7 +12,7 @@ from overweave.backends.swarm.services.site import SwarmSite
 from overweave.core.errors import Refused, UsageError
 from overweave.core.model import Fleet
 from overweave.overlay.probing.syn_verdicts import is_failed_verdict
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import SwarmFacts
 

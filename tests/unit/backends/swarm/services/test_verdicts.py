@@ -14,7 +14,7 @@ from overweave.overlay.probing.syn_verdicts import (
     judge_name,
     judge_probes,
 )
-from overweave.overlay.proof.matrix import Verdict
+from overweave.overlay.probing.verdict import Verdict
 from overweave.remote.facts.swarm.services import ServiceTask, SwarmService
 
 WEB = PlacedService(SwarmService("web", tasks=(ServiceTask("a", "n1"), ServiceTask("b", "n2"))))

@@ -17,6 +17,7 @@ from overweave.cli.report.proof.html import render_proof_page
 from overweave.cli.report.proof.junit import format_proof_junit
 from overweave.cli.report.proof.prometheus import format_proof_metrics
 from overweave.cli.report.terminal import SafeConsole
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.matrix import (
     OVERLAY_CHECKS,
     UNDERLAY_CHECKS,
@@ -25,7 +26,6 @@ from overweave.overlay.proof.matrix import (
     IsolationResult,
     Matrix,
     PairResult,
-    Verdict,
     VxlanEvidence,
 )
 

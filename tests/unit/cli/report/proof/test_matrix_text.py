@@ -24,6 +24,7 @@ from tests.unit.cli.report.fleets import (
 from overweave.cli.report.proof import matrix as matrix_text
 from overweave.cli.report.proof.numbers import get_cell_label
 from overweave.cli.report.terminal import SafeConsole
+from overweave.overlay.probing.verdict import Verdict
 from overweave.overlay.proof.matrix import (
     OVERLAY_CHECKS,
     Cause,
@@ -32,7 +33,6 @@ from overweave.overlay.proof.matrix import (
     Matrix,
     PairResult,
     PairState,
-    Verdict,
 )
 
 GOLDEN = Path(__file__).parents[1] / "golden"

@@ -19,7 +19,8 @@ from tests.unit.cli.report.fleets import (
 )
 
 from overweave.cli.report.proof.prometheus import METRICS, format_proof_metrics
-from overweave.overlay.proof.matrix import Matrix, PairResult, Verdict
+from overweave.overlay.probing.verdict import Verdict
+from overweave.overlay.proof.matrix import Matrix, PairResult
 
 
 def collect_proof_metrics(result):

@@ -8,12 +8,6 @@ from dataclasses import replace
 from overweave.core.errors import Refused, raise_refusals
 from overweave.core.findings import Finding, Severity, findings_to_refusals
 from overweave.core.model import ALL_AT_ONCE, Batch
-from overweave.overlay.engines import python
-from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.preflight.checks import run_preflight_checks
-from overweave.overlay.tunnel import move
-from overweave.overlay.tunnel.phases import plan_closing_outer_ports, plan_tunnel_install
-from overweave.overlay.units import monitor, mtu_probing
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed import address_unit, boot_unit
 from overweave.remote.facts.installed.monitor import KEY as MONITOR_KEY
@@ -31,8 +25,14 @@ from overweave.remote.steps import (
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
 from overweave.remote.steps.routed import RunRouted
 
-from . import gateway_bridge
-from .network import LEFTOVER_PROBE_REASON
+from .engines import python
+from .interface.lookup import backend_of
+from .planning import gateway_bridge
+from .planning.network import LEFTOVER_PROBE_REASON
+from .preflight.checks import run_preflight_checks
+from .tunnel import move
+from .tunnel.phases import plan_closing_outer_ports, plan_tunnel_install
+from .units import monitor, mtu_probing
 
 DEPLOY_FLEET_HINT = (
     "run `fab deploy-overlay`, which updates the whole fleet and says what restarts; then try again"
@@ -64,7 +64,7 @@ def plan_deployment(
     )
     plan = Plan(prerequisites.stages + gateway_bridge.prepend_bridge_creation(plan, facts).stages)
     if facts.fleet.open_firewall:
-        from overweave.overlay.firewall.plans import plan_firewall_closing, plan_firewall_opening
+        from .firewall.plans import plan_firewall_closing, plan_firewall_opening
 
         opened = plan_firewall_opening(facts)
         # Hosts that are yet to get their roles and addresses may need all rules. The next plan closes them.

@@ -8,13 +8,14 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from overweave.core.model import WIREGUARD_OVERHEAD, Fleet, Tunnel
 from overweave.overlay.interface.lookup import load_data_paths
-from overweave.overlay.underlay.free_subnets import find_free_tunnel_subnet
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.tunnel import INTERFACE, TunnelFacts
+
+from .free_subnets import find_free_tunnel_subnet
 
 ADDRESSES_PER_HOST = 4
 """How many addresses the range has for each present host."""

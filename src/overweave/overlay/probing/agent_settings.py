@@ -6,8 +6,8 @@ from overweave.agent.check.measurements import DISCARD_PORT
 from overweave.agent.model.records import Host, ProbeSettings
 from overweave.core.ip import is_ipv6
 from overweave.overlay.interface.lookup import backend_of
-from overweave.overlay.tunnel.interface import assign_tunnel_addresses
 from overweave.overlay.underlay.addresses import choose_underlay_addresses
+from overweave.overlay.underlay.tunnel_interface import assign_tunnel_addresses
 from overweave.remote.facts.fleet import FleetFacts
 
 

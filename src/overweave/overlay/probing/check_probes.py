@@ -24,8 +24,8 @@ from overweave.core.printable import to_safe_line
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
-from .agents import CheckAgents
-from .settings import build_agent_settings
+from .agent_settings import build_agent_settings
+from .check_agents import CheckAgents
 
 MAX_PROBED_HOSTS = 10
 """How many of the following hosts a host probes on each network. It is probed by as many."""

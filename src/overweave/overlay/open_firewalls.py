@@ -7,16 +7,16 @@ from dataclasses import replace
 from functools import partial
 
 from overweave.core.errors import OverweaveError
-from overweave.overlay.changes import step_context
-from overweave.overlay.gather_details import gather_machines
-from overweave.overlay.session import Session
-from overweave.overlay.tunnel.interface import is_in_overlay
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Stage
 
-from .plans import OPEN_STAGE
+from .changes import step_context
+from .firewall.plans import OPEN_STAGE
+from .gather_details import gather_machines
+from .session import Session
+from .underlay.tunnel_interface import is_in_overlay
 
 
 def open_firewalls_first(

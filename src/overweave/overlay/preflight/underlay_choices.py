@@ -9,10 +9,9 @@ from overweave.core.grouping import group_by_key
 from overweave.overlay.interface.lookup import find_subnet_manager
 from overweave.overlay.planning.network import compute_needed_underlay_mtu, find_matching_overlay
 from overweave.overlay.tunnel.connections import get_recorded_endpoints
+from overweave.overlay.underlay.addresses import INFERRED_REASONS, choose_underlay_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
-
-from .addresses import INFERRED_REASONS, choose_underlay_addresses
 
 
 @frozen
