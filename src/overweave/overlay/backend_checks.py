@@ -156,3 +156,7 @@ class Checks:
         Repairs run in rounds; ``done`` has the steps that earlier rounds already tried.
         """
         return Plan()
+
+    def complete_repair(self, live: Live, plan: Plan) -> Plan:
+        """Return a repair's plan with the steps that its remedies make necessary under this backend."""
+        return plan

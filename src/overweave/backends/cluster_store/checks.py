@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.host import HostFacts
     from overweave.remote.facts.live import Live
+    from overweave.remote.steps import Plan
 
 FIRST_VNI = 256
 
@@ -168,3 +169,8 @@ class ClusterStoreChecks(Checks):
             }
             for host in live.facts.views
         }
+
+    def complete_repair(self, live: Live, plan: Plan) -> Plan:
+        from .doctor.repair import add_store_steps
+
+        return add_store_steps(live, plan)

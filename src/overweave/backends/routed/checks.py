@@ -12,8 +12,7 @@ from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
 from overweave.overlay.interface.ports import RequiredPort
 from overweave.overlay.required_ports import PYTHON_PROCESS_NAMES
 from overweave.remote.facts.between.report import Port
-from overweave.remote.steps import CreateNetwork, Plan, Stage, Step, make_plan
-from overweave.remote.steps.routed import RunRouted
+from overweave.remote.steps import CreateNetwork, Step
 
 from . import flannel, network, policy, preflight, segments, slices
 from .deploy import uses_bgp
@@ -23,7 +22,6 @@ if TYPE_CHECKING:
     from overweave.overlay.doctor.fault import Fault
     from overweave.overlay.doctor.places import Places
     from overweave.overlay.preflight.checks import Check
-    from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
     from overweave.remote.facts.live import Live
 
@@ -117,15 +115,3 @@ class RoutedChecks(Checks):
                     CreateNetwork(name, "it is the host's slice of the network", config.network, spec)
                 )
         return steps
-
-    def first_repair(
-        self, session: Session, facts: FleetFacts, faults: Sequence[Fault], done: Sequence[Step]
-    ) -> Plan:
-        """Plan the repairs that precede all others: restarting the routing agents and BIRD daemons that
-        ``faults`` call for. Restarts among ``done``, the steps already run, are not repeated."""
-        from overweave.remote.steps.bgp import RunBgp
-
-        remedies = (step for fault in faults for step in fault.remedies)
-        steps = {(step.host, type(step)): step for step in remedies if isinstance(step, RunRouted | RunBgp)}
-        tried = {(step.host, type(step)) for step in done}
-        return make_plan(Stage("agents", tuple(step for key, step in steps.items() if key not in tried)))

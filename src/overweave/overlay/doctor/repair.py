@@ -17,16 +17,12 @@ from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import (
-    AnnounceLeft,
-    InstallTunnel,
-    JoinGossip,
     Plan,
-    RepairFdb,
     Stage,
     Step,
     make_plan,
 )
-from overweave.remote.steps.firewall import ChangeFirewall
+from overweave.remote.steps.remedy import Phase
 
 from .examine import examine
 from .fault import Checkup
@@ -81,7 +77,7 @@ def repair_entries(session: Session, context: StepContext) -> Plan:
 
 def _is_entry_repair_stage(stage: Stage) -> bool:
     """Return whether a plan stage only repairs the gossip, or FDB and neighbour entries."""
-    return all(isinstance(step, JoinGossip | RepairFdb | AnnounceLeft) for step in stage.steps)
+    return all(step.remedy.phase in (Phase.GOSSIP, Phase.ENTRIES) for step in stage.steps)
 
 
 def plan_next_repair(
@@ -126,7 +122,7 @@ def repair(
         """Apply a repair plan, and wait for the engines to reconnect if it changed a tunnel or a firewall."""
         _, interrupting = split_by_interruption(plan)
         apply(plan, context, done, go_on=not interrupting)
-        if any(isinstance(step, InstallTunnel | ChangeFirewall) for step in plan.steps):
+        if any(step.remedy.phase in (Phase.FIREWALL, Phase.TUNNELS) for step in plan.steps):
             # They do so by themselves. Until then, they look as if they had to restart.
             session.progress("", "waiting until the engines have found each other")
             await_engines(session, RECONNECT_SECONDS)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
-from typing import ClassVar
+from collections.abc import Callable, Iterable, Sequence
+from typing import ClassVar, Self
 
 from overweave.core.command import Change
 from overweave.core.errors import CommandFailed, OverweaveError
@@ -12,6 +12,7 @@ from overweave.core.frozen import frozen
 from overweave.remote.undo import UndoRecord
 
 from .context import StepContext
+from .remedy import Phase, Remedy
 
 
 @frozen
@@ -41,6 +42,15 @@ class BaseStep(ABC):
         """A statement that the user must confirm separately before this step may run, such as that a host is
         gone for good; "" if there is none."""
         return ""
+
+    @property
+    def remedy(self) -> Remedy:
+        """The step's place in a repair, if a fault has it as a remedy."""
+        return Remedy(Phase.OTHER, (self.host, str(self)), interrupts=self.destructive or bool(self.restarts))
+
+    def merge_duplicates(self, duplicates: Sequence[Self]) -> Self:
+        """Return the step that a repair runs in place of this one and its duplicates."""
+        return self
 
 
 @frozen

@@ -18,6 +18,7 @@ from .base import Removal, abbreviate_names
 from .context import StepContext
 from .files import FileStep
 from .packages import InstallPackages, RemovePackages
+from .remedy import Phase, Remedy
 from .units import (
     StdinFile,
     add_temporary_paths,
@@ -92,6 +93,10 @@ class RunBgp(FileStep):
     def __str__(self) -> str:
         what = f"announce {' and '.join(self.slices)} to {abbreviate_names(self.routers)}"
         return f"{'update' if self.there else 'install'} {UNIT}: {what}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.AGENTS, self.host, once=True)
 
     def change(self) -> Change:
         """Return the command that writes BIRD's configuration and unit, and reloads or starts it."""

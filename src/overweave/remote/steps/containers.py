@@ -25,6 +25,7 @@ from overweave.remote.undo import (
 from .base import HostStep, MoveStep, Removal, Repair
 from .context import StepContext
 from .endpoints import NOT_FOUND_ERRORS
+from .remedy import Phase, Remedy
 
 ENDPOINT_EXISTS_ERROR = "endpoint with name"
 """The engine's error goes on: "… already exists in network …"."""
@@ -56,6 +57,10 @@ class RunContainer(HostStep):
 
     def __str__(self) -> str:
         return f"{'replace' if self.replace else 'run'} container {self.name} from {self.spec['Image']}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.ANCHORS, (self.host, self.name))
 
     @property
     def restarts(self) -> tuple[str, ...]:
@@ -263,6 +268,10 @@ class RestartSidecar(Repair):
 
     def __str__(self) -> str:
         return f"restart container {self.container}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.SIDECARS, (self.host, self.container), interrupts=True)
 
     @property
     def restarts(self) -> tuple[str, ...]:

@@ -19,6 +19,7 @@ from overweave.remote.undo import UndoRecord, render_if_exists
 
 from .base import HostStep, MoveStep, Removal, Repair, abbreviate_names, no_undo
 from .context import StepContext
+from .remedy import Phase, Remedy
 
 MASK_UPDATE_SECONDS = 5.0
 """How long to try to change a subnet's address mask while engines write to it."""
@@ -209,6 +210,10 @@ class DisconnectEndpoint(Repair):
     def __str__(self) -> str:
         return f"disconnect {self.name} (endpoint {self.endpoint[:10]}) from network {self.network_name}"
 
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.ENDPOINTS, self.endpoint, gone=self.gone)
+
     def run(self, context: StepContext) -> None:
         """Disconnect the stale endpoint by name, if the cluster store still has it.
 
@@ -241,6 +246,10 @@ class HoldAddresses(Repair):
 
     def __str__(self) -> str:
         return f"mark {abbreviate_names(self.addresses)} of {self.subnet} as taken in the store"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.ADDRESSES, self.key)
 
     def run(self, context: StepContext) -> None:
         """Mark the addresses as assigned in the subnet's bitmap in the cluster store, by compare-and-swap.
@@ -289,6 +298,10 @@ class RejoinNetwork(HostStep):
 
     def __str__(self) -> str:
         return f"reconnect {self.container} to network {self.network_name} with another address"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.RECONNECTIONS, (self.host, self.container, self.network), interrupts=True)
 
     def run(self, context: StepContext) -> None:
         """Disconnect the container, reserve its old address if required, and connect it again.

@@ -24,6 +24,7 @@ from overweave.remote.undo import UndoRecord
 from .base import HostStep, Removal, make_start_error, no_undo
 from .context import StepContext
 from .gossip import GOSSIP_SECONDS
+from .remedy import Phase, Remedy
 from .unit_start import START_UNIT
 
 MIN_PROGRESS_BYTES = 5_000_000
@@ -65,6 +66,10 @@ class RestartEngine(HostStep):
 
     def __str__(self) -> str:
         return "restart the engine" + _describe_container_impact(self.stops, self.deletes)
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.ENGINES, self.host, interrupts=True)
 
     @property
     def restarts(self) -> tuple[str, ...]:
@@ -155,6 +160,10 @@ class ProvideImage(HostStep):
 
     def __str__(self) -> str:
         return f"{'upload' if self.archive else 'pull' if self.pulls else 'make'} image {self.image}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.IMAGES, (self.host, self.image))
 
     @property
     def pulls(self) -> bool:

@@ -12,6 +12,7 @@ from overweave.remote.undo import UndoRecord
 
 from .base import abbreviate_names
 from .files import FileStep
+from .remedy import Phase, Remedy
 
 _TUNNEL_TRAFFIC_PHRASES = {TUNNEL_IN: "all from", TUNNEL_OUT: "all into", RELAY: "what it relays in"}
 
@@ -48,6 +49,10 @@ class ChangeFirewall(FileStep):
         parts += [f"{words} {INTERFACE}" for its, words in _TUNNEL_TRAFFIC_PHRASES.items() if its in traffic]
         only = "" if self.former | wanted == wanted else "only "
         return f"let {firewalls} pass {only}{'; '.join(parts)}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.FIREWALL, self.host)
 
     def change(self) -> Change:
         """Return the command that replaces Overweave's former firewall rules with the wanted rules."""

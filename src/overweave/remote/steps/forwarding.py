@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Self
+
 from overweave.core.command import change_script
 from overweave.core.frozen import frozen
 from overweave.remote.facts.net.namespaces import DOCKER_NETNS_FOLDER
 
 from .base import Repair, abbreviate_names
 from .context import StepContext
+from .remedy import Phase, Remedy
 
 REPAIR_FDB_SCRIPT = """\
 cd "$1" || exit
@@ -112,6 +117,22 @@ class RepairFdb(Repair):
         ]
         return f"on network {self.network}: {'; '.join(parts)}"
 
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.ENTRIES, (self.host, self.namespace, self.device))
+
+    def merge_duplicates(self, duplicates: Sequence[Self]) -> Self:
+        """Return one step that fixes all entries of the device, in one or two round trips."""
+        steps = list(dict.fromkeys((self, *duplicates)))
+        prefix = f"{len(steps)} wrong or missing entries, such as " if len(steps) > 1 else ""
+        return replace(
+            self,
+            why=prefix + self.why,
+            write=tuple(dict.fromkeys(entry for step in steps for entry in step.write)),
+            drop_neighbours=tuple(dict.fromkeys(a for step in steps for a in step.drop_neighbours)),
+            drop_forwarding=tuple(dict.fromkeys(f for step in steps for f in step.drop_forwarding)),
+        )
+
     def run(self, context: StepContext) -> None:
         """Write and delete the overlay's FDB and neighbour entries in one round trip. Does nothing if the
         overlay's namespace is gone.
@@ -151,6 +172,10 @@ class RemoveVxlan(Repair):
             return f"remove namespace {self.namespace}"
         more = ", and the namespace" if self.with_namespace else ""
         return f"remove vxlan device {self.device} (VNI {self.vni}){inside}{more}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.DEVICES, (self.host, self.namespace, self.device))
 
     def run(self, context: StepContext) -> None:
         """Remove the device, and the namespace if requested.

@@ -10,6 +10,7 @@ from overweave.remote.gossip.exchange import PORT, DepartedEndpoint, announce_de
 
 from .base import BaseStep, Removal, abbreviate_names
 from .context import StepContext
+from .remedy import Phase, Remedy
 
 GOSSIP_SECONDS = 45.0
 
@@ -23,6 +24,10 @@ class JoinGossip(BaseStep):
 
     def __str__(self) -> str:
         return f"wait until the {len(self.addresses)} engines see each other by gossip"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.GOSSIP, "all")
 
 
 @frozen
@@ -75,6 +80,10 @@ class AnnounceLeft(Removal):
     def __str__(self) -> str:
         who = abbreviate_names(left.address for left in self.gone)
         return f"tell the engine that {who} at {self.gone[0].vtep} {'are' if self.gone[1:] else 'is'} gone"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.ENTRIES, self, first=True)
 
     def run(self, context: StepContext) -> None:
         """Send the host's engine gossip "leave" events for the containers of an engine that is gone."""

@@ -16,6 +16,7 @@ from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_
 from .base import HostStep, Repair, make_start_error
 from .context import StepContext
 from .files import write_file
+from .remedy import Phase, Remedy
 from .units import RemoveUnit, add_temporary_paths, build_unit_install, render_unit_removal
 
 
@@ -95,6 +96,10 @@ class StartMonitor(Repair):
 
     def __str__(self) -> str:
         return f"start {UNIT}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.MONITORS, self.host)
 
     def run(self, context: StepContext) -> None:
         restart_monitor(context, self.host)

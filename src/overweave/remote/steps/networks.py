@@ -25,6 +25,7 @@ from overweave.remote.undo import UndoRecord, build_network_create_args, render_
 
 from .base import BaseStep, HostStep, abbreviate_names
 from .context import RETRY_SECONDS, StepContext
+from .remedy import Phase, Remedy
 from .swarm import InitSwarm
 
 IN_USE_BY_TASK = "is in use by task"
@@ -56,6 +57,10 @@ class CreateNetwork(HostStep):
         internal = ", internal" if self.spec.get("Internal") else ""
         details = f"{subnets or 'any subnet'}{internal}{options}"
         return f"create {self.spec['Driver']} network {self.name} ({details})"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.NETWORKS, (self.host, self.name))
 
     def run(self, context: StepContext) -> None:
         engine = context.engine(self.host)

@@ -24,6 +24,7 @@ from overweave.remote.undo import UndoRecord, plan_file_backups
 from .base import Removal
 from .files import FileStep
 from .policy import REMOVE_GATE
+from .remedy import Phase, Remedy
 from .units import (
     StdinFile,
     add_temporary_paths,
@@ -61,6 +62,10 @@ class RunRouted(FileStep):
 
     def __str__(self) -> str:
         return f"{'update' if self.there else 'install'} {UNIT}: {self.what}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.AGENTS, self.host, once=True)
 
     def change(self) -> Change:
         """Return the command that writes the files of the routed network's agent, and enables and restarts

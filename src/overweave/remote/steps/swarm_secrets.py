@@ -16,6 +16,7 @@ from overweave.remote.facts.swarm.nodes import Cluster, SwarmFacts
 
 from .base import HostStep, SwarmChange, abbreviate_names, no_undo
 from .context import StepContext
+from .remedy import Phase, Remedy
 from .swarm import SWARM_WAIT_SECONDS, try_gather_nodes, try_versioned_update
 
 RERUN_BOOT_UNIT_SCRIPT = """\
@@ -138,6 +139,10 @@ class UnlockSwarm(SwarmChange):
 
     def __str__(self) -> str:
         return f"unlock its manager with {f'the key from {self.via}' if self.via else 'the saved key'}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.UNLOCKING, self.host)
 
     def run(self, context: StepContext) -> None:
         """Unlock the manager if it is locked, wait until it is active, and have the containers started that

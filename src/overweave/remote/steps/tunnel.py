@@ -15,6 +15,7 @@ from overweave.remote.undo import UndoRecord, render_rewrite_files
 
 from .base import HostStep, Removal, abbreviate_names
 from .context import StepContext
+from .remedy import Phase, Remedy
 from .units import build_unit_install
 
 ENABLE_GUARD = f"systemctl --quiet enable {GUARD_UNIT}\n"
@@ -51,6 +52,10 @@ class InstallTunnel(HostStep):
         if self.files == self.previous:
             return f"start the encrypted tunnel{at} again"
         return f"{'change' if self.previous else 'install'} the encrypted tunnel{at}"
+
+    @property
+    def remedy(self) -> Remedy:
+        return Remedy(Phase.TUNNELS, self.host)
 
     def run(self, context: StepContext) -> None:
         """Write the WireGuard tunnel's files, start its unit, and enable the unit whose firewall rules keep

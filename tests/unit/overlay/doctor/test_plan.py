@@ -25,7 +25,17 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.plan import group_lost_host_steps, plan_repair, split_by_interruption
 from overweave.remote.facts.net.namespaces import Namespace
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.steps import FdbRepair, HoldAddresses, PassGate, RejoinNetwork, RepairFdb, RestartEngine
+from overweave.remote.steps import (
+    FdbRepair,
+    HoldAddresses,
+    PassGate,
+    RejoinNetwork,
+    RemoveVolume,
+    RepairFdb,
+    RestartEngine,
+    StartContainer,
+)
+from overweave.remote.steps.routed import RunRouted
 
 
 @pytest.fixture
@@ -202,3 +212,17 @@ def test_fault_without_remedy_adds_no_repair_steps(overlay):
     overlay.site.boxes["host2"].running = False
     overlay.attachments[2] = None
     assert not [step for step in make_repair_plan(overlay).steps if step.host in ("host2", "host3")]
+
+
+@pytest.mark.parametrize(("kind", "asks"), [(StartContainer, False), (RemoveVolume, True)])
+def test_step_that_names_no_phase_is_planned_once_and_confirmed_if_it_can_harm(overlay, kind, asks):
+    steps = (kind("host1", "", "app"), kind("host2", "", "app"))
+    plan = plan_repair(overlay.live(), [Fault(error("own.check", "broken"), steps)] * 2)
+    assert plan.steps == split_by_interruption(plan)[asks].steps == steps
+
+
+def test_agent_restarts_before_all_other_repairs_and_only_once(overlay):
+    agent, other = RunRouted("host1", "", {}, ""), StartContainer("host1", "", "app")
+    faults = [Fault(error("own.check", "broken"), (other, agent))]
+    assert plan_repair(overlay.live(), faults).steps == (agent,)
+    assert plan_repair(overlay.live(), faults, done=[agent]).steps == (other,)
