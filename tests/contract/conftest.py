@@ -11,13 +11,13 @@ import pytest
 from tests.contract.fakes import FakeEngine, FakeHost, FakeStore, write_saved_image
 from tests.lab.bed import SLOT, create_fresh_lab
 
+from overweave.backends.cluster_store.clients.consul import ConsulHttp
 from overweave.core.command import change_script
 from overweave.core.errors import StoreError
 from overweave.core.model import Access, Host, ImageArchive
 from overweave.core.parallel import CancelFlag
 from overweave.core.protocols import CallRecord
 from overweave.inventory import load
-from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.ssh.host import SshHost
 from overweave.remote.ssh.jump_hosts import JumpHosts
@@ -115,11 +115,11 @@ class BannerStream:
 @pytest.fixture(scope="module")
 def lab_store(lab_hosts):
     """Yield a Consul on the lab host that has a leader, and the leader reported before it was started."""
+    from overweave.backends.cluster_store.certificates import CertificateSpec, Issuer, generate_ca, now
+    from overweave.backends.cluster_store.facts.credentials import generate_credentials as fresh_credentials
+    from overweave.backends.cluster_store.facts.credentials import render_secrets_file
+    from overweave.backends.cluster_store.stores import consul
     from overweave.core.waiting import SystemClock, wait_until
-    from overweave.remote.certificates import CertificateSpec, Issuer, generate_ca, now
-    from overweave.remote.facts.installed.credentials import generate_credentials as fresh_credentials
-    from overweave.remote.facts.installed.credentials import render_secrets_file
-    from overweave.remote.stores import consul
 
     hosts, fleet = lab_hosts
     host, image = hosts[0], fleet.store.image

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from overweave.remote.facts.store import etcd, etcd_keys
+from overweave.backends.cluster_store.facts import etcd, etcd_keys
 
 
 def assert_etcd_contract(store):

@@ -9,10 +9,10 @@ from base64 import b64encode
 import pytest
 from tests.contract.fakes import FakeStore
 
+from overweave.backends.cluster_store.facts import consul as facts
+from overweave.backends.cluster_store.facts import snapshot
 from overweave.core.command import Secret
 from overweave.core.errors import StoreError
-from overweave.remote.facts.store import consul as facts
-from overweave.remote.facts.store import snapshot
 
 
 def test_single_server_is_leader_voter_and_up_to_date(store):

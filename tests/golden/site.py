@@ -17,26 +17,12 @@ from itertools import permutations
 
 from overweave.agent.gossip.memberlist import GossipMember
 from overweave.backends import choice as backend
-from overweave.backends.cluster_store import store_agent
-from overweave.core.command import CommandResult, Secret
-from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
-from overweave.inventory import load
-from overweave.overlay.backend import with_backend
-from overweave.overlay.underlay.addresses import ENGINE_PORT
-from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
-from overweave.overlay.units.monitor import resolve_monitor
-from overweave.remote import certificates
-from overweave.remote.certificates import Issuer
-from overweave.remote.facts.base.absent import Absent
-from overweave.remote.facts.docker.docker_unit import DROP_IN, DockerUnit
-from overweave.remote.facts.docker.engine import Container, DaemonJson, Engine, IpamPool, NetworkFact
-from overweave.remote.facts.docker.peers import Peers
-from overweave.remote.facts.fleet import FleetFacts, StoreFacts
-from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed import address_unit, monitor
-from overweave.remote.facts.installed.address_unit import AddressUnit
-from overweave.remote.facts.installed.boot_unit import BootUnit
-from overweave.remote.facts.installed.credentials import (
+from overweave.backends.cluster_store import certificates, store_agent
+from overweave.backends.cluster_store.certificates import Issuer
+from overweave.backends.cluster_store.facts import backup_timer
+from overweave.backends.cluster_store.facts.backup_timer import BackupUnit
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts, StoreFacts
+from overweave.backends.cluster_store.facts.credentials import (
     CA_FILE,
     ENGINE_ENV_FILE,
     Credentials,
@@ -44,6 +30,39 @@ from overweave.remote.facts.installed.credentials import (
     parse_engine_fingerprint,
     parse_engine_token,
 )
+from overweave.backends.cluster_store.facts.service import SPEC_DIGEST_VARIABLE, StoreService
+from overweave.backends.cluster_store.steps.consul_servers import AwaitAgent
+from overweave.backends.cluster_store.steps.store_keys import GrantAccess
+from overweave.backends.cluster_store.steps.store_program import (
+    MoveStore,
+    RemoveService,
+    RunService,
+    StartService,
+)
+from overweave.backends.cluster_store.stores import common, consul, etcd
+from overweave.backends.swarm.steps.swarm_network import (
+    RESERVATION_SERVICE,
+    AwaitGossip,
+    EndReservation,
+    ReserveAddresses,
+    SpreadNames,
+)
+from overweave.core.command import CommandResult, Secret
+from overweave.core.model import ANCHOR_LABEL, AUTO, ETCD, MTU_OPTION
+from overweave.inventory import load
+from overweave.overlay.backend import with_backend
+from overweave.overlay.underlay.addresses import ENGINE_PORT
+from overweave.overlay.underlay.tunnel_interface import resolve_tunnel
+from overweave.overlay.units.monitor import resolve_monitor
+from overweave.remote.facts.base.absent import Absent
+from overweave.remote.facts.docker.docker_unit import DROP_IN, DockerUnit
+from overweave.remote.facts.docker.engine import Container, DaemonJson, Engine, IpamPool, NetworkFact
+from overweave.remote.facts.docker.peers import Peers
+from overweave.remote.facts.fleet import FleetFacts
+from overweave.remote.facts.host import HostFacts
+from overweave.remote.facts.installed import address_unit, monitor
+from overweave.remote.facts.installed.address_unit import AddressUnit
+from overweave.remote.facts.installed.boot_unit import BootUnit
 from overweave.remote.facts.installed.tunnel import (
     INTERFACE,
     RunningTunnel,
@@ -52,9 +71,6 @@ from overweave.remote.facts.installed.tunnel import (
     WireGuardSupport,
 )
 from overweave.remote.facts.net.interfaces import Interface, Interfaces, Route
-from overweave.remote.facts.store import backup_timer
-from overweave.remote.facts.store.backup_timer import BackupUnit
-from overweave.remote.facts.store.service import SPEC_DIGEST_VARIABLE, StoreService
 from overweave.remote.facts.swarm.contents import ContainerAttachment as OnNetwork
 from overweave.remote.facts.swarm.contents import ServiceSummary, SwarmContents
 from overweave.remote.facts.swarm.nodes import Cluster, Node, SwarmFacts, SwarmMembership
@@ -63,13 +79,11 @@ from overweave.remote.facts.system.before import Before
 from overweave.remote.facts.system.identity import Identity
 from overweave.remote.gossip.islands import GossipView
 from overweave.remote.steps import (
-    AwaitAgent,
     AwaitLeader,
     ChangeRole,
     ClosePorts,
     ConnectTunnel,
     CreateNetwork,
-    GrantAccess,
     InitSwarm,
     InstallPackages,
     InstallTunnel,
@@ -77,7 +91,6 @@ from overweave.remote.steps import (
     JoinGossip,
     JoinSwarm,
     LeaveSwarm,
-    MoveStore,
     PassGate,
     ProvePairs,
     ProvideImage,
@@ -88,7 +101,6 @@ from overweave.remote.steps import (
     RemoveNetwork,
     RemoveNode,
     RemovePackages,
-    RemoveService,
     RemoveTunnel,
     RemoveUnit,
     RemoveVolume,
@@ -96,21 +108,11 @@ from overweave.remote.steps import (
     RestartEngine,
     RouteOverlay,
     RunContainer,
-    RunService,
     StartContainer,
-    StartService,
     WriteFile,
     WriteSecret,
 )
 from overweave.remote.steps.monitor import RunMonitor, StartMonitor
-from overweave.remote.steps.swarm_network import (
-    RESERVATION_SERVICE,
-    AwaitGossip,
-    EndReservation,
-    ReserveAddresses,
-    SpreadNames,
-)
-from overweave.remote.stores import common, consul, etcd
 
 PREDEFINED_NETWORKS = ("bridge", "host", "none")
 CREDENTIALS = Credentials(*map(Secret, ("Z29zc2lw", "token-of-agents", "token-of-engines", "token-of-all")))
@@ -355,7 +357,7 @@ class Site:
         if fleet.backend == AUTO:
             fleet = replace(fleet, backend=backend.choose_backend(fleet, hosts)[0])
         etcd_is_wanted = fleet.backend == ETCD or fleet.store.is_etcd
-        if not fleet.in_swarm and not etcd_is_wanted and fleet.store.servers is None:
+        if fleet.has_store and not etcd_is_wanted and fleet.store.servers is None:
             return resolve_tunnel(fleet, hosts)
         return resolve_tunnel(with_backend(fleet, hosts), hosts)
 
@@ -380,7 +382,7 @@ class Site:
 
     def facts(self):
         fleet = self.fleet
-        if fleet.in_swarm:
+        if not fleet.has_store:
             return FleetFacts(
                 fleet, {n: self.boxes[n].facts(self.shared) for n in fleet.names}, swarm=self.seen()
             )
@@ -405,8 +407,10 @@ class Site:
         return FleetFacts(
             fleet,
             {n: self.boxes[n].facts(self.shared) for n in named},
-            store,
-            {n: view for n, view in views.items() if n in named},
+            views={n: view for n, view in views.items() if n in named},
+        ).with_part(
+            ClusterFacts,
+            store=store,
             credentials=None if self.fleet.store.is_etcd else CREDENTIALS,
             issuer=None if self.fleet.store.external else self.issuer(),
         )

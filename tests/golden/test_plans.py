@@ -75,13 +75,18 @@ def apply_site_changes(site, changes):
             setattr(target, key, value)
 
 
-def plan_scenario(scenario):
+def build_scenario_site(scenario):
     base = inventory_of(scenario.get("hosts", 3), **scenario.get("inventory", {}))
     site = Site(base)
     apply_site_changes(site, scenario.get("before", {}))
     if scenario["start"] == "deployed":
         deploy(site, scenario.get("deployed_hosts"))
     apply_site_changes(site, scenario.get("changes", {}))
+    return site
+
+
+def plan_scenario(scenario):
+    site = build_scenario_site(scenario)
     fleet, facts = site.fleet, site.facts()
     task = scenario.get("task", "deploy")
     try:

@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.unit.remote.facts.test_host import QUERY_OUTPUTS, CannedReader
 
+from overweave.backends.cluster_store.clients.consul import ConsulHttp
 from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.cli.report import data, terminal, text
 from overweave.core.command import Secret
@@ -22,7 +23,6 @@ from overweave.core.model import Access, Fleet, Host
 from overweave.overlay.deployment_plan import plan_deployment
 from overweave.overlay.status import summarize
 from overweave.remote.clients import http
-from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import gather_host

@@ -33,10 +33,10 @@ from tests.harness.second_try import boot_with_second_try
 from tests.lab.bytecode_cache import install_bytecode_cache
 from tests.lab.preloaded import Preloaded
 
+from overweave.backends.cluster_store.facts.credentials import OPERATOR_TOKEN_FILE
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab import Lab, LabHost, faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.installed.credentials import OPERATOR_TOKEN_FILE
 from overweave.remote.facts.net.vxlan_devices import LIBNETWORK_DEVICE_NAME
 
 

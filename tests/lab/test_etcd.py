@@ -20,12 +20,12 @@ from tests.lab.bed import (
 from tests.lab.pages import run_page
 from tests.lab.variety import vary_hosts
 
+from overweave.backends.cluster_store.clients.etcd import TIMEOUT_SECONDS, EtcdHttp
+from overweave.backends.cluster_store.clients.tls import TlsStream
+from overweave.backends.cluster_store.stores.common import TLS
+from overweave.backends.cluster_store.stores.etcd import TRUSTED_CA_FILE
 from overweave.core.command import Secret
 from overweave.lab import faults
-from overweave.remote.clients.etcd import TIMEOUT_SECONDS, EtcdHttp
-from overweave.remote.clients.tls import TlsStream
-from overweave.remote.stores.common import TLS
-from overweave.remote.stores.etcd import TRUSTED_CA_FILE
 
 pytestmark = pytest.mark.lab
 

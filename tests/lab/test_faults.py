@@ -16,7 +16,7 @@ from tests.lab.bed import (
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.store.record_keys import encode_endpoint_count, format_endpoint_count_key
+from overweave.remote.facts.store.records import encode_endpoint_count, format_endpoint_count_key
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

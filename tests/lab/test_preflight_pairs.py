@@ -15,9 +15,9 @@ import pytest
 from tests.lab.bed import load_json_report
 from tests.lab.marks import mark_long, on_both, on_current
 
+from overweave.backends.cluster_store.stores.consul import SECRETS
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.stores.consul import SECRETS
 
 pytestmark = pytest.mark.lab
 

@@ -9,13 +9,13 @@ import pytest
 from tests.lab.bed import NOTHING_TO_DO
 from tests.lab.wire import capture_traffic
 
+from overweave.backends.cluster_store import certificates
+from overweave.backends.cluster_store.facts.credentials import CA_FILE, ENGINE_ENV_FILE, OPERATOR_TOKEN_FILE
+from overweave.backends.cluster_store.stores.consul import SECRETS, TLS
 from overweave.core.model import SPEC_LABEL
 from overweave.lab.waiting import wait_for
-from overweave.remote import certificates
 from overweave.remote.facts.docker.docker_unit import DROP_IN
 from overweave.remote.facts.installed.boot_unit import GOSSIP_SCRIPT
-from overweave.remote.facts.installed.credentials import CA_FILE, ENGINE_ENV_FILE, OPERATOR_TOKEN_FILE
-from overweave.remote.stores.consul import SECRETS, TLS
 
 pytestmark = pytest.mark.lab
 

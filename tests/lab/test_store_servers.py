@@ -22,11 +22,11 @@ from tests.lab.counter import run_counter
 from tests.lab.store_drill import measure_join_times
 from tests.lab.wire import capture_traffic
 
+from overweave.backends.cluster_store import certificates
+from overweave.backends.cluster_store.facts.credentials import ENGINE_ENV_FILE, OPERATOR_TOKEN_FILE
+from overweave.backends.cluster_store.stores.consul import SECRETS, TLS
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
-from overweave.remote import certificates
-from overweave.remote.facts.installed.credentials import ENGINE_ENV_FILE, OPERATOR_TOKEN_FILE
-from overweave.remote.stores.consul import SECRETS, TLS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

@@ -7,9 +7,9 @@ from contextlib import closing
 import pytest
 from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
 
+from overweave.backends.cluster_store.stores.consul import DATA
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.stores.consul import DATA
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

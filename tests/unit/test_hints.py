@@ -29,7 +29,7 @@ EXEMPT_ERRORS = {"FleetError", "Interrupted"}
 CAUGHT_ERROR_COUNTS = {
     # cli/commands/store.py and backup/on_hosts.py say which file, and what to name instead.
     "backends/cluster_store/backup/format.py": 2,
-    "remote/facts/store/snapshot.py": 2,
+    "backends/cluster_store/facts/snapshot.py": 2,
     # A host that can't take part is a value: its message alone is told in the report.
     "remote/facts/between/measure.py": 1,
     "overlay/proof/agents.py": 1,

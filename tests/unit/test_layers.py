@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -37,14 +37,14 @@ MAX_MODULES_PER_FOLDER = 30
 THIRD_PARTY_IMPORTERS = {
     "paramiko": ("remote/ssh/", "remote/clients/"),
     "docker": ("remote/clients/",),
-    "consul": ("remote/clients/",),
-    "requests": ("remote/clients/",),
+    "consul": ("backends/cluster_store/clients/",),
+    "requests": ("remote/clients/", "backends/cluster_store/clients/"),
     "urllib3": ("remote/clients/",),
     "fabric": ("remote/ssh/", "cli/", "overlay/session"),
     "invoke": ("remote/ssh/", "cli/"),
     "yaml": ("inventory/",),
     "pydantic": ("inventory/",),
-    "cryptography": ("remote/certificates", "remote/ssh/known_hosts"),
+    "cryptography": ("backends/cluster_store/certificates", "remote/pem", "remote/ssh/known_hosts"),
     "jinja2": ("core/render",),
     "rich": ("cli/",),
     "msgpack": ("backends/cluster_store/backup/snapshot",),
@@ -275,10 +275,43 @@ def test_backend_neutral_modules_do_not_infer_backend_from_swarm_managers_or_its
     assert asked == []
 
 
-def test_backend_neutral_modules_do_not_import_consul_or_etcd_client():
-    clients = ("remote/clients/consul", "remote/clients/etcd")
-    users = {module for module in MODULES for _, what in iter_imports(module) if what.startswith(clients)}
-    assert {m for m in users if not m.startswith("remote/")} == {"backends/cluster_store/connection"}
+SHARED_PACKAGES = ("core/", "remote/", "overlay/", "networks/", "hosts/")
+STORE_NAME_USERS = {
+    # The values of the inventory's keys, and former names.
+    "core/model",
+    "core/registry",
+    "core/store_versions",
+    "core/former_names",
+    "remote/steps/context",
+    # Which stores an engine was built with, and what it logs about them.
+    "remote/facts/docker/engine",
+    "remote/journal",
+    "overlay/engines/dead_engine",
+    # Advice that names `migrate --to consul`.
+    "overlay/preflight/migration",
+}
+"""The shared modules whose code names Consul or etcd."""
+
+
+def test_shared_code_does_not_name_consul_or_etcd():
+    def names_a_store(node):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            return False  # A docstring.
+        words = " ".join(value for _, value in ast.iter_fields(node) if isinstance(value, str))
+        return re.search("(?i)consul(?!t)|etcd", words) or any(map(names_a_store, ast.iter_child_nodes(node)))
+
+    shared = (m for m in MODULES if m.startswith(SHARED_PACKAGES) and not m.startswith(BETWEEN_BACKENDS))
+    mentioning = (m for m in shared if re.search("(?i)consul|etcd", (SOURCE / f"{m}.py").read_text()))
+    assert {module for module in mentioning if names_a_store(parse_module(module))} == STORE_NAME_USERS
+
+
+def test_no_shared_module_serves_just_one_backend():
+    known, users = set(MODULES), defaultdict(set)
+    for module in MODULES:
+        for loaded in list_loaded_modules(module, known):
+            users[loaded].add(module.split("/")[1] if module.startswith("backends/") else "")
+    shared = (module for module in users if module.startswith(SHARED_PACKAGES))
+    assert [module for module in shared if len(users[module]) == 1 and "" not in users[module]] == []
 
 
 def test_session_fields_are_not_assigned_from_outside():

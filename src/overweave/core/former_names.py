@@ -163,6 +163,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "cli.tunnel": ("cli.commands.tunnel",),
     "cli.typos": ("cli.shell.typos",),
     "cli.watch": ("cli.commands.watch",),
+    "core.policy_access": ("backends.routed.policy_access",),
     "errors": ("core.errors",),
     "facts": (),
     "facts.engine": ("remote.facts.docker.engine",),
@@ -222,6 +223,11 @@ MOVED: dict[str, tuple[str, ...]] = {
     "preflight.finding": ("core.findings",),
     "prove": (),
     "prove.rules": ("overlay.proof.rules",),
+    "remote.certificates": ("backends.cluster_store.certificates",),
+    "remote.clients.consul": ("backends.cluster_store.clients.consul",),
+    "remote.clients.etcd": ("backends.cluster_store.clients.etcd",),
+    "remote.clients.tls": ("backends.cluster_store.clients.tls",),
+    "remote.consul_version": ("backends.cluster_store.facts.consul_version",),
     "remote.facts.absent": ("remote.facts.base.absent",),
     "remote.facts.address_unit": ("remote.facts.installed.address_unit",),
     "remote.facts.attachments": ("remote.facts.docker.attachments",),
@@ -230,7 +236,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "remote.facts.bgp": ("remote.facts.installed.bgp",),
     "remote.facts.boot_unit": ("remote.facts.installed.boot_unit",),
     "remote.facts.containers": ("remote.facts.docker.containers",),
-    "remote.facts.credentials": ("remote.facts.installed.credentials",),
+    "remote.facts.credentials": ("backends.cluster_store.facts.credentials",),
     "remote.facts.declared_networks": ("remote.facts.installed.declared_networks",),
     "remote.facts.disks": ("remote.facts.system.disks",),
     "remote.facts.dns": ("remote.facts.system.dns",),
@@ -242,25 +248,38 @@ MOVED: dict[str, tuple[str, ...]] = {
     "remote.facts.firewalld_reload": ("remote.facts.net.firewalld_reload",),
     "remote.facts.flannel": ("remote.facts.installed.flannel",),
     "remote.facts.identity": ("remote.facts.system.identity",),
+    "remote.facts.installed.credentials": ("backends.cluster_store.facts.credentials",),
     "remote.facts.interfaces": ("remote.facts.net.interfaces",),
     "remote.facts.kernel": ("remote.facts.system.kernel",),
     "remote.facts.known": ("remote.facts.needed_subnets",),
     "remote.facts.monitor": ("remote.facts.installed.monitor",),
     "remote.facts.mtu_probing": ("remote.facts.installed.mtu_probing",),
     "remote.facts.namespaces": ("remote.facts.net.namespaces",),
+    "remote.facts.net.peer_table": ("backends.cluster_store.facts.peer_table",),
     "remote.facts.network_state": ("remote.facts.net.network_state",),
     "remote.facts.networks": ("remote.facts.docker.networks",),
     "remote.facts.openings": ("remote.facts.installed.openings",),
     "remote.facts.other_engine": ("remote.facts.docker.other_engine",),
     "remote.facts.parsing": ("remote.facts.base.parsing",),
-    "remote.facts.peer_table": ("remote.facts.net.peer_table",),
+    "remote.facts.peer_table": ("backends.cluster_store.facts.peer_table",),
     "remote.facts.peers": ("remote.facts.docker.peers",),
     "remote.facts.python": ("remote.facts.system.python",),
     "remote.facts.question": ("remote.facts.base.question",),
     "remote.facts.routed": ("remote.facts.installed.routed",),
     "remote.facts.routing": ("remote.facts.net.routing",),
     "remote.facts.service": ("remote.facts.system.service",),
-    "remote.facts.store.remembered": ("remote.facts.store.local_overlays",),
+    "remote.facts.store.backup_timer": ("backends.cluster_store.facts.backup_timer",),
+    "remote.facts.store.backups": ("backends.cluster_store.facts.backups",),
+    "remote.facts.store.consul": ("backends.cluster_store.facts.consul",),
+    "remote.facts.store.etcd": ("backends.cluster_store.facts.etcd",),
+    "remote.facts.store.etcd_keys": ("backends.cluster_store.facts.etcd_keys",),
+    "remote.facts.store.external": ("backends.cluster_store.facts.external",),
+    "remote.facts.store.local_overlays": ("backends.cluster_store.facts.local_overlays",),
+    "remote.facts.store.record_keys": ("backends.cluster_store.facts.record_keys",),
+    "remote.facts.store.remembered": ("backends.cluster_store.facts.local_overlays",),
+    "remote.facts.store.service": ("backends.cluster_store.facts.service",),
+    "remote.facts.store.snapshot": ("backends.cluster_store.facts.snapshot",),
+    "remote.facts.swarm.rejoin": ("backends.swarm.rejoin_record",),
     "remote.facts.systemd": ("remote.facts.system.systemd",),
     "remote.facts.tuning": ("remote.facts.installed.tuning",),
     "remote.facts.tunnel": ("remote.facts.installed.tunnel",),
@@ -269,6 +288,20 @@ MOVED: dict[str, tuple[str, ...]] = {
     "remote.facts.vxlan_devices": ("remote.facts.net.vxlan_devices",),
     "remote.ssh.kept": ("remote.ssh.persistent_connections",),
     "remote.ssh.questions": ("remote.ssh.query_batch",),
+    "remote.steps.bgp": ("backends.routed.steps.bgp",),
+    "remote.steps.consul_servers": ("backends.cluster_store.steps.consul_servers",),
+    "remote.steps.etcd_servers": ("backends.cluster_store.steps.etcd_servers",),
+    "remote.steps.policy": ("backends.routed.steps.policy",),
+    "remote.steps.routed": ("backends.routed.steps.routed",),
+    "remote.steps.store_keys": ("backends.cluster_store.steps.store_keys",),
+    "remote.steps.store_program": ("backends.cluster_store.steps.store_program",),
+    "remote.steps.store_restore": ("backends.cluster_store.steps.store_restore",),
+    "remote.steps.swarm_network": ("backends.swarm.steps.swarm_network",),
+    "remote.steps.swarm_secrets": ("backends.swarm.steps.swarm_secrets",),
+    "remote.stores": (),
+    "remote.stores.common": ("backends.cluster_store.stores.common",),
+    "remote.stores.consul": ("backends.cluster_store.stores.consul",),
+    "remote.stores.etcd": ("backends.cluster_store.stores.etcd",),
     "report": (),
     "report.data": ("cli.report.data",),
     "report.matrix_text": ("cli.report.proof.matrix",),
@@ -290,3 +323,21 @@ RENAMED = {
 """Former names in these modules, and what they are called now."""
 TOOK_FLEET = {"state": ("summarize",)}
 """Functions that took ``(fleet, facts)`` in these modules, and now take only the facts."""
+_STORE = "overweave.backends.cluster_store"
+MOVED_FIELDS = {
+    "FleetFacts": (
+        f"{_STORE}.facts.cluster:ClusterFacts",
+        "store led_store store_at remembered credentials issuer next_ca closed external programs",
+    ),
+    "HostFacts": (f"{_STORE}.host_facts:StoreHost", "store_config credentials backup service"),
+}
+"""By class of facts, the part that has some of its former fields now, and their names."""
+MOVED_PROPERTIES = {
+    "FleetFacts": {"has_engine_without_token": f"{_STORE}.facts.cluster:has_engine_without_token"}
+}
+"""Former properties that are functions now."""
+FORMER_PARAMETERS = {
+    "FleetFacts": "fleet hosts store views machines pairs remembered credentials issuer closed external "
+    "programs swarm survey bottleneck store_at next_ca docker_offers measured_by_backend"
+}
+"""The order of the parameters of released constructors."""

@@ -85,6 +85,19 @@ def _accept_fleet_argument(function: Callable[[object], object]) -> Callable[...
     return call_with_facts
 
 
+def find_moved_name(package: str, name: str) -> object:
+    """Return a class or constant that a package exported from a module that has left it. Raises
+    `AttributeError`."""
+    prefix = package.removeprefix(f"{PACKAGE}.") + "."
+    # Python also asks for the names of submodules, and those must not import a backend.
+    formers = [former for former in MOVED if former.startswith(prefix)] if name[:1].isupper() else []
+    for path in (f"{PACKAGE}.{path}" for former in formers for path in MOVED[former]):
+        if hasattr(module := importlib.import_module(path), name):
+            warnings.warn(f"{package}.{name} is now {path}.{name}", DeprecationWarning, stacklevel=2)
+            return getattr(module, name)
+    raise AttributeError(f"module {package!r} has no attribute {name!r}")
+
+
 def install() -> None:
     """Register the import hook that serves moved modules under their former paths. It comes after all other
     finders, so that it never hides an existing module."""

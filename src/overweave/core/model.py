@@ -172,6 +172,8 @@ class BackupSchedule:
 AUTO, CONSUL, ETCD, SWARM, ROUTED = "auto", "consul", "etcd", "swarm", "routed"
 """The backends of the overlay: chosen by what all engines can do, a cluster store in Consul or in etcd,
 the engines' own swarm, or routes between a bridge on each host."""
+STORE_SERVICE = "overweave-consul"
+"""The name of the store's unit, with ``run_as: service``."""
 STORE_TITLES = {CONSUL: "Consul", ETCD: "etcd"}
 """The kinds of store as people write them, best first."""
 DEFAULT_STORE_IMAGES = {CONSUL: "hashicorp/consul:1.15.4", ETCD: "quay.io/coreos/etcd:v3.4.23"}
@@ -233,12 +235,12 @@ class Store:
     @property
     def logs(self) -> str:
         """The command that shows the store's log on a host."""
-        return f"docker logs {self.kind}" if self.runs_as_container else "journalctl -u overweave-consul"
+        return f"docker logs {self.kind}" if self.runs_as_container else f"journalctl -u {STORE_SERVICE}"
 
     @property
     def start(self) -> str:
         """The command that starts the store on a host."""
-        return f"docker start {self.kind}" if self.runs_as_container else "systemctl start overweave-consul"
+        return f"docker start {self.kind}" if self.runs_as_container else f"systemctl start {STORE_SERVICE}"
 
     @property
     def external_endpoint(self) -> str:

@@ -40,9 +40,15 @@ def find_backend_path(name: str) -> str:
     return list_built_in_backends().get(name) or list_installed_backends().get(name, "")
 
 
+def list_backend_objects(module: str, name: str) -> list[str]:
+    """Return the import path of the object ``name``, for each built-in backend that has this module."""
+    files = sorted(Path(__file__).parents[1].glob(f"backends/*/{module}.py"))
+    return [f"overweave.backends.{file.parent.name}.{module}:{name}" for file in files]
+
+
 def list_data_paths() -> list[str]:
-    """Return the ``module:name`` import paths of the ways to carry container packets between hosts: Docker's
-    overlay driver, and then the built-in backends' ``DATA_PATH`` objects."""
-    files = sorted(Path(__file__).parents[1].glob("backends/*/data_path.py"))
-    own = (f"overweave.backends.{file.parent.name}.data_path:DATA_PATH" for file in files)
-    return ["overweave.overlay.driver.data_path:OVERLAY_DRIVER", *own]
+    """Return the import paths of the ways to carry packets between hosts, Docker's overlay driver first."""
+    return [
+        "overweave.overlay.driver.data_path:OVERLAY_DRIVER",
+        *list_backend_objects("data_path", "DATA_PATH"),
+    ]

@@ -114,7 +114,7 @@ class Checks:
     def knows_all_members(self, facts: FleetFacts) -> bool:
         """Whether the facts list every member host of the network, including hosts that the command was not
         given."""
-        return bool(facts.led_swarm or facts.led_store)
+        return bool(facts.led_swarm)
 
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
         """Return the names or addresses of the network's member hosts that were not given to this command."""

@@ -22,8 +22,8 @@ from overweave.remote.steps import (
     Step,
     WriteSecret,
 )
-from overweave.remote.steps.monitor import RunMonitor, StartMonitor
-from overweave.remote.steps.routed import RunRouted
+from overweave.remote.steps.base import AgentUpdate
+from overweave.remote.steps.monitor import StartMonitor
 
 from .engines import python
 from .interface.lookup import backend_of
@@ -135,7 +135,7 @@ def _is_allowed_on_other_host(step: Step) -> bool:
             return bool(step.previous)
         case ClosePorts() | StartMonitor():
             return True
-        case RunMonitor() | RunRouted():
+        case AgentUpdate():
             return step.there
         case WriteSecret():
             return step.path == MONITOR_KEY

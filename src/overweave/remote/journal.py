@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from overweave.core.command import query_script
 from overweave.core.errors import EngineError, FleetError, OverweaveError
 from overweave.core.frozen import frozen
+from overweave.core.model import STORE_SERVICE
 from overweave.core.printable import to_safe_line
-from overweave.remote.facts.store.service import UNIT, UNIT_FILE
 
 from .undo import UNDO_FOLDER
 
@@ -54,7 +54,14 @@ journalctl "_SYSTEMD_UNIT=$unit" -o cat --no-pager -n 50 2> /dev/null | tail -c 
 echo "$ended"
 """
 LOGS_SINCE_CHANGE_QUERY = query_script(
-    _SCRIPT, UNDO_FOLDER, "10", RECENT_LINES_MARKER, STORE_LOG_MARKER, STORE_EXITED_MARKER, UNIT_FILE, UNIT
+    _SCRIPT,
+    UNDO_FOLDER,
+    "10",
+    RECENT_LINES_MARKER,
+    STORE_LOG_MARKER,
+    STORE_EXITED_MARKER,
+    f"/etc/systemd/system/{STORE_SERVICE}.service",
+    f"{STORE_SERVICE}.service",
 )
 """Reads what the engine has logged since the change began, and the end of the store's log.
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.backends.cluster_store.steps.store_keys import PutKeys
 from overweave.core.errors import UsageError
 from overweave.overlay.converge import MAX_ROUNDS, NotConverged, converge
-from overweave.remote.steps import Plan, PutKeys, Stage
+from overweave.remote.steps import Plan, Stage
 
 PLAN_A, PLAN_B = (Plan((Stage("networks", (PutKeys("h", "w", f"write network {n}", ()),)),)) for n in "ab")
 

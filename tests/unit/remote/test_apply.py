@@ -12,6 +12,8 @@ from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore, wri
 from tests.contract.gossip import GossipStream, Memberlist
 
 from overweave.agent.gossip.memberlist import GossipMember
+from overweave.backends.cluster_store.steps.consul_servers import FORGET_SECONDS, ForgetAgent
+from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
 from overweave.core.errors import (
     CommandFailed,
     DeadlineExceeded,
@@ -35,13 +37,10 @@ from overweave.remote.steps import (
     AwaitLeader,
     CreateNetwork,
     DisconnectEndpoint,
-    ForgetAgent,
     HoldAddresses,
     JoinGossip,
-    KeyWrite,
     LeaveNetwork,
     ProvideImage,
-    PutKeys,
     RecordBefore,
     RejoinNetwork,
     RemoveContainer,
@@ -57,9 +56,8 @@ from overweave.remote.steps import (
     WriteFile,
     make_plan,
 )
-from overweave.remote.steps.consul_servers import FORGET_SECONDS
 from overweave.remote.steps.gossip import GOSSIP_SECONDS
-from overweave.remote.steps.store_keys import LEADER_SECONDS
+from overweave.remote.steps.store_waits import LEADER_SECONDS
 
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
 NETWORK = {"Name": "n", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}, "Options": {}}

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from overweave.backends.cluster_store.facts.service import UNIT_FILE
 from overweave.core.errors import DeadlineExceeded, EngineError, FleetError
-from overweave.remote.facts.store.service import UNIT_FILE
 from overweave.remote.journal import (
     LOGS_SINCE_CHANGE_QUERY,
     RECENT_LINES_MARKER,

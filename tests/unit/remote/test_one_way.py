@@ -9,12 +9,12 @@ import threading
 import pytest
 import requests
 
+from overweave.backends.cluster_store.clients.consul import ConsulHttp
+from overweave.backends.cluster_store.clients.etcd import EtcdHttp
 from overweave.core.command import Secret
 from overweave.core.errors import OverweaveError
 from overweave.core.model import Access, Host
-from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
-from overweave.remote.clients.etcd import EtcdHttp
 from overweave.remote.clients.http import PLACEHOLDER_HOST, StreamAdapter, StreamSession
 
 ANSWERS = {"/version": b'{"ApiVersion": "1.41"}', "/v1/status/leader": b'"10.0.0.1:8300"'}

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from tests.contract.fakes import FakeClock, FakeHost
 
+from overweave.backends.cluster_store.steps.store_program import MoveStore, RunService, StartService
 from overweave.core.command import Secret, change_script
 from overweave.core.errors import CommandFailed, OverweaveError
 from overweave.core.model import Access, Host, ImageArchive
@@ -24,17 +25,14 @@ from overweave.remote.steps import (
     InitSwarm,
     InstallUnit,
     JoinSwarm,
-    MoveStore,
     ProvideImage,
     RecordBefore,
     RemoveContainer,
     RemoveNetwork,
     RestartEngine,
     RunContainer,
-    RunService,
     Stage,
     StartContainer,
-    StartService,
     WriteFile,
     WriteSecret,
     make_plan,

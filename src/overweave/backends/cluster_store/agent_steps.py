@@ -10,21 +10,13 @@ from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL, Fleet, compute_
 from overweave.core.render import render_template
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.store.service import SPEC_DIGEST_VARIABLE, UNIT, UNIT_FILE, StoreService
-from overweave.remote.steps import (
-    MoveStore,
-    RemoveContainer,
-    RemoveService,
-    RemoveVolume,
-    RunContainer,
-    RunService,
-    StartContainer,
-    StartService,
-    Step,
-)
-from overweave.remote.stores import consul, etcd
+from overweave.remote.steps import RemoveContainer, RemoveVolume, RunContainer, StartContainer, Step
 
 from . import store_agent
+from .facts.service import SPEC_DIGEST_VARIABLE, UNIT, UNIT_FILE, StoreService
+from .host_facts import StoreHost
+from .steps.store_program import MoveStore, RemoveService, RunService, StartService
+from .stores import consul, etcd
 
 
 def plan_store_agent(fleet: Fleet, host: HostFacts, config: str, *, force_restart: bool) -> list[Step]:
@@ -75,8 +67,8 @@ def _build_run_container_step(fleet: Fleet, host: HostFacts, config: str, why: s
 
 def _plan_store_service(host: HostFacts, config: str, force_restart: bool) -> list[Step]:
     """Return the step, if one is needed, that installs, restarts or starts Consul's systemd service."""
-    text, digest = render_consul_unit(host.service, config)
-    service = host.service
+    text, digest = render_consul_unit(host.part(StoreHost).service, config)
+    service = host.part(StoreHost).service
     started_from = digest if not service.running else service.made_from
     if service.unit != text or not service.enabled or started_from != digest or force_restart:
         why = "its settings have changed" if service.unit else "the engines need a store"
@@ -89,8 +81,8 @@ def _plan_store_service(host: HostFacts, config: str, force_restart: bool) -> li
 def _build_run_service_step(host: HostFacts, config: str, why: str, *, moved: bool = False) -> Step:
     """Return the step that installs and runs Consul's systemd service. ``moved`` means that its data comes
     from a former container."""
-    text, _ = render_consul_unit(host.service, config)
-    service = host.service
+    text, _ = render_consul_unit(host.part(StoreHost).service, config)
+    service = host.part(StoreHost).service
     new_data_folder = "" if service.data or moved else consul.DATA
     return RunService(host.name, why, UNIT, UNIT_FILE, text, service.unit, service.running, new_data_folder)
 
@@ -105,7 +97,7 @@ def plan_store_agent_removal(host: HostFacts, why: str) -> list[Step]:
     """Return the steps that remove the store's service, container and data from a host, as far as Overweave
     created them."""
     steps: list[Step] = []
-    if host.service.unit or host.service.data:
+    if host.part(StoreHost).service.unit or host.part(StoreHost).service.data:
         steps.append(RemoveService(host.name, why, UNIT, UNIT_FILE, consul.DATA))
     if container := store_agent.get_managed_container_name(host):
         steps.append(RemoveContainer(host.name, why, container))

@@ -13,12 +13,12 @@ from overweave.core.model import DEFAULT_STORE_IMAGES, Fleet
 from overweave.overlay.driver.backend import OverlayDriverBackend
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import require_advertise_addresses
-from overweave.remote import certificates
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
-from . import deploy, gather, placement
+from . import certificates, deploy, gather, placement
 from .connection import make_store_client, refuse_without_consul
+from .facts.cluster import ClusterFacts
 
 if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks
@@ -89,7 +89,9 @@ class ClusterStoreBackend(OverlayDriverBackend):
 
     def hides_networks(self, facts: FleetFacts) -> bool:
         """Return whether the engines can't list their overlays, because their store has no leader."""
-        return not facts.led_store and any(host.uses_store for host in facts.hosts.values())
+        return not facts.part(ClusterFacts).led_store and any(
+            host.uses_store for host in facts.hosts.values()
+        )
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> None:
         """Create a new CA for the store, and keep it in the session for the next plan. Raises `Refused` if
@@ -100,7 +102,7 @@ class ClusterStoreBackend(OverlayDriverBackend):
             session.progress("", "`fab rotate-tunnel-keys` replaces the keys of the tunnel alone")
         refuse_without_consul(session.fleet)
         require_ca_rotatable(facts)
-        session.remember(replace(facts, next_ca=certificates.generate_ca(certificates.now())))
+        session.remember(facts.with_part(ClusterFacts, next_ca=certificates.generate_ca(certificates.now())))
 
     def gossip_to_join(self, facts: FleetFacts) -> dict[str, str]:
         """Return the gossip address of each engine, by host."""
@@ -110,13 +112,13 @@ class ClusterStoreBackend(OverlayDriverBackend):
         """Save ``value`` in the store to note that the network passed its connectivity test, unless somebody
         else runs the store."""
         # We write nothing of our own into a store that somebody else runs.
-        if session.found.store_at and not session.fleet.store.external:
+        if session.found.part(ClusterFacts).store_at and not session.fleet.store.external:
             make_store_client(session).put(PROOF_KEY_PREFIX + session.fleet.network.name, value)
 
     def has_proof(self, session: Session, facts: FleetFacts, value: bytes) -> bool:
         """Return whether the store holds ``value`` as the note of the network's last passed connectivity
         test."""
-        if not facts.led_store:
+        if not facts.part(ClusterFacts).led_store:
             return False
         return make_store_client(session).get(PROOF_KEY_PREFIX + session.fleet.network.name) == value
 

@@ -6,7 +6,10 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from overweave.overlay.backend_checks import Added, Checks, Vnis
-from overweave.remote.stores import consul
+
+from .facts.cluster import ClusterFacts
+from .host_facts import StoreHost
+from .stores import consul
 
 if TYPE_CHECKING:
     from overweave.core.model import Fleet
@@ -112,12 +115,12 @@ class ClusterStoreChecks(Checks):
     def logs_pings(self, host: HostFacts) -> bool:
         """Return whether the host's Consul agent would log a gossip ping from preflight, as it does if its
         gossip is encrypted."""
-        return consul.SECRETS in host.credentials.files
+        return consul.SECRETS in host.part(StoreHost).credentials.files
 
     def vnis(self, facts: FleetFacts) -> Vnis:
         """Return the VXLAN ids that a newly created store would assign. The result is empty if a store
         already runs, because Docker does not show the ids in use."""
-        if facts.store:
+        if facts.part(ClusterFacts).store:
             # Engines don't show the VNIs that a store has assigned.
             return Vnis()
         return Vnis(FIRST_VNI, {} if facts.fleet.store.external else {FIRST_VNI: facts.fleet.network.name})
@@ -126,13 +129,17 @@ class ClusterStoreChecks(Checks):
         """Return the tags that select which known Docker bugs apply to this backend."""
         return frozenset({"store"})
 
+    def knows_all_members(self, facts: FleetFacts) -> bool:
+        return bool(facts.part(ClusterFacts).led_store)
+
     def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
         """Return the addresses of engines that are registered in the store, but are on none of the fleet's
         hosts."""
         fleet_addresses = facts.ipv4_addresses
+        cluster = facts.part(ClusterFacts)
         return (
-            sorted({node.rpartition(":")[0] for node in facts.store.nodes} - fleet_addresses)
-            if facts.store
+            sorted({node.rpartition(":")[0] for node in cluster.store.nodes} - fleet_addresses)
+            if cluster.store
             else []
         )
 

@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from overweave.core.errors import Refused
 from overweave.core.model import Fleet
 from overweave.core.protocols import Stream
-from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
+from overweave.core.store_protocols import KeyValue
 from overweave.overlay.interface.lookup import no_store
 from overweave.overlay.session import Session
-from overweave.remote.clients import etcd
-from overweave.remote.clients.tls import TlsStream
+
+from .clients import etcd
+from .clients.protocols import ClusterStore, EtcdStore
+from .clients.tls import TlsStream
+from .facts.cluster import ClusterFacts
 
 
 def get_store_host(session: Session) -> str:
     """Return the name of a host that runs the store, or will run it."""
-    return session.found.store_at or session.fleet.store_host.name
+    return session.found.part(ClusterFacts).store_at or session.fleet.store_host.name
 
 
 def set_store_host(session: Session, host: str) -> None:
     """Make the session connect to the cluster store through ``host``, until the fleet's state is next
     gathered."""
-    session.remember(replace(session.found, store_at=host))
+    session.remember(session.found.with_part(ClusterFacts, store_at=host))
 
 
 def make_store_client(session: Session, at: str = "") -> KeyValue:
@@ -40,9 +41,10 @@ def make_etcd_client(session: Session, at: str = "", server: str = "") -> EtcdSt
 
     def open_tls_stream() -> Stream:
         """Connect to etcd through ssh, using TLS with the operator's client certificate."""
-        assert session.found.issuer is not None
+        issuer = session.found.part(ClusterFacts).issuer
+        assert issuer is not None
         stream = host.stream(server or "127.0.0.1", store.port)
-        return TlsStream(stream, session.found.issuer.build_operator_pem(), seconds=etcd.TIMEOUT_SECONDS)
+        return TlsStream(stream, issuer.build_operator_pem(), seconds=etcd.TIMEOUT_SECONDS)
 
     description = f"etcd {f'at {server}, from' if server else 'on'} {host.host.name}"
     return etcd.EtcdHttp(open_tls_stream, description, session.record, store.logs)
@@ -54,7 +56,7 @@ def make_consul_client(session: Session, at: str = "") -> ClusterStore:
     An external store is reached from that host. Raises like `refuse_without_consul`.
     """
     # Imported late: a fleet with etcd need not wait for py-consul.
-    from overweave.remote.clients.consul import ConsulHttp
+    from .clients.consul import ConsulHttp
 
     refuse_without_consul(session.fleet)
     host, store = session.hosts[at or get_store_host(session)], session.fleet.store
@@ -64,7 +66,7 @@ def make_consul_client(session: Session, at: str = "") -> ClusterStore:
         f"Consul {location} {host.host.name}",
         session.record,
         # The credentials may be found only after this client is made.
-        lambda: session.found.credentials.strongest_token if session.found.credentials else None,
+        lambda: known.strongest_token if (known := session.found.part(ClusterFacts).credentials) else None,
         store.logs,
     )
 

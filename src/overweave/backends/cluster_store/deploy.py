@@ -23,11 +23,8 @@ from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.gossip.islands import find_unseen_peers
 from overweave.remote.steps import (
-    AwaitAgent,
     AwaitLeader,
-    GrantAccess,
     JoinGossip,
-    MoveStore,
     Plan,
     RestartEngine,
     Stage,
@@ -38,7 +35,11 @@ from overweave.remote.steps import (
 
 from . import agent_steps, batches, store_agent
 from . import host as cluster_host
+from .facts.cluster import ClusterFacts
 from .host_steps import HostSteps, StoreDeployContext, plan_host_steps
+from .steps.consul_servers import AwaitAgent
+from .steps.store_keys import GrantAccess
+from .steps.store_program import MoveStore
 
 
 @frozen
@@ -242,10 +243,11 @@ def restart_engines_of_old_network(planner: StorePlanner) -> Iterator[Stage]:
 def plan_store_access(facts: FleetFacts, *, is_new_store: bool = False) -> list[Step]:
     """Return the step, if needed, that sets up Consul's ACLs so that only the fleet may use it.
     ``is_new_store`` means that earlier steps create the store."""
-    has_access = facts.led_store and facts.led_store.admits
-    if facts.credentials is None or (has_access and not is_new_store):
+    cluster = facts.part(ClusterFacts)
+    has_access = cluster.led_store and cluster.led_store.admits
+    if cluster.credentials is None or (has_access and not is_new_store):
         return []
-    return [GrantAccess(facts.fleet.store_host.name, "nobody else may use it", facts.credentials)]
+    return [GrantAccess(facts.fleet.store_host.name, "nobody else may use it", cluster.credentials)]
 
 
 def plan_store_start(facts: FleetFacts) -> Plan:

@@ -10,28 +10,29 @@ from typing import cast
 
 from overweave.core.errors import ConnectionProblem, NoWayToPorts, StoreError
 from overweave.core.parallel import start_in_background
-from overweave.core.store_protocols import ClusterStore, EtcdStore
 from overweave.overlay.gather import gather_facts, poll_until_complete
 from overweave.overlay.interface.lookup import no_store
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import ENGINE_PORT, choose_advertise_addresses
-from overweave.remote import certificates
-from overweave.remote.certificates import Issuer
-from overweave.remote.facts.fleet import FleetFacts, StoreFacts
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.credentials import CA_FILE, resolve_credentials
-from overweave.remote.facts.store import etcd as etcd_facts
-from overweave.remote.facts.store import external, local_overlays
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store import service as store_service
-from overweave.remote.facts.store.external import ExternalStoreFacts
-from overweave.remote.facts.store.local_overlays import LocalOverlayState
 from overweave.remote.gossip.exchange import fetch_gossip_view
-from overweave.remote.stores import consul
 
-from . import placement, store_agent
+from . import certificates, placement, store_agent
+from .certificates import Issuer
+from .clients.protocols import ClusterStore, EtcdStore
 from .connection import make_consul_client, make_store_client, refuse_without_consul
+from .facts import etcd as etcd_facts
+from .facts import external, local_overlays
+from .facts import service as store_service
+from .facts.cluster import ClusterFacts, StoreFacts
+from .facts.credentials import CA_FILE, resolve_credentials
+from .facts.external import ExternalStoreFacts
+from .facts.local_overlays import LocalOverlayState
+from .host_facts import StoreHost
 from .lost_records import find_unrecorded_attachments
+from .stores import consul
 
 UNKNOWN_TOKEN_ERRORS = ("ACL not found", "Permission denied")
 """What Consul says to a token that it does not know."""
@@ -39,19 +40,21 @@ UNKNOWN_TOKEN_ERRORS = ("ACL not found", "Permission denied")
 
 def gather_cluster_facts(session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
     """Return the fleet's facts: the hosts' own, plus the credentials, the store's state and the gossip."""
-    fleet, previous_facts = session.fleet, session.found
+    fleet, previous = session.fleet, session.found.part(ClusterFacts)
     if session.not_asked:
         servers = {address for host in hosts.values() for address in placement.list_configured_servers(host)}
         reached = {a for a in servers if any(host.interfaces.find_by_address(a) for host in hosts.values())}
         session.miss_servers(servers - reached)
     candidates = (*fleet.servers, *fleet.agents)
     store_at = next((name for name in candidates if store_agent.is_managed_agent_running(hosts[name])), "")
-    facts = FleetFacts(fleet, hosts, store_at=store_at, next_ca=previous_facts.next_ca)
+    facts = FleetFacts(fleet, hosts).with_part(ClusterFacts, store_at=store_at, next_ca=previous.next_ca)
     if not fleet.store.external:
-        facts = replace(facts, issuer=_build_certificate_issuer(previous_facts, hosts))
+        facts = facts.with_part(ClusterFacts, issuer=_build_certificate_issuer(previous, hosts))
         if not fleet.store.is_etcd:
-            known = (hosts[name].credentials.known for name in fleet.names)
-            facts = replace(facts, credentials=resolve_credentials(known, previous_facts.credentials))
+            known = (hosts[name].part(StoreHost).credentials.known for name in fleet.names)
+            facts = facts.with_part(
+                ClusterFacts, credentials=resolve_credentials(known, previous.credentials)
+            )
     # The clients of the store need these facts.
     return _gather_store_and_gossip(session, session.remember(facts))
 
@@ -64,16 +67,19 @@ def gather_details(session: Session, facts: FleetFacts) -> FleetFacts:
     - the installed Consul versions
     - the hosts' local state of overlays that the store has lost
     """
-    facts = replace(facts, closed=_find_unreachable_port_hosts(session))
+    facts = facts.with_part(ClusterFacts, closed=_find_unreachable_port_hosts(session))
     if session.fleet.store.external:
-        facts = replace(facts, external=_gather_external_store_views(session, skipped_hosts=facts.closed))
+        facts = facts.with_part(
+            ClusterFacts,
+            external=_gather_external_store_views(session, skipped_hosts=facts.part(ClusterFacts).closed),
+        )
     if session.fleet.agents and not session.fleet.store.runs_as_container:
         versions = session.each(
             session.fleet.agents, lambda name: store_service.read_consul_version(session.hosts[name])
         )
-        facts = replace(facts, programs=versions.all())
-    return replace(
-        facts, remembered=gather_host_overlay_state(session, facts, find_unrecorded_attachments(facts))
+        facts = facts.with_part(ClusterFacts, programs=versions.all())
+    return facts.with_part(
+        ClusterFacts, remembered=gather_host_overlay_state(session, facts, find_unrecorded_attachments(facts))
     )
 
 
@@ -93,13 +99,13 @@ def gather_for_consul(session: Session) -> FleetFacts:
     return facts
 
 
-def _build_certificate_issuer(previous_facts: FleetFacts, hosts: Mapping[str, HostFacts]) -> Issuer:
+def _build_certificate_issuer(previous: ClusterFacts, hosts: Mapping[str, HostFacts]) -> Issuer:
     """Build the issuer of the store's TLS certificates from the CA and the hosts' current certificate files.
     What was issued earlier in this session is kept."""
-    previous_issuer, now = previous_facts.issuer, certificates.now()
-    texts = {name: host.credentials.text(consul.TLS) for name, host in hosts.items()}
-    authority = previous_facts.next_ca or certificates.resolve_ca(
-        (host.credentials.text(CA_FILE) for host in hosts.values()),
+    previous_issuer, now = previous.issuer, certificates.now()
+    texts = {name: host.part(StoreHost).credentials.text(consul.TLS) for name, host in hosts.items()}
+    authority = previous.next_ca or certificates.resolve_ca(
+        (host.part(StoreHost).credentials.text(CA_FILE) for host in hosts.values()),
         now,
         previous_issuer.authority if previous_issuer else None,
     )
@@ -126,19 +132,19 @@ def _gather_store_and_gossip(session: Session, facts: FleetFacts) -> FleetFacts:
         if host.uses_store
     }
     gossip = {name: address for name, address in gossip.items() if address}
-    has_credentials = any(host.credentials.known for host in hosts.values())
+    has_credentials = any(host.part(StoreHost).credentials.known for host in hosts.values())
 
     def query_store_and_gossip() -> FleetFacts:
         """Fetch the store's state and each engine's gossip members once, in parallel."""
         store = start_in_background(lambda: _gather_store(session))
         answers = session.each(gossip, lambda name: fetch_gossip_view(session.hosts[name], gossip[name]))
         views = {name: answer for name, answer in answers.all().items() if answer is not None}
-        return replace(facts, store=store(), views=views)
+        return replace(facts, views=views).with_part(ClusterFacts, store=store())
 
     def is_complete(answer: FleetFacts) -> bool:
         """Return whether to stop asking: the store has no leader, or it accepts the tokens and all engines
         are in the store and the gossip."""
-        store = answer.led_store
+        store = answer.part(ClusterFacts).led_store
         if store is None:
             return True
         if has_credentials and not store.admits:
@@ -152,13 +158,13 @@ def _gather_store_and_gossip(session: Session, facts: FleetFacts) -> FleetFacts:
 def _gather_store(session: Session) -> StoreFacts | None:
     """Ask the store for its leader, its engines, its network and endpoint ids, and whether it accepts our
     tokens. Return None if no store runs."""
-    if not (session.found.store_at or session.fleet.store.external):
+    if not (session.found.part(ClusterFacts).store_at or session.fleet.store.external):
         return None
     store = make_store_client(session)
     leader = store.leader()
     if not leader:
         return StoreFacts("", frozenset())
-    credentials = session.found.credentials
+    credentials = session.found.part(ClusterFacts).credentials
     tokens = (credentials.agent, credentials.engine) if credentials else ()
     known = [start_in_background(partial(cast(ClusterStore, store).admits, token)) for token in tokens]
     try:

@@ -13,11 +13,15 @@ from overweave.overlay.engines.restarts import make_restart_step
 from overweave.overlay.planning.network import remove_anchors
 from overweave.overlay.planning.planner import record_first_state
 from overweave.overlay.underlay.addresses import Advertise
-from overweave.remote.certificates import CertificateSpec, compute_fingerprint
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.credentials import (
+from overweave.remote.steps import AwaitLeader, RemoveFile, Step, WriteFile, WriteSecret
+
+from . import agent_steps, drop_in, store_agent
+from .certificates import CertificateSpec, compute_fingerprint
+from .facts.cluster import ClusterFacts, has_engine_without_token
+from .facts.credentials import (
     CA_FILE,
     ENGINE_ENV_FILE,
     OPERATOR_TOKEN_FILE,
@@ -25,10 +29,9 @@ from overweave.remote.facts.installed.credentials import (
     render_operator_token_file,
     render_secrets_file,
 )
-from overweave.remote.steps import AwaitLeader, RemoveFile, Step, WriteFile, WriteSecret
-from overweave.remote.stores import consul, etcd
-
-from . import agent_steps, drop_in, store_agent
+from .host_facts import StoreHost
+from .steps.store_program import RELOAD_STORE_SCRIPT
+from .stores import consul, etcd
 
 
 def compute_heartbeat_and_ttl(host_count: int) -> tuple[int, int]:
@@ -95,17 +98,19 @@ def plan_engine_configuration(
     elif host.unit.overridden_by and not host.unit.always_overridden:
         why = f"{basename(host.unit.overridden_by)} overrides the cluster flags"
         files.append(drop_in.plan_drop_in_write(host, host.unit, why, content))
-    store = facts.led_store
+    cluster = facts.part(ClusterFacts)
+    store = cluster.led_store
     reasons = {
         "the engine is down": not host.running,
         "the running engine does not have the flags": not set(wanted_flags) <= set(host.unit.arguments),
         "its unit changed": host.unit.drop_in != content,
         "the running engine does not have its token for the store": (
-            facts.credentials and host.credentials.running != facts.credentials.engine
+            cluster.credentials and host.part(StoreHost).credentials.running != cluster.credentials.engine
         ),
         "the running engine does not have its certificate for the store": (
             certificate
-            and host.credentials.certificate != _compute_client_fingerprint(facts.fleet, certificate)
+            and host.part(StoreHost).credentials.certificate
+            != _compute_client_fingerprint(facts.fleet, certificate)
         ),
         "its store is gone with all data, and it would go on with what it remembers of it": store_is_new,
         f"threads of it are stuck in a network namespace that is gone: {host.unit.stray_threads} "
@@ -138,28 +143,29 @@ def render_store_config(facts: FleetFacts, advertise: Mapping[str, Advertise], h
         address=advertise[host].address,
         servers=[advertise[name].address for name in fleet.servers],
         server=host in fleet.servers,
-        strangers=facts.has_engine_without_token,
+        strangers=facts.derive(has_engine_without_token),
     )
 
 
 def plan_store_config_write(host: HostFacts, wanted: str) -> list[Step]:
     """Return the step that writes the store's configuration file if it differs from ``wanted``, which comes
     from `render_store_config`."""
-    if host.store_config == wanted:
+    if host.part(StoreHost).store_config == wanted:
         return []
-    why = "the store's settings have changed" if host.store_config else "the store reads it"
+    why = "the store's settings have changed" if host.part(StoreHost).store_config else "the store reads it"
     path = etcd.CONFIG if etcd.is_etcd_config(wanted) else consul.CONFIG
-    return [WriteFile(host.name, why, path, wanted, host.store_config, new_folder=True)]
+    return [WriteFile(host.name, why, path, wanted, host.part(StoreHost).store_config, new_folder=True)]
 
 
 def plan_store_run(facts: FleetFacts, host: HostFacts, config: str) -> tuple[list[Step], list[Step]]:
     """Return the steps that run a host's store server or agent, and those that wait for a leader."""
     if not store_agent.can_inspect_agent(facts.fleet, host):
         return [], []
-    has_other_secrets = bool(facts.credentials) and _has_outdated_secrets(facts, host)
+    cluster = facts.part(ClusterFacts)
+    has_other_secrets = bool(cluster.credentials) and _has_outdated_secrets(facts, host)
     if run := agent_steps.plan_store_agent(facts.fleet, host, config, force_restart=has_other_secrets):
         return run, [AwaitLeader(host.name, "the engines need a store that answers")]
-    if facts.store and not facts.store.leader:
+    if cluster.store and not cluster.store.leader:
         return [], [AwaitLeader(host.name, "the store runs and has no leader")]
     return [], []
 
@@ -168,7 +174,8 @@ def issue_host_certificate(facts: FleetFacts, host: HostFacts, address: str) -> 
     """Return the text that a host's certificate file should have, or None if the fleet issues no
     certificates."""
     fleet = facts.fleet
-    if facts.issuer is None:
+    cluster = facts.part(ClusterFacts)
+    if cluster.issuer is None:
         return None
     is_server = host.name in fleet.servers and not fleet.store.is_etcd
     server = consul.format_tls_server_name(fleet.store) if is_server else ""
@@ -178,14 +185,14 @@ def issue_host_certificate(facts: FleetFacts, host: HostFacts, address: str) -> 
         and fleet.servers == (host.name,)
         and not _do_engines_use_fleet_ca(facts, ignored_host=host.name)
     )
-    return facts.issuer.file(CertificateSpec(host.name, address, server), later=wait_for_engines)
+    return cluster.issuer.file(CertificateSpec(host.name, address, server), later=wait_for_engines)
 
 
 def plan_certificate_write(fleet: Fleet, host: HostFacts, wanted: Secret | None) -> list[Step]:
     """Return the step that writes a host's certificate file if it differs, or if other users can read it.
     ``wanted`` comes from `issue_host_certificate`."""
-    current = host.credentials.files.get(consul.TLS)
-    if wanted is None or (current == wanted and consul.TLS not in host.credentials.exposed):
+    current = host.part(StoreHost).credentials.files.get(consul.TLS)
+    if wanted is None or (current == wanted and consul.TLS not in host.part(StoreHost).credentials.exposed):
         return []
     why = "users other than root can read it"
     if current is None:
@@ -196,7 +203,15 @@ def plan_certificate_write(fleet: Fleet, host: HostFacts, wanted: Secret | None)
     # etcd reads its certificate for each connection.
     reload = not fleet.store.is_etcd and (current is not None or store_agent.find_agent(host) is not None)
     return [
-        WriteSecret(host.name, why, consul.TLS, wanted, current is not None, new_folder=True, reload=reload)
+        WriteSecret(
+            host.name,
+            why,
+            consul.TLS,
+            wanted,
+            current is not None,
+            new_folder=True,
+            reload=RELOAD_STORE_SCRIPT if reload else "",
+        )
     ]
 
 
@@ -207,35 +222,36 @@ def plan_credential_writes(facts: FleetFacts, host: HostFacts, certificate: Secr
     ``certificate`` is the host's TLS certificate; only its fingerprint is written here.
     """
     fleet = facts.fleet
-    if facts.credentials is None and not fleet.store.is_etcd:
+    cluster = facts.part(ClusterFacts)
+    if cluster.credentials is None and not fleet.store.is_etcd:
         return []
     wanted = {
         ENGINE_ENV_FILE: render_engine_env_file(
-            facts.credentials, _compute_client_fingerprint(fleet, certificate)
+            cluster.credentials, _compute_client_fingerprint(fleet, certificate)
         )
     }
-    if host.name in fleet.agents and facts.credentials:
-        wanted[consul.SECRETS] = render_secrets_file(facts.credentials, server=host.name in fleet.servers)
+    if host.name in fleet.agents and cluster.credentials:
+        wanted[consul.SECRETS] = render_secrets_file(cluster.credentials, server=host.name in fleet.servers)
     if (
         host.name in fleet.servers
-        and facts.credentials
-        and (token := render_operator_token_file(facts.credentials))
+        and cluster.credentials
+        and (token := render_operator_token_file(cluster.credentials))
     ):
         wanted[OPERATOR_TOKEN_FILE] = token
-    if host.name in fleet.servers and facts.issuer:
-        wanted[CA_FILE] = facts.issuer.authority.text
+    if host.name in fleet.servers and cluster.issuer:
+        wanted[CA_FILE] = cluster.issuer.authority.text
         if fleet.store.is_etcd:
-            wanted[etcd.TRUSTED_CA_FILE] = facts.issuer.ca_bundle
+            wanted[etcd.TRUSTED_CA_FILE] = cluster.issuer.ca_bundle
     steps: list[Step] = [
         RemoveFile(host.name, "this host has no server of the store", path)
-        for path in host.credentials.files
+        for path in host.part(StoreHost).credentials.files
         if path not in wanted and path != consul.TLS
     ]
     for path, text in wanted.items():
-        exists = path in host.credentials.files
-        if host.credentials.files.get(path) != text:
+        exists = path in host.part(StoreHost).credentials.files
+        if host.part(StoreHost).credentials.files.get(path) != text:
             why = "it is not what the fleet has" if exists else "only hosts that have it can use the store"
-        elif path in host.credentials.exposed:
+        elif path in host.part(StoreHost).credentials.exposed:
             why = "users other than root can read it"
         else:
             continue
@@ -255,18 +271,21 @@ def has_no_store(host: HostFacts) -> bool:
 
 def _has_outdated_secrets(facts: FleetFacts, host: HostFacts) -> bool:
     """Return whether the host's Consul secrets file differs from the fleet's current tokens and keys."""
-    assert facts.credentials is not None
-    wanted = render_secrets_file(facts.credentials, server=host.name in facts.fleet.servers)
-    return host.credentials.files.get(consul.SECRETS) != wanted
+    cluster = facts.part(ClusterFacts)
+    assert cluster.credentials is not None
+    wanted = render_secrets_file(cluster.credentials, server=host.name in facts.fleet.servers)
+    return host.part(StoreHost).credentials.files.get(consul.SECRETS) != wanted
 
 
 def _do_engines_use_fleet_ca(facts: FleetFacts, *, ignored_host: str) -> bool:
     """Return whether every other running engine that presents a certificate to the store has it from the
     fleet's CA."""
-    assert facts.issuer is not None
-    fleet_fingerprints = facts.issuer.shown
+    cluster = facts.part(ClusterFacts)
+    assert cluster.issuer is not None
+    fleet_fingerprints = cluster.issuer.shown
     return all(
-        not host.credentials.certificate or host.credentials.certificate in fleet_fingerprints
+        not host.part(StoreHost).credentials.certificate
+        or host.part(StoreHost).credentials.certificate in fleet_fingerprints
         for name, host in facts.hosts.items()
         if name != ignored_host
     )

@@ -12,13 +12,18 @@ from overweave.overlay.planning.network import remove_left_over_probes
 from overweave.overlay.planning.planner import Planner
 from overweave.overlay.units import address_unit, boot_unit
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.steps import AwaitAgent, AwaitLeader, MoveMember, MoveStore, RecordBefore, Step
-from overweave.remote.stores import consul
+from overweave.remote.steps import AwaitLeader, RecordBefore, Step
 
 from . import backup_timer
 from . import host as cluster_host
 from .batches import order_engine_and_store_steps
+from .facts.cluster import ClusterFacts
+from .host_facts import StoreHost
 from .lost_records import has_lost_networks
+from .steps.consul_servers import AwaitAgent
+from .steps.etcd_servers import MoveMember
+from .steps.store_program import MoveStore
+from .stores import consul
 
 
 @frozen
@@ -51,7 +56,7 @@ class StoreDeployContext(Planner):
         It is False while the store's access control is not set up yet. All servers must then restart
         together, because those with the new gossip key would not find those without it.
         """
-        store = self.facts.led_store
+        store = self.facts.part(ClusterFacts).led_store
         return len(self.fleet.servers) > 1 and store is not None and store.admits
 
     @property
@@ -124,7 +129,7 @@ def _plan_boot_and_backup_units(context: StoreDeployContext, name: str) -> list[
     host = context.facts.hosts[name]
     return [
         *boot_unit.plan_boot_unit_install(name, host.boot, context.advertise[name].address, context.peers),
-        *backup_timer.plan_backup_timer(context.fleet, name, host.backup),
+        *backup_timer.plan_backup_timer(context.fleet, name, host.part(StoreHost).backup),
     ]
 
 
@@ -155,7 +160,11 @@ def _plan_files_and_restart(context: StoreDeployContext, name: str) -> tuple[lis
         *cluster_host.plan_credential_writes(facts, host, certificate),
     ]
     write_certificate = cluster_host.plan_certificate_write(fleet, host, certificate)
-    if restart and host.credentials.certificate and consul.TLS in host.credentials.files:
+    if (
+        restart
+        and host.part(StoreHost).credentials.certificate
+        and consul.TLS in host.part(StoreHost).credentials.files
+    ):
         # The engine trusts what it read at its start, and would reject its agent's new certificate until it
         # restarts.
         return files, [*write_certificate, *restart]
@@ -174,7 +183,8 @@ def _plan_store_run_and_wait(
     if name not in fleet.servers:
         return run, []
     address = context.peers[name]
-    if facts.store and facts.store.members.get(name, address) != address:
+    cluster = facts.part(ClusterFacts)
+    if cluster.store and cluster.store.members.get(name, address) != address:
         via = next((server for server in fleet.servers if server != name), name)
         run = [MoveMember(name, "the other servers still use its old address", via, address), *run]
     if context.must_keep_quorum and (run or engine_restarts):
@@ -189,7 +199,9 @@ def _plan_quorum_wait(context: StoreDeployContext, name: str, store_steps: Seque
     the next may stop. The server restarts through ``store_steps``, or with its Docker engine."""
     fleet, facts = context.fleet, context.facts
     others = tuple(server for server in fleet.servers if server != name)
-    servers_now = tuple(n for n in fleet.servers if consul.is_server(facts.hosts[n].store_config))
+    servers_now = tuple(
+        n for n in fleet.servers if consul.is_server(facts.hosts[n].part(StoreHost).store_config)
+    )
     why = "the next server stops only when this one has caught up"
     if any(isinstance(step, MoveStore) for step in store_steps):
         return [AwaitAgent(name, why, others, votes=True)]

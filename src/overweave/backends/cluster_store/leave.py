@@ -26,29 +26,29 @@ from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import belongs_to_overlay
-from overweave.remote.facts.store.consul import ConsulMember, RaftPeer
 from overweave.remote.facts.store.records import NODES_PREFIX, EndpointRecord
 from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
     AnnounceLeft,
-    ForgetAgent,
-    KeyWrite,
     LeaveNetwork,
     PassGate,
     Plan,
-    PutKeys,
     RepairFdb,
     RestartEngine,
     Stage,
     Step,
     make_plan,
 )
-from overweave.remote.stores import consul
 
 from . import deploy as cluster_store
 from .doctor.endpoints import check_stale_endpoints
+from .facts.consul import ConsulMember, RaftPeer
+from .host_facts import StoreHost
 from .placement import mark_servers
 from .remaining import derive_remaining_fleet, exclude_engine, list_endpoints_at
+from .steps.consul_servers import ForgetAgent
+from .steps.store_keys import KeyWrite, PutKeys
+from .stores import consul
 from .teardown import plan_host_restore
 
 DOCKER_ID_PATTERN = re.compile("[0-9a-f]{64}")
@@ -333,7 +333,9 @@ def plan_dead_server_removal(live: Live, address: str) -> Plan:
     `obstacles.check_only_settings_change`.
     """
     fleet = live.fleet
-    server_lists = [consul.parse_server_addresses(host.store_config) for host in live.facts.hosts.values()]
+    server_lists = [
+        consul.parse_server_addresses(host.part(StoreHost).store_config) for host in live.facts.hosts.values()
+    ]
     count = max((len(servers) for servers in server_lists if address in servers), default=0)
     if not count:
         return Plan()

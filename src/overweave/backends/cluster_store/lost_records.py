@@ -12,6 +12,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
 
 from . import store_agent
+from .facts.cluster import ClusterFacts
 
 
 def find_unrecorded_attachments(facts: FleetFacts) -> dict[str, tuple[Attachment, ...]]:
@@ -48,9 +49,10 @@ def find_unrecorded_attachments(facts: FleetFacts) -> dict[str, tuple[Attachment
 def get_recorded_ids(facts: FleetFacts) -> tuple[frozenset[str] | None, frozenset[str] | None]:
     """Return the ids of the networks and of the endpoints that the store has a record of; None for each while
     unknown."""
-    if store := facts.led_store:
+    cluster = facts.part(ClusterFacts)
+    if store := cluster.led_store:
         return store.networks, store.endpoints
-    if facts.store is None and is_store_data_gone(facts):
+    if cluster.store is None and is_store_data_gone(facts):
         return frozenset(), frozenset()
     return None, None
 
@@ -122,7 +124,7 @@ def _iter_confirmed_unrecorded(facts: FleetFacts) -> Iterator[tuple[str, Attachm
     When a container ends, the store forgets it a moment before its engine lists it as ended.
     """
     for host, attachments in find_unrecorded_attachments(facts).items():
-        second_pass = facts.remembered.get(host)
+        second_pass = facts.part(ClusterFacts).remembered.get(host)
         remaining = None if second_pass is None else {joined.endpoint for joined in second_pass.joined}
         yield from ((host, a) for a in attachments if remaining is None or a.endpoint in remaining)
 
@@ -130,6 +132,10 @@ def _iter_confirmed_unrecorded(facts: FleetFacts) -> Iterator[tuple[str, Attachm
 def _format_vni_suffix(facts: FleetFacts, network: str) -> str:
     """Return text such as ", VNI 256" with the VXLAN ids that hosts use for a network, or "" if none is
     known."""
-    segments = [s for remembered in facts.remembered.values() for s in remembered.segments.get(network, ())]
+    segments = [
+        s
+        for remembered in facts.part(ClusterFacts).remembered.values()
+        for s in remembered.segments.get(network, ())
+    ]
     vnis = sorted({segment.vni for segment in segments})
     return f", VNI {abbreviate_names(map(str, vnis))}" if vnis else ""

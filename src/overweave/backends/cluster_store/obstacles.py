@@ -13,18 +13,19 @@ from overweave.overlay.planning.leaving import (
 )
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import CreateNetwork, Plan, RemoveNetwork, RestartEngine, abbreviate_names
-from overweave.remote.stores import consul, etcd
 
 from . import store_agent
+from .host_facts import StoreHost
 from .placement import collect_server_addresses
 from .preflight import store
+from .stores import consul, etcd
 
 
 def _has_store_server(live: Live, name: str) -> bool:
     """Return whether the named host has a Consul or etcd server that Overweave manages."""
     host = live.facts.hosts[name]
-    is_managed = bool(host.store_config) or store_agent.find_managed_agent(host) is not None
-    config = host.store_config
+    is_managed = bool(host.part(StoreHost).store_config) or store_agent.find_managed_agent(host) is not None
+    config = host.part(StoreHost).store_config
     is_server = not config or consul.is_server(config) or etcd.is_etcd_config(config)
     return name in live.fleet.servers and is_managed and is_server
 
@@ -73,7 +74,8 @@ def check_server_not_moved(live: Live, name: str, address: str) -> list[Refused]
     the old one. ``live`` describes the remaining hosts.
     """
     if not any(
-        address in consul.parse_server_addresses(host.store_config) for host in live.facts.hosts.values()
+        address in consul.parse_server_addresses(host.part(StoreHost).store_config)
+        for host in live.facts.hosts.values()
     ):
         return []
     others = ",".join(live.facts.hosts)

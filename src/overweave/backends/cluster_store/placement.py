@@ -11,7 +11,9 @@ from overweave.overlay.planning.roles import choose_server_count, pick_hosts_acr
 from overweave.remote.facts.docker.docker_unit import STORE_FLAG, DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.stores import consul, etcd
+
+from .host_facts import StoreHost
+from .stores import consul, etcd
 
 
 def list_configured_servers(host: HostFacts) -> tuple[str, ...]:
@@ -22,7 +24,7 @@ def list_configured_servers(host: HostFacts) -> tuple[str, ...]:
     match = re.search(r"--cluster-store=consul://([0-9.]+):", host.drop_in)
     if match is None:
         return ()
-    return consul.parse_server_addresses(host.store_config) or (
+    return consul.parse_server_addresses(host.part(StoreHost).store_config) or (
         (match[1],) if match[1] != consul.LOOPBACK else ()
     )
 
@@ -75,5 +77,7 @@ def _find_current_server_hosts(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> 
             return servers
     # In a migration to a swarm no engine has the flags any more, but the servers' own files are still there.
     return (
-        [] if server_lists else [name for name in fleet.names if consul.is_server(hosts[name].store_config)]
+        []
+        if server_lists
+        else [name for name in fleet.names if consul.is_server(hosts[name].part(StoreHost).store_config)]
     )

@@ -14,11 +14,12 @@ from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.base.parsing import normalize_ipv4
 from overweave.remote.facts.installed.boot_unit import UNIT_FILE
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store.consul import ConsulMember
 from overweave.remote.facts.store.records import EndpointRecord
-from overweave.remote.stores import consul
 
+from .facts.consul import ConsulMember
+from .host_facts import StoreHost
 from .placement import mark_servers
+from .stores import consul
 
 T = TypeVar("T")
 
@@ -106,7 +107,7 @@ def find_foreign_engines(
         fleet_addresses |= host.ipv4_addresses
         for word in re.findall(r"\d{1,3}(?:\.\d{1,3}){3}", host.boot.files.get(UNIT_FILE, "")):
             add_engine(word)
-        for address in consul.parse_server_addresses(host.store_config):
+        for address in consul.parse_server_addresses(host.part(StoreHost).store_config):
             add_engine(address)
     return {
         address: frozenset(names) for address, names in names_at.items() if address not in fleet_addresses

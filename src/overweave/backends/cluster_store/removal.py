@@ -19,8 +19,6 @@ from overweave.remote.facts.base.parsing import require_text, translate_parse_er
 from overweave.remote.facts.docker.networks import NO_SANDBOX_PREFIX
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.facts.store.consul import ConsulMember
 from overweave.remote.facts.store.records import NODES_PREFIX
 from overweave.remote.gossip.exchange import PORT as GOSSIP_PORT
 from overweave.remote.gossip.exchange import fetch_gossip_view
@@ -28,6 +26,10 @@ from overweave.remote.steps import Plan, RemoveNetwork, abbreviate_names, make_p
 
 from . import leave, obstacles, remaining, teardown
 from .connection import get_store_host, make_consul_client, make_store_client
+from .facts import consul as store_facts
+from .facts.cluster import ClusterFacts
+from .facts.consul import ConsulMember
+from .host_facts import StoreHost
 from .leave import (
     StoreMembership,
     check_endpoints_deletable,
@@ -122,7 +124,8 @@ class ClusterRemoval(Removal):
         """
         if facts.fleet.store.external:
             return {}
-        engines = (node.rpartition(":")[0] for node in (facts.store.nodes if facts.store else ()))
+        cluster = facts.part(ClusterFacts)
+        engines = (node.rpartition(":")[0] for node in (cluster.store.nodes if cluster.store else ()))
         servers = (address for host in facts.hosts.values() for address in list_configured_servers(host))
         return dict.fromkeys((*engines, *servers), GOSSIP_PORT)
 
@@ -194,7 +197,7 @@ def _require_forgettable(live: Live, others: Live, name: str, address: str) -> N
 def is_deployed(facts: FleetFacts, name: str) -> bool:
     """Whether a deployment has left anything on the host."""
     host = facts.hosts[name]
-    return bool(host.drop_in or host.before or host.boot.files or host.store_config)
+    return bool(host.drop_in or host.before or host.boot.files or host.part(StoreHost).store_config)
 
 
 def _wait_until_declared_dead(session: Session, live: Live, name: str, address: str) -> None:

@@ -7,9 +7,13 @@ from dataclasses import replace
 from overweave.core.errors import Refused
 from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.installed.credentials import generate_credentials, render_secrets_file
-from overweave.remote.steps import GrantAccess, Plan, Stage, WriteSecret, make_plan
-from overweave.remote.stores.consul import SECRETS, TLS
+from overweave.remote.steps import Plan, Stage, WriteSecret, make_plan
+
+from .facts.cluster import ClusterFacts
+from .facts.credentials import generate_credentials, render_secrets_file
+from .host_facts import StoreHost
+from .steps.store_keys import GrantAccess
+from .stores.consul import SECRETS, TLS
 
 NEW_KEY_REASON = "the store's gossip gets a new key"
 
@@ -24,12 +28,17 @@ def plan_gossip_key_rotation(facts: FleetFacts) -> Plan:
     Raises `Refused` if the store has no leader, or no key yet.
     """
     fleet = facts.fleet
-    store, credentials = facts.led_store, facts.credentials
+    cluster = facts.part(ClusterFacts)
+    store, credentials = cluster.led_store, cluster.credentials
     if store is None:
         raise Refused(
             "the store has no leader, so its agents can't get a new key", hint="see `fab store-status`"
         )
-    if credentials is None or not store.admits or not facts.hosts[fleet.store_host.name].credentials.known:
+    if (
+        credentials is None
+        or not store.admits
+        or not facts.hosts[fleet.store_host.name].part(StoreHost).credentials.known
+    ):
         raise Refused("the store has no gossip key yet", hint="run `fab deploy-overlay`, which creates one")
     new_credentials = replace(credentials, gossip=generate_credentials().gossip)
     files = (
@@ -57,19 +66,20 @@ def require_ca_rotatable(facts: FleetFacts) -> None:
             f"the store at {fleet.store.external_endpoint} is an external one",
             hint="whoever runs it can replace its certificates",
         )
-    if facts.led_store is None:
+    cluster = facts.part(ClusterFacts)
+    if cluster.led_store is None:
         raise Refused(
             "the store has no leader, so its agents can't get new certificates",
             hint="see `fab store-status`",
         )
-    lacking = [name for name in fleet.names if not facts.hosts[name].credentials.text(TLS)]
+    lacking = [name for name in fleet.names if not facts.hosts[name].part(StoreHost).credentials.text(TLS)]
     if lacking:
         raise Refused(
             f"these hosts have no certificate for the store: {', '.join(lacking)}",
             hint="run `fab deploy-overlay`, which gives each host one",
         )
     fleet_nodes = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
-    if foreign_nodes := sorted(facts.led_store.nodes - fleet_nodes):
+    if foreign_nodes := sorted(cluster.led_store.nodes - fleet_nodes):
         raise Refused(
             f"other engines use this store: {', '.join(foreign_nodes)}",
             hint="name all hosts of the overlay: the others would no longer trust the store",

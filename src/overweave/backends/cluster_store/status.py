@@ -10,6 +10,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.gossip.islands import find_unseen_peers
 
 from . import store_agent
+from .facts.cluster import ClusterFacts
 from .placement import collect_server_addresses
 
 
@@ -22,7 +23,8 @@ class ClusterStatus(Status):
         """Return each host's membership: its registration, its gossip peers and the state of its store
         agent."""
         advertise, unseen_by = choose_advertise_addresses(facts)[0], find_unseen_peers(facts.views)
-        nodes = facts.store.nodes if facts.store else frozenset()
+        cluster = facts.part(ClusterFacts)
+        nodes = cluster.store.nodes if cluster.store else frozenset()
         return {
             name: Membership(
                 name in advertise and advertise[name].node in nodes,
@@ -35,7 +37,7 @@ class ClusterStatus(Status):
 
     def summary(self, facts: FleetFacts) -> str:
         """Describe the store, its leader and the number of registered engines in one line."""
-        fleet, store = facts.fleet, facts.store
+        fleet, store = facts.fleet, facts.part(ClusterFacts).store
         if store is None:
             return "none runs"
         location = (
@@ -48,22 +50,24 @@ class ClusterStatus(Status):
 
     def down(self, facts: FleetFacts) -> str:
         """Return why the store is unusable, or "" if it has a leader."""
-        if facts.led_store:
+        cluster = facts.part(ClusterFacts)
+        if cluster.led_store:
             return ""
-        return "the store has no leader" if facts.store else "the store does not answer"
+        return "the store has no leader" if cluster.store else "the store does not answer"
 
     def is_led_elsewhere(self, facts: FleetFacts) -> bool:
         """Return whether the store does not answer because all its servers are outside the fleet."""
         server_addresses = collect_server_addresses(facts)
-        is_silent = facts.store is None and not facts.fleet.store.external
+        is_silent = facts.part(ClusterFacts).store is None and not facts.fleet.store.external
         return is_silent and bool(server_addresses) and not server_addresses & collect_fleet_addresses(facts)
 
     def unlisted(self, facts: FleetFacts) -> list[str]:
         """Return a message for each address that is in the store but not in the inventory."""
-        if facts.store is None or facts.fleet.store.external:
+        cluster = facts.part(ClusterFacts)
+        if cluster.store is None or facts.fleet.store.external:
             return []
-        store_addresses = {node.rpartition(":")[0] for node in facts.store.nodes} | {
-            *facts.store.members.values()
+        store_addresses = {node.rpartition(":")[0] for node in cluster.store.nodes} | {
+            *cluster.store.members.values()
         }
         return [
             f"{to_safe_line(address, 60)} is in the store and not in the inventory"
@@ -81,7 +85,10 @@ def _describe_membership_problem(facts: FleetFacts, host: HostFacts) -> str:
     one."""
     if (part := store_agent.find_managed_agent(host)) and not part.running:
         return "its part of the store is stopped"
-    if facts.led_store and host.advertised not in {node.rpartition(":")[0] for node in facts.led_store.nodes}:
+    cluster = facts.part(ClusterFacts)
+    if cluster.led_store and host.advertised not in {
+        node.rpartition(":")[0] for node in cluster.led_store.nodes
+    }:
         return "the engine is not registered in the store"
     if facts.views and host.name not in facts.views:
         return "the engine is not in the gossip"

@@ -6,8 +6,10 @@ from overweave.core.frozen import frozen
 from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL, Fleet
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.store.service import UNIT
-from overweave.remote.stores import consul, etcd
+
+from .facts.service import UNIT
+from .host_facts import StoreHost
+from .stores import consul, etcd
 
 
 @frozen
@@ -38,9 +40,11 @@ def find_agent(host: HostFacts) -> StoreAgent | None:
 
 def _find_service(host: HostFacts) -> StoreAgent | None:
     """Return the store agent that is installed as a systemd service, if there is one."""
-    if not host.service.unit:
+    if not host.part(StoreHost).service.unit:
         return None
-    return StoreAgent(SERVICE, host.service.running, True, host.service.made_from, UNIT)
+    return StoreAgent(
+        SERVICE, host.part(StoreHost).service.running, True, host.part(StoreHost).service.made_from, UNIT
+    )
 
 
 def _find_container(host: HostFacts) -> StoreAgent | None:
@@ -65,7 +69,7 @@ def can_inspect_agent(fleet: Fleet, host: HostFacts) -> bool:
     """Return whether Consul or etcd can be inspected and started on the host. That needs a running Docker,
     unless the store is installed as a systemd service."""
 
-    return host.running or (not fleet.store.runs_as_container and bool(host.service.unit))
+    return host.running or (not fleet.store.runs_as_container and bool(host.part(StoreHost).service.unit))
 
 
 def find_managed_agent(host: HostFacts) -> StoreAgent | None:
@@ -82,7 +86,7 @@ def is_managed_agent_running(host: HostFacts) -> bool:
 def has_data(host: HostFacts) -> bool:
     """Return whether the host has Consul or etcd data on disk. Docker volumes are seen only while the engine
     answers."""
-    return host.service.data or bool(list_store_volumes(host))
+    return host.part(StoreHost).service.data or bool(list_store_volumes(host))
 
 
 def get_managed_container_name(host: HostFacts) -> str:

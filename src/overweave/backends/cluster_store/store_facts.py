@@ -9,11 +9,12 @@ from overweave.core.errors import StoreError
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 
 from .connection import get_store_host, make_consul_client, make_etcd_client
+from .facts import consul as store_facts
+from .facts import etcd as etcd_facts
+from .facts.cluster import ClusterFacts
 from .gather import gather_for_store
 from .store_status import ConsulAnswers, EtcdAnswers, StoreState, summarize_consul, summarize_etcd
 
@@ -22,12 +23,13 @@ def gather_store_state(session: Session) -> StoreState:
     """Gather the state of the store, as far as it answers. Changes nothing."""
     facts = gather_for_store(session)
     in_etcd = session.fleet.store.is_etcd
-    if facts.store is None:
+    cluster = facts.part(ClusterFacts)
+    if cluster.store is None:
         return summarize_etcd(EtcdAnswers("")) if in_etcd else summarize_consul(ConsulAnswers(""))
-    issuer = facts.issuer
+    issuer = cluster.issuer
     answers = (EtcdAnswers if in_etcd else ConsulAnswers)(
         store_at=get_store_host(session),
-        leader=facts.store.leader,
+        leader=cluster.store.leader,
         certificates={host: file.expires for host, file in issuer.files.items()} if issuer else {},
         authority=issuer.authority.certificate.not_valid_after_utc if issuer and issuer.files else None,
         now=issuer.now if issuer else None,

@@ -10,18 +10,13 @@ from datetime import datetime, timedelta
 from overweave.backends.cluster_store.backup.format import BackedUpNetwork, summarize_stored_networks
 from overweave.core.frozen import frozen
 from overweave.core.model import Store
-from overweave.remote.certificates import RENEW_DAYS
-from overweave.remote.facts.store import etcd
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.consul import (
-    ConsulAgentInfo,
-    ConsulMember,
-    ConsulSession,
-    RaftPeer,
-    RaftState,
-)
-from overweave.remote.facts.store.etcd_keys import KeyDump
 from overweave.remote.facts.store.records import NODES_PREFIX, Records
+
+from .certificates import RENEW_DAYS
+from .facts import etcd
+from .facts.consul import ConsulAgentInfo, ConsulMember, ConsulSession, RaftPeer, RaftState
+from .facts.etcd_keys import KeyDump
 
 MAX_LAST_CONTACT_SECONDS = 5.0
 """How long a follower may be without contact to the leader. It starts an election after 1 to 10 s."""

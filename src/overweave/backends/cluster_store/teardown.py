@@ -12,9 +12,11 @@ from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan, RemoveFile, RemoveNetwork, Stage, Step
-from overweave.remote.stores import consul, etcd
 
 from . import agent_steps, backup_timer, drop_in
+from .facts.cluster import ClusterFacts
+from .host_facts import StoreHost
+from .stores import consul, etcd
 
 TEARDOWN_REASON = "the deployment created it"
 
@@ -53,7 +55,7 @@ def remove_network(facts: FleetFacts) -> Stage:
 
 def remove_store_and_configuration(facts: FleetFacts) -> Stage:
     """Plan to remove the store with its data, and to restart the engines without it."""
-    store_is_down = facts.led_store is None
+    store_is_down = facts.part(ClusterFacts).led_store is None
     steps = (
         step
         for name in facts.fleet.names
@@ -110,11 +112,14 @@ def remove_store(host: HostFacts, why: str) -> list[Step]:
     """Return the steps that remove a host's store server or agent, with its data and all files that only the
     store needs."""
     steps = [
-        *backup_timer.plan_backup_timer_removal(host.name, host.backup, why),
+        *backup_timer.plan_backup_timer_removal(host.name, host.part(StoreHost).backup, why),
         *agent_steps.plan_store_agent_removal(host, why),
     ]
-    steps += [RemoveFile(host.name, why, path, with_folder=True) for path in sorted(host.credentials.files)]
-    if host.store_config:
-        path = etcd.CONFIG if etcd.is_etcd_config(host.store_config) else consul.CONFIG
+    steps += [
+        RemoveFile(host.name, why, path, with_folder=True)
+        for path in sorted(host.part(StoreHost).credentials.files)
+    ]
+    if host.part(StoreHost).store_config:
+        path = etcd.CONFIG if etcd.is_etcd_config(host.part(StoreHost).store_config) else consul.CONFIG
         steps.append(RemoveFile(host.name, why, path, with_folder=True))
     return steps

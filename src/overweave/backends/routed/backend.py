@@ -19,10 +19,10 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.routed import KEY
 from overweave.remote.steps import Plan
-from overweave.remote.steps.policy import SetPolicy
 
 from . import deploy, flannel, network, network_list, preflight, segments
 from .data_path import DATA_PATH
+from .steps.policy import SetPolicy
 
 if TYPE_CHECKING:
     from overweave.overlay.backend_checks import Checks

@@ -17,9 +17,9 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.bgp import PACKAGES, BgpFacts, make_bgp_session_name, question
 from overweave.remote.steps import RemoveFile, Stage, Step
-from overweave.remote.steps.bgp import InstallBird, RemoveBgp, RemoveBird, RunBgp, render_bgp_unit
 
 from . import slices
+from .steps.bgp import InstallBird, RemoveBgp, RemoveBird, RunBgp, render_bgp_unit
 
 SLICE_ORIGIN_PROTOCOL = f'protocol direct overweave_slice {{ ipv4; ipv6; interface "{BRIDGE}"; }}'
 """The BIRD protocol that originates the route to the host's slice.

@@ -18,7 +18,6 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.bgp import NAME, UNIT, BgpFacts, find_down_sessions
 from overweave.remote.firewall.remedy import FORWARD_TO_DOCKER
 from overweave.remote.steps import abbreviate_names
-from overweave.remote.steps.bgp import SESSION_HINT
 
 from . import slices
 from .bgp import (
@@ -33,6 +32,7 @@ from .bgp import (
     select_routers,
 )
 from .deploy import RoutedPlanner
+from .steps.bgp import SESSION_HINT
 
 RECONNECT_SECONDS = 7.0
 """BIRD calls a silent router every five seconds."""

@@ -13,10 +13,10 @@ from overweave.overlay.planning import network_in_use
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Step
-from overweave.remote.steps.policy import BlockedConnections, SetPolicy
 
 from . import slices
 from .policy import resolve_wanted_rules
+from .steps.policy import BlockedConnections, SetPolicy
 
 
 def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan:

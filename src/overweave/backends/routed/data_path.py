@@ -96,7 +96,7 @@ class RoutedDataPath(DataPath):
 
     def list_uninstalled_hosts(self, removal: Plan) -> set[str]:
         """Return the hosts from which the ``removal`` plan removes the routed network's agent."""
-        from overweave.remote.steps.routed import RemoveRouted
+        from .steps.routed import RemoveRouted
 
         return {step.host for step in removal.steps if isinstance(step, RemoveRouted)}
 

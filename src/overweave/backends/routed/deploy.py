@@ -35,9 +35,9 @@ from overweave.remote.facts.installed.routed import (
     RoutedFacts,
 )
 from overweave.remote.steps import CreateNetwork, InstallPackages, Plan, Stage, Step, WriteSecret, make_plan
-from overweave.remote.steps.routed import RunRouted
 
 from . import flannel, network, policy, slices
+from .steps.routed import RunRouted
 
 DEFAULT_VXLAN_PORT = 8472
 """Linux's default port for VXLAN. A swarm on the same hosts uses 4789, and has rules for that port."""

@@ -23,11 +23,11 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
-from overweave.remote.steps.policy import render_gate_unit
 
 from . import policy, slices
 from .clones import has_named_twin
 from .deploy import plan_agent_update
+from .steps.policy import render_gate_unit
 
 RECONNECT_SECONDS = 7.0
 """An agent calls a silent peer every five seconds."""

@@ -20,7 +20,6 @@ from overweave.agent.model.policy import (
 )
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
-from overweave.core.policy_access import SelectorIndex, list_new_access
 from overweave.core.printable import to_safe_line
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.preflight.kernel import advise_modules
@@ -29,10 +28,11 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.installed.routed import GATE_FILE, POLICY
 from overweave.remote.steps import abbreviate_names
-from overweave.remote.steps.policy import SetPolicy, render_gate_unit
 
 from . import slices
+from .policy_access import SelectorIndex, list_new_access
 from .policy_mistakes import check_entries, check_selectors
+from .steps.policy import SetPolicy, render_gate_unit
 
 
 def resolve_wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[Rule, ...]:

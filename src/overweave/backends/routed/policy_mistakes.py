@@ -21,8 +21,9 @@ from overweave.agent.model.policy import (
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.ip import parse_ipv4_subnets
-from overweave.core.policy_access import Selector
 from overweave.core.printable import to_safe_line
+
+from .policy_access import Selector
 
 MAX_WARNINGS = 10
 LABEL_TERM_PREFIX = make_label_term("")

@@ -38,12 +38,12 @@ from overweave.remote.steps import (
     abbreviate_names,
     make_plan,
 )
-from overweave.remote.steps.routed import RemoveRouted
 
 from . import slices
 from .clones import has_named_twin, has_unnamed_original
 from .deploy import plan_agent_update
 from .network_list import check_bridges_are_free
+from .steps.routed import RemoveRouted
 
 
 class RoutedRemoval(Removal):

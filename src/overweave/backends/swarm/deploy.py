@@ -36,7 +36,6 @@ from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import Node, SwarmMembership
 from overweave.remote.steps import (
-    ChangeAutolock,
     ChangeRole,
     InitSwarm,
     JoinSwarm,
@@ -46,11 +45,12 @@ from overweave.remote.steps import (
     Stage,
     Step,
 )
-from overweave.remote.steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
 
 from . import nodes as swarm_nodes
 from .endpoints import choose_control_addresses, find_manager_ports
 from .managers import add_manager_marks, list_active_managers
+from .steps.swarm_network import AwaitGossip, EndReservation, ReserveAddresses, SpreadNames
+from .steps.swarm_secrets import ChangeAutolock
 
 FIRST_WITH_INGRESS = (17, 5)
 """The first engines whose ingress network can be replaced."""

@@ -25,7 +25,6 @@ from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import ACTIVE, SwarmMembership
-from overweave.remote.facts.swarm.rejoin import EndpointConfigs, RejoinRecord
 from overweave.remote.facts.system.before import REJOIN_FILE
 from overweave.remote.steps import (
     ChangeRole,
@@ -45,13 +44,14 @@ from overweave.remote.steps import (
     WriteFile,
     abbreviate_names,
 )
-from overweave.remote.steps.swarm_network import ReadmitContainer
 
 from .deploy import plan_node_removal
 from .endpoints import choose_control_addresses, find_manager_ports
 from .managers import list_swarm_networks
 from .nodes import map_nodes_to_hosts
 from .preflight import swarm_nodes
+from .rejoin_record import EndpointConfigs, RejoinRecord
+from .steps.swarm_network import ReadmitContainer
 from .strays import describe_clone, find_clones
 
 REJOIN_REASON = "a node keeps the address with which it joined"

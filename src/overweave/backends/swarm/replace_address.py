@@ -18,11 +18,11 @@ from overweave.overlay.session import Session
 from overweave.overlay.units import monitor
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed import boot_unit
-from overweave.remote.facts.swarm.rejoin import gather_connections, read_rejoin_record
 from overweave.remote.steps import Plan
 
 from . import rejoin
 from .managers import require_manager
+from .rejoin_record import gather_connections, read_rejoin_record
 
 CONTAINER_START_SECONDS = 120.0
 REJOIN_COST = (

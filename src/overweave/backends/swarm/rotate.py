@@ -5,9 +5,10 @@ from __future__ import annotations
 from overweave.core.engine_versions import parse_docker_version
 from overweave.core.errors import Refused
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import Plan, RenewCa, RenewJoinTokens, Stage, abbreviate_names, make_plan
+from overweave.remote.steps import Plan, Stage, abbreviate_names, make_plan
 
 from .managers import REQUESTED_REASON, require_manager
+from .steps.swarm_secrets import RenewCa, RenewJoinTokens
 
 FIRST_WITH_ROTATION = (17, 6)
 

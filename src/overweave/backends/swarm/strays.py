@@ -10,9 +10,9 @@ from overweave.overlay.planning import anchor
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import READY, Node, SwarmFacts
-from overweave.remote.facts.swarm.rejoin import EndpointConfigs
 
 from .nodes import find_former_nodes, is_removed_node, knows_a_manager
+from .rejoin_record import EndpointConfigs
 
 INTERRUPTED = "a run that made it leave the swarm and join again was interrupted"
 REMOVED = "somebody has removed its node from the swarm"

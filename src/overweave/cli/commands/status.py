@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from rich.console import Group
 
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.gather import gather_for_consul
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import HOSTS, READING, READING_NETWORK, Options, exit_unless
@@ -120,7 +121,7 @@ def consul_ui(c: FleetContext, options: Options = HOSTS, port: int = 0) -> None:
                 "the store is not Overweave's, so its page can't be opened from here",
                 hint=f"its page may be at http://{store.external_endpoint}/ui/",
             )
-        if not facts.store or not facts.store.leader:
+        if not facts.part(ClusterFacts).led_store:
             raise Refused(
                 "no Consul answers here", host=host.host.name, hint="`fab status` shows where the store is"
             )

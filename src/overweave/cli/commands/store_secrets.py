@@ -6,6 +6,7 @@ from pathlib import Path
 
 from overweave.backends.cluster_store import rotation
 from overweave.backends.cluster_store.gather import gather_for_consul
+from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.cli.execution import fleet
 from overweave.cli.execution.executor import FleetContext, Section, cluster_task
 from overweave.cli.execution.options import CHANGING, HOSTS, ROTATING, Options, make_runbook_options
@@ -105,7 +106,9 @@ def store_token(c: FleetContext, file: str, options: Options = HOSTS) -> None:
     """
     path = require_new_file(file)
     with start_run(c, options, skip_unreachable=True) as run:
-        known = (host.credentials.known for host in run.gather(gather_for_consul).hosts.values())
+        known = (
+            host.part(StoreHost).credentials.known for host in run.gather(gather_for_consul).hosts.values()
+        )
         token = next(
             (credentials.management for credentials in known if credentials and credentials.management), None
         )

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from rich.text import Text
 
+from overweave.backends.routed.steps.policy import SetPolicy
 from overweave.core.grouping import group_by_key
 from overweave.remote.steps import Plan, abbreviate_names
-from overweave.remote.steps.policy import SetPolicy
 
 from .truncation import format_host_names, join_truncated, render_omitted_count, split_at_limit
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from rich.text import Text
 
+from overweave.backends.routed.steps.policy import BlockedConnections, SetPolicy
 from overweave.core.grouping import group_by_key
 from overweave.core.wording import format_count
 from overweave.remote.steps import Plan, abbreviate_names
-from overweave.remote.steps.policy import BlockedConnections, SetPolicy
 
 from .truncation import format_host_names, render_omitted_count, split_at_limit
 

@@ -12,8 +12,8 @@ from rich.table import Table
 from rich.text import Text
 
 from overweave.agent.model.policy import Rule
+from overweave.backends.routed.policy_access import describe_rule
 from overweave.core.model import Access, Fleet, Host
-from overweave.core.policy_access import describe_rule
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.inventory.load import Inventory

@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 
 from overweave.backends.cluster_store.backup.format import BackupMetadata
 from overweave.backends.cluster_store.backup.restore import RestoreResult
+from overweave.backends.cluster_store.facts.backups import StoredBackup
 from overweave.backends.cluster_store.servers.run import Planned
 from overweave.backends.cluster_store.store_status import StoreState
 from overweave.core.findings import Finding
-from overweave.remote.facts.store.backups import StoredBackup
 from overweave.remote.steps import Plan
 
 from . import data

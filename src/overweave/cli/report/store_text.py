@@ -10,10 +10,10 @@ from rich.table import Table
 from rich.text import Text
 
 from overweave.backends.cluster_store.backup.format import BackedUpNetwork, BackupMetadata
+from overweave.backends.cluster_store.facts.backups import StoredBackup
+from overweave.backends.cluster_store.facts.consul import RaftState
 from overweave.backends.cluster_store.store_status import EngineRegistration, ServerStatus, StoreState
 from overweave.core.model import Store
-from overweave.remote.facts.store.backups import StoredBackup
-from overweave.remote.facts.store.consul import RaftState
 
 from .terminal import create_plain_table
 from .text import render_health_label

@@ -127,10 +127,10 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
             hint="`fab doctor` says why; to prove the other hosts, name them with -H",
         )
     network_fact = networks[fleet.store_host.name]
-    if missing and not facts.led_store and any(facts.hosts[name].uses_store for name in missing):
+    if missing and backend.hides_networks(facts) and any(facts.hosts[name].uses_store for name in missing):
         raise Refused(
-            f"the store {'has no leader' if facts.store else 'does not answer'}, and engines show no overlay "
-            f"network without it: {', '.join(missing)}",
+            f"{backend.status.down(facts)}, and engines show no overlay network without it: "
+            f"{', '.join(missing)}",
             hint="`fab status` shows the store; `fab deploy-overlay` starts it; running containers go on",
         )
     if missing or network_fact is None:

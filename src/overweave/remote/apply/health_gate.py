@@ -8,9 +8,9 @@ from overweave.core.command import query
 from overweave.core.errors import DeadlineExceeded, EngineError
 from overweave.remote.facts.base.parsing import parse_properties
 from overweave.remote.facts.docker.docker_unit import UNIT
+from overweave.remote.facts.store.records import NODES_PREFIX
 from overweave.remote.steps import PassGate
-from overweave.remote.steps.store_restore import await_registered
-from overweave.remote.stores.consul import NODES
+from overweave.remote.steps.store_waits import await_registered
 
 from .containers import make_not_started_error, start_stopped_containers
 from .fleet_context import RunningContainer, StepContext
@@ -46,7 +46,9 @@ def pass_gate(
 
     context.each(step.hosts, lambda host: _wait_for_engine_api(host, context))
     if step.nodes:
-        missing = await_registered(step.nodes, lambda: context.store.keys(NODES), context, REGISTERED_SECONDS)
+        missing = await_registered(
+            step.nodes, lambda: context.store.keys(NODES_PREFIX), context, REGISTERED_SECONDS
+        )
         if unregistered := ", ".join(missing):
             raise DeadlineExceeded(
                 f"{unregistered}: the engine is not registered in the store after {REGISTERED_SECONDS:g} s",

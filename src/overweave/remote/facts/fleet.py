@@ -1,49 +1,25 @@
-"""The facts of all hosts together, and those from the store and the gossip."""
+"""The facts of all hosts together, and those from their control plane."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
+from dataclasses import KW_ONLY, field, replace
 from functools import cached_property
 
-from overweave.core.errors import NoWayToPorts
 from overweave.core.findings import Finding
+from overweave.core.former_fields import keep_former_fields
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
-from overweave.remote.certificates import CertificateAuthority, Issuer
 from overweave.remote.facts.between.path_mtu import Bottleneck
 from overweave.remote.facts.between.paths import PairFacts
-from overweave.remote.facts.store.external import ExternalStoreFacts
 from overweave.remote.facts.swarm.nodes import REACHABLE, Node, SwarmFacts
 from overweave.remote.gossip.islands import GossipView
 from overweave.remote.packages import DockerOffer
 
-from .docker.docker_unit import DockerUnit
+from .base.parts import FactsWithParts
 from .docker.engine import Engine
 from .host import HostFacts
-from .installed.credentials import Credentials
 from .machine import Machine
-from .store.local_overlays import LocalOverlayState
-
-
-@frozen
-class StoreFacts:
-    """The state of the cluster store (Consul or etcd).
-
-    - ``nodes``: the Docker engines that are registered in the store, as ``address:port``.
-    - ``networks``, ``endpoints``: the IDs that Docker has stored there; None if they were not requested.
-    - ``admits``: whether the store knows the ACL tokens of Consul agents and Docker engines.
-    - ``refuses``: whether the store rejects this run's token.
-    - ``members``: each etcd server's peer address, by server name; empty for Consul.
-    """
-
-    leader: str
-    nodes: frozenset[str]
-    networks: frozenset[str] | None = None
-    endpoints: frozenset[str] | None = None
-    admits: bool = True
-    refuses: bool = False
-    members: Mapping[str, str] = field(default_factory=dict)
 
 
 @frozen
@@ -62,27 +38,19 @@ class TunnelSurvey:
     unresolved: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
+@keep_former_fields
 @frozen
-class FleetFacts:
+class FleetFacts(FactsWithParts):
     """The observed state of all hosts and their cluster, together with the desired configuration
     (``fleet``).
 
-    - ``store``: the state of the cluster store (Consul or etcd); None while none runs.
-    - ``store_at``: the name of a host that runs the store; "" for none.
-    - ``external``: by host, what it sees of a store that Overweave does not run.
     - ``views``: by host, the gossip members that its engine sees, if the engine answers.
     - ``swarm``: the swarm as one of its managers sees it; None if no host is a manager.
-    - ``credentials``, ``issuer``: the Consul secrets that the hosts have or are to get, and the issuer of
-      the hosts' certificates; None if not needed.
-    - ``next_ca``: the CA that replaces the current one during a rotation.
 
     These are filled only for preflight, the checks before a deployment:
 
     - ``machines``: each host's kernel, firewall, disks, clock, DNS and routing.
     - ``pairs``: the measurements of the paths between hosts.
-    - ``remembered``: the local overlay state of each host that knows more than the store does.
-    - ``closed``: the error for each host whose ports can't be reached through ssh.
-    - ``programs``: the installed Consul version by host, if the store is to run as a service.
     - ``survey``: how the hosts reach each other, if they are about to get a WireGuard tunnel. ``pairs``
       has no paths then.
     - ``bottleneck``: the underlay path with the smallest MTU, if that is too small for the packets that
@@ -93,21 +61,13 @@ class FleetFacts:
 
     fleet: Fleet
     hosts: Mapping[str, HostFacts]
-    store: StoreFacts | None = None
+    _: KW_ONLY
     views: Mapping[str, GossipView] = field(default_factory=dict)
     machines: Mapping[str, Machine] = field(default_factory=dict)
     pairs: PairFacts | None = None
-    remembered: Mapping[str, LocalOverlayState] = field(default_factory=dict)
-    credentials: Credentials | None = None
-    issuer: Issuer | None = None
-    closed: Mapping[str, NoWayToPorts] = field(default_factory=dict)
-    external: Mapping[str, ExternalStoreFacts] = field(default_factory=dict)
-    programs: Mapping[str, str] = field(default_factory=dict)
     swarm: SwarmFacts | None = None
     survey: TunnelSurvey | None = None
     bottleneck: Bottleneck | None = None
-    store_at: str = ""
-    next_ca: CertificateAuthority | None = None
     docker_offers: Mapping[str, DockerOffer] = field(default_factory=dict)
     measured_by_backend: tuple[Finding, ...] = ()
 
@@ -132,11 +92,6 @@ class FleetFacts:
         )
 
     @property
-    def led_store(self) -> StoreFacts | None:
-        """The cluster store's state if it has an elected leader, else None."""
-        return self.store if self.store and self.store.leader else None
-
-    @property
     def led_swarm(self) -> SwarmFacts | None:
         """The swarm's state if its managers have an elected leader, else None."""
         return self.swarm if self.swarm and self.swarm.leader else None
@@ -145,16 +100,6 @@ class FleetFacts:
     def nodes(self) -> Mapping[str, Node]:
         """The swarm's nodes by id; none if no manager answers."""
         return self.swarm.nodes if self.swarm else {}
-
-    @cached_property
-    def has_engine_without_token(self) -> bool:
-        """Whether any Docker engine uses the cluster store without the engines' ACL token, so that enforcing
-        ACLs would lock it out."""
-        token = self.credentials.engine if self.credentials else None
-        return any(
-            isinstance(host.unit, DockerUnit) and host.unit.uses_store and host.credentials.running != token
-            for host in self.hosts.values()
-        )
 
     def node_id(self, name: str) -> str:
         """Return the ID of a host's swarm node; empty if it has none.

@@ -3,30 +3,29 @@
 from __future__ import annotations
 
 from dataclasses import field
-from functools import cached_property
+from functools import cache, cached_property
 from ipaddress import ip_address
+from pkgutil import resolve_name
 from posixpath import basename
 from typing import Any
 
+from overweave.core import registry
 from overweave.core.command import query_script
 from overweave.core.errors import OverweaveError
+from overweave.core.former_fields import keep_former_fields
 from overweave.core.frozen import frozen
 from overweave.core.parallel import start_in_background
 from overweave.core.protocols import Reader
-from overweave.remote.facts.store import backup_timer
-from overweave.remote.facts.store import service as store_service
-from overweave.remote.facts.store.backup_timer import BackupUnit
-from overweave.remote.facts.store.service import StoreService
 from overweave.remote.facts.swarm import certificate
 from overweave.remote.facts.swarm.certificate import NodeCertificate
 from overweave.remote.facts.swarm.nodes import SwarmMembership
 from overweave.remote.packages import manager_question
-from overweave.remote.stores import consul, etcd
 
 from . import needed_subnets
 from .base.absent import Absent
 from .base.parsing import PARSE_ERRORS, describe_parse_error, normalize_ip, normalize_ipv4
-from .base.question import Answers, Question, ask_all, make_stdout_question, make_success_question
+from .base.parts import FactsWithParts
+from .base.question import Answers, Question, ask_all, make_success_question
 from .docker import docker_unit, engine, peers
 from .docker.docker_unit import DockerUnit
 from .docker.engine import Container, DaemonJson, Engine, NetworkFact
@@ -35,7 +34,6 @@ from .docker.peers import Peers
 from .installed import (
     address_unit,
     boot_unit,
-    credentials,
     declared_networks,
     flannel,
     monitor,
@@ -46,7 +44,6 @@ from .installed import (
 )
 from .installed.address_unit import AddressUnit
 from .installed.boot_unit import BootUnit
-from .installed.credentials import HostCredentials
 from .installed.declared_networks import DeclaredState
 from .installed.flannel import FlannelFacts
 from .installed.monitor import MonitorFacts
@@ -61,7 +58,6 @@ from .system.before import Before
 from .system.identity import Identity
 from .system.python import PythonFacts
 
-_READ_FIRST_FILE_SCRIPT = 'for file; do test ! -e "$file" || { head -c 65536 "$file"; break; }; done'
 _FOREIGN_FOLDER_SCRIPT = (
     'test -d "$1" && cd "$1" && { test ! -e "$2" -a ! -e "$3" || ls -A | grep -qvxF -e "$2" -e "$3"; }'
 )
@@ -77,13 +73,9 @@ QUESTIONS: dict[str, Question[Any]] = {
     "drop_in_folder": make_success_question(
         query_script(_FOREIGN_FOLDER_SCRIPT, docker_unit.DROP_IN_FOLDER, *_DROP_INS)
     ),
-    "store_config": make_stdout_question(query_script(_READ_FIRST_FILE_SCRIPT, consul.CONFIG, etcd.CONFIG)),
     "boot": boot_unit.question,
     "address_unit": address_unit.question,
     "mtu_probing": mtu_probing.question,
-    "credentials": credentials.question,
-    "backup": backup_timer.question,
-    "service": store_service.question,
     "notes": declared_networks.question,
     "node_certificate": certificate.question,
     "peers": peers.question,
@@ -99,15 +91,15 @@ QUESTIONS: dict[str, Question[Any]] = {
 ADVERTISE_FLAG = "--cluster-advertise="
 
 
+@keep_former_fields
 @frozen
-class HostFacts:
+class HostFacts(FactsWithParts):
     """The observed state of one host: its Docker engine, its interfaces, and what Overweave has installed.
 
     - ``reached_at``: the address at which ssh reaches the host.
     - ``before``: the record of what the host had before its first deployment, if there is one.
     - ``drop_in_folder``: whether docker.service has a drop-in folder in /etc, unless that holds only
       Overweave's drop-ins.
-    - ``store_config``: the text of Consul's or etcd's configuration file; "" without one.
     - ``moving``: whether the host is migrating from a cluster store to a swarm.
     - ``rejoining``: whether the host has begun to leave its swarm in order to rejoin with another address.
     - ``mtu_probing``: whether the systemd unit that turns on TCP MTU probing is installed.
@@ -125,12 +117,8 @@ class HostFacts:
     daemon_json: DaemonJson
     before: Before | None
     drop_in_folder: bool
-    store_config: str = ""
     boot: BootUnit = field(default_factory=BootUnit)
     address_unit: AddressUnit = field(default_factory=AddressUnit)
-    credentials: HostCredentials = field(default_factory=HostCredentials)
-    backup: BackupUnit = field(default_factory=BackupUnit)
-    service: StoreService = field(default_factory=StoreService)
     notes: DeclaredState = field(default_factory=DeclaredState)
     moving: bool = False
     node_certificate: NodeCertificate | None = None
@@ -229,9 +217,17 @@ class HostFacts:
         return is_public or address == self.reached_at
 
 
+@cache
+def _load_backend_questions() -> tuple[Question[Any], ...]:
+    """Return the questions of all built-in backends. Their answers decide which one a fleet uses."""
+    return tuple(map(resolve_name, registry.list_backend_objects("host_facts", "QUESTION")))
+
+
 def _run_host_queries(reader: Reader) -> Answers:
     """Run all read-only shell commands for a host's facts in one round trip."""
-    return ask_all(reader, docker_unit.question, engine.dockerd_question, *QUESTIONS.values())
+    return ask_all(
+        reader, docker_unit.question, engine.dockerd_question, *QUESTIONS.values(), *_load_backend_questions()
+    )
 
 
 def _query_host_and_engine(reader: Reader) -> tuple[Answers, Engine | Absent]:
@@ -274,6 +270,9 @@ def gather_host(reader: Reader, known: Engine | None = None) -> HostFacts:
             unit=docker_unit.confirm_stray_threads(answers[docker_unit.question], reader),
             engine=engine.add_supported_stores(engine_facts, reader),
             **{fact: answers[question] for fact, question in QUESTIONS.items()},
+            parts={
+                type(part): part for part in (answers[question] for question in _load_backend_questions())
+            },
         )
     except OverweaveError as e:
         e.host = e.host or name

@@ -5,16 +5,12 @@ A step need not be listed here: that only shortens its import.
 
 from __future__ import annotations
 
+from functools import partial
+from typing import TYPE_CHECKING
+
+from overweave.core.former_paths import find_moved_name
+
 from .base import abbreviate_names
-from .consul_servers import (
-    AwaitAgent,
-    CheckVersion,
-    ForgetAgent,
-    ForgetQuorum,
-    RecoverQuorum,
-    RemovePeer,
-    RetireServer,
-)
 from .containers import (
     FinishBoot,
     RemoveContainer,
@@ -34,17 +30,14 @@ from .endpoints import (
     RejoinNetwork,
 )
 from .engine import ProvideImage, RemoveImage, RestartEngine, UpgradeEngine, matches_version
-from .etcd_servers import AddMember, MoveMember, RemoveMember
-from .files import RELOAD_STORE_SCRIPT, RecordBefore, RemoveFile, WriteFile, WriteSecret
+from .files import RecordBefore, RemoveFile, WriteFile, WriteSecret
 from .forwarding import FdbRepair, RemoveVxlan, RepairFdb
 from .gossip import AnnounceLeft, JoinGossip, PassGate, ProvePairs
 from .mesh import ConnectTunnel, ReplaceTunnelKeys, RouteOverlay
 from .networks import CreateNetwork, RemoveNetwork
 from .packages import InstallPackages, RemovePackages
 from .plan import Plan, Stage, Step, make_plan
-from .store_keys import AwaitLeader, GrantAccess, KeyWrite, PutKeys
-from .store_program import MoveStore, RemoveService, RunService, StartService
-from .store_restore import RestoreKeys, RestoreStore
+from .store_waits import AwaitLeader
 from .swarm import (
     ChangeRole,
     InitSwarm,
@@ -55,6 +48,8 @@ from .swarm import (
     ResizeIngress,
     TakeOverSwarm,
 )
-from .swarm_secrets import ChangeAutolock, RenewCa, RenewJoinTokens, RenewUnlockKey, UnlockSwarm
 from .tunnel import ClosePorts, InstallTunnel, RemoveTunnel
 from .units import InstallUnit, RemoveUnit, TuneLink
+
+if not TYPE_CHECKING:
+    __getattr__ = partial(find_moved_name, __name__)

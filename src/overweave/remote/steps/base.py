@@ -113,6 +113,13 @@ class Removal(HostStep):
     undo = no_undo("the next run goes on with the removal")
 
 
+class AgentUpdate(HostStep):
+    """A step that installs a program which knows all hosts, or updates it if it is ``there``. A change of one
+    host may therefore update it on the others."""
+
+    there: bool
+
+
 class Repair(HostStep):
     """A step that fixes a fault. It is never rolled back."""
 

@@ -6,14 +6,14 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from overweave.core.command import Change, CommandResult
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError, StoreError
 from overweave.core.model import Store
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, discard_record
-from overweave.core.store_protocols import ClusterStore, EtcdStore, KeyValue
+from overweave.core.store_protocols import KeyValue
 from overweave.core.waiting import wait_until
 from overweave.remote.audit import Audit, NullAudit
 
@@ -31,8 +31,7 @@ class StepContext:
     """The host connections, cluster store clients and callbacks that a plan's steps use while they run.
 
     - ``writers``: the connection to each host, by name.
-    - ``store``: a client that reaches the cluster store through any host that runs it. It must be a Consul
-      or etcd client if the steps need that API.
+    - ``store``: a client that reaches the cluster store through any host that runs it.
     - ``agent``: returns a store client that goes through a given host. If None, ``store`` is used instead.
     - ``lock``: raises if this run has lost the lock of a given host.
     - ``prove``: tests container connectivity between every two of the given hosts, and raises on a
@@ -187,17 +186,12 @@ class StepContext:
         """Return the client of a host's Docker engine."""
         return self.writers[host].engine
 
-    def at(self, host: str) -> KeyValue:
-        """Return a client that reaches the store through the given host."""
-        return self.agent(host) if self.agent else self.store
+    def at(self, host: str = "") -> KeyValue:
+        """Return a client that reaches the store through the given host, or through any."""
+        return self.agent(host) if host and self.agent else self.store
 
-    def consul(self, host: str = "") -> ClusterStore:
-        """Return the store as a Consul client, through the given host or any."""
-        return cast(ClusterStore, self.at(host) if host else self.store)
-
-    def etcd(self, host: str) -> EtcdStore:
-        """Return the store as an etcd client, through the given host."""
-        return cast(EtcdStore, self.at(host))
+    consul = etcd = at
+    """Released names of that method."""
 
 
 def ignore_store_errors(request: Callable[[], V]) -> Callable[[], V | None]:

@@ -9,24 +9,14 @@ from posixpath import basename
 
 from overweave.core.command import Change, Secret, change_script
 from overweave.core.frozen import frozen
-from overweave.remote.facts.installed.credentials import SECRET_FILE_MODE
-from overweave.remote.facts.store.service import UNIT
 from overweave.remote.facts.system.before import PATH as RECORD_PATH
 from overweave.remote.facts.system.before import Before
-from overweave.remote.stores.consul import CONTAINER as STORE
 from overweave.remote.undo import ASIDE_SUFFIX, UndoRecord
 
 from .base import HostStep, Removal
 from .context import StepContext
 
-RELOAD_STORE_SCRIPT = f"""\
-if systemctl --quiet is-active {UNIT}; then
-  systemctl kill --kill-who=main --signal HUP {UNIT}
-else
-  timeout 20 docker -H unix:///var/run/docker.sock kill --signal HUP {STORE} > /dev/null 2>&1
-fi || true
-"""
-"""Shell code that makes the store on a host reload its certificate, if it runs."""
+SECRET_FILE_MODE = "600"  # noqa: S105
 WRITE_FILE_SCRIPT = """\
 set -e
 umask 022
@@ -129,24 +119,21 @@ class WriteSecret(FileStep):
 
     - ``there``: whether the file already exists.
     - ``new_folder``: whether the folder is created for this file.
-    - ``reload``: whether to make the cluster store read the file again, if the store is running.
+    - ``reload``: shell code that makes a program read the file again; "" for none.
     """
 
     path: str
     content: Secret = field(repr=False)
     there: bool = False
     new_folder: bool = False
-    reload: bool = False
+    reload: str = field(default="", repr=False)
 
     def __str__(self) -> str:
         return f"{'change' if self.there else 'write'} {self.path}, readable only by root"
 
     def change(self) -> Change:
-        """Return the command that writes the root-only file, and makes the cluster store reload it if
-        requested."""
-        return write_file(
-            self.path, self.content, mode=SECRET_FILE_MODE, then=RELOAD_STORE_SCRIPT if self.reload else ""
-        )
+        """Return the command that writes the root-only file, and runs ``reload``."""
+        return write_file(self.path, self.content, mode=SECRET_FILE_MODE, then=self.reload)
 
     def undo(self) -> UndoRecord:
         """Return the rollback script that restores the secret file's backup, or deletes the file if it is
@@ -154,7 +141,7 @@ class WriteSecret(FileStep):
         if not self.there:
             return _make_file_removal_record(self.path, with_folder=self.new_folder)
         path, backup_path = shlex.quote(self.path), shlex.quote(self.path + ASIDE_SUFFIX)
-        reload_suffix = f" || exit\n{RELOAD_STORE_SCRIPT}" if self.reload else "\n"
+        reload_suffix = f" || exit\n{self.reload}" if self.reload else "\n"
         return UndoRecord("file", f"[ ! -e {backup_path} ] || mv {backup_path} {path}{reload_suffix}")
 
     def set_aside(self) -> tuple[Change, UndoRecord] | None:

@@ -13,7 +13,7 @@ from overweave.core.frozen import frozen
 from overweave.remote.facts.installed.monitor import FILES, FOLDER, KEY, NAME, UNIT
 from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files
 
-from .base import HostStep, Repair, make_start_error
+from .base import AgentUpdate, Repair, make_start_error
 from .context import StepContext
 from .files import write_file
 from .remedy import Phase, Remedy
@@ -38,7 +38,7 @@ def build_monitor_removal(host: str, why: str, textfile: str) -> RemoveUnit:
 
 
 @frozen
-class RunMonitor(HostStep):
+class RunMonitor(AgentUpdate):
     """Install or update a host's connectivity monitor service.
 
     - ``files``: the text of each file to write, by path.

@@ -17,8 +17,11 @@ from overweave.core.printable import quote_if_invisible
 from overweave.core.protocols import Engine, Json, call_ignoring_404
 from overweave.core.store_protocols import KeyValue
 from overweave.remote.facts.docker.networks import GATEWAY_BRIDGE, NO_SANDBOX_PREFIX
-from overweave.remote.facts.store.record_keys import encode_endpoint_count, format_endpoint_count_key
-from overweave.remote.facts.store.records import ENDPOINTS_PREFIX
+from overweave.remote.facts.store.records import (
+    ENDPOINTS_PREFIX,
+    encode_endpoint_count,
+    format_endpoint_count_key,
+)
 from overweave.remote.facts.swarm.nodes import fetch_membership
 from overweave.remote.facts.swarm.stale_attachments import find_stale_attachment_nodes
 from overweave.remote.undo import UndoRecord, build_network_create_args, render_undo_call

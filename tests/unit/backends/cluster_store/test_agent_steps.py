@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from overweave.backends.cluster_store.agent_steps import render_consul_unit
+from overweave.backends.cluster_store.facts.service import StoreService
+from overweave.backends.cluster_store.stores import consul
 from overweave.core.model import Store
-from overweave.remote.facts.store.service import StoreService
-from overweave.remote.stores import consul
 
 SERVICE_FACTS = StoreService("/usr/local/bin/consul")
 

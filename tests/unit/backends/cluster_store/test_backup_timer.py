@@ -11,10 +11,7 @@ import pytest
 from tests.golden.site import Site, inventory_of
 
 from overweave.backends.cluster_store import backup_timer
-from overweave.backends.cluster_store.placement import mark_servers
-from overweave.core.model import BackupSchedule, Store
-from overweave.core.render import read_bundled_script
-from overweave.remote.facts.store.backup_timer import (
+from overweave.backends.cluster_store.facts.backup_timer import (
     FOLDER,
     SCRIPT,
     SERVICE_FILE,
@@ -22,7 +19,10 @@ from overweave.remote.facts.store.backup_timer import (
     UNIT_FILE,
     BackupUnit,
 )
-from overweave.remote.facts.store.backups import parse_backup_name
+from overweave.backends.cluster_store.facts.backups import parse_backup_name
+from overweave.backends.cluster_store.placement import mark_servers
+from overweave.core.model import BackupSchedule, Store
+from overweave.core.render import read_bundled_script
 from overweave.remote.steps import InstallUnit, RemoveUnit
 
 WANTED_FILES = backup_timer.render_backup_timer_files(Store())

@@ -12,20 +12,14 @@ from tests.unit.overlay.doctor.overlay import NETWORK, Overlay, make_attachment,
 from overweave.backends.cluster_store import leave as leave_cluster_store
 from overweave.backends.cluster_store import obstacles as hosts_preflight
 from overweave.backends.cluster_store import remaining
+from overweave.backends.cluster_store.facts.consul import ConsulMember, RaftPeer
 from overweave.backends.cluster_store.leave import HostTraces, StoreMembership
+from overweave.backends.cluster_store.steps.consul_servers import ForgetAgent
+from overweave.backends.cluster_store.steps.store_keys import PutKeys
 from overweave.core.model import SPEC_LABEL
 from overweave.remote.facts.docker.engine import Container
-from overweave.remote.facts.store.consul import ConsulMember, RaftPeer
 from overweave.remote.facts.store.records import NODES_PREFIX
-from overweave.remote.steps import (
-    AnnounceLeft,
-    DisconnectEndpoint,
-    ForgetAgent,
-    Plan,
-    PutKeys,
-    RepairFdb,
-    RestartEngine,
-)
+from overweave.remote.steps import AnnounceLeft, DisconnectEndpoint, Plan, RepairFdb, RestartEngine
 
 REMOVED_ADDRESS = vtep(3)
 NODE = f"{REMOVED_ADDRESS}:2376"

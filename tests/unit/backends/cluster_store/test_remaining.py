@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from tests.unit.overlay.doctor.overlay import Overlay
 
+from overweave.backends.cluster_store.facts.consul import ConsulMember
 from overweave.backends.cluster_store.remaining import find_advertised_address, find_foreign_engines
 from overweave.core.errors import Refused
 from overweave.core.model import Access, Host
-from overweave.remote.facts.store.consul import ConsulMember
 
 REMAINING_HOSTS = ("host1", "host2")
 AGENT = ConsulMember("web3", "10.0.0.13", "failed", False, "id", "1.8.7")

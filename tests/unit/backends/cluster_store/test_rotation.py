@@ -9,14 +9,15 @@ import pytest
 from tests.golden.site import CREDENTIALS, NOW, Site, inventory_of
 from tests.golden.test_plans import make_deployed_site, make_inventory_with_servers
 
+from overweave.backends.cluster_store.certificates import generate_ca, is_issued_by, parse_certificate
 from overweave.backends.cluster_store.rotation import plan_gossip_key_rotation, require_ca_rotatable
+from overweave.backends.cluster_store.steps.store_keys import GrantAccess
+from overweave.backends.cluster_store.stores.consul import SECRETS, TLS
 from overweave.core.errors import Refused
 from overweave.core.model import Batch
 from overweave.overlay.converge import MAX_ROUNDS
 from overweave.overlay.deployment_plan import plan_deployment
-from overweave.remote.certificates import generate_ca, is_issued_by, parse_certificate
-from overweave.remote.steps import GrantAccess, RestartEngine, RunContainer, WriteSecret
-from overweave.remote.stores.consul import SECRETS, TLS
+from overweave.remote.steps import RestartEngine, RunContainer, WriteSecret
 
 
 def make_rotation_plan(site, **store):

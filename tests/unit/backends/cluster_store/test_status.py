@@ -8,6 +8,15 @@ from dataclasses import replace
 import pytest
 from rich.console import Console
 
+from overweave.backends.cluster_store.facts import etcd
+from overweave.backends.cluster_store.facts.consul import (
+    ConsulAgentInfo,
+    ConsulMember,
+    ConsulSession,
+    RaftPeer,
+    RaftState,
+)
+from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
 from overweave.backends.cluster_store.store_status import (
     ConsulAnswers,
     EtcdAnswers,
@@ -15,16 +24,7 @@ from overweave.backends.cluster_store.store_status import (
     summarize_etcd,
 )
 from overweave.cli.report import store_data, store_text
-from overweave.remote.facts.store import etcd
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.consul import (
-    ConsulAgentInfo,
-    ConsulMember,
-    ConsulSession,
-    RaftPeer,
-    RaftState,
-)
-from overweave.remote.facts.store.etcd_keys import KeyDump, StoredKey
 
 NETWORK_ID = "8a3fc0d1e2" * 6 + "abcd"
 NAMES = ("host1", "host2", "host3")

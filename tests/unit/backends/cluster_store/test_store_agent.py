@@ -7,9 +7,10 @@ from tests.golden.site import SiteHost
 from tests.golden.test_plans import inventory_of, make_deployed_site
 
 from overweave.backends.cluster_store import agent_steps, store_agent
+from overweave.backends.cluster_store.steps.store_program import RemoveService
 from overweave.backends.cluster_store.store_agent import StoreAgent
 from overweave.core.model import CONTAINER, SERVICE, SPEC_LABEL
-from overweave.remote.steps import RemoveContainer, RemoveService, RemoveVolume
+from overweave.remote.steps import RemoveContainer, RemoveVolume
 
 STOPPED_SERVICE = {"program": "/usr/bin/consul", "unit": "[Unit]\n", "enabled": True, "data": True}
 RUNNING_SERVICE = STOPPED_SERVICE | {"running": True, "made_from": "d"}

@@ -17,8 +17,8 @@ from overweave.agent.model.policy import (
     Rule,
     build_container_terms,
 )
+from overweave.backends.routed.policy_access import list_new_access
 from overweave.backends.routed.policy_mistakes import check_entries, check_selectors
-from overweave.core.policy_access import list_new_access
 from overweave.inventory.policy import GivenRule, build_policy
 
 ALLOW_API = "{from: {label: role=api}, ports: [tcp/80]}"

@@ -10,10 +10,10 @@ from tests.golden.test_plans import make_deployed_site
 
 from overweave.backends.swarm import managers
 from overweave.backends.swarm.deploy import plan_deployment
+from overweave.backends.swarm.steps.swarm_secrets import ChangeAutolock
 from overweave.core.command import Secret
 from overweave.core.errors import Refused
 from overweave.remote.facts.swarm.nodes import Cluster
-from overweave.remote.steps import ChangeAutolock
 
 ALL_HOSTS = ("host1", "host2", "host3")
 

@@ -13,6 +13,7 @@ from typing import Union, get_args, get_origin, get_type_hints
 
 import pytest
 
+from overweave.backends.cluster_store.steps.store_keys import PutKeys
 from overweave.backends.swarm.status import SwarmStatus
 from overweave.cli.report import bench_data, data, migration, no_result, store_data
 from overweave.cli.report.check import check_data
@@ -22,7 +23,7 @@ from overweave.cli.report.trace import trace_data
 from overweave.core.errors import OverweaveError, Refused
 from overweave.overlay.backend import Status
 from overweave.overlay.bench.figures import ONE_STREAM, PLANES, REQUESTS
-from overweave.remote.steps import PutKeys, Step, WriteFile
+from overweave.remote.steps import Step, WriteFile
 
 RELEASED_KEYS_FILE = Path(__file__).with_name("keys.txt")
 SAMPLE_VALUES = {str: "x", int: 1, float: 1.23456, bool: True, bytes: b"x", object: "x"}

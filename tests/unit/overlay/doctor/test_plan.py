@@ -19,6 +19,7 @@ from tests.unit.overlay.doctor.overlay import (
 )
 from tests.unit.overlay.doctor.test_faults import NETWORK, add_duplicate_address, endpoint_key
 
+from overweave.backends.routed.steps.routed import RunRouted
 from overweave.core.findings import error
 from overweave.overlay.doctor.checks import run_doctor_checks
 from overweave.overlay.doctor.fault import Fault
@@ -35,7 +36,6 @@ from overweave.remote.steps import (
     RestartEngine,
     StartContainer,
 )
-from overweave.remote.steps.routed import RunRouted
 
 
 @pytest.fixture

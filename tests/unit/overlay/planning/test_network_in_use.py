@@ -9,11 +9,11 @@ from tests.contract.fakes import FakeEngine
 from tests.golden.site import inventory_of
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.cluster_store.facts.cluster import StoreFacts
 from overweave.backends.cluster_store.removal import check_store_only_containers
 from overweave.backends.cluster_store.teardown import plan_teardown
 from overweave.core.errors import Refused
 from overweave.overlay.planning.network_in_use import check_removed_network_unused
-from overweave.remote.facts.fleet import StoreFacts
 
 
 @pytest.fixture

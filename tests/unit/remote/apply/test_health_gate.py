@@ -9,12 +9,12 @@ import pytest
 from tests.contract.fakes import FakeEngine
 from tests.unit.remote.test_apply import FakeFleet, capture_error
 
+from overweave.backends.cluster_store.stores.consul import NODES
 from overweave.core.errors import DeadlineExceeded, OverweaveError, StoreError
 from overweave.remote.apply.containers import make_not_started_error, start_stopped_containers
 from overweave.remote.apply.fleet_context import RunningContainer
 from overweave.remote.apply.health_gate import STEADY_SECONDS
 from overweave.remote.steps import PassGate, RestartEngine
-from overweave.remote.stores.consul import NODES
 
 
 @pytest.fixture

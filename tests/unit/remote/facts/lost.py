@@ -6,7 +6,7 @@ import json
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from overweave.remote.facts.store.local_overlays import (
+from overweave.backends.cluster_store.facts.local_overlays import (
     LocalOverlayState,
     OverlaySubnet,
     parse_overlay_connections,

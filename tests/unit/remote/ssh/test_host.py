@@ -12,6 +12,8 @@ import fabric
 import pytest
 from tests.unit.remote.ssh.servers import Sshd, closing_servers
 
+from overweave.backends.cluster_store.clients.consul import ConsulHttp
+from overweave.backends.cluster_store.clients.etcd import EtcdHttp
 from overweave.core.command import change, change_script, query
 from overweave.core.errors import (
     CommandFailed,
@@ -26,9 +28,7 @@ from overweave.core.errors import (
 from overweave.core.model import Access, Host
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.lab.waiting import wait_for
-from overweave.remote.clients.consul import ConsulHttp
 from overweave.remote.clients.engine import EngineApi
-from overweave.remote.clients.etcd import EtcdHttp
 from overweave.remote.gossip.exchange import fetch_gossip_view
 from overweave.remote.ssh import connect
 from overweave.remote.ssh.errors import REFUSED_HINT

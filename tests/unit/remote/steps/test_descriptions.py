@@ -2,27 +2,49 @@
 
 from __future__ import annotations
 
+from inspect import getmembers, getmodule, isabstract, isclass
 from ipaddress import IPv4Interface
 from pathlib import Path
 
 import pytest
 
+from overweave.backends.cluster_store.facts.credentials import Credentials
+from overweave.backends.cluster_store.steps.consul_servers import (
+    AwaitAgent,
+    CheckVersion,
+    ForgetAgent,
+    ForgetQuorum,
+    RecoverQuorum,
+    RemovePeer,
+    RetireServer,
+)
+from overweave.backends.cluster_store.steps.etcd_servers import AddMember, MoveMember, RemoveMember
+from overweave.backends.cluster_store.steps.store_keys import GrantAccess, KeyWrite, PutKeys
+from overweave.backends.cluster_store.steps.store_program import (
+    MoveStore,
+    RemoveService,
+    RunService,
+    StartService,
+)
+from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
+from overweave.backends.swarm.steps.swarm_secrets import (
+    ChangeAutolock,
+    RenewCa,
+    RenewJoinTokens,
+    RenewUnlockKey,
+    UnlockSwarm,
+)
 from overweave.core.command import Secret
 from overweave.core.model import ImageArchive
 from overweave.remote import steps
-from overweave.remote.facts.installed.credentials import Credentials
 from overweave.remote.facts.installed.tunnel import CONFIG
 from overweave.remote.facts.installed.tunnel_files import InterfaceConfig
 from overweave.remote.facts.system.before import Before
 from overweave.remote.gossip.exchange import DepartedEndpoint
 from overweave.remote.steps import (
-    AddMember,
     AnnounceLeft,
-    AwaitAgent,
     AwaitLeader,
-    ChangeAutolock,
     ChangeRole,
-    CheckVersion,
     ClosePorts,
     ConnectContainer,
     ConnectTunnel,
@@ -30,9 +52,6 @@ from overweave.remote.steps import (
     DisconnectEndpoint,
     FdbRepair,
     FinishBoot,
-    ForgetAgent,
-    ForgetQuorum,
-    GrantAccess,
     HoldAddresses,
     InitSwarm,
     InstallPackages,
@@ -40,55 +59,38 @@ from overweave.remote.steps import (
     InstallUnit,
     JoinGossip,
     JoinSwarm,
-    KeyWrite,
     LabelNode,
     LeaveNetwork,
     LeaveSwarm,
-    MoveMember,
-    MoveStore,
     PassGate,
     ProvePairs,
     ProvideImage,
-    PutKeys,
     ReconnectContainer,
     RecordBefore,
-    RecoverQuorum,
     RejoinNetwork,
     RemoveContainer,
     RemoveFile,
     RemoveImage,
-    RemoveMember,
     RemoveNetwork,
     RemoveNode,
     RemovePackages,
-    RemovePeer,
-    RemoveService,
     RemoveTunnel,
     RemoveUnit,
     RemoveVolume,
     RemoveVxlan,
-    RenewCa,
-    RenewJoinTokens,
-    RenewUnlockKey,
     RepairFdb,
     ReplaceTunnelKeys,
     ResizeIngress,
     RestartEngine,
-    RestoreKeys,
-    RestoreStore,
-    RetireServer,
     RewireContainer,
     RouteOverlay,
     RunContainer,
-    RunService,
     Stage,
     StartContainer,
     StartContainers,
-    StartService,
     Step,
     StopContainers,
     TakeOverSwarm,
-    UnlockSwarm,
     UpgradeEngine,
     WriteFile,
     WriteSecret,
@@ -424,6 +426,9 @@ def test_step_examples_cover_every_step_class():
     kinds = {
         member for member in vars(steps).values() if isinstance(member, type) and issubclass(member, Step)
     }
+    for module in {getmodule(type(step)) for step, *_ in STEPS if ".backends." in type(step).__module__}:
+        own = (kind for _, kind in getmembers(module, isclass) if getmodule(kind) is module)
+        kinds |= {kind for kind in own if issubclass(kind, Step) and not isabstract(kind)}
     # TuneLink is tested with the bench.
     assert {type(step) for step, *_ in STEPS} == kinds - {steps.TuneLink}
 

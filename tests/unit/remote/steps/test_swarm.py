@@ -6,6 +6,13 @@ import pytest
 from tests.contract.fakes import FakeClock, FakeEngine, FakeHost, FakeStore
 from tests.contract.swarms import JOIN_TIMEOUT_ERROR
 
+from overweave.backends.swarm.steps.swarm_secrets import (
+    ChangeAutolock,
+    RenewCa,
+    RenewJoinTokens,
+    RenewUnlockKey,
+    UnlockSwarm,
+)
 from overweave.core.command import Secret
 from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.model import Access, Host
@@ -14,18 +21,13 @@ from overweave.remote.apply.fleet_context import StepContext
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.swarm.nodes import fetch_membership, gather_nodes, parse_membership
 from overweave.remote.steps import (
-    ChangeAutolock,
     ChangeRole,
     InitSwarm,
     JoinSwarm,
     LeaveSwarm,
     RemoveNode,
-    RenewCa,
-    RenewJoinTokens,
-    RenewUnlockKey,
     Stage,
     TakeOverSwarm,
-    UnlockSwarm,
     make_plan,
 )
 from overweave.remote.steps.election import ELECTION_SECONDS

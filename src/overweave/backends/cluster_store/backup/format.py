@@ -18,17 +18,17 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network
 from typing import Any
 
+from overweave.backends.cluster_store.facts import etcd_keys, snapshot
+from overweave.backends.cluster_store.facts.etcd_keys import KeyDump
+from overweave.backends.cluster_store.facts.snapshot import SNAPSHOT_READ_ERRORS
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
 from overweave.core.model import Store
 from overweave.core.printable import to_safe_line
 from overweave.remote.audit import format_timestamp
 from overweave.remote.facts.base.parsing import require_list, require_text, require_texts, require_uint
-from overweave.remote.facts.store import etcd_keys, snapshot
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.etcd_keys import KeyDump
 from overweave.remote.facts.store.records import Records
-from overweave.remote.facts.store.snapshot import SNAPSHOT_READ_ERRORS
 
 from . import snapshot as snapshot_contents
 

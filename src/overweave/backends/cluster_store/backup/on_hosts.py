@@ -5,11 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from overweave.backends.cluster_store.facts import backups
+from overweave.backends.cluster_store.facts.backups import (
+    BACKUP_NAME_PATTERN,
+    StoredBackup,
+    parse_backup_name,
+)
 from overweave.core.errors import UsageError
 from overweave.core.parallel import run_parallel
 from overweave.overlay.session import Session
-from overweave.remote.facts.store import backups
-from overweave.remote.facts.store.backups import BACKUP_NAME_PATTERN, StoredBackup, parse_backup_name
 
 from .format import Backup, build_backup_from_snapshot
 

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from overweave.backends.cluster_store.connection import make_consul_client, make_store_client
+from overweave.backends.cluster_store.facts import consul as store_facts
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.rebuild.rebuild import write_lost_records
 from overweave.core.errors import FleetError, Refused, UsageError, raise_refusals
 from overweave.core.findings import Finding, findings_to_refusals
@@ -19,7 +21,6 @@ from overweave.overlay.gather import gather_facts
 from overweave.overlay.proof.matrix import Matrix
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.steps import Plan
 
 from . import restore_plan
@@ -67,7 +68,7 @@ def prepare_store_restore(
         )
     live = examine.gather_live_state(session)
     running_version = ""
-    if live.facts.led_store and not session.fleet.store.is_etcd:
+    if live.facts.part(ClusterFacts).led_store and not session.fleet.store.is_etcd:
         running_version = store_facts.fetch_agent_info(make_consul_client(session)).version
     findings = restore_plan.check_restore_preconditions(live, backup.about, running_version)
     raise_refusals(

@@ -11,7 +11,9 @@ from collections import Counter
 from collections.abc import Iterator
 
 from overweave.backends.cluster_store.deploy import plan_store_start
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.preflight import store
+from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
 from overweave.core.findings import Finding, error, note, warning
 from overweave.core.grouping import group_by_key
 from overweave.overlay.underlay.addresses import ENGINE_PORT
@@ -20,15 +22,7 @@ from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import belongs_to_overlay
 from overweave.remote.facts.store.records import NODES_PREFIX
-from overweave.remote.steps import (
-    JoinGossip,
-    Plan,
-    RestoreKeys,
-    RestoreStore,
-    Stage,
-    abbreviate_names,
-    make_plan,
-)
+from overweave.remote.steps import JoinGossip, Plan, Stage, abbreviate_names, make_plan
 
 from .format import Backup, BackupMetadata
 
@@ -52,7 +46,7 @@ def check_restore_preconditions(
         return [error("restore.kind", seen, matters=matters, fix=fix)]
     # A server of etcd that has lost its data can't start beside others that still have theirs. While there is
     # a leader, none has to start.
-    etcd_starts = live.fleet.store.is_etcd and not live.facts.led_store
+    etcd_starts = live.fleet.store.is_etcd and not live.facts.part(ClusterFacts).led_store
     return [
         *(store.check_store_placement(live.facts) if etcd_starts else ()),
         *_check_engines_ready(live),
@@ -76,13 +70,14 @@ def plan_store_restore(live: Live, backup: Backup) -> Plan:
     gossip = {name: live.vteps[name] for name in live.participating if name in live.vteps}
     engines = {name: f"{address}:{ENGINE_PORT}" for name, address in gossip.items()}
     store_host_name, summary = live.fleet.store_host.name, backup.about.summary
+    cluster = live.facts.part(ClusterFacts)
     restore = (
         RestoreKeys(store_host_name, why, summary, _select_keys_to_restore(backup), engines)
         if live.fleet.store.is_etcd
-        else RestoreStore(store_host_name, why, summary, backup.snapshot, engines, live.facts.credentials)
+        else RestoreStore(store_host_name, why, summary, backup.snapshot, engines, cluster.credentials)
     )
     return make_plan(
-        *(() if live.facts.led_store else plan_store_start(live.facts).stages),
+        *(() if cluster.led_store else plan_store_start(live.facts).stages),
         Stage("restore", (restore,)),
         Stage("gossip", (JoinGossip("", "the engines use the store again", gossip),)),
     )

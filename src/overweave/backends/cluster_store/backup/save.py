@@ -13,13 +13,13 @@ from overweave.backends.cluster_store.connection import (
     make_etcd_client,
     make_store_client,
 )
+from overweave.backends.cluster_store.facts import consul as store_facts
+from overweave.backends.cluster_store.facts import etcd as etcd_facts
 from overweave.core.errors import OverweaveError, Refused
 from overweave.core.waiting import wait_until
 from overweave.overlay import changes
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
-from overweave.remote.facts.store import consul as store_facts
-from overweave.remote.facts.store import etcd as etcd_facts
 from overweave.remote.facts.store import records as store_records
 from overweave.remote.steps import Plan
 

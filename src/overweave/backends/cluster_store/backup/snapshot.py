@@ -14,10 +14,15 @@ from typing import Any, BinaryIO
 
 import msgpack
 
+from overweave.backends.cluster_store.facts.snapshot import (
+    CHUNK_BYTES,
+    SNAPSHOT_READ_ERRORS,
+    STATE,
+    open_decompressed,
+)
 from overweave.core.errors import UsageError
 from overweave.core.frozen import frozen
 from overweave.core.printable import to_safe_line
-from overweave.remote.facts.store.snapshot import CHUNK_BYTES, SNAPSHOT_READ_ERRORS, STATE, open_decompressed
 
 REGISTRATION, KEY = 0, 2
 """Types of records: a node of the catalog, perhaps with a service or a check, and a key."""

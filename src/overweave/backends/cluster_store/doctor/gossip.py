@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Address
 
+from overweave.backends.cluster_store.facts.peer_table import parse_peer_table
 from overweave.core.findings import Finding, error, note
 from overweave.overlay.doctor import forwarding
 from overweave.overlay.doctor.engines import plan_engine_restart
@@ -12,7 +13,6 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
 from overweave.remote.facts.live import Live
 from overweave.remote.facts.net.namespaces import find_newest_namespace
-from overweave.remote.facts.net.peer_table import parse_peer_table
 from overweave.remote.facts.store.records import NetworkRecord
 from overweave.remote.gossip.exchange import PORT, DepartedEndpoint
 from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_peers

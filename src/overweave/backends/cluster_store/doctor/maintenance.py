@@ -6,12 +6,14 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from overweave.backends.cluster_store import backup_timer
+from overweave.backends.cluster_store.certificates import RENEW_DAYS, Issuer
+from overweave.backends.cluster_store.facts.backup_timer import SERVICE, UNIT, BackupUnit
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.doctor.places import Places
-from overweave.remote.certificates import RENEW_DAYS, Issuer
 from overweave.remote.facts.live import Live
-from overweave.remote.facts.store.backup_timer import SERVICE, UNIT, BackupUnit
 
 CA_WARNING_DAYS = 365
 
@@ -25,7 +27,7 @@ def check_scheduled_backups(live: Live, places: Places) -> list[Fault]:
         and host in live.participating
         and host_facts.drop_in
         for seen, fix in _find_backup_timer_problems(
-            host_facts.backup, live.fleet.store.backup.period_seconds
+            host_facts.part(StoreHost).backup, live.fleet.store.backup.period_seconds
         )
     ]
 
@@ -66,7 +68,7 @@ def _format_duration(span: timedelta | int) -> str:
 def check_certificate_expiry(live: Live, places: Places) -> list[Fault]:
     """Report an error for each certificate that has expired or can't be read, and a warning for each that
     expires soon."""
-    issuer = live.facts.issuer
+    issuer = live.facts.part(ClusterFacts).issuer
     return [Fault(finding) for finding in _find_expiring_certificates(issuer)] if issuer else []
 
 

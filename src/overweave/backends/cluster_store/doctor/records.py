@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from overweave.backends.cluster_store.connection import make_store_client
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.core.findings import warning
 from overweave.overlay.doctor.endpoints import report_pool_usage
 from overweave.overlay.doctor.fault import Fault
@@ -18,7 +19,7 @@ from overweave.remote.facts.store import records as store_records
 def gather_store_records(session: Session, live: Live) -> Live:
     """Return the hosts' observed state, ``live``, extended by Docker's network data from the store, and by an
     inspection of the containers whose endpoints look stale."""
-    if live.facts.led_store is None:
+    if live.facts.part(ClusterFacts).led_store is None:
         return live
     live = replace(
         live, records=store_records.parse_records(make_store_client(session).tree(store_records.ROOT_PREFIX))

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from overweave.backends.cluster_store import store_agent
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.core.findings import error, warning
 from overweave.overlay.doctor.engines import DEPLOY_HINT, plan_engine_restart
 from overweave.overlay.doctor.fault import Fault
@@ -18,8 +19,9 @@ from overweave.remote.steps import abbreviate_names
 
 def check_store_leader(live: Live, places: Places) -> Iterator[Fault]:
     """Report an error if Consul or etcd does not run, or has no leader."""
-    store_facts = live.facts.store
-    if live.facts.led_store:
+    cluster = live.facts.part(ClusterFacts)
+    store_facts = cluster.store
+    if cluster.led_store:
         return
     seen, fix = (
         "the store has no leader" if store_facts else "no store runs on any of these hosts",
@@ -73,7 +75,7 @@ def check_store_agents_running(live: Live, places: Places) -> list[Fault]:
 def _list_hosts_with_agent_down(live: Live) -> list[str]:
     """Return the hosts that should run a server or an agent of the store, and are known not to."""
     fleet = live.fleet
-    if not fleet.store.is_etcd and live.facts.store is None:
+    if not fleet.store.is_etcd and live.facts.part(ClusterFacts).store is None:
         return []
     return [
         host

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 
 from overweave.backends.cluster_store import store_agent
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.core.findings import Finding, error
 from overweave.remote.facts.docker.docker_unit import DROP_IN_FOLDER
 from overweave.remote.facts.docker.engine_proxy import EngineProxy
@@ -18,7 +19,8 @@ NO_STORE_IMPACT = "an engine without its store has no overlay networks (moby#188
 def check_reachable(facts: FleetFacts) -> Iterator[Finding]:
     """Yield errors for hosts that can't use the external Consul directly, or that see different leaders."""
     store = facts.fleet.store
-    for host, external in facts.external.items():
+    cluster = facts.part(ClusterFacts)
+    for host, external in cluster.external.items():
         if external.unreached:
             message = f"it does not reach the Consul at {store.external_endpoint}: {external.unreached}"
             fix = (
@@ -46,7 +48,7 @@ def check_reachable(facts: FleetFacts) -> Iterator[Finding]:
             matters = "the proxy is set in docker.service, and the engine would not register (moby#23666)"
             fix = _format_no_proxy_hint(store.external, external.proxy)
             yield error(CHECK_ID, message, matters=matters, fix=fix, host=host)
-    leaders = sorted({external.leader for external in facts.external.values() if external.leader})
+    leaders = sorted({external.leader for external in cluster.external.values() if external.leader})
     if len(leaders) > 1:
         message = f"hosts see different leaders at {store.external_endpoint}: {', '.join(leaders)}"
         matters = "these are different stores, and engines with different stores are in different overlays"

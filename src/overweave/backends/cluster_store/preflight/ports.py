@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from overweave.backends.cluster_store import store_agent
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+from overweave.backends.cluster_store.stores import consul, etcd
+from overweave.backends.cluster_store.stores.common import Listener
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
 from overweave.core.store_versions import get_version_from_tag
@@ -14,8 +17,6 @@ from overweave.overlay.preflight.needed_ports import find_required_ports_in_use
 from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.stores import consul, etcd
-from overweave.remote.stores.common import Listener
 
 CONSUL, ETCD = frozenset({"consul"}), frozenset({"etcd"})
 
@@ -37,7 +38,7 @@ def list_store_ports(facts: FleetFacts) -> tuple[RequiredPort, ...]:
             local=listener.local,
             reached=listener.reached,
         )
-        for listener in _list_store_listeners(fleet, facts.programs)
+        for listener in _list_store_listeners(fleet, facts.part(ClusterFacts).programs)
     )
 
 

@@ -7,7 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 
 from overweave.backends.cluster_store import store_agent
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.backends.cluster_store.placement import detect_store_kind, list_configured_servers
+from overweave.backends.cluster_store.stores import consul, etcd
 from overweave.core.findings import Finding, error, warning
 from overweave.core.grouping import group_by_key
 from overweave.core.model import SPEC_LABEL
@@ -16,7 +19,6 @@ from overweave.overlay.required_ports import list_required_ports
 from overweave.overlay.underlay.addresses import ENGINE_PORT
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import abbreviate_names
-from overweave.remote.stores import consul, etcd
 
 
 def check_servers_in_fleet(facts: FleetFacts) -> list[Finding]:
@@ -49,7 +51,7 @@ def check_ssh_forwarding(facts: FleetFacts) -> list[Finding]:
     matters = "Overweave can't ask its store and its gossip"
     return [
         error("store.ports", problem.message, matters=matters, fix=problem.hint, host=name)
-        for name, problem in facts.closed.items()
+        for name, problem in facts.part(ClusterFacts).closed.items()
     ]
 
 
@@ -58,7 +60,8 @@ def check_no_foreign_engines(facts: FleetFacts, nodes: frozenset[str]) -> list[F
     has the ``address:port`` that a deployment would now choose for each of the fleet's own engines."""
     # An engine is registered with the address that it advertised at the time.
     advertised_nodes = {f"{host.advertised}:{ENGINE_PORT}" for host in facts.hosts.values()}
-    foreign = sorted(facts.store.nodes - nodes - advertised_nodes) if facts.store else []
+    cluster = facts.part(ClusterFacts)
+    foreign = sorted(cluster.store.nodes - nodes - advertised_nodes) if cluster.store else []
     fix = "name all hosts of the overlay: these engines would lose their overlay with the store"
     message = f"other engines use this store: {', '.join(foreign)}"
     return [error("store.others", message, fix=fix)] if foreign else []
@@ -97,7 +100,7 @@ def _runs_server(facts: FleetFacts, name: str) -> bool:
     A container without a configuration file counts as a server: it comes from an early Overweave, which
     ran only servers.
     """
-    config = facts.hosts[name].store_config
+    config = facts.hosts[name].part(StoreHost).store_config
     return (
         consul.is_server(config) or not config or (facts.fleet.store.is_etcd and etcd.is_etcd_config(config))
     )
@@ -201,7 +204,7 @@ def check_consul_binaries(facts: FleetFacts) -> list[Finding]:
 
 def _check_consul_installed(facts: FleetFacts) -> Iterator[Finding]:
     for name in facts.fleet.agents:
-        if not facts.hosts[name].service.program:
+        if not facts.hosts[name].part(StoreHost).service.program:
             yield error(
                 "store.program",
                 "Consul is not installed, and the store is to run as a service",
@@ -212,14 +215,16 @@ def _check_consul_installed(facts: FleetFacts) -> Iterator[Finding]:
 
 def _check_minimum_version(facts: FleetFacts) -> Iterator[Finding]:
     """Yield an error for each host whose installed Consul is too old."""
-    for name, version in facts.programs.items():
+    for name, version in facts.part(ClusterFacts).programs.items():
         if refused := check_store_version(facts.fleet.store.kind, version):
             yield error("store.version", refused.message, host=name, fix=refused.hint)
 
 
 def _check_version_skew(facts: FleetFacts) -> Iterator[Finding]:
     """Warn if hosts have different minor versions of Consul, or yield an error if those are too far apart."""
-    by_version = group_by_key((version, name) for name, version in facts.programs.items() if version)
+    by_version = group_by_key(
+        (version, name) for name, version in facts.part(ClusterFacts).programs.items() if version
+    )
     versions = sorted(by_version, key=_parse_version)
     if len({_parse_version(version)[:2] for version in versions}) < 2:
         return

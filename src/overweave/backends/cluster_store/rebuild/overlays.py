@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Address, IPv4Network
 
+from overweave.backends.cluster_store.facts import record_keys as keys
+from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState, OverlaySubnet
+from overweave.backends.cluster_store.facts.record_keys import RebuiltOverlay
 from overweave.core.errors import Refused
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store import record_keys as keys
-from overweave.remote.facts.store.local_overlays import LocalOverlayState, OverlaySubnet
-from overweave.remote.facts.store.record_keys import RebuiltOverlay
 from overweave.remote.facts.store.records import NetworkRecord, Records
 
 RERUN_HINT = "then run the same command again"

@@ -6,15 +6,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
+from overweave.backends.cluster_store.facts import record_keys as keys
+from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState, OverlayConnection
+from overweave.backends.cluster_store.facts.record_keys import RebuiltOverlay
+from overweave.backends.cluster_store.steps.store_keys import KeyWrite, PutKeys
 from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store import record_keys as keys
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.local_overlays import LocalOverlayState, OverlayConnection
-from overweave.remote.facts.store.record_keys import RebuiltOverlay
-from overweave.remote.facts.store.records import EndpointRecord
-from overweave.remote.steps import KeyWrite, Plan, PutKeys, Stage, abbreviate_names, make_plan
+from overweave.remote.facts.store.records import (
+    EndpointRecord,
+    encode_endpoint_count,
+    format_endpoint_count_key,
+)
+from overweave.remote.steps import Plan, Stage, abbreviate_names, make_plan
 
 from .overlays import (
     RERUN_HINT,
@@ -123,8 +128,8 @@ def _plan_network_records(inputs: RebuildInputs, overlay: RebuiltOverlay) -> Ite
         key(attachment.endpoint): _encode_endpoint_record(inputs, overlay, attachment)
         for attachment in missing
     }
-    if missing or not inputs.tree.get(keys.format_endpoint_count_key(overlay.id)):
-        wanted[keys.format_endpoint_count_key(overlay.id)] = keys.encode_endpoint_count(
+    if missing or not inputs.tree.get(format_endpoint_count_key(overlay.id)):
+        wanted[format_endpoint_count_key(overlay.id)] = encode_endpoint_count(
             len(recorded) - len(replaced) + len(missing)
         )
     if network_record is None:

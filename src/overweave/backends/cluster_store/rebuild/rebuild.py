@@ -7,6 +7,8 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store.connection import make_store_client
 from overweave.backends.cluster_store.deploy import plan_store_start
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState
 from overweave.backends.cluster_store.gather import gather_for_store, gather_host_overlay_state
 from overweave.backends.cluster_store.lost_records import is_store_data_gone
 from overweave.backends.cluster_store.preflight import store
@@ -20,7 +22,6 @@ from overweave.remote.apply.fleet_context import Done, StepContext
 from overweave.remote.apply.run import apply
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.local_overlays import LocalOverlayState
 from overweave.remote.steps import Plan
 
 from .plan import plan_missing_records
@@ -50,7 +51,7 @@ def gather_and_plan_rebuild(session: Session) -> tuple[Plan, FleetFacts]:
     raise_refusals([*refused, *findings_to_refusals(findings)])
     session.progress("", "reading what the hosts know about their overlays")
     first_pass = gather_host_overlay_state(session, facts, session.fleet.names)
-    if facts.led_store:
+    if facts.part(ClusterFacts).led_store:
         tree = make_store_client(session).tree(store_records.ROOT_PREFIX)
         if session.fleet.store.is_etcd:
             # Engines write their keys with a trailing slash, which only Consul keeps.

@@ -7,7 +7,11 @@ from dataclasses import replace
 
 from overweave.backends.cluster_store import backup_timer
 from overweave.backends.cluster_store.deploy import plan_store_start
+from overweave.backends.cluster_store.host_facts import StoreHost
 from overweave.backends.cluster_store.preflight import store as store_checks
+from overweave.backends.cluster_store.steps.consul_servers import AwaitAgent, RemovePeer, RetireServer
+from overweave.backends.cluster_store.steps.store_keys import GrantAccess
+from overweave.backends.cluster_store.stores import consul
 from overweave.core.findings import Finding, error, findings_to_refusals, warning
 from overweave.core.frozen import frozen
 from overweave.core.model import Fleet
@@ -16,14 +20,10 @@ from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import (
-    AwaitAgent,
     AwaitLeader,
-    GrantAccess,
     PassGate,
     Plan,
     RemoveFile,
-    RemovePeer,
-    RetireServer,
     Stage,
     Step,
     WriteFile,
@@ -31,7 +31,6 @@ from overweave.remote.steps import (
     abbreviate_names,
     make_plan,
 )
-from overweave.remote.stores import consul
 
 from .health import Server, StoreCluster, compute_quorum_size, format_server_counts
 
@@ -130,7 +129,7 @@ def plan_server_change(facts: FleetFacts, cluster: StoreCluster, change: ServerS
     backups = [
         step
         for name in fleet.names
-        for step in backup_timer.plan_backup_timer(fleet, name, facts.hosts[name].backup)
+        for step in backup_timer.plan_backup_timer(fleet, name, facts.hosts[name].part(StoreHost).backup)
     ]
     return make_plan(
         *dead_removals,
@@ -204,7 +203,7 @@ def _plan_server_removal(
 
 def check_multi_server_store(facts: FleetFacts) -> Iterator[Finding]:
     """Yield an error unless the hosts have a store with several servers."""
-    if any(consul.parse_server_addresses(host.store_config) for host in facts.hosts.values()):
+    if any(consul.parse_server_addresses(host.part(StoreHost).store_config) for host in facts.hosts.values()):
         return
     yield error(
         "servers.topology",

@@ -10,26 +10,26 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from overweave.backends.cluster_store import agent_steps, batches, store_agent
 from overweave.backends.cluster_store import host as cluster_host
+from overweave.backends.cluster_store.facts import etcd as etcd_facts
+from overweave.backends.cluster_store.facts.etcd import ServerState
+from overweave.backends.cluster_store.host_facts import StoreHost
+from overweave.backends.cluster_store.steps.etcd_servers import AddMember, RemoveMember
+from overweave.backends.cluster_store.stores import etcd
 from overweave.core.findings import Finding, error
 from overweave.core.model import Fleet
 from overweave.overlay.underlay.addresses import Advertise, choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.store import etcd as etcd_facts
-from overweave.remote.facts.store.etcd import ServerState
 from overweave.remote.steps import (
-    AddMember,
     AwaitLeader,
     Plan,
     RemoveFile,
-    RemoveMember,
     RestartEngine,
     Stage,
     Step,
     WriteFile,
     make_plan,
 )
-from overweave.remote.stores import etcd
 
 from .consul import ServerSetChange, list_servers_after_change, place_servers_on, plan_store_steps_by_host
 from .health import Server, StoreCluster
@@ -203,5 +203,5 @@ def _plan_server_removal(
     member_removal = [_make_remove_member_stage(coordinator, REMOVAL_REASON, server)] if server else []
     agent_removal = agent_steps.plan_store_agent_removal(host, REMOVAL_REASON)
     secrets = [s for s in cluster_host.plan_credential_writes(facts, host, None) if isinstance(s, RemoveFile)]
-    config = [RemoveFile(host.name, REMOVAL_REASON, etcd.CONFIG)] if host.store_config else []
+    config = [RemoveFile(host.name, REMOVAL_REASON, etcd.CONFIG)] if host.part(StoreHost).store_config else []
     return [*member_removal, Stage(f"server {host.name}", (*agent_removal, *secrets, *config))]

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from overweave.backends.cluster_store.facts.consul import ConsulAgentInfo, ConsulMember, RaftPeer, RaftState
 from overweave.core.frozen import frozen
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store.consul import ConsulAgentInfo, ConsulMember, RaftPeer, RaftState
 
 
 def compute_quorum_size(server_count: int) -> int:

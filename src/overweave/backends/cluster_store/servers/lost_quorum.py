@@ -5,22 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from overweave.backends.cluster_store import agent_steps, store_agent
+from overweave.backends.cluster_store.steps.consul_servers import AwaitAgent, ForgetQuorum, RecoverQuorum
+from overweave.backends.cluster_store.stores import consul
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import Fleet
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import (
-    AwaitAgent,
-    AwaitLeader,
-    ForgetQuorum,
-    Plan,
-    RecoverQuorum,
-    Stage,
-    Step,
-    WriteFile,
-    abbreviate_names,
-    make_plan,
-)
-from overweave.remote.stores import consul
+from overweave.remote.steps import AwaitLeader, Plan, Stage, Step, WriteFile, abbreviate_names, make_plan
 
 from .consul import (
     check_multi_server_store,

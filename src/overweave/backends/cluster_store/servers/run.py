@@ -17,6 +17,8 @@ from overweave.backends.cluster_store.connection import (
     refuse_without_consul,
     set_store_host,
 )
+from overweave.backends.cluster_store.facts import consul as store_facts
+from overweave.backends.cluster_store.facts.cluster import ClusterFacts
 from overweave.backends.cluster_store.gather import gather_for_store
 from overweave.backends.cluster_store.placement import collect_server_addresses
 from overweave.backends.cluster_store.store_status import StoreState
@@ -29,7 +31,6 @@ from overweave.overlay.planning.roles import choose_server_count, require_host_i
 from overweave.overlay.session import Session
 from overweave.remote.apply.fleet_context import Done
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.store import consul as store_facts
 from overweave.remote.steps import Plan
 
 from . import consul as change
@@ -169,7 +170,9 @@ def plan_change(session: Session, wanted: Fleet, request: ServerChangeRequest) -
     )
     if in_etcd:
         set_store_host(
-            session, members.choose_coordinator_host(cluster, server_change) or session.found.store_at
+            session,
+            members.choose_coordinator_host(cluster, server_change)
+            or session.found.part(ClusterFacts).store_at,
         )
     return Planned(findings, plan, change.format_inventory_advice(wanted, after), cluster, after)
 

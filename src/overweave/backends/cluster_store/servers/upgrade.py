@@ -6,23 +6,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from overweave.backends.cluster_store.agent_steps import list_unused_store_images
+from overweave.backends.cluster_store.facts.consul_version import check_consul_upgrade
+from overweave.backends.cluster_store.steps.consul_servers import AwaitAgent, CheckVersion
 from overweave.backends.cluster_store.store_status import format_gossip_state
 from overweave.core.findings import Finding, error, warning
 from overweave.core.image_names import normalise_image_name
 from overweave.core.model import Fleet
 from overweave.core.store_versions import get_version_from_tag
-from overweave.remote.consul_version import check_consul_upgrade
 from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.steps import (
-    AwaitAgent,
-    CheckVersion,
-    Plan,
-    ProvideImage,
-    RemoveImage,
-    Stage,
-    Step,
-    make_plan,
-)
+from overweave.remote.steps import Plan, ProvideImage, RemoveImage, Stage, Step, make_plan
 
 from .consul import (
     DEPLOY_FIRST,

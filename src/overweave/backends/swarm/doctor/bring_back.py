@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from overweave.backends.swarm.managers import list_swarm_networks
 from overweave.backends.swarm.rejoin import plan_rejoin, simulate_host_left
+from overweave.backends.swarm.rejoin_record import RejoinRecord, gather_connections, read_rejoin_record
 from overweave.backends.swarm.strays import (
     REMOVED,
     StrayHost,
@@ -22,7 +23,6 @@ from overweave.overlay.planning.gateway_bridge import prepend_bridge_creation
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.swarm.nodes import INACTIVE
-from overweave.remote.facts.swarm.rejoin import RejoinRecord, gather_connections, read_rejoin_record
 from overweave.remote.steps import JoinSwarm, LeaveSwarm, Plan, RemoveVxlan, Stage, Step, make_plan
 
 from .swarm import CHECK_BY_STRAY_KIND

@@ -39,6 +39,16 @@ def make_success_question(query: Query) -> Question[bool]:
     return Question((query,), lambda results: results[0].ok)
 
 
+def combine_questions(build: Callable[..., T], *questions: Question[Any]) -> Question[T]:
+    """Return a `Question` whose answer is ``build`` called with the answers to ``questions``."""
+
+    def parse(results: Sequence[CommandResult]) -> T:
+        remaining = iter(results)
+        return build(*(question.parse([next(remaining) for _ in question.queries]) for question in questions))
+
+    return Question(tuple(query for question in questions for query in question.queries), parse)
+
+
 class Answers:
     """The results of several questions to one host, parsed on access.
 

@@ -1,1 +1,1 @@
-"""The state and the contents of a cluster store."""
+"""The records that Docker keeps of its overlays in a key-value store."""

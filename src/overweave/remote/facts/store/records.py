@@ -27,10 +27,12 @@ from .address_mask import AddressMask, compute_address_offset
 
 ROOT_PREFIX = "docker/"
 NODES_PREFIX = f"{ROOT_PREFIX}nodes/"
-NETWORKS_PREFIX = f"{ROOT_PREFIX}network/v1.0/network/"
-ENDPOINTS_PREFIX = f"{ROOT_PREFIX}network/v1.0/endpoint/"
-OVERLAYS_PREFIX = f"{ROOT_PREFIX}network/v1.0/overlay/network/"
-SUBNETS_PREFIX = f"{ROOT_PREFIX}network/v1.0/ipam/default/data/GlobalDefault/"
+LIBNETWORK_PREFIX = f"{ROOT_PREFIX}network/v1.0/"
+ENDPOINT_COUNTS_PREFIX = f"{LIBNETWORK_PREFIX}endpoint_count/"
+NETWORKS_PREFIX = f"{LIBNETWORK_PREFIX}network/"
+ENDPOINTS_PREFIX = f"{LIBNETWORK_PREFIX}endpoint/"
+OVERLAYS_PREFIX = f"{LIBNETWORK_PREFIX}overlay/network/"
+SUBNETS_PREFIX = f"{LIBNETWORK_PREFIX}ipam/default/data/GlobalDefault/"
 MAX_VALUE_BYTES = 1 << 20
 """The maximum size of a value that is parsed. Consul accepts 512 KiB."""
 T = TypeVar("T")
@@ -205,3 +207,12 @@ def _parse_pool_records(tree: Mapping[str, bytes], unreadable: list[str]) -> Ite
             yield PoolRecord(key, IPv4Network(subnet), address_mask.parse_mask(value[:MAX_VALUE_BYTES]))
         except ValueError:
             unreadable.append(to_safe_line(key, 200))
+
+
+def format_endpoint_count_key(network_id: str) -> str:
+    return f"{ENDPOINT_COUNTS_PREFIX}{network_id}/"
+
+
+def encode_endpoint_count(endpoints: int) -> bytes:
+    """Encode a network's number of endpoints as libnetwork stores it."""
+    return json.dumps({"Count": endpoints}, separators=(",", ":")).encode()

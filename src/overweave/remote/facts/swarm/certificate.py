@@ -9,10 +9,10 @@ from datetime import UTC, datetime
 
 from overweave.core.command import CommandResult
 from overweave.core.frozen import frozen
-from overweave.remote import certificates
 from overweave.remote.facts.base.parsing import normalize_ip
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.docker.docker_unit import query_engine_process
+from overweave.remote.pem import summarize_certificate
 
 _SCRIPT = """\
 # A running engine has this file open. With userns-remap, its folder is inside the data-root.
@@ -71,7 +71,7 @@ def question(result: CommandResult) -> NodeCertificate | None:
     """Read a host's swarm node certificate. The result is None if it is missing or unreadable."""
     now, _, rest = result.stdout.partition("\n")
     data_path, _, text = rest.partition("\n")
-    summary = certificates.summarize_certificate(text)
+    summary = summarize_certificate(text)
     if summary is None or not (now.isascii() and now.isdigit() and len(now) < 12):
         return None
     begins, ends, node, unit, cluster = summary

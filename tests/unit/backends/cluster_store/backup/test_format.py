@@ -21,9 +21,9 @@ from overweave.backends.cluster_store.backup.format import (
     pack_backup,
     unpack_backup,
 )
+from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
 from overweave.core.errors import UsageError
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.etcd_keys import KeyDump, StoredKey
 
 CREATED_AT = datetime(2026, 11, 22, 2, 25, 48, 776000, tzinfo=UTC)
 SNAPSHOT = make_consul_snapshot(b"state" * 1000)

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 
 import pytest
 from tests.unit.backends.cluster_store.backup.test_snapshot import CAPTURED_SNAPSHOT
-from tests.unit.remote.facts.store.test_backups import FixedOutputHost
+from tests.unit.backends.cluster_store.facts.test_backups import FixedOutputHost
 from tests.unit.remote.facts.streams import ScriptedStreamHost
 
 from overweave.backends.cluster_store.backup import on_hosts
+from overweave.backends.cluster_store.facts.backups import parse_backup_name
 from overweave.cli.report import store_data
 from overweave.core.errors import UsageError
 from overweave.core.model import Fleet
-from overweave.remote.facts.store.backups import parse_backup_name
 
 FOLDER = "/var/backups/overweave"
 

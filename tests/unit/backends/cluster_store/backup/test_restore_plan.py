@@ -31,17 +31,12 @@ from overweave.backends.cluster_store.backup.restore_plan import (
     check_restore_preconditions,
     plan_store_restore,
 )
+from overweave.backends.cluster_store.facts.etcd_keys import KeyDump, StoredKey
+from overweave.backends.cluster_store.steps.store_keys import GrantAccess
+from overweave.backends.cluster_store.steps.store_restore import RestoreKeys, RestoreStore
 from overweave.core.findings import Severity
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.etcd_keys import KeyDump, StoredKey
-from overweave.remote.steps import (
-    AwaitLeader,
-    GrantAccess,
-    JoinGossip,
-    RestoreKeys,
-    RestoreStore,
-    RunContainer,
-)
+from overweave.remote.steps import AwaitLeader, JoinGossip, RunContainer
 
 OTHER_NETWORK_ID = "b" * 64
 CREATED_AT = datetime(2026, 11, 22, 2, 25, 48, 776000, tzinfo=UTC)

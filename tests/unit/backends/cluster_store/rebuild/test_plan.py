@@ -7,18 +7,11 @@ from tests.golden.test_plans import make_deployed_site
 from tests.unit.backends.cluster_store.rebuild.test_rebuild import make_site
 from tests.unit.remote.facts.lost import make_remembered_hosts
 
+from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState
 from overweave.backends.cluster_store.rebuild.rebuild import plan_start_and_rebuild
+from overweave.backends.cluster_store.steps.store_keys import GrantAccess, PutKeys
 from overweave.core.errors import Refused
-from overweave.remote.facts.store.local_overlays import LocalOverlayState
-from overweave.remote.steps import (
-    AwaitLeader,
-    GrantAccess,
-    PutKeys,
-    RunContainer,
-    StartContainer,
-    WriteFile,
-    WriteSecret,
-)
+from overweave.remote.steps import AwaitLeader, RunContainer, StartContainer, WriteFile, WriteSecret
 
 
 def list_step_types(fleet_site, known=None):

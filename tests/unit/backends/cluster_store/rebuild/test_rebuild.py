@@ -11,12 +11,15 @@ from tests.golden.test_plans import make_deployed_site
 from tests.unit.remote.facts.lost import NETWORK, SEGMENT, VTEPS, load_captured_keys, make_remembered_hosts
 
 from overweave.agent.gossip.memberlist import GossipMember
+from overweave.backends.cluster_store.facts import record_keys as keys
+from overweave.backends.cluster_store.facts.local_overlays import LocalOverlayState
+from overweave.backends.cluster_store.facts.record_keys import RebuiltOverlay
 from overweave.backends.cluster_store.rebuild.plan import plan_missing_records
 from overweave.remote.facts.store import address_mask
-from overweave.remote.facts.store import record_keys as keys
 from overweave.remote.facts.store import records as store_records
-from overweave.remote.facts.store.local_overlays import LocalOverlayState
-from overweave.remote.facts.store.record_keys import RebuiltOverlay
+from overweave.remote.facts.store.records import (
+    format_endpoint_count_key,
+)
 from overweave.remote.gossip.islands import GossipView
 
 OTHER_NETWORK_ID = "b" * 64
@@ -92,7 +95,7 @@ def test_rebuild_of_empty_store_reserves_vni_and_ips_before_writing_the_network_
     ]
     *_, count, network = plan.steps[-1].writes
     assert (count.key, network.key) == (
-        keys.format_endpoint_count_key(NETWORK),
+        format_endpoint_count_key(NETWORK),
         keys.format_network_key(NETWORK),
     )
     assert plan.steps[-1].writes[0].key == keys.format_overlay_key(NETWORK)
@@ -143,7 +146,7 @@ def test_rebuild_adds_missing_records_and_keeps_unrelated_records():
     after = apply_writes(plan, stored)
     assert keys.format_endpoint_key(NETWORK, "9" * 64) not in after
     assert {keys.format_endpoint_key(NETWORK, digit * 64) for digit in "78"} <= after.keys()
-    assert json.loads(after[keys.format_endpoint_count_key(NETWORK)]) == {"Count": 9}
+    assert json.loads(after[format_endpoint_count_key(NETWORK)]) == {"Count": 9}
     mask = address_mask.parse_mask(after[keys.format_address_mask_key(SEGMENT.subnet)])
     assert mask.is_assigned(9 * 256 + 9)
     assert mask.is_assigned(5 * 256 + 5)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.golden.site import Site, inventory_of
 from tests.golden.test_plans import make_deployed_site
 
+from overweave.backends.cluster_store.facts.consul import ConsulAgentInfo, ConsulMember, RaftPeer, RaftState
 from overweave.backends.cluster_store.servers.health import summarize_servers
-from overweave.remote.facts.store.consul import ConsulAgentInfo, ConsulMember, RaftPeer, RaftState
 
 SERVERS = ("host1", "host2", "host3")
 

@@ -18,8 +18,8 @@ from overweave.backends.cluster_store.servers.consul import (
     plan_server_change,
 )
 from overweave.backends.cluster_store.servers.health import compute_quorum_size, format_server_counts
+from overweave.backends.cluster_store.stores import consul
 from overweave.core.findings import Severity
-from overweave.remote.stores import consul
 
 
 def list_plan_lines(fleet_site, change, **health_options):

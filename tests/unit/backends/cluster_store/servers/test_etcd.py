@@ -9,12 +9,12 @@ from tests.golden.site import format_plan_lines, inventory_of
 from tests.golden.test_plans import make_deployed_site
 from tests.unit.backends.cluster_store.servers.standings import SERVERS, get_host_address
 
+from overweave.backends.cluster_store.facts.etcd import EtcdMember, ServerState
 from overweave.backends.cluster_store.servers import consul as change
 from overweave.backends.cluster_store.servers import etcd as members
 from overweave.backends.cluster_store.servers.consul import ServerSetChange
+from overweave.backends.cluster_store.stores.etcd import CONFIG
 from overweave.core.findings import Severity
-from overweave.remote.facts.store.etcd import EtcdMember, ServerState
-from overweave.remote.stores.etcd import CONFIG
 
 ARCHIVES = {"archives": {"etcd:3.4.23": "etcd.tar", "busybox:1.36": "busybox.tar"}}
 CHANGE_FLAGS_STEP = "change /etc/systemd/system/docker.service.d/zz-overweave.conf (the cluster flags differ)"

@@ -6,9 +6,9 @@ from tests.golden.site import format_plan_lines
 from tests.unit.backends.cluster_store.servers.standings import SERVERS, make_health, make_site
 
 from overweave.backends.cluster_store.servers.lost_quorum import check_recovery_preconditions, plan_recovery
+from overweave.backends.cluster_store.steps.consul_servers import RecoverQuorum
+from overweave.backends.cluster_store.stores import consul
 from overweave.core.findings import Severity
-from overweave.remote.steps import RecoverQuorum
-from overweave.remote.stores import consul
 
 LOST_QUORUM = {"leader": "", "dead": ("host2", "host3")}
 

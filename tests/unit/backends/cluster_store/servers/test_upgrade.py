@@ -6,16 +6,16 @@ import pytest
 from tests.golden.site import format_plan_lines
 from tests.unit.backends.cluster_store.servers.standings import make_health, make_site
 
+from overweave.backends.cluster_store.facts.consul_version import check_consul_upgrade, parse_consul_version
 from overweave.backends.cluster_store.servers.upgrade import (
     check_upgrade_preconditions,
     format_inventory_advice,
     plan_upgrade,
 )
+from overweave.backends.cluster_store.stores import consul
 from overweave.core.findings import Severity
 from overweave.core.store_versions import get_version_from_tag, parse_store_version
-from overweave.remote.consul_version import check_consul_upgrade, parse_consul_version
 from overweave.remote.steps import RunContainer
-from overweave.remote.stores import consul
 
 NEXT_IMAGE = "consul:next"
 

@@ -11,8 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overweave.core.command import Secret
-from overweave.remote.facts.installed.credentials import (
+from overweave.backends.cluster_store.facts.credentials import (
     Credentials,
     generate_credentials,
     parse_credentials,
@@ -22,6 +21,7 @@ from overweave.remote.facts.installed.credentials import (
     render_secrets_file,
     resolve_credentials,
 )
+from overweave.core.command import Secret
 
 FULL_CREDENTIALS = Credentials(*map(Secret, ("Z29zc2lw", "of-agents", "of-engines", "of-all")))
 AGENT_CREDENTIALS = replace(FULL_CREDENTIALS, management=None)

@@ -6,10 +6,11 @@ from datetime import timedelta
 
 import pytest
 
+from overweave.backends.cluster_store import certificates
+from overweave.backends.cluster_store.certificates import CLOCK_SKEW_ALLOWANCE, HOST_DAYS, CertificateSpec
 from overweave.core.command import CommandResult
-from overweave.remote import certificates
-from overweave.remote.certificates import CLOCK_SKEW_ALLOWANCE, HOST_DAYS, CertificateSpec
 from overweave.remote.facts.swarm.certificate import question
+from overweave.remote.pem import summarize_certificate
 
 NOW = certificates.now()
 CERTIFICATE_PEM = certificates.generate_ca(NOW).issue(CertificateSpec("host1", "10.0.0.11"), NOW)
@@ -30,7 +31,7 @@ def test_swarm_data_path_address_is_ignored_unless_it_is_a_valid_ip(told, addres
 
 def test_certificate_gives_node_id_and_role():
     assert (parse_certificate_at(NOW).node, parse_certificate_at(NOW).manager) == (
-        certificates.summarize_certificate(CERTIFICATE_PEM)[2],
+        summarize_certificate(CERTIFICATE_PEM)[2],
         False,
     )
 

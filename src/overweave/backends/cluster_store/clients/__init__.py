@@ -1,0 +1,1 @@
+"""The clients of Consul and etcd, through ssh."""

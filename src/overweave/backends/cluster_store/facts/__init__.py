@@ -1,0 +1,1 @@
+"""Reads the state and the contents of a store."""

@@ -1,0 +1,1 @@
+"""How Consul and etcd are run and addressed. Pure."""

@@ -1,0 +1,1 @@
+"""The steps that change a host's part of a routed network."""

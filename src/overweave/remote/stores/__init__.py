@@ -1,1 +1,0 @@
-"""How a cluster store is run and addressed. Pure: values in, values out."""
