@@ -9,7 +9,7 @@ from typing import Any
 import fabric
 import pytest
 from tests.contract.fakes import FakeEngine, FakeHost, FakeStore, write_saved_image
-from tests.lab.bed import SLOT, create_fresh_lab
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.backends.cluster_store.clients.consul import ConsulHttp
 from overweave.core.command import change_script

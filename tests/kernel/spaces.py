@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from tests import oldest_python
-from tests.lab.bed import SLOT
+from tests.lab.slot import SLOT
 
 from overweave.core.command import CommandResult
 from overweave.core.model import Access, Host

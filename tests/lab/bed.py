@@ -7,7 +7,6 @@ past ssh: through the lab, and through the engines' own sockets.
 from __future__ import annotations
 
 import base64
-import fcntl
 import json
 import os
 import re
@@ -15,13 +14,13 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,43 +28,24 @@ import docker
 import docker.errors
 import requests
 import yaml
-from tests.harness.second_try import boot_with_second_try
 from tests.lab.bytecode_cache import install_bytecode_cache
+from tests.lab.host_state import (
+    WIPE_SCRIPT,
+    HostState,
+    diff_persistent_state,
+    get_persistent_state,
+    read_settled_state,
+)
+from tests.lab.outcome import (
+    CommandOutcome,
+)
 from tests.lab.preloaded import Preloaded
 
 from overweave.backends.cluster_store.facts.credentials import OPERATOR_TOKEN_FILE
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab import Lab, LabHost, faults
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.net.vxlan_devices import LIBNETWORK_DEVICE_NAME
 
-
-def _open_lock_file(name: str) -> int:
-    # Only root runs labs. Other users merely import this, on machines that may have no /run/lock.
-    parent = "/run/lock" if os.access("/run/lock", os.W_OK) else tempfile.gettempdir()
-    folder = Path(parent, f"overweave-tests-{os.getuid()}")
-    folder.mkdir(mode=0o700, exist_ok=True)
-    return os.open(folder / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-
-
-def _claim_slot() -> int:
-    """Claim the lowest slot number that no other process on this machine holds, until this process ends."""
-    for number in range(50):
-        lock = _open_lock_file(f"slot-{number}")
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(lock)
-        else:
-            return number
-    raise RuntimeError("50 runs of the tests hold a bed on this machine")
-
-
-SLOT = _claim_slot()
-"""Each process has a bed of its own: workers of pytest-xdist, and two runs of the tests at one time."""
-LAB = f"x{SLOT}"
-NET = f"10.98.{20 + SLOT}"
-"""The first three octets of the addresses of the bed's hosts."""
 CHECKOUT = Path(__file__).parents[2]
 FAB = Path(sys.executable).with_name("fab")
 OVERWEAVE = Path(sys.executable).with_name("overweave")
@@ -75,107 +55,12 @@ COMMAND_TIMEOUT_SECONDS = 600
 """The longest that one command may take, on a busy machine."""
 
 
-@contextmanager
-def hold_machine_lock(name: str) -> Iterator[None]:
-    """Hold a lock against other test runs on this machine, for labs with fixed names and addresses."""
-    lock = _open_lock_file(name)
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(lock)
-
-
-def create_fresh_lab(
-    name: str,
-    hosts: int,
-    subnet: str,
-    engines: Sequence[str] = (),
-    behind_nat: int = 0,
-    like: Sequence[str] = (),
-) -> Lab:
-    """Create a lab. One of this name that a killed run left is removed first: the slot guarantees it is
-    unused."""
-    for lab in Lab.all():
-        if lab.name == name:
-            lab.down()
-    return boot_with_second_try(
-        lambda: Lab.up(name, hosts=hosts, subnet=subnet, engines=engines, behind_nat=behind_nat, like=like)
-    )
-
-
 DROP_IN = "/etc/systemd/system/docker.service.d/zz-overweave.conf"
-LOG_LINE_PREFIX = "log: "
 PROBE_LABEL = "io.overweave.probe"
-NOTHING_TO_DO = "nothing to do: everything is as wanted, and proven since the engines last started\n"
-ALL_PAIRS_GREEN = "6 of 6 directed pairs green on overweave"
-
-LIST_FILES_SCRIPT = """\
-cd / && find etc/systemd/system etc/docker etc/default etc/overweave var/lib/overweave run/systemd/system \
-    -printf '%p %y %m %l\\n' -type f -exec md5sum {} + 2>/dev/null | sort
-"""
-SECTION_SEPARATOR = "-- 8< --\n"
-HOST_STATE_SCRIPT = f"""\
-{LIST_FILES_SCRIPT}
-echo '{SECTION_SEPARATOR.strip()}'
-pid=$(systemctl show -p MainPID --value docker.service)
-echo "$pid"
-tr '\\0' ' ' < /proc/$pid/cmdline
-echo
-ip -o link show | sed -n 's/^[0-9]*: \\([^:@]*\\).*/\\1/p' | grep -v '^veth' | sort | tr '\\n' ' '
-echo
-echo '{SECTION_SEPARATOR.strip()}'
-systemctl cat docker.service
-"""
 
 
 CONSUL_CURL = f'curl -sf -H "X-Consul-Token: $(cat {OPERATOR_TOKEN_FILE})"'
 """A curl command with the store's management token, for a host that runs a server."""
-
-
-@dataclass(frozen=True)
-class CommandOutcome:
-    """The exit status and output of a command."""
-
-    status: int
-    out: str
-    err: str
-
-    @property
-    def said(self) -> str:
-        """The error message: stderr without progress lines and the log's path."""
-        return "".join(
-            line
-            for line in self.err.splitlines(keepends=True)
-            if not _is_progress(line) and not line.startswith(LOG_LINE_PREFIX)
-        ).rstrip("\n")
-
-    @property
-    def story(self) -> Path | None:
-        """The log that the last line of stderr names."""
-        *_, last = self.err.splitlines() or [""]
-        return Path(last.removeprefix(LOG_LINE_PREFIX)) if last.startswith(LOG_LINE_PREFIX) else None
-
-    def ok(self) -> CommandOutcome:
-        assert self.status == 0, f"{self}\n{self._last_of_story()}"
-        return self
-
-    def _last_of_story(self) -> str:
-        story = self.story
-        return story.read_text()[-6000:] if story is not None and story.exists() else ""
-
-
-def _is_progress(line: str) -> bool:
-    number, _, rest = line.lstrip().partition(" ")
-    return rest.startswith("s  ") and number.replace(".", "", 1).isdigit()
-
-
-@dataclass(frozen=True)
-class HostState:
-    """A snapshot of a host. ``as_made`` is unchanged by an engine restart; ``alive`` changes with one."""
-
-    as_made: dict[str, Any]
-    alive: dict[str, Any]
 
 
 @dataclass
@@ -347,56 +232,8 @@ class Bed:
     def state(self) -> dict[str, HostState]:
         """Take a snapshot of every host."""
         with ThreadPoolExecutor(len(self.hosts)) as pool:
-            return dict(zip((h.name for h in self.hosts), pool.map(self._state, self.hosts), strict=True))
-
-    def _state(self, host: LabHost) -> HostState:
-        """Take a snapshot of a host, at a moment when its engine neither builds nor removes an overlay.
-
-        The overlay's VXLAN device passes through the host's own namespace on both occasions, and an engine
-        may still be removing it after the last container has gone. A device that stays is in the snapshot.
-        """
-        snapshots: list[HostState] = []
-
-        def is_settled() -> bool:
-            snapshots.append(self._read_state(host))
-            return not any(map(LIBNETWORK_DEVICE_NAME.fullmatch, snapshots[-1].as_made["links"]))
-
-        with suppress(DeadlineExceeded):
-            wait_for(is_settled, 10, "no VXLAN device of the engine in the host's namespace")
-        return snapshots[-1]
-
-    def _read_state(self, host: LabHost) -> HostState:
-        files, engine_section, unit = host.run(("sh", "-c", HOST_STATE_SCRIPT)).stdout.split(
-            SECTION_SEPARATOR
-        )
-        pid, arguments, links = engine_section.split("\n", 2)
-        with closing(self.at(host.name)) as engine:
-            containers = [engine.inspect_container(c["Id"]) for c in engine.containers(all=True)]
-            networks = engine.networks()
-            volumes = engine.volumes()["Volumes"] or []
-            images = engine.images()
-        return HostState(
-            as_made={
-                "files": files.splitlines(),
-                "unit": unit,
-                "arguments": arguments,
-                "links": links.split(),
-                "containers": {
-                    c["Name"]: (c["Config"]["Image"], c["State"]["Running"], c["HostConfig"]["RestartPolicy"])
-                    for c in containers
-                },
-                "networks": {
-                    n["Name"]: (n["Driver"], n["Scope"], n["Options"], n["IPAM"]["Config"]) for n in networks
-                },
-                "volumes": sorted(v["Name"] for v in volumes),
-                "images": {tag: i["Id"] for i in images for tag in i["RepoTags"] or (i["Id"],)},
-            },
-            alive={
-                "pid": int(pid),
-                "containers": {c["Id"]: (c["State"]["StartedAt"], c["RestartCount"]) for c in containers},
-                "networks": {n["Name"]: n["Id"] for n in networks},
-            },
-        )
+            states = pool.map(partial(read_settled_state, connect=self.at), self.hosts)
+            return dict(zip((h.name for h in self.hosts), states, strict=True))
 
     def living(self, *names: str) -> dict[str, tuple[str, str, str]]:
         """Return, for each host, the engine's PID and the id and start time of the user's container
@@ -542,75 +379,3 @@ def open_bed(lab: Lab, folder: Path) -> Iterator[Bed]:
         yield bed
     finally:
         lab.down()
-
-
-# First an engine without a store: one whose store is gone can't remove its networks.
-WIPE_SCRIPT = """\
-systemctl --quiet disable --now overweave-boot.service overweave-backup.timer 2>/dev/null
-systemctl --quiet disable --now overweave-address.service overweave-consul.service 2>/dev/null
-systemctl --quiet disable --now overweave-tunnel.service overweave-monitor.service 2>/dev/null
-systemctl --quiet disable overweave-guard-first.service 2>/dev/null
-systemctl --quiet disable --now overweave-routed.service 2>/dev/null
-sh /var/lib/overweave/routed/start.sh down 2>/dev/null
-sh /etc/overweave/tunnel/guard.sh down 2>/dev/null
-sh /etc/overweave/tunnel/routes.sh set < /dev/null 2>/dev/null
-rm -rf /var/backups/overweave /var/lib/systemd/timers/stamp-overweave-backup.timer
-rm -rf /etc/systemd/system/docker.service.d /etc/overweave /var/lib/overweave /etc/docker/daemon.json
-rm -f /etc/systemd/system/overweave-boot.service /etc/systemd/system/overweave-backup.*
-rm -f /etc/systemd/system/overweave-address.service /etc/systemd/system/overweave-consul.service
-rm -f /etc/systemd/system/overweave-tunnel.service /etc/systemd/system/overweave-guard-first.service
-rm -f /etc/systemd/system/overweave-monitor.service /etc/systemd/system/overweave-routed.service
-systemctl daemon-reload
-systemctl reset-failed docker docker.socket
-systemctl stop docker.socket docker
-systemctl start docker || exit
-docker swarm leave --force > /dev/null 2>&1
-docker ps -aq | xargs -r docker rm -fv
-docker network ls -q --filter type=custom | xargs -r docker network rm
-! ip link show docker_gwbridge > /dev/null 2>&1 || ip link delete docker_gwbridge
-docker volume ls -q | xargs -r docker volume rm
-docker images -q | sort -u | xargs -r docker rmi -f
-"""
-
-
-def get_persistent_state(states: Mapping[str, HostState]) -> dict[str, dict[str, Any]]:
-    return {name: state.as_made for name, state in states.items()}
-
-
-def diff_persistent_state(before: Mapping[str, HostState], after: Mapping[str, HostState]) -> list[str]:
-    """Describe each difference in the hosts' persistent state, for a failure message."""
-    return [
-        f"{name}: {key}: {before[name].as_made[key]} became {state.as_made[key]}"
-        for name, state in after.items()
-        for key in state.as_made
-        if state.as_made[key] != before[name].as_made[key]
-    ]
-
-
-def diff_full_state(before: Mapping[str, HostState], after: Mapping[str, HostState]) -> list[str]:
-    """Describe the persistent differences, and also what was restarted or recreated."""
-    return diff_persistent_state(before, after) + [
-        f"{name}: {key}: {before[name].alive[key]} became {state.alive[key]}"
-        for name, state in after.items()
-        for key in state.alive
-        if state.alive[key] != before[name].alive[key]
-    ]
-
-
-def make_directed_pairs(*hosts: str) -> set[tuple[str, str]]:
-    return {(a, b) for a in hosts for b in hosts if a != b}
-
-
-def find_red_pairs(proof: Mapping[str, Any]) -> dict[tuple[str, str], set[str]]:
-    """Return the red pairs of a proof's JSON, each with its failed checks."""
-    return {
-        (p["from"], p["to"]): {name for name, check in p["checks"].items() if not check["ok"]}
-        for p in proof["pairs"]
-        if not p["green"]
-    }
-
-
-def load_json_report(path: Path) -> dict[str, Any]:
-    found = json.loads(path.read_text())
-    assert isinstance(found, dict)
-    return found

@@ -5,7 +5,8 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 import pytest
-from tests.lab.bed import LAB, NET, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.slot import LAB, NET, create_fresh_lab
 
 
 class SharedHosts:

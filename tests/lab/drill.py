@@ -16,7 +16,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.lab.bed import LAB, NET, Bed, CommandOutcome, create_fresh_lab, load_json_report, open_bed
+from tests.lab.bed import Bed, open_bed
+from tests.lab.outcome import CommandOutcome, load_json_report
+from tests.lab.slot import LAB, NET, create_fresh_lab
 
 from overweave.core.errors import DeadlineExceeded, OverweaveError
 from overweave.lab import LabHost, faults

@@ -6,7 +6,8 @@ import json
 import shlex
 from contextlib import contextmanager
 
-from tests.lab.bed import SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab.waiting import wait_for
 

@@ -19,8 +19,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.lab import drill
-from tests.lab.bed import Bed, load_json_report
+from tests.lab.bed import Bed
 from tests.lab.counter import SERVER, Counter, CounterStats, run_counter
+from tests.lab.outcome import load_json_report
 
 from overweave.core.errors import OverweaveError
 from overweave.lab import LabHost, faults

@@ -8,7 +8,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.lab.bed import SLOT, Bed, CommandOutcome, create_fresh_lab, open_bed
+from tests.lab.bed import Bed, open_bed
+from tests.lab.outcome import CommandOutcome
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.world import summarize_container
 
 from overweave.lab import LabHost

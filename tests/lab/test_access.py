@@ -10,8 +10,11 @@ import threading
 from itertools import takewhile
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, COMMAND_TIMEOUT_SECONDS, NET, NOTHING_TO_DO, get_persistent_state
+from tests.lab.bed import COMMAND_TIMEOUT_SECONDS
+from tests.lab.host_state import get_persistent_state
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import NET
 from tests.unit.cli.test_fabfile import DOCUMENTED_FABFILE
 
 from overweave.lab.recipe import SUDO_PASSWORD

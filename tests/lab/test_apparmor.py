@@ -7,7 +7,8 @@ import shlex
 from ipaddress import IPv4Interface
 
 import pytest
-from tests.lab.bed import SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.virtual import virtual_machine
 
 from overweave.core.render import read_bundled_script

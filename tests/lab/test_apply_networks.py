@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.lab.bed import NET, diff_full_state, diff_persistent_state, load_json_report
 from tests.lab.drill import read_boot_journal
+from tests.lab.host_state import diff_full_state, diff_persistent_state
+from tests.lab.outcome import load_json_report
+from tests.lab.slot import NET
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for

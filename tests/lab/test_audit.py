@@ -8,8 +8,9 @@ import socket
 import stat
 
 import pytest
-from tests.lab.bed import NET, load_json_report
 from tests.lab.marks import CURRENT, on_current
+from tests.lab.outcome import load_json_report
+from tests.lab.slot import NET
 
 from overweave.lab.recipe import SUDO_PASSWORD
 

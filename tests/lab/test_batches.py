@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, diff_persistent_state, load_json_report
+from tests.lab.bed import DROP_IN
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
 from tests.lab.test_take_back import install_engine_fault
 
 pytestmark = pytest.mark.lab

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.lab.bed import diff_full_state
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.lab.waiting import wait_for

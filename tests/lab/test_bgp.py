@@ -9,8 +9,9 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab import birds, routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
 from tests.lab.birds import ELSEWHERE, HOSTS_AS, OFFICE, OFFICE6, ROUTER_AS, wait_for_bgp_routes
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.policies import (
     find_policy_mismatches,
     make_nsenter_prefix,

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.outcome import ALL_PAIRS_GREEN
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for

@@ -12,8 +12,9 @@ from contextlib import suppress
 import pytest
 import yaml
 from tests.lab import drill
-from tests.lab.bed import CONSUL_CURL, NOTHING_TO_DO
+from tests.lab.bed import CONSUL_CURL
 from tests.lab.marks import CURRENT
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.swarms import LAN, create_swarm_bed, run_idle_container
 
 from overweave.backends.cluster_store.backend import PROOF_KEY_PREFIX

@@ -7,16 +7,10 @@ import json
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    LIST_FILES_SCRIPT,
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_persistent_state,
-    load_json_report,
-    open_bed,
-)
+from tests.lab.bed import open_bed
+from tests.lab.host_state import LIST_FILES_SCRIPT, diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab import faults
 

@@ -9,8 +9,10 @@ import urllib.error
 import urllib.request
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, LAB, NET, load_json_report
+from tests.lab.bed import DROP_IN
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
+from tests.lab.slot import LAB, NET
 
 from overweave.inventory.schema import build_json_schema
 from overweave.lab.waiting import wait_for

@@ -14,9 +14,11 @@ from pathlib import Path
 import pytest
 import yaml
 from tests.lab import drill
-from tests.lab.bed import CHECKOUT, NOTHING_TO_DO, OVERWEAVE, diff_full_state
+from tests.lab.bed import CHECKOUT, OVERWEAVE
 from tests.lab.differential import clients
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import CURRENT, mark_long
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.pages import parse_page_steps
 from tests.lab.routed import read_kernel_states
 from tests.lab.swarms import create_swarm_bed, run_idle_container

@@ -11,18 +11,11 @@ from functools import partial
 
 import pytest
 from tests.lab import drill, variety
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    CHECKOUT,
-    NOTHING_TO_DO,
-    OVERWEAVE,
-    SLOT,
-    create_fresh_lab,
-    diff_full_state,
-    diff_persistent_state,
-    open_bed,
-)
+from tests.lab.bed import CHECKOUT, OVERWEAVE, open_bed
+from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.marks import CURRENT, mark_long
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.core import registry
 from overweave.core.model import AUTO, ETCD

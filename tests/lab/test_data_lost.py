@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, CONSUL_CURL, load_json_report
+from tests.lab.bed import CONSUL_CURL
+from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

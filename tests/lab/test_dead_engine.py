@@ -6,7 +6,7 @@ import re
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.outcome import ALL_PAIRS_GREEN
 
 from overweave.lab.waiting import wait_for
 

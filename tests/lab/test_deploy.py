@@ -7,17 +7,11 @@ import re
 from contextlib import closing
 
 import pytest
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    CONSUL_CURL,
-    DROP_IN,
-    NET,
-    NOTHING_TO_DO,
-    get_persistent_state,
-    load_json_report,
-    make_directed_pairs,
-)
+from tests.lab.bed import CONSUL_CURL, DROP_IN
+from tests.lab.host_state import get_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report, make_directed_pairs
 from tests.lab.pages import run_page
+from tests.lab.slot import NET
 
 from overweave.backends.cluster_store.backup import file as backup_file
 

@@ -6,8 +6,9 @@ import shlex
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import mark_long
+from tests.lab.slot import SLOT, create_fresh_lab
 
 pytestmark = pytest.mark.lab
 LIST_LEFTOVERS = """

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NET, load_json_report
 from tests.lab.marks import CURRENT, CURRENT_ID
+from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
+from tests.lab.slot import NET
 
 from overweave.overlay.proof.rules import RULES
 

@@ -6,9 +6,11 @@ All scenarios run once on a bridge, which supplies the expected values, and once
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.differential import projects, runs, table
 from tests.lab.marks import CURRENT
+from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.slot import SLOT, create_fresh_lab
 
 pytestmark = pytest.mark.lab
 

@@ -13,7 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
-from tests.lab.bed import CONSUL_CURL, NET, load_json_report, make_directed_pairs
+from tests.lab.bed import CONSUL_CURL
+from tests.lab.outcome import load_json_report, make_directed_pairs
+from tests.lab.slot import NET
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for

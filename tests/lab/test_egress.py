@@ -7,8 +7,10 @@ from xml.etree import ElementTree
 
 import pytest
 from jsonschema import Draft202012Validator
-from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NOTHING_TO_DO, diff_full_state, load_json_report
+from tests.lab.bed import CHECKOUT
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import on_both, on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
 
 pytestmark = pytest.mark.lab
 

@@ -8,16 +8,11 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import (
-    CHECKOUT,
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_full_state,
-    diff_persistent_state,
-    open_bed,
-)
+from tests.lab.bed import CHECKOUT, open_bed
+from tests.lab.host_state import diff_full_state, diff_persistent_state
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.pages import parse_page_steps
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.core.errors import DeadlineExceeded
 from overweave.lab.waiting import wait_for

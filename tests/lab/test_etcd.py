@@ -8,16 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.contract import etcds
 from tests.lab import drill
-from tests.lab.bed import (
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_full_state,
-    diff_persistent_state,
-    load_json_report,
-    open_bed,
-)
+from tests.lab.bed import open_bed
+from tests.lab.host_state import diff_full_state, diff_persistent_state
+from tests.lab.outcome import NOTHING_TO_DO, load_json_report
 from tests.lab.pages import run_page
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.variety import vary_hosts
 
 from overweave.backends.cluster_store.clients.etcd import TIMEOUT_SECONDS, EtcdHttp

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import (
+from tests.lab.bed import CONSUL_CURL, DROP_IN
+from tests.lab.outcome import (
     ALL_PAIRS_GREEN,
-    CONSUL_CURL,
-    DROP_IN,
-    NET,
     NOTHING_TO_DO,
     find_red_pairs,
     load_json_report,
     make_directed_pairs,
 )
+from tests.lab.slot import NET
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for

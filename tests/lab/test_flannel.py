@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.lab import flannel, policies, routed, swarms
-from tests.lab.bed import NOTHING_TO_DO, diff_persistent_state
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.policies import (
     find_policy_mismatches,
     make_nsenter_prefix,

@@ -6,7 +6,7 @@ import json
 import shlex
 
 import pytest
-from tests.lab.bed import get_persistent_state
+from tests.lab.host_state import get_persistent_state
 from tests.lab.marks import on_current
 
 from overweave.remote.ssh.relays import ENGINE_SOCKET

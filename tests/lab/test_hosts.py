@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import (
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_persistent_state,
-    load_json_report,
-    open_bed,
-)
+from tests.lab.bed import open_bed
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import NOTHING_TO_DO, load_json_report
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab import Lab, faults
 from overweave.lab.locking import locked

@@ -10,15 +10,11 @@ from pathlib import Path
 import pytest
 from tests.contract.oci import make_tar, write_oci_layout
 from tests.lab import swarms
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_persistent_state,
-    open_bed,
-)
+from tests.lab.bed import open_bed
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.test_without_python import OFFER_PYTHON, REMOVE_PYTHON
 
 from overweave.core.model import BUSYBOX, OWN_IMAGE

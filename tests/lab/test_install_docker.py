@@ -7,8 +7,10 @@ import shutil
 import signal
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab import Lab
 from overweave.lab.waiting import wait_for

@@ -5,8 +5,9 @@ from __future__ import annotations
 import signal
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_full_state, diff_persistent_state
+from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.marks import CURRENT, CURRENT_ID, on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 
 from overweave.lab.waiting import wait_for
 

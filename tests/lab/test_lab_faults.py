@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import create_fresh_lab, hold_machine_lock
+from tests.lab.slot import create_fresh_lab, hold_machine_lock
 
 from overweave.core.errors import ConnectionProblem, UsageError
 from overweave.lab import faults

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import create_fresh_lab, hold_machine_lock
+from tests.lab.slot import create_fresh_lab, hold_machine_lock
 
 from overweave.core.errors import DeadlineExceeded, LabUnavailable
 from overweave.inventory import load

@@ -12,8 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import create_fresh_lab, hold_machine_lock
 from tests.lab.marks import mark_long
+from tests.lab.slot import create_fresh_lab, hold_machine_lock
 
 from overweave.core.errors import LabUnavailable, UsageError
 from overweave.lab import Lab, cgroups, faults

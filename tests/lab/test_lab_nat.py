@@ -5,7 +5,8 @@ from __future__ import annotations
 import subprocess
 
 import pytest
-from tests.lab.bed import CHECKOUT, FAB, create_fresh_lab, hold_machine_lock
+from tests.lab.bed import CHECKOUT, FAB
+from tests.lab.slot import create_fresh_lab, hold_machine_lock
 
 from overweave.lab import faults
 

@@ -7,8 +7,9 @@ import signal
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NET, NOTHING_TO_DO
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import NET
 
 from overweave.remote.audit import FILE, FOLDER
 

@@ -6,8 +6,9 @@ import re
 import subprocess
 
 import pytest
-from tests.lab.bed import SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import CURRENT, on_current
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.test_access import run_in_terminal
 
 from overweave.lab.recipe import SUDO_PASSWORD

@@ -10,8 +10,9 @@ from functools import partial
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, diff_persistent_state
 from tests.lab.counter import run_counter
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN
 
 pytestmark = pytest.mark.lab
 MIGRATION_IN_PROGRESS = (

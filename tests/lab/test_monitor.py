@@ -6,8 +6,11 @@ import json
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, diff_persistent_state, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.host_state import diff_persistent_state, read_settled_state
 from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.outcome import NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.test_without_python import LIST_PYTHONS, OFFER_PYTHON, REMOVE_PYTHON
 
 from overweave.agent.monitor.main import TEXTFILE
@@ -227,7 +230,10 @@ def test_monitors_are_healthy_after_encryption_toggle_reboot_ip_change_and_host_
         await_healthy(bed, "host1", "host2")
         bed.fab("destroy-overlay", "--yes", "-H", "host1,host2").ok()
         for name in ("host1", "host2"):
-            assert bed._state(bed.lab.host(name)).as_made["files"] == before[name].as_made["files"]
+            assert (
+                read_settled_state(bed.lab.host(name), bed.at).as_made["files"]
+                == before[name].as_made["files"]
+            )
 
 
 @long

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, get_persistent_state
+from tests.lab.host_state import get_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

@@ -6,7 +6,7 @@ import re
 import shlex
 
 import pytest
-from tests.lab.bed import diff_full_state
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import CURRENT, mark_long
 from tests.lab.routed import create_routed_bed
 from tests.lab.swarms import create_swarm_bed, run_idle_container

@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import ALL_PAIRS_GREEN
 from tests.lab.marks import on_both
+from tests.lab.outcome import ALL_PAIRS_GREEN
 from tests.lab.swarms import remove_ingress
 
 from overweave.lab.waiting import wait_for

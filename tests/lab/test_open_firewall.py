@@ -7,8 +7,10 @@ import shlex
 from ipaddress import ip_address
 
 import pytest
-from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import on_current
+from tests.lab.outcome import NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab import faults
 from overweave.remote.facts.between.report import Port

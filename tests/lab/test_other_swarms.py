@@ -10,8 +10,8 @@ import shutil
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import NOTHING_TO_DO, load_json_report
 from tests.lab.marks import mark_long
+from tests.lab.outcome import NOTHING_TO_DO, load_json_report
 from tests.lab.swarms import LAN, init_swarm, join_swarm, remove_ingress
 from tests.lab.world import list_changes
 

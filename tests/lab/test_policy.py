@@ -15,8 +15,10 @@ import yaml
 from tests import policy_model
 from tests.kernel.engine import Container
 from tests.lab import policies, routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.bed import CHECKOUT
 from tests.lab.counter import run_counter
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.policies import (
     find_policy_mismatches,
     make_nsenter_prefix,

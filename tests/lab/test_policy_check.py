@@ -9,7 +9,7 @@ from random import Random
 import pytest
 from tests import policy_model
 from tests.lab import policies, routed
-from tests.lab.bed import load_json_report
+from tests.lab.outcome import load_json_report
 from tests.lab.test_monitor import FETCH_METRICS, await_healthy, read_gauge, read_monitor_warnings
 
 from overweave.agent.model.policy import GATE_FILE, POLICY_FILE

@@ -8,8 +8,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 import pytest
-from tests.lab.bed import LIST_FILES_SCRIPT, NET, load_json_report
+from tests.lab.host_state import LIST_FILES_SCRIPT
 from tests.lab.marks import CURRENT, CURRENT_ID, mark_long
+from tests.lab.outcome import load_json_report
+from tests.lab.slot import NET
 
 from overweave.lab.waiting import wait_for
 

@@ -12,8 +12,8 @@ from itertools import permutations
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import load_json_report
 from tests.lab.marks import mark_long, on_both, on_current
+from tests.lab.outcome import load_json_report
 
 from overweave.backends.cluster_store.stores.consul import SECRETS
 from overweave.lab import faults

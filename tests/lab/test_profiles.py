@@ -7,7 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, LAB, NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import LAB, SLOT, create_fresh_lab
 
 from overweave.lab import faults
 from overweave.lab.waiting import wait_for

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, CONSUL_CURL, NET, diff_full_state, find_red_pairs, load_json_report
+from tests.lab.bed import CONSUL_CURL
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, find_red_pairs, load_json_report
+from tests.lab.slot import NET
 
 pytestmark = pytest.mark.lab
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, DROP_IN, NET, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.bed import DROP_IN
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import mark_long
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import NET
 
 from overweave.lab.waiting import wait_for
 from overweave.remote.ssh.errors import REFUSED_HINT

@@ -8,15 +8,10 @@ from pathlib import Path
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    CHECKOUT,
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_persistent_state,
-    open_bed,
-)
+from tests.lab.bed import CHECKOUT, open_bed
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.test_images import extract_rootfs_tar, list_image_tags
 
 from overweave.core.model import BUSYBOX, OWN_IMAGE

@@ -6,8 +6,8 @@ import signal
 
 import fabric
 import pytest
-from tests.lab.bed import NOTHING_TO_DO
 from tests.lab.marks import CURRENT, mark_long
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.swarms import create_swarm_bed, run_idle_container
 from tests.lab.test_conformance import assert_nothing_is_left
 

@@ -13,7 +13,9 @@ from xml.etree import ElementTree
 import pytest
 from jsonschema import Draft202012Validator
 from prometheus_client.parser import text_string_to_metric_families
-from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, NET, load_json_report
+from tests.lab.bed import CHECKOUT
+from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
+from tests.lab.slot import NET
 
 pytestmark = pytest.mark.lab
 

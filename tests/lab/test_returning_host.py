@@ -7,8 +7,8 @@ import signal
 from dataclasses import replace
 
 import pytest
-from tests.lab.bed import NOTHING_TO_DO
 from tests.lab.marks import CURRENT
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.policies import make_nsenter_prefix, make_python_command, start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.swarms import create_swarm_bed

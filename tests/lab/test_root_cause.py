@@ -6,8 +6,10 @@ import re
 import time
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, SLOT, create_fresh_lab, load_json_report, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import on_both
+from tests.lab.outcome import ALL_PAIRS_GREEN, load_json_report
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab.waiting import wait_for
 

@@ -9,8 +9,9 @@ from ipaddress import ip_address
 
 import pytest
 from tests.lab import routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
 from tests.lab.counter import run_counter
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.routed import (
     AAAA,
     OUTSIDE,

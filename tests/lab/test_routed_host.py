@@ -12,7 +12,7 @@ from functools import partial
 
 import pytest
 from tests.lab import policies, routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.policies import (
     find_policy_mismatches,
     make_nsenter_prefix,

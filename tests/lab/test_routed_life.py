@@ -8,8 +8,9 @@ import time
 
 import pytest
 from tests.lab import drill, routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import CURRENT
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.routed import can_ping
 from tests.lab.test_forward import connect, fetch_hostname, start_forward
 

@@ -10,9 +10,9 @@ import signal
 
 import pytest
 from tests.lab import drill, policies, routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.counter import run_counter
 from tests.lab.marks import CURRENT
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.remedies import await_metric, fix_as_printed, list_errors, read_check
 from tests.lab.routed import can_ping, get_container_address
 from tests.lab.test_tunnel_move import NO_CLEARTEXT_PATTERN, assert_no_lost_writes

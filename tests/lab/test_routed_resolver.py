@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab import policies, routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.outcome import ALL_PAIRS_GREEN
 from tests.lab.policies import find_policy_mismatches, start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.routed import OUTSIDE, get_container_address, resolve_names, wait_for_records

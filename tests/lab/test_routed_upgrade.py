@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 from tests.lab import routed, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, COMMAND_TIMEOUT_SECONDS, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.bed import COMMAND_TIMEOUT_SECONDS
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.policies import find_policy_mismatches, start_echo_server
 from tests.lab.requests_by_name import run_request_clients
 from tests.lab.routed import get_container_address, resolve_names, wait_for_records

@@ -5,7 +5,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.outcome import ALL_PAIRS_GREEN
 
 pytestmark = pytest.mark.lab
 

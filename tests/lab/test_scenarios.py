@@ -6,7 +6,7 @@ The pages about overlays run in the tests that deploy one: test_deploy.py, test_
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import get_persistent_state
+from tests.lab.host_state import get_persistent_state
 from tests.lab.marks import on_current
 from tests.lab.pages import run_page
 

@@ -6,7 +6,7 @@ import json
 import re
 
 import pytest
-from tests.lab.bed import NOTHING_TO_DO
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.wire import capture_traffic
 
 from overweave.backends.cluster_store import certificates

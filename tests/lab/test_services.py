@@ -11,7 +11,9 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from tests.lab.bed import SLOT, create_fresh_lab, load_json_report, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.outcome import load_json_report
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.swarms import await_network_removal
 
 from overweave.lab.waiting import wait_for

@@ -6,8 +6,9 @@ import socket
 
 import fabric
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NET
 from tests.lab.marks import on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.slot import NET
 
 from overweave.core.command import query
 from overweave.core.model import Access, Fleet, Host

@@ -9,15 +9,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    CONSUL_CURL,
-    NET,
-    NOTHING_TO_DO,
-    diff_persistent_state,
-    load_json_report,
-    make_directed_pairs,
-)
+from tests.lab.bed import CONSUL_CURL
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report, make_directed_pairs
+from tests.lab.slot import NET
 from tests.lab.test_doctor import HOSTS, find_reachable_pairs, remove_all_apps, start_all_apps
 
 from overweave.backends.cluster_store.backup import file as backup_file

@@ -10,15 +10,11 @@ from contextlib import closing
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import (
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_persistent_state,
-    load_json_report,
-    open_bed,
-)
+from tests.lab.bed import open_bed
 from tests.lab.counter import run_counter
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import NOTHING_TO_DO, load_json_report
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.store_drill import measure_join_times
 from tests.lab.wire import capture_traffic
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 
 import pytest
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
 
 from overweave.backends.cluster_store.stores.consul import DATA
 from overweave.lab import faults

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import ALL_PAIRS_GREEN
+from tests.lab.outcome import ALL_PAIRS_GREEN
 
 from overweave.lab import faults
 

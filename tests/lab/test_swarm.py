@@ -6,14 +6,9 @@ import re
 
 import pytest
 from benchmarks.phases import COMMAND, count_requests
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    NOTHING_TO_DO,
-    diff_full_state,
-    diff_persistent_state,
-    load_json_report,
-)
+from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO, load_json_report
 from tests.lab.pages import run_page
 
 from overweave.lab import faults

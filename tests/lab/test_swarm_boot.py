@@ -6,8 +6,8 @@ import time
 
 import pytest
 from tests.lab import drill, swarms
-from tests.lab.bed import ALL_PAIRS_GREEN
 from tests.lab.marks import mark_long
+from tests.lab.outcome import ALL_PAIRS_GREEN
 
 from overweave.lab.waiting import wait_for
 

@@ -6,8 +6,9 @@ import signal
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import COMMAND_TIMEOUT_SECONDS, NOTHING_TO_DO
+from tests.lab.bed import COMMAND_TIMEOUT_SECONDS
 from tests.lab.marks import mark_long, on_current
+from tests.lab.outcome import NOTHING_TO_DO
 from tests.lab.test_lock import start_and_await_line
 
 from overweave.lab import faults

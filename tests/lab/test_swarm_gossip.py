@@ -6,8 +6,9 @@ import shlex
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import CURRENT
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab.waiting import wait_for
 

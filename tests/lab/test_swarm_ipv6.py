@@ -6,7 +6,7 @@ import json
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 ADDRESSES = {f"host{number}": f"fd00:96::1{number}" for number in (1, 2, 3)}

@@ -8,7 +8,7 @@ from ipaddress import IPv4Network
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 from tests.lab.swarms import LAN
 
 from overweave.lab import faults

@@ -9,15 +9,11 @@ import re
 import signal
 
 import pytest
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    COMMAND_TIMEOUT_SECONDS,
-    DROP_IN,
-    ENGINE_DOWN_ERRORS,
-    NET,
-    diff_persistent_state,
-)
+from tests.lab.bed import COMMAND_TIMEOUT_SECONDS, DROP_IN, ENGINE_DOWN_ERRORS
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import CURRENT, CURRENT_ID, on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.slot import NET
 from tests.lab.test_lock import start_and_await_line
 
 from overweave.lab import faults

@@ -6,8 +6,8 @@ import json
 import re
 
 import pytest
-from tests.lab.bed import NET
 from tests.lab.marks import CURRENT, on_both, on_current
+from tests.lab.slot import NET
 from tests.lab.swarm_drill import HEALED_SECONDS, NODES
 
 from overweave.lab.waiting import wait_for

@@ -6,7 +6,7 @@ import json
 import signal
 
 import pytest
-from tests.lab.bed import diff_full_state
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.lab import faults

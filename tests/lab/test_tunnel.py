@@ -8,16 +8,11 @@ import time
 import pytest
 from tests.kernel.test_proof_watch import SEND, make_vxlan_packet
 from tests.lab import drill
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    NET,
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_persistent_state,
-    open_bed,
-)
+from tests.lab.bed import open_bed
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.marks import CURRENT, on_both
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import NET, SLOT, create_fresh_lab
 
 from overweave.lab.waiting import wait_for
 

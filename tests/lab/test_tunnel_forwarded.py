@@ -4,7 +4,9 @@ them."""
 from __future__ import annotations
 
 import pytest
-from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
+from tests.lab.outcome import NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab.network import forward_port
 

@@ -6,7 +6,8 @@ import re
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import ALL_PAIRS_GREEN, CHECKOUT, SLOT, create_fresh_lab, diff_persistent_state, open_bed
+from tests.lab.bed import CHECKOUT, open_bed
+from tests.lab.host_state import diff_persistent_state
 from tests.lab.leaks import (
     FOLDER,
     TUNNEL,
@@ -17,6 +18,8 @@ from tests.lab.leaks import (
     make_ping_command,
 )
 from tests.lab.marks import mark_long
+from tests.lab.outcome import ALL_PAIRS_GREEN
+from tests.lab.slot import SLOT, create_fresh_lab
 from tests.lab.test_tunnel import NO_CLEARTEXT_PATTERN
 
 from overweave.lab.waiting import wait_for

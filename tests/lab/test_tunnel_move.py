@@ -11,18 +11,12 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab import drill
-from tests.lab.bed import (
-    ALL_PAIRS_GREEN,
-    NET,
-    NOTHING_TO_DO,
-    SLOT,
-    create_fresh_lab,
-    diff_full_state,
-    diff_persistent_state,
-    open_bed,
-)
+from tests.lab.bed import open_bed
 from tests.lab.counter import SERVER, run_counter
+from tests.lab.host_state import diff_full_state, diff_persistent_state
 from tests.lab.marks import on_both, on_current
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
+from tests.lab.slot import NET, SLOT, create_fresh_lab
 from tests.lab.test_tunnel import NO_CLEARTEXT_PATTERN, list_installed_packages
 
 from overweave.lab import Lab, faults

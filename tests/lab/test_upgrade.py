@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.counter import run_counter
+from tests.lab.outcome import NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 
 from overweave.lab import image
 

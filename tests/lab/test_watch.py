@@ -12,7 +12,7 @@ import threading
 from contextlib import contextmanager, suppress
 
 import pytest
-from tests.lab.bed import diff_full_state
+from tests.lab.host_state import diff_full_state
 from tests.lab.marks import on_current
 
 from overweave.core.errors import DeadlineExceeded

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 from tests.lab import swarms
-from tests.lab.bed import ALL_PAIRS_GREEN, NOTHING_TO_DO, diff_persistent_state
+from tests.lab.host_state import diff_persistent_state
+from tests.lab.outcome import ALL_PAIRS_GREEN, NOTHING_TO_DO
 
 from overweave.lab.waiting import wait_for
 

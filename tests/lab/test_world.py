@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 from tests.lab import world
-from tests.lab.bed import NOTHING_TO_DO, SLOT, create_fresh_lab, open_bed
+from tests.lab.bed import open_bed
 from tests.lab.marks import mark_long
+from tests.lab.outcome import NOTHING_TO_DO
+from tests.lab.slot import SLOT, create_fresh_lab
 
 pytestmark = pytest.mark.lab
 

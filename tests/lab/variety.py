@@ -13,7 +13,8 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any
 
-from tests.lab.bed import Bed, CommandOutcome
+from tests.lab.bed import Bed
+from tests.lab.outcome import CommandOutcome
 
 from overweave.core.model import DEFAULT_STORE_IMAGES, MTU_OPTION
 

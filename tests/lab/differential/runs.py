@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
-from tests.lab.bed import Bed, CommandOutcome
+from tests.lab.bed import Bed
 from tests.lab.differential import clients, projects, proxies, scenarios
 from tests.lab.differential.stage import NETWORK, Stage
+from tests.lab.outcome import CommandOutcome
 
 BATCHES = ("options", "proxies")
 MAX_PARALLEL_SCENARIOS = 6
