@@ -19,9 +19,9 @@ from tests.unit.agent.model.test_policy import parse_rules
 from overweave.agent.model.policy import GATE_FILE, POLICY_FILE, format_policy_file
 from overweave.agent.model.routed_config import BRIDGE, VXLAN, RoutedConfig, RoutedMember
 from overweave.agent.routed.errors import AGENT_STATE_FILE, RUN_FOLDER
+from overweave.backends.routed.facts.routed import CONFIG, KEY, PROGRAM
 from overweave.lab.waiting import wait_for
 from overweave.remote.agent import bundle_program
-from overweave.remote.facts.installed.routed import CONFIG, KEY, PROGRAM
 
 MEMBERS = tuple(RoutedMember(n, f"host{n}", f"192.0.2.{n}", f"2001:db8::{n}") for n in (1, 2))
 RANGES = ("10.211.0.0/16", "fd4f:5700::/48")

@@ -12,8 +12,8 @@ from tests.kernel.test_segments import BACK, FRONT
 
 from overweave.agent.model.routed_config import BRIDGE, LEDGER_NAME
 from overweave.agent.model.segments import SegmentLedger, SegmentOrigin, format_ledger
+from overweave.backends.routed.facts.routed import CONFIG
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.installed.routed import CONFIG
 
 pytestmark = pytest.mark.kernel
 KINDS = (None, FRONT, BACK)

@@ -17,8 +17,8 @@ from tests.kernel.resolvers import (
 )
 from tests.kernel.routed_fleet import OUTSIDER
 
+from overweave.backends.routed.facts.routed import KEY
 from overweave.lab.waiting import wait_for
-from overweave.remote.facts.installed.routed import KEY
 
 pytestmark = pytest.mark.kernel
 TRANSPORTS = (dns.query.udp, dns.query.tcp)

@@ -7,7 +7,7 @@ from tests.kernel.routed_fleet import Fleet
 from tests.kernel.test_segments import BACK, FRONT
 
 from overweave.agent.model.segments import IDENTITIES, SegmentLedger, format_ledger
-from overweave.remote.facts.installed.routed import LEDGER
+from overweave.backends.routed.facts.routed import LEDGER
 
 pytestmark = pytest.mark.kernel
 

@@ -241,8 +241,6 @@ DATA_PATH_READS = {
     ("overlay/driver/data_path", "fleet.routed"),
     # These facts hold the value.
     ("remote/facts/docker/engine", "self.routed"),
-    ("remote/facts/host", "self.routed"),
-    ("remote/facts/live", "host.routed"),
     # Backends of other packages may still set this flag.
     ("overlay/backend", "self.overlay_driver"),
     # Only the word is the same: whether the kernel follows the tunnel's routes.

@@ -22,6 +22,7 @@ from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.host import HostFacts
 
 from .cluster_store import placement
+from .routed.facts.routed import RoutedFacts
 
 FIRST_WITH_ATTACHABLE = (1, 13)
 CHOICE_MESSAGES = {
@@ -48,7 +49,7 @@ def _find_replacement_network(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> N
     """Return the routed network that the hosts run in place of the default network, as after a migration from
     Swarm. Return None if there is none, or if the inventory specifies a network."""
     wanted = fleet.network
-    found = {(c.network, c.subnet) for host in hosts.values() if (c := host.routed.config)}
+    found = {(c.network, c.subnet) for host in hosts.values() if (c := host.part(RoutedFacts).config)}
     is_default = not wanted.decided and (wanted.name, wanted.subnet) == (Network.name, Network.subnet)
     if not is_default or len(found) != 1 or any(map(is_in_overlay, hosts.values())):
         return None
@@ -61,7 +62,9 @@ def choose_backend(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[str, s
     reason."""
     engines = {n: e for n in fleet.names if isinstance(e := hosts[n].engine, Engine)}
     existing = [network for name in fleet.names if (network := hosts[name].network(fleet.network.name))]
-    if name := next((n for n in fleet.names if hosts[n].routed.belongs_to_network(fleet.network.name)), ""):
+    if name := next(
+        (n for n in fleet.names if hosts[n].part(RoutedFacts).belongs_to_network(fleet.network.name)), ""
+    ):
         return ROUTED, f"{name} has a slice of it already"
     if any(network.routed for network in existing):
         return ROUTED, "its bridges are there already"
@@ -220,7 +223,7 @@ def _assess_host_support(host: HostFacts) -> HostBackendSupport:
     uses = (
         SWARM
         if engine.member.there
-        else placement.detect_store_kind(host) or (ROUTED if host.routed.there else "")
+        else placement.detect_store_kind(host) or (ROUTED if host.part(RoutedFacts).there else "")
     )
     return HostBackendSupport(
         host.name, engine.version, {name: reason for name, reason in reasons.items() if reason}, uses

@@ -233,22 +233,26 @@ MOVED: dict[str, tuple[str, ...]] = {
     "remote.facts.attachments": ("remote.facts.docker.attachments",),
     "remote.facts.audit_log": ("remote.facts.system.audit_log",),
     "remote.facts.before": ("remote.facts.system.before",),
-    "remote.facts.bgp": ("remote.facts.installed.bgp",),
+    "remote.facts.bgp": ("backends.routed.facts.bgp",),
     "remote.facts.boot_unit": ("remote.facts.installed.boot_unit",),
     "remote.facts.containers": ("remote.facts.docker.containers",),
     "remote.facts.credentials": ("backends.cluster_store.facts.credentials",),
     "remote.facts.declared_networks": ("remote.facts.installed.declared_networks",),
     "remote.facts.disks": ("remote.facts.system.disks",),
     "remote.facts.dns": ("remote.facts.system.dns",),
+    "remote.facts.docker.engine_proxy": ("backends.cluster_store.facts.engine_proxy",),
     "remote.facts.docker_unit": ("remote.facts.docker.docker_unit",),
     "remote.facts.engine": ("remote.facts.docker.engine",),
     "remote.facts.engine_death": ("remote.facts.docker.engine_death",),
-    "remote.facts.engine_proxy": ("remote.facts.docker.engine_proxy",),
+    "remote.facts.engine_proxy": ("backends.cluster_store.facts.engine_proxy",),
     "remote.facts.firewall": ("remote.facts.net.firewall",),
     "remote.facts.firewalld_reload": ("remote.facts.net.firewalld_reload",),
-    "remote.facts.flannel": ("remote.facts.installed.flannel",),
+    "remote.facts.flannel": ("backends.routed.facts.flannel",),
     "remote.facts.identity": ("remote.facts.system.identity",),
+    "remote.facts.installed.bgp": ("backends.routed.facts.bgp",),
     "remote.facts.installed.credentials": ("backends.cluster_store.facts.credentials",),
+    "remote.facts.installed.flannel": ("backends.routed.facts.flannel",),
+    "remote.facts.installed.routed": ("backends.routed.facts.routed",),
     "remote.facts.interfaces": ("remote.facts.net.interfaces",),
     "remote.facts.kernel": ("remote.facts.system.kernel",),
     "remote.facts.known": ("remote.facts.needed_subnets",),
@@ -265,7 +269,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "remote.facts.peers": ("remote.facts.docker.peers",),
     "remote.facts.python": ("remote.facts.system.python",),
     "remote.facts.question": ("remote.facts.base.question",),
-    "remote.facts.routed": ("remote.facts.installed.routed",),
+    "remote.facts.routed": ("backends.routed.facts.routed",),
     "remote.facts.routing": ("remote.facts.net.routing",),
     "remote.facts.service": ("remote.facts.system.service",),
     "remote.facts.store.backup_timer": ("backends.cluster_store.facts.backup_timer",),
@@ -332,6 +336,13 @@ MOVED_FIELDS = {
     "HostFacts": (f"{_STORE}.host_facts:StoreHost", "store_config credentials backup service"),
 }
 """By class of facts, the part that has some of its former fields now, and their names."""
+MOVED_PARTS = {
+    "HostFacts": {
+        "routed": "overweave.backends.routed.facts.routed:RoutedFacts",
+        "flannel": "overweave.backends.routed.facts.flannel:FlannelFacts",
+    }
+}
+"""Former fields that are whole parts now."""
 MOVED_PROPERTIES = {
     "FleetFacts": {"has_engine_without_token": f"{_STORE}.facts.cluster:has_engine_without_token"}
 }

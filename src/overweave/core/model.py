@@ -172,6 +172,7 @@ class BackupSchedule:
 AUTO, CONSUL, ETCD, SWARM, ROUTED = "auto", "consul", "etcd", "swarm", "routed"
 """The backends of the overlay: chosen by what all engines can do, a cluster store in Consul or in etcd,
 the engines' own swarm, or routes between a bridge on each host."""
+ROUTED_SERVICE = "overweave-routed"
 STORE_SERVICE = "overweave-consul"
 """The name of the store's unit, with ``run_as: service``."""
 STORE_TITLES = {CONSUL: "Consul", ETCD: "etcd"}

@@ -27,10 +27,12 @@ class StoreHost:
     service: StoreService = field(default_factory=StoreService)
 
 
-QUESTION = combine_questions(
-    StoreHost,
-    make_stdout_question(query_script(_READ_FIRST_FILE_SCRIPT, consul.CONFIG, etcd.CONFIG)),
-    credentials.question,
-    backup_timer.question,
-    service.question,
+QUESTIONS = (
+    combine_questions(
+        StoreHost,
+        make_stdout_question(query_script(_READ_FIRST_FILE_SCRIPT, consul.CONFIG, etcd.CONFIG)),
+        credentials.question,
+        backup_timer.question,
+        service.question,
+    ),
 )

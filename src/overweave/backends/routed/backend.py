@@ -17,11 +17,11 @@ from overweave.overlay.planning.replacement import add_reconnections
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.routed import KEY
 from overweave.remote.steps import Plan
 
 from . import deploy, flannel, network, network_list, preflight, segments
 from .data_path import DATA_PATH
+from .facts.routed import KEY, RoutedFacts
 from .steps.policy import SetPolicy
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class RoutedBackend(BaseBackend):
 
     def gather(self, session: Session, hosts: Mapping[str, HostFacts]) -> FleetFacts:
         """Build the fleet's facts, adding those of BGP if the inventory or a host uses it."""
-        fleet, agents = session.fleet, [host.routed for host in hosts.values()]
+        fleet, agents = session.fleet, [host.part(RoutedFacts) for host in hosts.values()]
         if (fleet.bgp and fleet.bgp.routers) or any(
             agent.has_bgp_files or (agent.config and agent.config.bgp) for agent in agents
         ):
@@ -79,7 +79,7 @@ class RoutedBackend(BaseBackend):
 
     def is_member(self, host: HostFacts) -> bool:
         """Return whether the routed network's agent is installed on the host."""
-        return host.routed.there
+        return host.part(RoutedFacts).there
 
     def creates_networks(self, host: HostFacts) -> bool:
         """Return False: no host creates a Docker network on behalf of the others."""
@@ -109,7 +109,7 @@ class RoutedBackend(BaseBackend):
         key = facts.fleet.routed.key
         assert key
         for name in facts.fleet.names:
-            agent = facts.hosts[name].routed
+            agent = facts.hosts[name].part(RoutedFacts)
             if not agent.config or agent.key != key or deploy.plan_agent_update(name, agent, agent.config):
                 hint = "run `fab deploy-overlay` first"
                 raise Refused("its agent is not as this version deploys it", host=name, hint=hint)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from ipaddress import ip_network
 
 from overweave.agent.model.routed_bgp import BgpConfig, Router, Uplink, filter_same_family
@@ -15,10 +14,11 @@ from overweave.overlay.session import Session
 from overweave.remote.facts.base.question import ask_all
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.bgp import PACKAGES, BgpFacts, make_bgp_session_name, question
 from overweave.remote.steps import RemoveFile, Stage, Step
 
 from . import slices
+from .facts.bgp import PACKAGES, BgpFacts, make_bgp_session_name, question
+from .facts.routed import RoutedFacts
 from .steps.bgp import InstallBird, RemoveBgp, RemoveBird, RunBgp, render_bgp_unit
 
 SLICE_ORIGIN_PROTOCOL = f'protocol direct overweave_slice {{ ipv4; ipv6; interface "{BRIDGE}"; }}'
@@ -46,13 +46,11 @@ def gather_bgp_facts(session: Session, hosts: Mapping[str, HostFacts]) -> dict[s
     bgp = resolve_bgp_settings(session.fleet, hosts) or BgpConfig()
     query = question([*(router.address for router in bgp.routers), *map(pick_sample_address, bgp.admitted)])
     bgp_by_host = session.each(session.fleet.names, lambda n: ask_all(session.hosts[n], query)[query]).all()
-    return {
-        n: replace(host, routed=replace(host.routed, bgp=bgp_by_host.get(n))) for n, host in hosts.items()
-    }
+    return {n: host.with_part(RoutedFacts, bgp=bgp_by_host.get(n)) for n, host in hosts.items()}
 
 
 def get_bgp_facts(host: HostFacts) -> BgpFacts:
-    return host.routed.bgp or BgpFacts()
+    return host.part(RoutedFacts).bgp or BgpFacts()
 
 
 def select_routers(bgp: BgpConfig, bgp_facts: BgpFacts) -> list[Router]:
@@ -181,7 +179,7 @@ def plan_announcement(host: HostFacts, config: RoutedConfig, password: Secret | 
 
 def plan_bgp_removal(host: HostFacts, why: str) -> Iterator[Step]:
     bgp_facts = get_bgp_facts(host)
-    if bgp_facts.there or (host.routed.has_bgp_files and not bgp_facts.has_packages):
+    if bgp_facts.there or (host.part(RoutedFacts).has_bgp_files and not bgp_facts.has_packages):
         yield RemoveBgp(host.name, why)
     if bgp_facts.has_packages and bgp_facts.daemon.startswith("bird"):
         yield RemoveFile(host.name, "BIRD stays, because somebody else uses it", PACKAGES, with_folder=True)

@@ -15,7 +15,6 @@ from overweave.overlay.doctor.fault import Fault
 from overweave.overlay.underlay.addresses import choose_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.bgp import NAME, UNIT, BgpFacts, find_down_sessions
 from overweave.remote.firewall.remedy import FORWARD_TO_DOCKER
 from overweave.remote.steps import abbreviate_names
 
@@ -32,6 +31,7 @@ from .bgp import (
     select_routers,
 )
 from .deploy import RoutedPlanner
+from .facts.bgp import NAME, UNIT, BgpFacts, find_down_sessions
 from .steps.bgp import SESSION_HINT
 
 RECONNECT_SECONDS = 7.0

@@ -7,6 +7,7 @@ from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
 
 from . import slices
+from .facts.routed import RoutedFacts
 
 
 def has_named_twin(facts: FleetFacts, name: str) -> bool:
@@ -24,7 +25,7 @@ def has_unnamed_original(session: Session, facts: FleetFacts, name: str) -> bool
 
     The sign is that an agent answers at the address in its settings, though no given host has that address.
     """
-    config = facts.hosts[name].routed.config
+    config = facts.hosts[name].part(RoutedFacts).config
     if not config or config.mode == TUNNEL:
         return False
     address = config.local_member.address

@@ -15,6 +15,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, Step
 
 from . import slices
+from .facts.routed import RoutedFacts
 from .policy import resolve_wanted_rules
 from .steps.policy import BlockedConnections, SetPolicy
 
@@ -33,7 +34,9 @@ def add_cut_connections(session: Session, facts: FleetFacts, plan: Plan) -> Plan
         if config
         and any(network_in_use.list_network_user_containers(engine, n) for n in config.networks.values())
     ]
-    old_rules = {name: its for name in hosts_in_use if (its := facts.hosts[name].routed.policy) != rules}
+    old_rules = {
+        name: its for name in hosts_in_use if (its := facts.hosts[name].part(RoutedFacts).policy) != rules
+    }
     if not old_rules or not config:
         return plan
     session.progress("", "looking for connections that the policy would cut")

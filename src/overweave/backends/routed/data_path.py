@@ -21,10 +21,12 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.net.interfaces import Route
 from overweave.remote.steps import Plan
 
+from .facts.routed import RoutedFacts
+
 
 def find_hosts_named_in_policy(facts: FleetFacts) -> set[str]:
     """Return the hosts that a policy rule singles out by name."""
-    agents = {name: facts.hosts[name].routed for name in facts.fleet.names}
+    agents = {name: facts.hosts[name].part(RoutedFacts) for name in facts.fleet.names}
     rules = next((agent.policy for agent in agents.values() if agent.policy), ())
     named = {name for rule in rules for allow in rule.allow if allow.kind == HOSTS for name in allow.values}
     return {
@@ -69,7 +71,7 @@ class RoutedDataPath(DataPath):
         agent's settings."""
         from overweave.overlay.proof import signs
 
-        config = next(filter(None, (host.routed.config for host in hosts)), None)
+        config = next(filter(None, (host.part(RoutedFacts).config for host in hosts)), None)
         if config is None:
             return Transport()
         if segment := config.find_segment(network):
@@ -88,11 +90,11 @@ class RoutedDataPath(DataPath):
 
     def carries_network(self, host: HostFacts, network: str) -> bool:
         """Return whether the host's agent is set up for the routed network of this name."""
-        return host.routed.belongs_to_network(network)
+        return host.part(RoutedFacts).belongs_to_network(network)
 
     def is_installed(self, host: HostFacts) -> bool:
         """Return whether the routed network's agent is installed on the host."""
-        return host.routed.there
+        return host.part(RoutedFacts).there
 
     def list_uninstalled_hosts(self, removal: Plan) -> set[str]:
         """Return the hosts from which the ``removal`` plan removes the routed network's agent."""
@@ -103,12 +105,14 @@ class RoutedDataPath(DataPath):
     def keeps_address_in_tunnel(self, host: HostFacts) -> bool:
         """Return whether the host keeps using its normal address inside the WireGuard tunnel, as it does with
         VXLAN."""
-        return host.routed.has_vxlan
+        return host.part(RoutedFacts).has_vxlan
 
     def exclude_own_routes(self, host: HostFacts, network: str, routes: Iterable[Route]) -> Iterable[Route]:
         """Return ``routes`` without the routes that the routed network ``network`` itself has added on the
         host."""
-        if host.routed.belongs_to_network(network) or ((bridge := host.network(network)) and bridge.routed):
+        if host.part(RoutedFacts).belongs_to_network(network) or (
+            (bridge := host.network(network)) and bridge.routed
+        ):
             return [route for route in routes if not route.routed]
         return routes
 
@@ -118,12 +122,13 @@ class RoutedDataPath(DataPath):
 
     def enforces_policy(self, host: HostFacts) -> bool:
         """Return whether access policy rules are installed on the host."""
-        return bool(host.routed.policy)
+        return bool(host.part(RoutedFacts).policy)
 
     def find_policy(self, hosts: Iterable[HostFacts], network: str) -> Policy | None:
         """Return the network's access policy as installed on the hosts; None if no host has the network's
         settings."""
-        agents = (h.routed for h in hosts if h.routed.config and network in h.routed.config.networks.values())
+        installed = (host.part(RoutedFacts) for host in hosts)
+        agents = (agent for agent in installed if agent.config and network in agent.config.networks.values())
         best = max(agents, key=lambda agent: bool(agent.policy), default=None)
         return Policy(best.policy, best.config) if best and best.config else None
 

@@ -23,20 +23,10 @@ from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.routed import (
-    CONFIG,
-    KEY,
-    LEDGER,
-    NAME,
-    PROGRAM,
-    START,
-    TUNNEL_SED_SCRIPT,
-    UNIT_FILE,
-    RoutedFacts,
-)
 from overweave.remote.steps import CreateNetwork, InstallPackages, Plan, Stage, Step, WriteSecret, make_plan
 
 from . import flannel, network, policy, slices
+from .facts.routed import CONFIG, KEY, LEDGER, NAME, PROGRAM, START, TUNNEL_SED_SCRIPT, UNIT_FILE, RoutedFacts
 from .steps.routed import RunRouted
 
 DEFAULT_VXLAN_PORT = 8472
@@ -62,9 +52,9 @@ def resolve_routed_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fle
     """
     latest, wanted = slices.find_newest_config(fleet, hosts), fleet.routed
     # A task may be about one of the further networks.
-    configs = filter(None, (hosts[name].routed.config for name in fleet.names))
+    configs = filter(None, (hosts[name].part(RoutedFacts).config for name in fleet.names))
     latest = latest or next((config for config in configs if config.find_segment(fleet.network.name)), None)
-    keys = Counter(key for name in fleet.names if (key := hosts[name].routed.key))
+    keys = Counter(key for name in fleet.names if (key := hosts[name].part(RoutedFacts).key))
     kept_mode = DIRECT if latest and latest.mode == DIRECT and not fleet.tunnel else VXLAN
     mode = wanted.mode or (FLANNEL if flannel.is_flannel_detected(fleet, hosts, latest) else kept_mode)
     flannels_port = flannel.find_vxlan_port(fleet, hosts) if mode == FLANNEL else 0
@@ -84,7 +74,7 @@ def resolve_routed_settings(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> Fle
 def uses_bgp(facts: FleetFacts) -> bool:
     """Return whether BGP is configured in the inventory or on any host. Callers import the BGP modules
     only if it is."""
-    return any(facts.hosts[name].routed.bgp for name in facts.fleet.names)
+    return any(facts.hosts[name].part(RoutedFacts).bgp for name in facts.fleet.names)
 
 
 @frozen
@@ -155,9 +145,10 @@ class RoutedPlanner(planner.Planner):
             interface and self.fleet.network.ipv6 and network.get_effective_mode(self.fleet) == DIRECT
         )
         address6 = next((str(a.ip) for a in interface.addresses6), "") if interface and needs_ipv6 else ""
-        if host.routed.config:
-            name = host.routed.config.local_member.name
-        elif host.routed.there and (latest := slices.find_newest_config(self.fleet, self.facts.hosts)):
+        agent = host.part(RoutedFacts)
+        if agent.config:
+            name = agent.config.local_member.name
+        elif agent.there and (latest := slices.find_newest_config(self.fleet, self.facts.hosts)):
             name = next((member.name for member in latest.members if member.number == number), name)
         return RoutedMember(number, name, advertised.address, address6)
 
@@ -217,7 +208,7 @@ def _install_agent(plan: RoutedPlanner, name: str) -> Iterator[Step]:
     """Yield the steps that install the routing agent, its shared secret and the access policy on a host. They
     work while Docker is down."""
     fleet, host = plan.fleet, plan.facts.hosts[name]
-    installed, key = host.routed, fleet.routed.key
+    installed, key = host.part(RoutedFacts), fleet.routed.key
     assert key
     if is_new := installed.key != key:
         why = "the agents know each other by this key"
@@ -242,7 +233,7 @@ def _repair_policy_gate(plan: RoutedPlanner, name: str) -> Iterator[Step]:
     On such a host, Docker does not start unless the policy can be enforced.
     """
     host = plan.facts.hosts[name]
-    if host.routed.policy and not host.running:
+    if host.part(RoutedFacts).policy and not host.running:
         yield from _install_nft(plan.fleet, host)
         # Without any host's settings, only the engines know the slices.
         if slices.find_newest_config(plan.fleet, plan.facts.hosts):

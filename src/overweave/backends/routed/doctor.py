@@ -20,13 +20,13 @@ from overweave.overlay.layers import OVERLAY_OUTAGE
 from overweave.remote.agent import NO_PYTHON, bundle_program
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START
 from overweave.remote.facts.live import Live
 from overweave.remote.steps import abbreviate_names
 
 from . import policy, slices
 from .clones import has_named_twin
 from .deploy import plan_agent_update
+from .facts.routed import CONFIG, GATE, GATE_FILE, KEY, NAME, POLICY, PROGRAM, START, RoutedFacts
 from .steps.policy import render_gate_unit
 
 RECONNECT_SECONDS = 7.0
@@ -42,7 +42,7 @@ def check_hosts(live: Live, places: Places) -> Iterator[Fault]:
     )
     for name in facts.fleet.names:
         host, config = facts.hosts[name], configs.get(name)
-        agent = host.routed
+        agent = host.part(RoutedFacts)
         if agent.belongs_to_network(network) and (
             cause := _find_damage(facts, host) or _find_lost_address(facts, host)
         ):
@@ -86,7 +86,7 @@ def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
 
     An agent that is still running shows no sign of such damage.
     """
-    agent, check = host.routed, "routed.files"
+    agent, check = host.part(RoutedFacts), "routed.files"
     stops_engine = bool(agent.policy)
     if not agent.config:
         check, message = "routed.settings", f"its settings are damaged: {CONFIG}"
@@ -111,7 +111,7 @@ def _find_damage(facts: FleetFacts, host: HostFacts) -> Finding | None:
 def _find_lost_address(facts: FleetFacts, host: HostFacts) -> Finding | None:
     """Return an error if the host no longer has the IP address by which the other hosts know it, else
     None."""
-    config = host.routed.config
+    config = host.part(RoutedFacts).config
     if not config or config.mode == TUNNEL or host.interfaces.find_by_address(config.local_member.address):
         return None
     if has_named_twin(facts, host.name):
@@ -133,7 +133,7 @@ def check_policies(live: Live, places: Places) -> Iterator[Fault]:
     reference = "the others'" if facts.fleet.policy is None else "the inventory's"
     configs = slices.collect_configs(facts.fleet, facts.hosts)
     for name in (name for name in policy.plan_policy_changes(facts) if name in configs):
-        agent = facts.hosts[name].routed
+        agent = facts.hosts[name].part(RoutedFacts)
         if agent.policy != rules:
             message = f"its policy is not {reference}"
             if agent.policy == DENY_ALL_RULES:
@@ -162,10 +162,10 @@ def check_peer_connections(live: Live, places: Places) -> Iterator[Fault]:
     configs = slices.collect_configs(facts.fleet, facts.hosts)
     names = {config.number: name for name, config in configs.items()}
     for name, config in configs.items():
-        agent = facts.hosts[name].routed
+        agent = facts.hosts[name].part(RoutedFacts)
         unheard = [peer for peer in config.peers if agent.runs and peer.number in agent.unheard]
         if silent := [
-            p for p in unheard if p.number not in names or facts.hosts[names[p.number]].routed.runs
+            p for p in unheard if p.number not in names or facts.hosts[names[p.number]].part(RoutedFacts).runs
         ]:
             silent_names = [names.get(peer.number, peer.name) for peer in silent]
             finding = error(

@@ -14,10 +14,10 @@ from overweave.core.model import Fleet, Network
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.flannel import SUBNET_FILE, FlannelLease
 from overweave.remote.steps import abbreviate_names
 
 from . import slices
+from .facts.flannel import SUBNET_FILE, FlannelFacts, FlannelLease
 
 CHANGE_BIP_HINT = "give the engine another `bip`, such as 172.17.0.1/16, and restart it"
 """The fix for a docker0 in flannel's subnet. Only removing `bip` is not enough: docker0 then keeps its
@@ -28,7 +28,7 @@ MAX_SUBNET_BITS = 16
 
 def collect_leases(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, FlannelLease]:
     """Return the subnet lease that flannel has given each host, leaving out hosts without one."""
-    return {name: lease for name in fleet.names if (lease := hosts[name].flannel.lease)}
+    return {name: lease for name in fleet.names if (lease := hosts[name].part(FlannelFacts).lease)}
 
 
 def is_flannel_detected(fleet: Fleet, hosts: Mapping[str, HostFacts], latest: RoutedConfig | None) -> bool:
@@ -42,7 +42,7 @@ def is_flannel_detected(fleet: Fleet, hosts: Mapping[str, HostFacts], latest: Ro
     ranges = {str(lease.whole) for lease in collect_leases(fleet, hosts).values()}
     bridges = (hosts[name].network(fleet.network.name) for name in fleet.names)
     is_apart = any(bridge and bridge.routed not in ("", *ranges) for bridge in bridges)
-    return not is_apart and any(hosts[name].flannel.runs for name in fleet.names)
+    return not is_apart and any(hosts[name].part(FlannelFacts).runs for name in fleet.names)
 
 
 def adopt_flannel_settings(
@@ -72,7 +72,7 @@ def find_vxlan_port(fleet: Fleet, hosts: Mapping[str, HostFacts], *, shared: boo
 
     ``shared`` skips devices with the GBP extension, whose port a temporary VXLAN test device could not share.
     """
-    all_flannel_facts = (hosts[name].flannel for name in fleet.names)
+    all_flannel_facts = (hosts[name].part(FlannelFacts) for name in fleet.names)
     return next(
         (
             flannel_facts.port
@@ -117,7 +117,7 @@ def _check_flannel_setup(facts: FleetFacts) -> Iterator[Finding]:
 def _check_flanneld(facts: FleetFacts, start_hint: str) -> Iterator[Finding]:
     """Yield an error for each host without a running flanneld or a valid subnet file."""
     for name in facts.fleet.names:
-        flannel = facts.hosts[name].flannel
+        flannel = facts.hosts[name].part(FlannelFacts)
         if not flannel.there:
             message = f"flanneld has given it no subnet: there is no {SUBNET_FILE}"
             yield error("flannel.file", message, fix=start_hint, host=name)
@@ -187,7 +187,7 @@ def _check_peer_routes(facts: FleetFacts) -> Iterator[Finding]:
     host_leases = {
         n: lease
         for n, lease in collect_leases(facts.fleet, facts.hosts).items()
-        if facts.hosts[n].flannel.runs
+        if facts.hosts[n].part(FlannelFacts).runs
     }
     for name, local_lease in host_leases.items():
         host = facts.hosts[name]
@@ -197,7 +197,7 @@ def _check_peer_routes(facts: FleetFacts) -> Iterator[Finding]:
             for peer, peer_lease in host_leases.items()
             if peer_lease.whole == local_lease.whole and peer_lease.subnet not in routed
         ]
-        if host.flannel.port and lacking:
+        if host.part(FlannelFacts).port and lacking:
             fix = "restart flanneld there; if the route does not come, on the other host"
             message = f"flannel has no route to the subnet of {abbreviate_names(lacking)}"
             yield error("flannel.route", message, fix=fix, host=name).about(lacking)

@@ -31,6 +31,8 @@ from overweave.overlay.planning.network_diff import diff_network
 from overweave.remote.facts.docker.engine import Engine, NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 
+from .facts.flannel import FlannelFacts
+
 BRIDGE_OPTION_PREFIX = "com.docker.network.bridge."
 UNPROTECTED_OPTIONS = dict.fromkeys(
     (f"{BRIDGE_OPTION_PREFIX}gateway_mode_ipv4", f"{BRIDGE_OPTION_PREFIX}gateway_mode_ipv6"),
@@ -136,7 +138,7 @@ def list_differences(facts: FleetFacts, network: NetworkFact) -> list[str]:
     if ipv4_subnets and fleet.routed.slice not in (None, ipv4_subnets[0].prefixlen):
         mismatches.append(f"slices of /{ipv4_subnets[0].prefixlen}, wanted /{fleet.routed.slice}")
     elif ipv4_subnets and get_effective_mode(fleet) == FLANNEL:
-        leases = (host.flannel.lease for host in facts.hosts.values() if network in host.networks)
+        leases = (host.part(FlannelFacts).lease for host in facts.hosts.values() if network in host.networks)
         mismatches += (
             f"slice {ipv4_subnets[0]}, and flannel gives {lease.subnet}"
             for lease in leases

@@ -27,6 +27,8 @@ from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
+from .facts.routed import RoutedFacts
+
 DOCKER_OPTION_PREFIX = "com.docker.network."
 
 
@@ -44,7 +46,7 @@ def merge_configs(
         config = configs[name]
         is_member = not newest.retired or config.local_member not in newest.retired
         # Another key shows a host of a former fleet, whose revisions say nothing about this one.
-        has_key = hosts[name].routed.key in (None, fleet.routed.key)
+        has_key = hosts[name].part(RoutedFacts).key in (None, fleet.routed.key)
         return is_member, has_key, config.ledger.revision, config.serial
 
     source = configs[max(configs, key=rank_list)]
@@ -100,7 +102,9 @@ def _match_networks(
 def list_segment_networks(facts: FleetFacts) -> list[NetworkFact]:
     """Return the Docker network of each current segment, also if no engine has it any more."""
     # By any name, since a task may be about one of the further networks.
-    configs = {name: config for name in facts.fleet.names if (config := facts.hosts[name].routed.config)}
+    configs = {
+        name: config for name in facts.fleet.names if (config := facts.hosts[name].part(RoutedFacts).config)
+    }
     latest = merge_configs(facts.fleet, facts.hosts, configs) if configs else None
     if not latest or (latest.serial, latest.ledger.revision, latest.segments) == (1, 0, ()):
         # There is no history. If all hosts have lost their settings, only the engines know the networks.
@@ -145,7 +149,7 @@ def check_bridges_are_free(facts: FleetFacts, segments: Sequence[Segment]) -> It
         present = {
             n.options.get(BRIDGE_NAME_OPTION, ""): (n.name, n.routed) for n in host.networks if n.routed
         }
-        if config := host.routed.config:
+        if config := host.part(RoutedFacts).config:
             present = {s.bridge: (s.network, s.subnet) for s in config.segments} | present
         if bridge := next((b for b, network in present.items() if wanted.get(b, network) != network), ""):
             # Without a host, so that it also stops a run that is about another one: that updates all agents.

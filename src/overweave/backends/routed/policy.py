@@ -26,10 +26,10 @@ from overweave.overlay.preflight.kernel import advise_modules
 from overweave.remote.facts.docker.engine import Container
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
-from overweave.remote.facts.installed.routed import GATE_FILE, POLICY
 from overweave.remote.steps import abbreviate_names
 
 from . import slices
+from .facts.routed import GATE_FILE, POLICY, RoutedFacts
 from .policy_access import SelectorIndex, list_new_access
 from .policy_mistakes import check_entries, check_selectors
 from .steps.policy import SetPolicy, render_gate_unit
@@ -58,13 +58,14 @@ def resolve_wanted_rules(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> tuple[
 
 def get_newest_revision(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> int:
     """Return the highest revision number of the access policy on any host."""
-    return max(hosts[name].routed.revision for name in fleet.names)
+    return max(hosts[name].part(RoutedFacts).revision for name in fleet.names)
 
 
 def _list_newest_policies(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> list[tuple[Rule, ...]]:
     """List the distinct access policies on the hosts that have the highest revision, the most common
     first. The deny-all policy, which stands in for a damaged file, comes last."""
-    revision, agents = get_newest_revision(fleet, hosts), (hosts[name].routed for name in fleet.names)
+    revision = get_newest_revision(fleet, hosts)
+    agents = (hosts[name].part(RoutedFacts) for name in fleet.names)
     counts = Counter(
         agent.policy for agent in agents if agent.revision == revision and (agent.policy or revision)
     )
@@ -86,7 +87,7 @@ def plan_policy_changes(facts: FleetFacts) -> dict[str, SetPolicy]:
         revision += 1
     steps = {}
     for name in facts.fleet.names:
-        agent = facts.hosts[name].routed
+        agent = facts.hosts[name].part(RoutedFacts)
         installed_digests = {
             path: agent.digests[path] for path in (POLICY, GATE_FILE) if path in agent.digests
         }
@@ -164,7 +165,7 @@ def check_policy_preconditions(facts: FleetFacts) -> Iterator[Finding]:
         unnamed_members
         and not facts.fleet.skip_unreachable
         and any(
-            facts.hosts[name].routed.policy != rules
+            facts.hosts[name].part(RoutedFacts).policy != rules
             for name in slices.collect_configs(facts.fleet, facts.hosts)
         )
     ):

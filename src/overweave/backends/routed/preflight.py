@@ -29,6 +29,7 @@ from overweave.remote.steps import abbreviate_names
 from . import flannel, slices
 from .clones import has_unnamed_original
 from .deploy import RoutedPlanner
+from .facts.routed import RoutedFacts
 from .network import get_effective_mode
 from .segments import check_segments
 from .trial import try_filters
@@ -54,7 +55,7 @@ def check_hosts(facts: FleetFacts) -> Iterator[Finding]:
             )
         if not (host.tunnel.tools.nft or host.package_manager):
             yield error("host.nftables", "it has no `nft`", fix="install nftables", host=name)
-        if (config := host.routed.config) and config.network != network:
+        if (config := host.part(RoutedFacts).config) and config.network != network:
             message = f"it has the routed network {config.network}, and a host can have only one"
             fix = f"use that with --network, or `fab destroy-overlay --network {config.network}` first"
             yield error("network.attributes", message, fix=fix, host=name)
@@ -168,7 +169,9 @@ def gather_probe_findings(session: Session, facts: FleetFacts) -> FleetFacts:
         """Check one host's IPv6 settings and packet filters, and whether it is a clone of another member."""
         settings = ask_all(session.hosts[name], IPV6_SETTINGS)[IPV6_SETTINGS] if has_ipv6 else ""
         findings = [*check_ipv6_settings(facts.hosts[name], settings), *try_filters(session, facts, name)]
-        if (config := facts.hosts[name].routed.config) and has_unnamed_original(session, facts, name):
+        if (config := facts.hosts[name].part(RoutedFacts).config) and has_unnamed_original(
+            session, facts, name
+        ):
             findings.append(
                 slices.report_taken_slice(name, config, f"the host at {config.local_member.address}")
             )

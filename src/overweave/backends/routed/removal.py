@@ -42,6 +42,7 @@ from overweave.remote.steps import (
 from . import slices
 from .clones import has_named_twin, has_unnamed_original
 from .deploy import plan_agent_update
+from .facts.routed import RoutedFacts
 from .network_list import check_bridges_are_free
 from .steps.routed import RemoveRouted
 
@@ -151,7 +152,7 @@ class RoutedRemoval(Removal):
             step
             for name, config in configs.items()
             for step in plan_agent_update(
-                name, facts.hosts[name].routed, wanted._replace(number=config.number)
+                name, facts.hosts[name].part(RoutedFacts), wanted._replace(number=config.number)
             )
         )
         return make_plan(
@@ -214,7 +215,7 @@ def _plan_member_removal(
     for host, config in configs.items():
         wanted: RoutedConfig = config._replace(members=members, retired=retired, serial=serial, bgp=bgp)
         if wanted != config and config.local_member in members:
-            yield from plan_agent_update(host, facts.hosts[host].routed, wanted)
+            yield from plan_agent_update(host, facts.hosts[host].part(RoutedFacts), wanted)
 
 
 def _exclude_member(members: Collection[RoutedMember], removed: RoutedMember) -> tuple[RoutedMember, ...]:
@@ -240,7 +241,8 @@ def _list_further_networks(host: HostFacts) -> list[str]:
 
 def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step]:
     fleet, host = facts.fleet, facts.hosts[name]
-    if host.routed.bgp and (host.routed.belongs_to_network(fleet.network.name) or not host.routed.there):
+    agent = host.part(RoutedFacts)
+    if agent.bgp and (agent.belongs_to_network(fleet.network.name) or not agent.there):
         from .bgp import plan_bgp_removal
 
         yield from plan_bgp_removal(host, why)
@@ -250,12 +252,12 @@ def _plan_host_teardown(facts: FleetFacts, name: str, why: str) -> Iterator[Step
     yield from remove_left_over_probes(host)
     if (network := host.network(fleet.network.name)) and network.routed:
         yield RemoveNetwork(name, why, network.name)
-    if host.routed.belongs_to_network(fleet.network.name):
+    if agent.belongs_to_network(fleet.network.name):
         for further in _list_further_networks(host):
             anchors = anchor.find_anchors(fleet.with_network(further), host.engine)
             yield from (RemoveContainer(name, why, container.name) for container in anchors)
             yield RemoveNetwork(name, why, further)
-        for segment in host.routed.config.segments if host.routed.config else ():
+        for segment in agent.config.segments if agent.config else ():
             yield RemoveFile(name, why, f"{PROOF_RECORDS}/{segment.network}")
         yield RemoveFile(name, why, f"{PROOF_RECORDS}/{fleet.network.name}", with_folder=True)
         yield RemoveRouted(name, why)

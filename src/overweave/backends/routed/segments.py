@@ -28,6 +28,7 @@ from overweave.remote.steps import abbreviate_names
 
 from . import slices
 from .deploy import RoutedPlanner, plan_agent_update
+from .facts.routed import RoutedFacts
 from .network import build_segment_spec
 from .network_list import check_bridges_are_free, describe_wanted_origin, merge_configs
 
@@ -61,7 +62,7 @@ def plan_segments(facts: FleetFacts, networks: Sequence[WantedNetwork], *, ahead
         for name, config in configs.items()
         if (config.segments, config.ledger.revision) != (segments, ledger.revision) and not ahead
         for step in plan_agent_update(
-            name, facts.hosts[name].routed, config._replace(segments=segments, ledger=ledger)
+            name, facts.hosts[name].part(RoutedFacts), config._replace(segments=segments, ledger=ledger)
         )
     )
     by_name = {segment.network: segment for segment in segments}
@@ -180,7 +181,7 @@ def _iter_free_numbers(facts: FleetFacts, config: RoutedConfig, last: int) -> It
     used = {*config.bridges}
     for host in facts.hosts.values():
         used.update(network.options.get(BRIDGE_NAME_OPTION, "") for network in host.networks)
-        used.update(host.routed.config.bridges if host.routed.config else ())
+        used.update(own.bridges if (own := host.part(RoutedFacts).config) else ())
     numbers = ((last + offset) % MAX_SEGMENTS + 1 for offset in range(MAX_SEGMENTS))
     yield from (number for number in numbers if f"{BRIDGE_PREFIX}{number}" not in used)
 

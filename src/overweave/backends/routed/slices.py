@@ -14,6 +14,8 @@ from overweave.core.model import Fleet
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
+from .facts.flannel import FlannelFacts
+from .facts.routed import RoutedFacts
 from .network_list import merge_configs
 
 MIN_PREFIX_LENGTH, DEFAULT_PREFIX_LENGTH, MAX_PREFIX_LENGTH = 22, 24, 28
@@ -37,7 +39,7 @@ def derive_ipv6_range(fleet: Fleet) -> str:
 
 def collect_configs(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> dict[str, RoutedConfig]:
     """Return each host's agent settings for the fleet's network, leaving out hosts without any."""
-    host_configs = ((name, hosts[name].routed.config) for name in fleet.names)
+    host_configs = ((name, hosts[name].part(RoutedFacts).config) for name in fleet.names)
     return {name: config for name, config in host_configs if config and config.network == fleet.network.name}
 
 
@@ -152,10 +154,8 @@ def _assign_from_leases(facts: FleetFacts, latest: RoutedConfig | None, length: 
     fleet, network_range = facts.fleet, facts.fleet.network.subnet
     numbers = {name: config.number for name, config in collect_configs(fleet, facts.hosts).items() if latest}
     for name in fleet.names:
-        if (lease := facts.hosts[name].flannel.lease) and (lease.whole, lease.subnet.prefixlen) == (
-            network_range,
-            length,
-        ):
+        lease = facts.hosts[name].part(FlannelFacts).lease
+        if lease and (lease.whole, lease.subnet.prefixlen) == (network_range, length):
             numbers[name] = _compute_slice_number(lease.subnet, network_range)
     taken = set(numbers.values())
     others, retired = (

@@ -8,6 +8,7 @@ from overweave.remote.facts.fleet import FleetFacts
 
 from . import flannel, slices
 from .deploy import MODE_DESCRIPTIONS
+from .facts.routed import RoutedFacts
 
 
 class RoutedStatus(Status):
@@ -25,7 +26,7 @@ class RoutedStatus(Status):
         )
         flannel_problems = {finding.host: finding.seen for finding in flannel.check_deployed_network(facts)}
         for name, config in configs.items():
-            agent = facts.hosts[name].routed
+            agent = facts.hosts[name].part(RoutedFacts)
             heard = {peer.number for peer in config.peers if agent.runs} - agent.unheard.keys()
             peer_problem = "its agent does not hear all others" if agent.unheard else ""
             down = (

@@ -41,12 +41,8 @@ from overweave.networks.trace.model import (
 from overweave.networks.trace.tracer import Carrier, Tracer
 from overweave.overlay.session import Session
 from overweave.remote.facts.docker.containers import ContainerFact
-from overweave.remote.facts.installed.routed import (
-    CONFIG_QUERY,
-    POLICY_QUERY,
-    parse_config_or_none,
-    parse_policy_or_closed,
-)
+
+from .facts.routed import CONFIG_QUERY, POLICY_QUERY, parse_config_or_none, parse_policy_or_closed
 
 DRIVER = "routed"
 REPAIR_HINT = "`fab repair` restores it"

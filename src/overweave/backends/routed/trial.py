@@ -22,6 +22,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
 from . import policy
+from .facts.routed import RoutedFacts
 from .network import get_effective_mode
 
 TRIAL_TIMEOUT_SECONDS = 30
@@ -69,7 +70,7 @@ def try_filters(session: Session, facts: FleetFacts, name: str) -> list[Finding]
         return []
     features = {
         trials.IPV6: any(network.ipv6 for network in list_networks(facts)),
-        trials.WITH_BGP: host.routed.bgp,
+        trials.WITH_BGP: host.part(RoutedFacts).bgp,
         trials.POLICY: policy.resolve_wanted_rules(fleet, facts.hosts),
     }
     arguments = (get_effective_mode(fleet), *(feature for feature, wanted in features.items() if wanted))

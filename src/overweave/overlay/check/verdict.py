@@ -27,13 +27,13 @@ from overweave.agent.model.records import (
 from overweave.core.findings import Finding, Outage, Severity, error, note
 from overweave.core.frozen import frozen
 from overweave.core.grouping import group_by_key
+from overweave.core.model import ROUTED_SERVICE
 from overweave.core.printable import to_safe_line
 from overweave.core.wording import format_count
 from overweave.overlay.layers import find_outage_cause
 from overweave.overlay.probing.check_probes import ProbeOutcome
 from overweave.overlay.proof.matrix import Matrix
 from overweave.remote.agent import NO_PYTHON
-from overweave.remote.facts.installed.routed import NAME as AGENT
 
 from .failures import Failure
 from .reach import ReachMatrix
@@ -42,7 +42,7 @@ DRAINED_CHECK = "swarm.availability"
 CONNTRACK_LIMIT = "net.netfilter.nf_conntrack_max"
 FIXES = {
     NO_TARGET: "list an address that containers must reach: `check: {egress: HOST:PORT}` in the inventory",
-    FORBIDDEN: f"`systemctl restart {AGENT}` there writes the policy's tables again",
+    FORBIDDEN: f"`systemctl restart {ROUTED_SERVICE}` there writes the policy's tables again",
     ISOLATED: "`fab repair` restores Overweave's packet filters; look for ACCEPT rules in DOCKER-USER, too",
 }
 

@@ -31,24 +31,12 @@ from .docker.docker_unit import DockerUnit
 from .docker.engine import Container, DaemonJson, Engine, NetworkFact
 from .docker.engine_death import await_engine
 from .docker.peers import Peers
-from .installed import (
-    address_unit,
-    boot_unit,
-    declared_networks,
-    flannel,
-    monitor,
-    mtu_probing,
-    openings,
-    routed,
-    tunnel,
-)
+from .installed import address_unit, boot_unit, declared_networks, monitor, mtu_probing, openings, tunnel
 from .installed.address_unit import AddressUnit
 from .installed.boot_unit import BootUnit
 from .installed.declared_networks import DeclaredState
-from .installed.flannel import FlannelFacts
 from .installed.monitor import MonitorFacts
 from .installed.openings import Openings
-from .installed.routed import RoutedFacts
 from .installed.tunnel import TunnelFacts
 from .needed_subnets import NeededSubnet
 from .net import interfaces, routing
@@ -57,6 +45,7 @@ from .system import before, identity, python
 from .system.before import Before
 from .system.identity import Identity
 from .system.python import PythonFacts
+from .system.service import NetworkAgentFacts
 
 _FOREIGN_FOLDER_SCRIPT = (
     'test -d "$1" && cd "$1" && { test ! -e "$2" -a ! -e "$3" || ls -A | grep -qvxF -e "$2" -e "$3"; }'
@@ -84,8 +73,6 @@ QUESTIONS: dict[str, Question[Any]] = {
     "python": python.question,
     "monitor": monitor.question,
     "openings": openings.question,
-    "routed": routed.question,
-    "flannel": flannel.question,
 }
 """The question for each field of `HostFacts` that needs nothing else."""
 ADVERTISE_FLAG = "--cluster-advertise="
@@ -131,8 +118,6 @@ class HostFacts(FactsWithParts):
     mtu_probing: bool = False
     openings: Openings = field(default_factory=Openings)
     package_manager: str = ""
-    routed: RoutedFacts = field(default_factory=RoutedFacts)
-    flannel: FlannelFacts = field(default_factory=FlannelFacts)
 
     @cached_property
     def known(self) -> tuple[NeededSubnet, ...]:
@@ -177,6 +162,11 @@ class HostFacts(FactsWithParts):
         return self.engine.member if isinstance(self.engine, Engine) else SwarmMembership()
 
     @property
+    def network_agent(self) -> NetworkAgentFacts | None:
+        """The state of the service by which a backend connects the host without the engine, if it has one."""
+        return next((p for p in self.parts.values() if isinstance(p, NetworkAgentFacts) and p.there), None)
+
+    @property
     def advertised(self) -> str:
         """The host address that the running engine advertises to other engines; "" without one.
 
@@ -189,8 +179,8 @@ class HostFacts(FactsWithParts):
             return (node_certificate.data_path if node_certificate else "") or normalize_ip(
                 self.member.address
             )
-        if self.routed.config and not self.uses_store:
-            return self.routed.config.local_member.address
+        if (agent := self.network_agent) and agent.advertised and not self.uses_store:
+            return agent.advertised
         flags = self.unit.arguments if isinstance(self.unit, DockerUnit) else ()
         flag = next((a.partition("=")[2] for a in flags if a.startswith(ADVERTISE_FLAG)), "")
         address_or_interface = flag.rpartition(":")[0] or flag
@@ -220,7 +210,8 @@ class HostFacts(FactsWithParts):
 @cache
 def _load_backend_questions() -> tuple[Question[Any], ...]:
     """Return the questions of all built-in backends. Their answers decide which one a fleet uses."""
-    return tuple(map(resolve_name, registry.list_backend_objects("host_facts", "QUESTION")))
+    paths = registry.list_backend_objects("host_facts", "QUESTIONS")
+    return tuple(question for path in paths for question in resolve_name(path))
 
 
 def _run_host_queries(reader: Reader) -> Answers:

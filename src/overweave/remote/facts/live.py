@@ -119,7 +119,7 @@ class Live:
         of a routed network."""
         hosts = self.facts.hosts.items()
         return tuple(
-            name for name, host in hosts if host.member.active or host.uses_store or host.routed.there
+            name for name, host in hosts if host.member.active or host.uses_store or host.network_agent
         )
 
 

@@ -11,9 +11,9 @@ from tests.golden.site import Site, inventory_of
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.backends.routed import flannel
 from overweave.backends.routed.deploy import RoutedPlanner, resolve_routed_settings
+from overweave.backends.routed.facts.flannel import FlannelFacts, parse_lease
+from overweave.backends.routed.facts.routed import RoutedFacts
 from overweave.core.model import Network, RoutedSettings, Tunnel
-from overweave.remote.facts.installed.flannel import FlannelFacts, parse_lease
-from overweave.remote.facts.installed.routed import RoutedFacts
 from overweave.remote.facts.net.interfaces import Route
 
 SITE = Site(inventory_of(3)).facts()

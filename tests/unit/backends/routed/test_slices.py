@@ -12,10 +12,10 @@ from overweave.agent.model.routed_bgp import BgpConfig, Router
 from overweave.agent.model.routed_config import parse_routed_config
 from overweave.backends.routed import preflight
 from overweave.backends.routed.deploy import RoutedPlanner, render_agent_files, resolve_routed_settings
+from overweave.backends.routed.facts.bgp import BgpFacts
+from overweave.backends.routed.facts.routed import CONFIG, LEDGER, RoutedFacts
 from overweave.backends.routed.removal import _plan_member_removal
 from overweave.backends.routed.slices import choose_slice_length
-from overweave.remote.facts.installed.bgp import BgpFacts
-from overweave.remote.facts.installed.routed import CONFIG, LEDGER, RoutedFacts
 
 SITE = Site(inventory_of(6)).facts()
 

@@ -9,15 +9,10 @@ from overweave.core.errors import ConnectionProblem, StoreError
 from overweave.core.frozen import frozen
 from overweave.core.model import Store
 from overweave.core.protocols import Reader
-from overweave.remote.facts.docker.engine_proxy import (
-    ENVIRONMENT_QUERY,
-    NO_PROXY,
-    EngineProxy,
-    parse_engine_proxy,
-)
 from overweave.remote.facts.store.records import ROOT_PREFIX
 
 from . import consul as store_facts
+from .engine_proxy import ENVIRONMENT_QUERY, NO_PROXY, EngineProxy, parse_engine_proxy
 
 
 @frozen

@@ -7,9 +7,9 @@ from ipaddress import IPv4Address
 
 from overweave.backends.cluster_store import store_agent
 from overweave.backends.cluster_store.facts.cluster import ClusterFacts
+from overweave.backends.cluster_store.facts.engine_proxy import EngineProxy
 from overweave.core.findings import Finding, error
 from overweave.remote.facts.docker.docker_unit import DROP_IN_FOLDER
-from overweave.remote.facts.docker.engine_proxy import EngineProxy
 from overweave.remote.facts.fleet import FleetFacts
 
 CHECK_ID = "store.external"

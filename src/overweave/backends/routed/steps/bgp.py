@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import field
 
 from overweave.agent.model.routed_bgp import BGP_PORT, filter_same_family
+from overweave.backends.routed.facts import bgp, routed
+from overweave.backends.routed.facts.bgp import CONFIG, PACKAGES, UNIT, UNIT_FILE
 from overweave.core.command import Change, Secret, change_script
 from overweave.core.errors import CommandFailed
 from overweave.core.frozen import frozen
 from overweave.core.render import render_template
 from overweave.remote.facts.base.question import ask_all
-from overweave.remote.facts.installed import bgp, routed
-from overweave.remote.facts.installed.bgp import CONFIG, PACKAGES, UNIT, UNIT_FILE
 from overweave.remote.steps.base import Removal, abbreviate_names
 from overweave.remote.steps.context import StepContext
 from overweave.remote.steps.files import FileStep

@@ -6,11 +6,7 @@ import shlex
 from dataclasses import field
 
 from overweave.agent.model.routed_config import POLICY_TABLE
-from overweave.core.command import Change, change_script
-from overweave.core.frozen import frozen
-from overweave.core.render import render_template
-from overweave.core.wording import format_count
-from overweave.remote.facts.installed.routed import (
+from overweave.backends.routed.facts.routed import (
     GATE,
     GATE_FILE,
     NAME,
@@ -21,6 +17,10 @@ from overweave.remote.facts.installed.routed import (
     UNIT,
     digest_policy,
 )
+from overweave.core.command import Change, change_script
+from overweave.core.frozen import frozen
+from overweave.core.render import render_template
+from overweave.core.wording import format_count
 from overweave.remote.steps.files import FileStep, write_file
 from overweave.remote.steps.units import INSTALL_UNIT
 from overweave.remote.undo import UndoRecord, plan_file_backups, render_restore_files

@@ -6,9 +6,7 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from overweave.agent.runtime.fleet_keys import SPARE_KEYS_SUFFIX
-from overweave.core.command import Change, change_script
-from overweave.core.frozen import frozen
-from overweave.remote.facts.installed.routed import (
+from overweave.backends.routed.facts.routed import (
     FILES,
     FOLDER,
     KEY,
@@ -19,6 +17,8 @@ from overweave.remote.facts.installed.routed import (
     START,
     UNIT,
 )
+from overweave.core.command import Change, change_script
+from overweave.core.frozen import frozen
 from overweave.remote.steps.base import AgentUpdate, Removal
 from overweave.remote.steps.files import FileStep
 from overweave.remote.steps.remedy import Phase, Remedy

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 from posixpath import dirname
@@ -37,6 +38,15 @@ class ServiceFacts:
     def runs(self) -> bool:
         """Whether systemd reports the unit as running."""
         return self.state == "running"
+
+
+class NetworkAgentFacts(ServiceFacts, ABC):
+    """The state of a backend's service that makes its host a member of a network."""
+
+    @property
+    @abstractmethod
+    def advertised(self) -> str:
+        """The address at which the other members reach the host; "" if that is unknown."""
 
 
 def build_service_queries(unit_file: str, key_file: str, files: Sequence[str]) -> tuple[Query, ...]:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from overweave.backends.cluster_store.facts.engine_proxy import (
+    ENVIRONMENT_QUERY,
+    EngineProxy,
+    parse_engine_proxy,
+)
 from overweave.core.command import CommandResult
-from overweave.remote.facts.docker.engine_proxy import ENVIRONMENT_QUERY, EngineProxy, parse_engine_proxy
 
 
 def parse_environment(environment):

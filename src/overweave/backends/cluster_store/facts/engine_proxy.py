@@ -9,8 +9,7 @@ from ipaddress import IPv4Address, IPv4Network
 from overweave.core.command import CommandResult, Query
 from overweave.core.frozen import frozen
 from overweave.remote.facts.base.parsing import parse_properties
-
-from .docker_unit import UNIT
+from overweave.remote.facts.docker.docker_unit import UNIT
 
 ENVIRONMENT_QUERY = Query(("systemctl", "show", "-p", "Environment", UNIT), private=True)
 """The query for the environment of docker.service. It is private, because a proxy's address may hold a

@@ -16,15 +16,20 @@ from overweave.agent.model.routed_config import LEDGER_NAME, VXLAN, RoutedConfig
 from overweave.agent.routed.errors import MAX_MESSAGE_LENGTH, parse_errors
 from overweave.core.command import CommandResult, query_file
 from overweave.core.frozen import frozen
+from overweave.core.model import ROUTED_SERVICE
 from overweave.core.printable import to_safe_line
 from overweave.remote.facts.base.question import define_question
 from overweave.remote.facts.system.before import FOLDER as STATE_FOLDER
-from overweave.remote.facts.system.service import ServiceFacts, build_service_queries, parse_service_fields
+from overweave.remote.facts.system.service import (
+    NetworkAgentFacts,
+    build_service_queries,
+    parse_service_fields,
+)
 
 if TYPE_CHECKING:
     from .bgp import BgpFacts
 
-NAME = "overweave-routed"
+NAME = ROUTED_SERVICE
 UNIT = f"{NAME}.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 RUN_FOLDER = f"/run/{NAME}"
@@ -44,7 +49,7 @@ BGP_FOLDER = f"{STATE_FOLDER}/bgp"
 
 
 @frozen
-class RoutedFacts(ServiceFacts):
+class RoutedFacts(NetworkAgentFacts):
     """The state of the routed network (one bridge per host, with routes between them) and its agent on one
     host.
 
@@ -72,6 +77,10 @@ class RoutedFacts(ServiceFacts):
     revision: int = 0
     """The revision of the host's policy; 0 if it has none, or if somebody has edited the policy on the
     host."""
+
+    @property
+    def advertised(self) -> str:
+        return self.config.local_member.address if self.config else ""
 
     @property
     def has_vxlan(self) -> bool:
