@@ -172,9 +172,8 @@ class BackupSchedule:
 AUTO, CONSUL, ETCD, SWARM, ROUTED = "auto", "consul", "etcd", "swarm", "routed"
 """The backends of the overlay: chosen by what all engines can do, a cluster store in Consul or in etcd,
 the engines' own swarm, or routes between a bridge on each host."""
-ROUTED_SERVICE = "overweave-routed"
-STORE_SERVICE = "overweave-consul"
-"""The name of the store's unit, with ``run_as: service``."""
+ROUTED_SERVICE, STORE_SERVICE = "overweave-routed", "overweave-consul"
+"""The systemd units of the routed agent, and of a store with ``run_as: service``."""
 STORE_TITLES = {CONSUL: "Consul", ETCD: "etcd"}
 """The kinds of store as people write them, best first."""
 DEFAULT_STORE_IMAGES = {CONSUL: "hashicorp/consul:1.15.4", ETCD: "quay.io/coreos/etcd:v3.4.23"}

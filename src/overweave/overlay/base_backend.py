@@ -56,6 +56,5 @@ class BaseBackend(Backend):
         outcome = run_parallel(
             session.fleet.names, lambda name: session.hosts[name].ask(read_record), cancel=session.cancel
         )
-        return not outcome.errors and {result.stdout for (result,) in outcome.values.values()} == {
-            value.decode()
-        }
+        recorded = {result.stdout for (result,) in outcome.values.values()}
+        return not outcome.errors and recorded == {value.decode()}
