@@ -1,4 +1,4 @@
-"""The interfaces to a cluster store in Consul or in etcd."""
+"""The interface to the keys and values of a cluster store."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Drives the agent's probes of ports and services for several tasks, and judges their results."""
+"""Drives the agent's probes of containers, ports and services for several tasks, and judges their results."""

@@ -1,1 +1,1 @@
-"""Clients of engines and stores, inside ssh. Errors of their libraries end here, mapped to ours."""
+"""Clients of engines and of HTTP, inside ssh. Errors of their libraries end here, mapped to ours."""
