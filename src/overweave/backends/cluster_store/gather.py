@@ -17,6 +17,7 @@ from overweave.overlay.underlay.addresses import ENGINE_PORT, choose_advertise_a
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.store import records as store_records
+from overweave.remote.facts.store.records import NODES_PREFIX
 from overweave.remote.gossip.exchange import fetch_gossip_view
 
 from . import certificates, placement, store_agent
@@ -180,7 +181,7 @@ def _gather_store(session: Session) -> StoreFacts | None:
         raise
     return StoreFacts(
         leader,
-        frozenset(key.removeprefix(consul.NODES) for key in keys if key.startswith(consul.NODES)),
+        frozenset(key.removeprefix(NODES_PREFIX) for key in keys if key.startswith(NODES_PREFIX)),
         store_records.extract_ids(keys, store_records.NETWORKS_PREFIX, 1),
         store_records.extract_ids(keys, store_records.ENDPOINTS_PREFIX, 2),
         admits=admits,

@@ -9,11 +9,11 @@ import pytest
 from tests.contract.fakes import FakeEngine
 from tests.unit.remote.test_apply import FakeFleet, capture_error
 
-from overweave.backends.cluster_store.stores.consul import NODES
 from overweave.core.errors import DeadlineExceeded, OverweaveError, StoreError
 from overweave.remote.apply.containers import make_not_started_error, start_stopped_containers
 from overweave.remote.apply.fleet_context import RunningContainer
 from overweave.remote.apply.health_gate import STEADY_SECONDS
+from overweave.remote.facts.store.records import NODES_PREFIX
 from overweave.remote.steps import PassGate, RestartEngine
 
 
@@ -28,7 +28,7 @@ def make_gate(*names, nodes=None, gossip=None, containers=None, prove=False):
 
 def register_engines(hosts, *nodes):
     for node in nodes:
-        hosts.store.put(NODES + node, b"")
+        hosts.store.put(NODES_PREFIX + node, b"")
 
 
 def test_health_check_passes_immediately_on_healthy_hosts(hosts):

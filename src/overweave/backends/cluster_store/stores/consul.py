@@ -15,7 +15,6 @@ from .common import Listener
 
 CONTAINER = "consul"
 VOLUME = "overweave-consul"
-NODES = "docker/nodes/"
 FOLDER = common.FOLDER
 CONFIG = f"{FOLDER}/consul.json"
 SECRETS = f"{FOLDER}/consul-secrets.json"

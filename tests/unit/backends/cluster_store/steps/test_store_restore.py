@@ -14,11 +14,11 @@ from overweave.backends.cluster_store.steps.store_restore import (
     RestoreKeys,
     RestoreStore,
 )
-from overweave.backends.cluster_store.stores.consul import NODES
 from overweave.core.errors import DeadlineExceeded, StoreError
 from overweave.remote.facts.store.records import (
     ENDPOINTS_PREFIX,
     NETWORKS_PREFIX,
+    NODES_PREFIX,
     OVERLAYS_PREFIX,
     SUBNETS_PREFIX,
 )
@@ -42,7 +42,7 @@ def save_marked_snapshot(store):
 
 def test_snapshot_restore_replaces_data_and_does_not_wait_if_docker_hosts_are_registered(hosts):
     older = FakeStore()
-    older.hold(NODES + NODE, "s1")
+    older.hold(NODES_PREFIX + NODE, "s1")
     hosts.store.put("t/later", b"2")
     hosts.do(make_restore_step(save_marked_snapshot(older), a=NODE))
     assert hosts.store.tree("t/") == {"t/kept": b"1"}
@@ -58,7 +58,7 @@ def test_snapshot_restore_replaces_outdated_consul_node_id_in_catalog_with_curre
 
 def test_snapshot_restore_finishes_after_timeout_if_docker_host_never_registers_again(hosts):
     # A key that no session holds is one that the snapshot has brought, not the engine.
-    hosts.store.put(NODES + NODE, b"")
+    hosts.store.put(NODES_PREFIX + NODE, b"")
     hosts.do(make_restore_step(save_marked_snapshot(hosts.store), a=NODE))
     assert sum(hosts.clock.pauses) == pytest.approx(REGISTERED_SECONDS)
 
@@ -128,7 +128,7 @@ def test_restoring_kv_backup_writes_only_changed_keys_in_dependency_order(hosts)
         (f"{ENDPOINTS_PREFIX}later/e", b"1"),
         (f"{OVERLAYS_PREFIX}n", b"overlay"),
         (MASK_KEY, b"other"),
-        (NODES + NODE, b"x"),
+        (NODES_PREFIX + NODE, b"x"),
         ("overweave/proven", b"1"),
     ):
         hosts.store.put(key, value)
@@ -140,7 +140,7 @@ def test_restoring_kv_backup_writes_only_changed_keys_in_dependency_order(hosts)
         f"{ENDPOINTS_PREFIX}n/e",
         f"{NETWORKS_PREFIX}n",
     ]
-    assert hosts.store.tree("") == BACKUP_KEYS | {NODES + NODE: b"x", "overweave/proven": b"1"}
+    assert hosts.store.tree("") == BACKUP_KEYS | {NODES_PREFIX + NODE: b"x", "overweave/proven": b"1"}
     hosts.do(make_restore_keys_step(a=NODE))
     assert len(hosts.store.changed) == 5, "nothing is changed twice"
     assert hosts.clock.pauses == []
