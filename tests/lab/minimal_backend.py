@@ -2,24 +2,41 @@
 
 from dataclasses import replace
 
-from overweave.core.errors import Refused
-from overweave.core.model import MANAGER_PORT, VXLAN_PORT
-from overweave.overlay.backend_checks import Checks
-from overweave.overlay.backend_removal import Removal
-from overweave.overlay.driver.backend import OverlayDriverBackend
-from overweave.overlay.engines.images import forget_deployment, provide_images
-from overweave.overlay.planning import planner
-from overweave.overlay.planning.network import remove_anchors, remove_gateway_bridge
-from overweave.overlay.planning.phases import make_plan_of
-from overweave.overlay.proof.proof_record import PROOF_RECORDS
-from overweave.remote.facts.fleet import FleetFacts
-from overweave.remote.facts.swarm import nodes, records
-from overweave.remote.steps import InitSwarm, JoinSwarm, LeaveSwarm, RemoveFile, RemoveNode, Stage, make_plan
+from overweave.backends.authoring import (
+    MANAGER_PORT,
+    PROOF_RECORDS,
+    VXLAN_PORT,
+    Checks,
+    FleetFacts,
+    InitSwarm,
+    JoinSwarm,
+    LeaveSwarm,
+    OverlayDriverBackend,
+    Planner,
+    Refused,
+    Removal,
+    RemoveFile,
+    RemoveNode,
+    Stage,
+    Traits,
+    create_network,
+    forget_deployment,
+    gather_nodes,
+    make_plan,
+    make_plan_of,
+    provide_images,
+    record_first_state,
+    records,
+    remove_anchors,
+    remove_gateway_bridge,
+    remove_old_network,
+    run_anchors,
+)
 
 
 def prepare_hosts(plan):
     for host in plan.facts.hosts.values():
-        yield Stage("host", (*planner.record_first_state(host), *provide_images(plan.fleet, host)))
+        yield Stage("host", (*record_first_state(host), *provide_images(plan.fleet, host)))
 
 
 def join_swarm(plan):
@@ -66,24 +83,24 @@ class MinimalRemoval(Removal):
 
 class MinimalChecks(Checks):
     def with_records(self, session, live):
-        return replace(live, records=records.records(live.facts))
+        return replace(live, records=records(live.facts))
 
 
 class Minimal(OverlayDriverBackend):
-    scope, attachable = "swarm", True
+    traits = Traits(scope="swarm", attachable=True)
     checks, removal = MinimalChecks(), MinimalRemoval()
 
     def gather(self, session, hosts):
         first = session.fleet.names[0]
-        swarm = nodes.gather_nodes(session.hosts[first].engine) if hosts[first].member.manager else None
+        swarm = gather_nodes(session.hosts[first].engine) if hosts[first].member.manager else None
         return FleetFacts(session.fleet, hosts, swarm=swarm)
 
     def is_member(self, host):
         return host.member.active
 
     def plan_deploy(self, facts, batch):
-        network = (planner.remove_old_network, planner.create_network, planner.run_anchors)
-        return make_plan_of((prepare_hosts, join_swarm, *network), planner.Planner(facts))
+        network = (remove_old_network, create_network, run_anchors)
+        return make_plan_of((prepare_hosts, join_swarm, *network), Planner(facts))
 
 
 BACKEND = Minimal()

@@ -8,9 +8,8 @@ from overweave.core.command import change_script, query_script
 from overweave.core.parallel import run_parallel
 from overweave.remote.facts.fleet import FleetFacts
 
-from .backend_checks import Checks
 from .interface.backend import Backend
-from .interface.status import Status
+from .interface.checks import Checks
 from .session import Session
 from .underlay.addresses import Advertise, choose_advertise_addresses
 
@@ -30,11 +29,6 @@ class BaseBackend(Backend):
     def checks(self) -> Checks:
         """The backend's additions to the pre-deployment checks and to `fab doctor`; by default none."""
         return Checks()
-
-    @cached_property
-    def status(self) -> Status:
-        """The backend's hooks for the report of `fab status`."""
-        return Status()
 
     def control_addresses(self, facts: FleetFacts) -> dict[str, Advertise]:
         """Return each host's address for control-plane traffic: the address that it advertises."""

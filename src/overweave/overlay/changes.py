@@ -152,7 +152,7 @@ def prove_network(
         lambda: repair.repair_entries(session, step_context(session)),
         clock=session.clock,
         progress=session.progress,
-        seconds=backend_of(session.fleet).convergence_seconds,
+        seconds=backend_of(session.fleet).traits.convergence_seconds,
     )
 
 

@@ -16,7 +16,7 @@ from overweave.remote.facts.host import HostFacts, gather_host
 from overweave.remote.facts.swarm.nodes import ERROR
 from overweave.remote.steps.election import ELECTION_MESSAGE, ELECTION_SECONDS
 
-from .interface.lookup import backend_of, with_backend
+from .interface.lookup import backend_of, describe_control_plane, with_backend
 from .planning.network import has_leftover_probes
 from .session import Session
 from .status import summarize
@@ -57,7 +57,7 @@ def gather_after_election(session: Session) -> FleetFacts:
 
     def has_settled() -> bool:
         facts = gather_facts(session)
-        if session.lock.shared or not backend_of(facts.fleet).is_electing(facts):
+        if session.lock.shared or not describe_control_plane(facts).is_electing:
             return True
         session.progress("", ELECTION_MESSAGE)
         return False

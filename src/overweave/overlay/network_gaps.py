@@ -14,7 +14,7 @@ from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import abbreviate_names
 
 from .fleet_networks import FleetNetwork, find_outdated_networks, list_anchored_networks, list_networks
-from .interface.lookup import backend_of
+from .interface.lookup import backend_of, describe_control_plane
 
 
 class GapKind(Enum):
@@ -45,17 +45,18 @@ def find_network_gaps(facts: FleetFacts) -> Iterator[NetworkGap]:
     """Yield the gaps of all hosts. Hosts without a working control plane can't show their networks, and are
     left out."""
     backend = backend_of(facts.fleet)
-    if backend.hides_networks(facts) or backend.status.down(facts):
+    state = describe_control_plane(facts)
+    if state.hides_networks or state.down:
         return
     networks = {network.name: network for network in list_networks(facts)}
     outdated = [(host, network.name) for host, network in find_outdated_networks(facts)]
     for host, name in outdated:
         yield NetworkGap(host, name, GapKind.REPLACED if name in networks else GapKind.REMOVED)
-    members, drained = backend.status.hosts(facts), backend.drained(facts)
+    members, drained = state.hosts, backend.drained(facts)
     hosts = [host for host in facts.engines if members[host].registered and host not in drained]
     deployed = _find_hosts_of_main_network(facts)
     for name, network in networks.items():
-        listing = backend.status.listing(facts, name)
+        listing = backend.list_hosts_showing(facts, name)
         for host in (host for host in hosts if host in listing):
             is_expected = (host in deployed or not network.is_main) and (host, name) not in outdated
             if is_expected and (kind := _find_gap_kind(facts, facts.hosts[host], network)):
@@ -96,7 +97,7 @@ def _find_gap_kind(facts: FleetFacts, host: HostFacts, network: FleetNetwork) ->
         return None
     if (
         not found
-        and backend.scope != "local"
+        and backend.traits.scope != "local"
         and not any(h.network(network.name) for h in facts.hosts.values())
     ):
         # Docker removes no network that has anchors. Then the control plane has lost data, and reports that.
@@ -104,7 +105,9 @@ def _find_gap_kind(facts: FleetFacts, host: HostFacts, network: FleetNetwork) ->
     if not found:
         # Earlier versions did not anchor the inventory's overlays. A worker gets one when it needs it.
         is_optional = (
-            backend.scope != "local" and not network.project and network not in list_anchored_networks(facts)
+            backend.traits.scope != "local"
+            and not network.project
+            and network not in list_anchored_networks(facts)
         )
         return GapKind.UNANCHORED if is_optional else GapKind.MISSING
     return None if any(anchor.running and anchor.networks for anchor in anchors) else GapKind.UNANCHORED

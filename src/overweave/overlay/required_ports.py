@@ -7,7 +7,7 @@ from overweave.remote.facts.between.report import Port
 from overweave.remote.facts.fleet import FleetFacts
 
 from .driver.data_path import ENGINE_PROCESS_NAMES, GOSSIP
-from .interface.lookup import backend_of
+from .interface.lookup import backend_of, list_needs
 from .interface.ports import RequiredPort
 from .underlay.addresses import get_vxlan_port
 from .units.monitor import (
@@ -32,7 +32,7 @@ def list_vxlan_udp_ports(facts: FleetFacts) -> tuple[Port, ...]:
 def list_required_ports(facts: FleetFacts) -> tuple[RequiredPort, ...]:
     """List all ports that this overlay needs, except the VXLAN port."""
     backend = backend_of(facts.fleet)
-    return (*backend.data_path.ports, *backend.checks.ports(facts))
+    return (*backend.data_path.ports, *list_needs(facts).ports)
 
 
 def get_monitor_peer_port(facts: FleetFacts) -> RequiredPort | None:
@@ -50,7 +50,7 @@ def list_required_ports_by_host(facts: FleetFacts) -> dict[str, tuple[RequiredPo
     common_ports = dict.fromkeys(
         facts.fleet.names, tuple(need for need in list_required_ports(facts) if need.everywhere)
     )
-    server_ports = backend_of(facts.fleet).checks.ports_of_servers(facts)
+    server_ports = list_needs(facts).ports_of_servers
     return common_ports | {name: (*GOSSIP, *host_ports) for name, host_ports in server_ports.items()}
 
 
@@ -60,7 +60,7 @@ def plan_port_listeners(facts: FleetFacts) -> dict[str, tuple[PortListener, ...]
     by_host = {}
     servers, monitor_listeners = fleet.control_plane, _plan_monitor_listeners(facts)
     for name, needed in list_required_ports_by_host(facts).items():
-        logs_pings = backend_of(fleet).checks.logs_pings(facts.hosts[name])
+        logs_pings = name in list_needs(facts).logs_pings
         # An engine in a swarm logs a plain ping as an attack.
         in_swarm = name in facts.engines and facts.engines[name].swarm
         listeners: list[PortListener] = []

@@ -12,7 +12,7 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.installed.monitor import KEY as MONITOR_KEY
 from overweave.remote.steps import Plan, RemoveFile, Stage, WriteSecret, abbreviate_names, make_plan
 
-from .interface.lookup import backend_of
+from .interface.lookup import backend_of, describe_control_plane
 from .units import monitor
 
 
@@ -56,5 +56,5 @@ def _find_unnamed_holders(facts: FleetFacts, keys: Mapping[str, Secret]) -> list
     Swarm nodes that never had a monitor don't count as holders of the monitors' key.
     """
     if keys.keys() - {MONITOR_KEY}:
-        return list(backend_of(facts.fleet).checks.unnamed_engines(facts))
+        return list(describe_control_plane(facts).unnamed_engines)
     return monitor.list_unnamed_monitors(facts) if keys else []

@@ -17,8 +17,9 @@ from overweave.remote.gossip.islands import find_gossip_partitions, find_unseen_
 from overweave.remote.steps import abbreviate_names
 
 from .address_use import AddressUse, count_address_use
-from .interface.lookup import backend_of, find_data_path, load_data_paths
-from .interface.status import Membership, Status, Words
+from .interface.control_plane import Membership
+from .interface.lookup import backend_of, describe_control_plane, find_data_path, load_data_paths
+from .interface.traits import Words
 from .tunnel.move import list_unrouted_hosts
 from .underlay.addresses import choose_advertise_addresses
 from .underlay.tunnel_interface import is_tunnel_up, is_userspace_tunnel
@@ -105,30 +106,30 @@ class State:
 
 def summarize(facts: FleetFacts) -> State:
     """Summarize the state of all hosts, of their control plane, and of their overlays."""
-    status = backend_of(facts.fleet).status
-    members = status.hosts(facts)
+    status = describe_control_plane(facts)
+    members = status.hosts
     monitored = facts.fleet.names if get_wanted_monitor(facts) and _is_deployed(facts) else ()
     hosts_by_problem: dict[str, list[str]] = {}
     for name, problem in _find_outages(facts, members):
         hosts_by_problem.setdefault(problem, []).extend([name] if name else [])
     return State(
         tuple(_describe_hosts(facts, members)),
-        status.summary(facts),
+        status.summary,
         tuple(find_gossip_partitions(facts.views)),
-        tuple(_describe_networks(facts, status)),
-        status.words,
+        tuple(_describe_networks(facts)),
+        backend_of(facts.fleet).traits.words,
         down=tuple(
             f"{abbreviate_names(names)}: {problem}" if names else problem
             for problem, names in hosts_by_problem.items()
         ),
-        unlisted=tuple(status.unlisted(facts)),
+        unlisted=tuple(status.unlisted),
         deployed=_is_deployed(facts),
-        led_elsewhere=status.is_led_elsewhere(facts),
+        led_elsewhere=status.is_led_elsewhere,
         user_space=tuple(
             name for name, host in facts.hosts.items() if is_tunnel_up(host) and is_userspace_tunnel(host)
         ),
         monitors={name: describe_stopped_monitor(facts.hosts[name].monitor) for name in monitored},
-        data=status.data,
+        data=backend_of(facts.fleet).traits.data,
         addresses=tuple(count_address_use(facts)),
     )
 
@@ -165,7 +166,7 @@ def _describe_tunnel(host: HostFacts, *, bypassed: bool) -> tuple[str, bool]:
     )
 
 
-def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
+def _describe_networks(facts: FleetFacts) -> Iterator[str]:
     """Yield a status line for each multi-host network, naming the hosts that have it if some lack it."""
     hosts_by_network: dict[tuple[str, str], list[str]] = {}
     for name in facts.fleet.names:
@@ -176,7 +177,7 @@ def _describe_networks(facts: FleetFacts, status: Status) -> Iterator[str]:
     for (network_name, line), host_names in hosts_by_network.items():
         yield (
             line
-            if status.listing(facts, network_name) <= {*host_names}
+            if backend_of(facts.fleet).list_hosts_showing(facts, network_name) <= {*host_names}
             else f"{line}, only on {', '.join(host_names)}"
         )
 
@@ -223,8 +224,8 @@ def _find_outages(facts: FleetFacts, members: Mapping[str, Membership]) -> Itera
             problem = "the gossip lacks some engines"
         if problem:
             yield name, problem
-    status = backend_of(facts.fleet).status
-    if deployed and not status.is_led_elsewhere(facts) and (problem := status.down(facts)):
+    status = describe_control_plane(facts)
+    if deployed and not status.is_led_elsewhere and (problem := status.down):
         yield "", problem
 
 

@@ -53,7 +53,7 @@ def validate(session: Session, choice: Choice, facts: FleetFacts | None = None) 
         refuse_without_network(session, facts, choice)
     without_probe = find_running_anchors(facts) | backend_of(facts.fleet).drained(facts)
     needs_probes = choice.fresh or len(without_probe) < len(session.fleet.names)
-    if needs_probes and backend_of(facts.fleet).needs_anchors:
+    if needs_probes and backend_of(facts.fleet).traits.needs_anchors:
         network = facts.fleet.network.name
         if unanchored_hosts := [
             name for name in session.fleet.names if not anchor.has_container_on(facts.hosts[name], network)

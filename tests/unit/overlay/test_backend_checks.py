@@ -4,8 +4,8 @@ import pytest
 
 from overweave.backends.cluster_store.checks import ClusterStoreChecks
 from overweave.backends.swarm.checks import SwarmChecks
-from overweave.overlay.backend_checks import FIRST, merge_checks
 from overweave.overlay.doctor import checks as doctor
+from overweave.overlay.interface.checks import FIRST, merge_checks
 from overweave.overlay.preflight import checks as preflight
 
 

@@ -11,19 +11,19 @@ from overweave.core.engine_versions import FIRST_WITHOUT_A_STORE, parse_docker_v
 from overweave.core.errors import Refused
 from overweave.core.model import DEFAULT_STORE_IMAGES, Fleet
 from overweave.overlay.driver.backend import OverlayDriverBackend
+from overweave.overlay.interface.traits import Traits, Words
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.addresses import require_advertise_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
-from . import certificates, deploy, gather, placement
+from . import certificates, deploy, gather, placement, status
 from .connection import make_store_client, refuse_without_consul
 from .facts.cluster import ClusterFacts
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.interface.status import Status
+    from overweave.overlay.interface.checks import Checks
 
 
 PROOF_KEY_PREFIX = "overweave/proven/"
@@ -33,11 +33,21 @@ PROOF_KEY_PREFIX = "overweave/proven/"
 class ClusterStoreBackend(OverlayDriverBackend):
     """The backend for Docker overlays whose state is in Consul or etcd, for engines up to 20.10."""
 
-    noun, scope = "store", "global"
-    unique_names = needs_anchors = True
+    traits = Traits(
+        scope="global",
+        noun="store",
+        unique_names=True,
+        needs_anchors=True,
+        harm_of_live_restore="if the engine restarts while the store is away, it deletes the records of its "
+        "containers' endpoints: they run on, cut off",
+        not_joined="has no cluster store",
+        engines_register=True,
+        words=Words("store", "server of the store", "has the store", "store: ", gossip=True),
+    )
 
     gather_details = staticmethod(gather.gather_details)
     gather = staticmethod(gather.gather_cluster_facts)
+    describe = staticmethod(status.describe_control_plane)
     plan_deploy = staticmethod(deploy.plan_store_deployment)
     store = staticmethod(make_store_client)
 
@@ -47,13 +57,6 @@ class ClusterStoreBackend(OverlayDriverBackend):
         from .checks import ClusterStoreChecks
 
         return ClusterStoreChecks()
-
-    @cached_property
-    def status(self) -> Status:
-        """The object that reports the state of the cluster store and its hosts."""
-        from .status import ClusterStatus
-
-        return ClusterStatus()
 
     @cached_property
     def removal(self) -> Removal:
@@ -86,12 +89,6 @@ class ClusterStoreBackend(OverlayDriverBackend):
             return []
         message = f"Docker {version} has no cluster store, and would not start with the flags for it"
         return [Refused(message, hint="`fab runbook.leave-cluster-store` moves the fleet to a swarm first")]
-
-    def hides_networks(self, facts: FleetFacts) -> bool:
-        """Return whether the engines can't list their overlays, because their store has no leader."""
-        return not facts.part(ClusterFacts).led_store and any(
-            host.uses_store for host in facts.hosts.values()
-        )
 
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> None:
         """Create a new CA for the store, and keep it in the session for the next plan. Raises `Refused` if

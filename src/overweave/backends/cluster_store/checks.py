@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from overweave.overlay.backend_checks import Added, Checks, Vnis
+from overweave.overlay.interface.checks import Added, Checks, Needs, Vnis
 
 from .facts.cluster import ClusterFacts
 from .host_facts import StoreHost
@@ -15,11 +15,9 @@ if TYPE_CHECKING:
     from overweave.core.model import Fleet
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.places import Places
-    from overweave.overlay.interface.ports import RequiredPort
     from overweave.overlay.preflight.checks import Check
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
-    from overweave.remote.facts.host import HostFacts
     from overweave.remote.facts.live import Live
     from overweave.remote.steps import Plan
 
@@ -28,13 +26,6 @@ FIRST_VNI = 256
 
 class ClusterStoreChecks(Checks):
     """The checks and facts that a Consul or etcd store adds to `preflight` and `doctor`."""
-
-    harm_of_live_restore = (
-        "if the engine restarts while the store is away, it deletes the records of its containers' "
-        "endpoints: they run on, cut off"
-    )
-    not_joined = "has no cluster store"
-    engines_register = True
 
     def preflight(self) -> Added[Check]:
         """Return this backend's preflight checks, keyed by the shared check that they follow."""
@@ -102,56 +93,26 @@ class ClusterStoreChecks(Checks):
 
         return (engine.check_engine_configs,)
 
-    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
-        """Return the ports that the store needs open between hosts."""
-        from .preflight import ports
+    def list_needs(self, facts: FleetFacts) -> Needs:
+        from .preflight.ports import list_store_ports
 
-        return ports.list_store_ports(facts)
-
-    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
-        """Return the needed ports for each host that runs a server of the store."""
-        return dict.fromkeys(facts.fleet.servers, self.ports(facts))
-
-    def logs_pings(self, host: HostFacts) -> bool:
-        """Return whether the host's Consul agent would log a gossip ping from preflight, as it does if its
-        gossip is encrypted."""
-        return consul.SECRETS in host.part(StoreHost).credentials.files
-
-    def vnis(self, facts: FleetFacts) -> Vnis:
-        """Return the VXLAN ids that a newly created store would assign. The result is empty if a store
-        already runs, because Docker does not show the ids in use."""
-        if facts.part(ClusterFacts).store:
-            # Engines don't show the VNIs that a store has assigned.
-            return Vnis()
-        return Vnis(FIRST_VNI, {} if facts.fleet.store.external else {FIRST_VNI: facts.fleet.network.name})
-
-    def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return the tags that select which known Docker bugs apply to this backend."""
-        return frozenset({"store"})
-
-    def knows_all_members(self, facts: FleetFacts) -> bool:
-        return bool(facts.part(ClusterFacts).led_store)
-
-    def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Return the addresses of engines that are registered in the store, but are on none of the fleet's
-        hosts."""
-        fleet_addresses = facts.ipv4_addresses
-        cluster = facts.part(ClusterFacts)
-        return (
-            sorted({node.rpartition(":")[0] for node in cluster.store.nodes} - fleet_addresses)
-            if cluster.store
-            else []
+        ports, hosts = list_store_ports(facts), facts.hosts.values()
+        return Needs(
+            ports=ports,
+            ports_of_servers=dict.fromkeys(facts.fleet.servers, ports),
+            # Consul does so if its gossip is encrypted.
+            logs_pings={
+                host.name for host in hosts if consul.SECRETS in host.part(StoreHost).credentials.files
+            },
+            needs_boot_unit={host.name for host in hosts if host.drop_in},
+            vnis=_predict_vnis(facts),
+            conditions=frozenset({"store"}),
         )
 
     def can_migrate(self, fleet: Fleet) -> bool:
         """Return whether to offer a migration to Swarm mode when an upgraded engine no longer starts with the
         store flags. It is not offered for etcd."""
         return not fleet.store.is_etcd
-
-    def needs_boot_unit(self, host: HostFacts) -> bool:
-        """Return whether the host needs the service that starts overlay containers after a reboot, as it does
-        if Overweave has configured its engine."""
-        return bool(host.drop_in)
 
     def with_records(self, session: Session, live: Live) -> Live:
         """Return the hosts' observed state, extended by the networks, endpoints and address pools that Docker
@@ -181,3 +142,12 @@ class ClusterStoreChecks(Checks):
         from .doctor.repair import add_store_steps
 
         return add_store_steps(live, plan)
+
+
+def _predict_vnis(facts: FleetFacts) -> Vnis:
+    """Return the VXLAN ids that a newly created store would assign. The result is empty if a store
+    already runs, because Docker does not show the ids in use."""
+    if facts.part(ClusterFacts).store:
+        # Engines don't show the VNIs that a store has assigned.
+        return Vnis()
+    return Vnis(FIRST_VNI, {} if facts.fleet.store.external else {FIRST_VNI: facts.fleet.network.name})

@@ -1,9 +1,9 @@
-"""A cluster store in `fab status`. Pure."""
+"""The state of a cluster store. Pure."""
 
 from __future__ import annotations
 
 from overweave.core.printable import to_safe_line
-from overweave.overlay.interface.status import Membership, Status, Words
+from overweave.overlay.interface.control_plane import ControlPlane, Membership
 from overweave.overlay.underlay.addresses import choose_advertise_addresses, collect_fleet_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
@@ -14,65 +14,78 @@ from .facts.cluster import ClusterFacts
 from .placement import collect_server_addresses
 
 
-class ClusterStatus(Status):
-    """The parts of `fab status` that are specific to a network with a Consul or etcd store."""
+def describe_control_plane(facts: FleetFacts) -> ControlPlane:
+    """Return the state of the store, and of the engines that use it."""
+    cluster = facts.part(ClusterFacts)
+    engines = {node.rpartition(":")[0] for node in (cluster.store.nodes if cluster.store else ())}
+    return ControlPlane(
+        _describe_members(facts),
+        _describe_store(facts),
+        down=_explain_outage(facts),
+        is_led_elsewhere=_is_led_elsewhere(facts),
+        hides_networks=not cluster.led_store and any(host.uses_store for host in facts.hosts.values()),
+        knows_all_members=bool(cluster.led_store),
+        unnamed_engines=sorted(engines - facts.ipv4_addresses),
+        unlisted=_describe_unlisted(facts),
+    )
 
-    words = Words("store", "server of the store", "has the store", "store: ", gossip=True)
 
-    def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
-        """Return each host's membership: its registration, its gossip peers and the state of its store
-        agent."""
-        advertise, unseen_by = choose_advertise_addresses(facts)[0], find_unseen_peers(facts.views)
-        cluster = facts.part(ClusterFacts)
-        nodes = cluster.store.nodes if cluster.store else frozenset()
-        return {
-            name: Membership(
-                name in advertise and advertise[name].node in nodes,
-                len(facts.views) - 1 - len(unseen_by.get(name, ())) if name in facts.views else 0,
-                _describe_store_agent(facts.hosts[name]),
-                _describe_membership_problem(facts, facts.hosts[name]),
-            )
-            for name in facts.fleet.names
-        }
-
-    def summary(self, facts: FleetFacts) -> str:
-        """Describe the store, its leader and the number of registered engines in one line."""
-        fleet, store = facts.fleet, facts.part(ClusterFacts).store
-        if store is None:
-            return "none runs"
-        location = (
-            f"at {fleet.store.external_endpoint}"
-            if fleet.store.external
-            else f"on {', '.join(fleet.servers)}"
+def _describe_members(facts: FleetFacts) -> dict[str, Membership]:
+    """Return each host's membership: its registration, its gossip peers and the state of its store
+    agent."""
+    advertise, unseen_by = choose_advertise_addresses(facts)[0], find_unseen_peers(facts.views)
+    cluster = facts.part(ClusterFacts)
+    nodes = cluster.store.nodes if cluster.store else frozenset()
+    return {
+        name: Membership(
+            name in advertise and advertise[name].node in nodes,
+            len(facts.views) - 1 - len(unseen_by.get(name, ())) if name in facts.views else 0,
+            _describe_store_agent(facts.hosts[name]),
+            _describe_membership_problem(facts, facts.hosts[name]),
         )
-        leader = f"leader {store.leader}, {len(store.nodes)} engines registered"
-        return f"{fleet.store.title} {location}, {leader if store.leader else 'no leader'}"
+        for name in facts.fleet.names
+    }
 
-    def down(self, facts: FleetFacts) -> str:
-        """Return why the store is unusable, or "" if it has a leader."""
-        cluster = facts.part(ClusterFacts)
-        if cluster.led_store:
-            return ""
-        return "the store has no leader" if cluster.store else "the store does not answer"
 
-    def is_led_elsewhere(self, facts: FleetFacts) -> bool:
-        """Return whether the store does not answer because all its servers are outside the fleet."""
-        server_addresses = collect_server_addresses(facts)
-        is_silent = facts.part(ClusterFacts).store is None and not facts.fleet.store.external
-        return is_silent and bool(server_addresses) and not server_addresses & collect_fleet_addresses(facts)
+def _describe_store(facts: FleetFacts) -> str:
+    """Describe the store, its leader and the number of registered engines in one line."""
+    fleet, store = facts.fleet, facts.part(ClusterFacts).store
+    if store is None:
+        return "none runs"
+    location = (
+        f"at {fleet.store.external_endpoint}" if fleet.store.external else f"on {', '.join(fleet.servers)}"
+    )
+    leader = f"leader {store.leader}, {len(store.nodes)} engines registered"
+    return f"{fleet.store.title} {location}, {leader if store.leader else 'no leader'}"
 
-    def unlisted(self, facts: FleetFacts) -> list[str]:
-        """Return a message for each address that is in the store but not in the inventory."""
-        cluster = facts.part(ClusterFacts)
-        if cluster.store is None or facts.fleet.store.external:
-            return []
-        store_addresses = {node.rpartition(":")[0] for node in cluster.store.nodes} | {
-            *cluster.store.members.values()
-        }
-        return [
-            f"{to_safe_line(address, 60)} is in the store and not in the inventory"
-            for address in sorted(store_addresses - collect_fleet_addresses(facts))
-        ]
+
+def _explain_outage(facts: FleetFacts) -> str:
+    """Return why the store is unusable, or "" if it has a leader."""
+    cluster = facts.part(ClusterFacts)
+    if cluster.led_store:
+        return ""
+    return "the store has no leader" if cluster.store else "the store does not answer"
+
+
+def _is_led_elsewhere(facts: FleetFacts) -> bool:
+    """Return whether the store does not answer because all its servers are outside the fleet."""
+    server_addresses = collect_server_addresses(facts)
+    is_silent = facts.part(ClusterFacts).store is None and not facts.fleet.store.external
+    return is_silent and bool(server_addresses) and not server_addresses & collect_fleet_addresses(facts)
+
+
+def _describe_unlisted(facts: FleetFacts) -> list[str]:
+    """Return a message for each address that is in the store but not in the inventory."""
+    cluster = facts.part(ClusterFacts)
+    if cluster.store is None or facts.fleet.store.external:
+        return []
+    store_addresses = {node.rpartition(":")[0] for node in cluster.store.nodes} | {
+        *cluster.store.members.values()
+    }
+    return [
+        f"{to_safe_line(address, 60)} is in the store and not in the inventory"
+        for address in sorted(store_addresses - collect_fleet_addresses(facts))
+    ]
 
 
 def _describe_store_agent(host: HostFacts) -> str:

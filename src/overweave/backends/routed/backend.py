@@ -10,39 +10,50 @@ from overweave.agent.model.routed_config import FLANNEL
 from overweave.core.command import Secret
 from overweave.core.declared_networks import WantedNetwork
 from overweave.core.errors import Refused
+from overweave.core.findings import Severity
 from overweave.core.model import Batch
 from overweave.overlay.base_backend import BaseBackend
 from overweave.overlay.interface.backend import PerHostNetworks
+from overweave.overlay.interface.traits import Traits, Words
 from overweave.overlay.planning.replacement import add_reconnections
 from overweave.remote.facts.docker.engine import NetworkFact
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
-from . import deploy, flannel, network, network_list, preflight, segments
+from . import deploy, flannel, network, network_list, preflight, segments, status
 from .data_path import DATA_PATH
 from .facts.routed import KEY, RoutedFacts
 from .steps.policy import SetPolicy
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.interface.status import Status
+    from overweave.overlay.interface.checks import Checks
     from overweave.overlay.session import Session
 
 
 class RoutedBackend(BaseBackend):
     """The backend that gives each host a bridge with its own subnet, and routes between the bridges."""
 
-    noun, scope = "routed network", "local"
+    traits = Traits(
+        scope="local",
+        noun="routed network",
+        ipv6=True,
+        routes_on_hosts=True,
+        skips_unreachable=True,
+        reconnects_containers=True,
+        convergence_seconds=10.0,
+        instead_of_store="`fab status` shows its slices; each host has the list of all",
+        same_host_name=(Severity.NOTE, "a routed network knows its hosts by their slices"),
+        main_network_check="routed.network",
+        not_joined="has no slice of the routed network",
+        words=Words(noun="slice", label="routed: "),
+    )
     data_path = DATA_PATH
-    ipv6 = routes_on_hosts = True
-    skips_unreachable = reconnects_containers = True
-    convergence_seconds = 10.0
-    instead_of_store = "`fab status` shows its slices; each host has the list of all"
 
     assign_roles = staticmethod(deploy.resolve_routed_settings)
     list_further_networks = staticmethod(network_list.list_segment_networks)
+    describe = staticmethod(status.describe_control_plane)
     gather_details = staticmethod(preflight.gather_probe_findings)
 
     @cached_property
@@ -51,13 +62,6 @@ class RoutedBackend(BaseBackend):
         from .checks import RoutedChecks
 
         return RoutedChecks()
-
-    @cached_property
-    def status(self) -> Status:
-        """The object that describes a routed network for `fab status`."""
-        from .status import RoutedStatus
-
-        return RoutedStatus()
 
     @cached_property
     def removal(self) -> Removal:

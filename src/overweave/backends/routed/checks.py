@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from overweave.agent.model.routed_config import PEER_PORT, VXLAN
-from overweave.core.findings import Finding, Severity
+from overweave.core.findings import Finding
 from overweave.core.model import VXLAN_OVERHEAD
-from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
+from overweave.overlay.interface.checks import FIRST, Added, Checks, Needs, Vnis
 from overweave.overlay.interface.ports import RequiredPort
 from overweave.overlay.required_ports import PYTHON_PROCESS_NAMES
 from overweave.remote.facts.between.report import Port
@@ -42,10 +42,6 @@ def _find_bgp_faults_if_used(live: Live, places: Places) -> Iterator[Fault]:
 
 class RoutedChecks(Checks):
     """The checks and repairs that a routed network adds to `fab preflight`, `fab doctor` and `fab repair`."""
-
-    same_host_name = (Severity.NOTE, "a routed network knows its hosts by their slices")
-    main_network_check = "routed.network"
-    not_joined = "has no slice of the routed network"
 
     def preflight(self) -> Added[Check]:
         """Return the checks that a routed network adds to preflight."""
@@ -83,26 +79,12 @@ class RoutedChecks(Checks):
             policy.check_wanted_selectors,
         )
 
-    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
-        """Return the port that the agents need between the hosts."""
+    def list_needs(self, facts: FleetFacts) -> Needs:
         matters = "containers would not resolve the names of those on other hosts"
-        return (RequiredPort(Port("tcp", PEER_PORT), PYTHON_PROCESS_NAMES, matters, everywhere=True),)
-
-    def vnis(self, facts: FleetFacts) -> Vnis:
-        """Return the input for the check of VXLAN id conflicts. It predicts no ids for a routed network,
-        and has only the advice to choose another UDP port."""
-        return Vnis(other_port="give the network another port: `routed: {port: 8473}` in the inventory")
-
-    def knows_all_members(self, facts: FleetFacts) -> bool:
-        """Return whether the routed network's member list covers every host that the firewall rules must let
-        in."""
-        # An overlay beside the routed network shares the firewall's rules, and may have other hosts.
-        has_overlay = any(host.member.there or host.uses_store for host in facts.hosts.values())
-        return not has_overlay and slices.find_newest_config(facts.fleet, facts.hosts) is not None
-
-    def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Return the names of the network's member hosts that were not given to this command."""
-        return [member.name for member in slices.list_unnamed_members(facts)]
+        return Needs(
+            ports=(RequiredPort(Port("tcp", PEER_PORT), PYTHON_PROCESS_NAMES, matters, everywhere=True),),
+            vnis=Vnis(other_port="give the network another port: `routed: {port: 8473}` in the inventory"),
+        )
 
     def plan_missing_main_network(self, facts: FleetFacts) -> Sequence[Step]:
         """Plan to create the missing slices from their agents' settings."""

@@ -7,9 +7,11 @@ from functools import cached_property
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
+from overweave.core.findings import Severity
 from overweave.core.model import VXLAN_PORT, Batch
 from overweave.core.names import SWARM_NAME_RULE, is_valid_swarm_name
 from overweave.overlay.driver.backend import OverlayDriverBackend
+from overweave.overlay.interface.traits import Traits, Words
 from overweave.overlay.session import Session
 from overweave.overlay.underlay.free_subnets import choose_free_swarm_pool
 from overweave.remote.facts.docker.engine import NetworkFact
@@ -17,13 +19,12 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan
 
-from . import deploy, endpoints, gather, managers, nodes, user_contents
+from . import deploy, endpoints, gather, managers, nodes, status, user_contents
 from .preflight import swarm_nodes
 
 if TYPE_CHECKING:
-    from overweave.overlay.backend_checks import Checks
     from overweave.overlay.backend_removal import Removal
-    from overweave.overlay.interface.status import Status
+    from overweave.overlay.interface.checks import Checks
 
 SWARM_SETTLE_SECONDS = 75.0
 """Engines of a swarm whose gossip has split look for each other once a minute, and try for 10 s (moby,
@@ -33,15 +34,27 @@ SWARM_SETTLE_SECONDS = 75.0
 class SwarmBackend(OverlayDriverBackend):
     """The backend that builds the network as an attachable overlay in Docker's Swarm mode."""
 
-    noun = scope = "swarm"
-    attachable = keeps_addresses = ipv6 = encrypts_networks = skips_unreachable = True
-    convergence_seconds = SWARM_SETTLE_SECONDS
-    instead_of_store = "`fab status` shows its managers; each of them has the swarm's state"
+    traits = Traits(
+        scope="swarm",
+        noun="swarm",
+        attachable=True,
+        keeps_addresses=True,
+        ipv6=True,
+        encrypts_networks=True,
+        skips_unreachable=True,
+        convergence_seconds=SWARM_SETTLE_SECONDS,
+        instead_of_store="`fab status` shows its managers; each of them has the swarm's state",
+        same_host_name=(Severity.NOTE, "`docker node` knows them by their ids alone"),
+        not_joined="is in no swarm",
+        words=Words("swarm", "manager of the swarm", "is a manager"),
+        data={"in_swarm": True},
+    )
 
     assign_roles = staticmethod(managers.mark_managers)
     roles_after = staticmethod(deploy.mark_joining_managers)
     gather = staticmethod(gather.gather_swarm_facts)
-    is_electing = staticmethod(managers.is_electing)
+    describe = staticmethod(status.describe_control_plane)
+    list_hosts_showing = staticmethod(status.list_hosts_showing)
     control_addresses = staticmethod(endpoints.choose_control_addresses)
     routers = staticmethod(endpoints.find_nat_addresses)
     drained = staticmethod(nodes.find_drained_hosts)
@@ -54,13 +67,6 @@ class SwarmBackend(OverlayDriverBackend):
         from .checks import SwarmChecks
 
         return SwarmChecks()
-
-    @cached_property
-    def status(self) -> Status:
-        """The object that describes a swarm for `fab status`."""
-        from .status import SwarmStatus
-
-        return SwarmStatus()
 
     @cached_property
     def removal(self) -> Removal:
@@ -96,11 +102,6 @@ class SwarmBackend(OverlayDriverBackend):
     def name_rule(self, network: str) -> str:
         """Return the naming rule that this network name breaks, or "" if a swarm accepts it."""
         return "" if is_valid_swarm_name(network) else SWARM_NAME_RULE
-
-    def missing_network_hint(self, facts: FleetFacts) -> str:
-        """Return advice for a network that was not found because no manager was asked; "" if a manager
-        answered."""
-        return "" if facts.swarm else "name a manager with -H, too: a worker lists only networks that it uses"
 
     def plan_deploy(self, facts: FleetFacts, batch: Batch) -> Plan:
         return deploy.plan_deployment(facts)

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from overweave.core.findings import Severity
 from overweave.core.model import ENCRYPTED
-from overweave.overlay.backend_checks import FIRST, Added, Checks, Vnis
+from overweave.overlay.interface.checks import FIRST, Added, Checks, Needs, Vnis
 from overweave.remote.facts.between.report import Port
 
 if TYPE_CHECKING:
-    from overweave.core.model import Fleet
     from overweave.overlay.doctor.checks import Check as DoctorCheck
     from overweave.overlay.doctor.fault import Fault
     from overweave.overlay.interface.ports import RequiredPort
     from overweave.overlay.preflight.checks import Check
     from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
-    from overweave.remote.facts.host import HostFacts
     from overweave.remote.facts.live import Live
     from overweave.remote.steps import Plan, Step
 
@@ -29,9 +26,6 @@ FIRST_VNI = 4096
 
 class SwarmChecks(Checks):
     """The checks and repairs that Swarm mode adds to `fab preflight`, `fab doctor` and `fab repair`."""
-
-    same_host_name = (Severity.NOTE, "`docker node` knows them by their ids alone")
-    not_joined = "is in no swarm"
 
     def preflight(self) -> Added[Check]:
         """Return the checks that a swarm adds to preflight."""
@@ -87,42 +81,15 @@ class SwarmChecks(Checks):
             subnet_overlaps.check_overlay_overlaps,
         )
 
-    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
-        """Return the TCP ports that the managers need."""
-        return [_make_manager_port_need(port) for port in sorted({*find_manager_ports(facts).values()})]
-
-    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
-        """Return the port that each manager needs; each may have its own."""
-        ports = find_manager_ports(facts)
-        return {name: (_make_manager_port_need(ports[name]),) for name in facts.fleet.managers}
-
-    def vnis(self, facts: FleetFacts) -> Vnis:
-        """Return the VNIs that the swarm uses and, for a new swarm, advice on a free VXLAN port."""
-        if any(host.member.there for host in facts.hosts.values()):
-            # A swarm keeps its port.
-            return Vnis(FIRST_VNI)
-        used = {device.port for machine in facts.machines.values() for device in machine.vxlans}
-        free = next(port for port in range(4790, 49152) if port not in used)
-        return Vnis(
-            FIRST_VNI,
-            {FIRST_VNI: "ingress", FIRST_VNI + 1: facts.fleet.network.name},
-            f"give the swarm another port: `swarm: {{port: {free}}}` in the inventory",
+    def list_needs(self, facts: FleetFacts) -> Needs:
+        fleet, ports = facts.fleet, find_manager_ports(facts)
+        return Needs(
+            ports=[_make_manager_port_need(port) for port in sorted({*ports.values()})],
+            ports_of_servers={name: (_make_manager_port_need(ports[name]),) for name in fleet.managers},
+            needs_boot_unit={name for name, host in facts.hosts.items() if host.before},
+            vnis=_predict_vnis(facts),
+            conditions=frozenset({"swarm", ENCRYPTED} if ENCRYPTED in fleet.network.options else {"swarm"}),
         )
-
-    def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return the tags that decide which Docker advisories apply: "swarm", plus "encrypted" if the network
-        has that option."""
-        return frozenset({"swarm", ENCRYPTED} if ENCRYPTED in fleet.network.options else {"swarm"})
-
-    def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Return the names of the swarm's nodes that are not hosts of this run."""
-        fleet_node_ids = {facts.node_id(name) for name in facts.fleet.names}
-        return sorted(node.name or node.id for node in facts.nodes.values() if node.id not in fleet_node_ids)
-
-    def needs_boot_unit(self, host: HostFacts) -> bool:
-        """Return whether the host should have the unit that restarts containers after a reboot, as every
-        deployed host should."""
-        return bool(host.before)
 
     def with_records(self, session: Session, live: Live) -> Live:
         """Return the live state with the swarm's networks, endpoints and gossip peers added."""
@@ -150,4 +117,18 @@ def _make_manager_port_need(port: int) -> RequiredPort:
 
     return RequiredPort(
         Port("tcp", port), ENGINE_PROCESS_NAMES, "no node joins a swarm without it (swarmkit#1434)"
+    )
+
+
+def _predict_vnis(facts: FleetFacts) -> Vnis:
+    """Return the VNIs that the swarm uses and, for a new swarm, advice on a free VXLAN port."""
+    if any(host.member.there for host in facts.hosts.values()):
+        # A swarm keeps its port.
+        return Vnis(FIRST_VNI)
+    used = {device.port for machine in facts.machines.values() for device in machine.vxlans}
+    free = next(port for port in range(4790, 49152) if port not in used)
+    return Vnis(
+        FIRST_VNI,
+        {FIRST_VNI: "ingress", FIRST_VNI + 1: facts.fleet.network.name},
+        f"give the swarm another port: `swarm: {{port: {free}}}` in the inventory",
     )

@@ -1,72 +1,79 @@
-"""A swarm in `fab status`. Pure."""
+"""The state of a swarm. Pure."""
 
 from __future__ import annotations
 
-from typing import ClassVar
-
 from overweave.core.printable import to_safe_line
 from overweave.overlay.fleet_networks import focus_on_network, list_networks
-from overweave.overlay.interface.status import Membership, Status, Words
+from overweave.overlay.interface.control_plane import ControlPlane, Membership
 from overweave.overlay.underlay.addresses import collect_fleet_addresses
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.facts.swarm.nodes import LOCKED, READY, Node
 
+from .managers import is_electing
 from .nodes import find_drained_hosts, list_foreign_nodes, map_nodes_to_hosts
 
 
-class SwarmStatus(Status):
-    """The parts of `fab status` that are specific to Swarm mode."""
+def describe_control_plane(facts: FleetFacts) -> ControlPlane:
+    """Return the state of the swarm and of its nodes."""
+    node_ids = {facts.node_id(name) for name in facts.fleet.names}
+    hint = "name a manager with -H, too: a worker lists only networks that it uses"
+    return ControlPlane(
+        _describe_members(facts),
+        _describe_swarm(facts) + _describe_late_certificate(facts),
+        down=_explain_outage(facts),
+        is_led_elsewhere=_is_led_elsewhere(facts),
+        is_electing=is_electing(facts),
+        missing_network_hint="" if facts.swarm else hint,
+        knows_all_members=bool(facts.led_swarm),
+        unnamed_engines=sorted(
+            node.name or node.id for node in facts.nodes.values() if node.id not in node_ids
+        ),
+        unlisted=[describe_unlisted(node) for node in list_foreign_nodes(facts)],
+    )
 
-    words = Words("swarm", "manager of the swarm", "is a manager")
-    data: ClassVar[dict[str, object]] = {"in_swarm": True}
 
-    def hosts(self, facts: FleetFacts) -> dict[str, Membership]:
-        """Return each host's membership: whether its node is ready, its role, and its problem."""
-        nodes = {name: facts.nodes.get(facts.hosts[name].member.node) for name in facts.fleet.names}
-        ready = {name for name, node in nodes.items() if node and node.ready}
-        return {
-            name: Membership(
-                name in ready,
-                len(ready) - 1 if name in ready else 0,
-                _describe_role(facts.hosts[name], node),
-                _describe_node_problem(facts, name),
-            )
-            for name, node in nodes.items()
-        }
+def list_hosts_showing(facts: FleetFacts, network: str) -> set[str]:
+    """Return the hosts whose engines should list this network.
 
-    def summary(self, facts: FleetFacts) -> str:
-        """Describe the leader, the ready nodes and any overdue certificate in one line."""
-        return _describe_swarm(facts) + _describe_late_certificate(facts)
+    A worker lists only the networks that its containers use.
+    """
+    names = set(facts.fleet.names)
+    if anchored := next((listed for listed in list_networks(facts) if listed.name == network), None):
+        return names - find_drained_hosts(focus_on_network(facts, anchored)).keys()
+    return {name for name in names if facts.hosts[name].member.manager}
 
-    def down(self, facts: FleetFacts) -> str:
-        """Return why the swarm is unusable, or "" if it has a leader."""
-        if facts.led_swarm:
-            return ""
-        return "the swarm has no leader" if facts.swarm else "no manager answers with a leader"
 
-    def is_led_elsewhere(self, facts: FleetFacts) -> bool:
-        """Return whether no manager answers because all of them are outside the fleet."""
-        manager_addresses = {address for host in facts.hosts.values() for address in host.member.managers}
-        return (
-            facts.swarm is None
-            and bool(manager_addresses)
-            and not manager_addresses & collect_fleet_addresses(facts)
+def _describe_members(facts: FleetFacts) -> dict[str, Membership]:
+    """Return each host's membership: whether its node is ready, its role, and its problem."""
+    nodes = {name: facts.nodes.get(facts.hosts[name].member.node) for name in facts.fleet.names}
+    ready = {name for name, node in nodes.items() if node and node.ready}
+    return {
+        name: Membership(
+            name in ready,
+            len(ready) - 1 if name in ready else 0,
+            _describe_role(facts.hosts[name], node),
+            _describe_node_problem(facts, name),
         )
+        for name, node in nodes.items()
+    }
 
-    def unlisted(self, facts: FleetFacts) -> list[str]:
-        """Return a message for each node that is not in the inventory."""
-        return [describe_unlisted(node) for node in list_foreign_nodes(facts)]
 
-    def listing(self, facts: FleetFacts, network: str) -> set[str]:
-        """Return the hosts whose engines should list this network.
+def _explain_outage(facts: FleetFacts) -> str:
+    """Return why the swarm is unusable, or "" if it has a leader."""
+    if facts.led_swarm:
+        return ""
+    return "the swarm has no leader" if facts.swarm else "no manager answers with a leader"
 
-        A worker lists only the networks that its containers use.
-        """
-        names = set(facts.fleet.names)
-        if anchored := next((listed for listed in list_networks(facts) if listed.name == network), None):
-            return names - find_drained_hosts(focus_on_network(facts, anchored)).keys()
-        return {name for name in names if facts.hosts[name].member.manager}
+
+def _is_led_elsewhere(facts: FleetFacts) -> bool:
+    """Return whether no manager answers because all of them are outside the fleet."""
+    manager_addresses = {address for host in facts.hosts.values() for address in host.member.managers}
+    return (
+        facts.swarm is None
+        and bool(manager_addresses)
+        and not manager_addresses & collect_fleet_addresses(facts)
+    )
 
 
 def _describe_role(host: HostFacts, node: Node | None) -> str:

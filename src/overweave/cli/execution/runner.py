@@ -172,7 +172,7 @@ def _skip_unreachable(session: Session) -> UnreachableHosts:
     facts = session.read_only(lambda: gather_facts(session))
     backend = backend_of(facts.fleet)
     if session.not_asked and not (
-        backend.skips_unreachable and any(map(backend.is_member, facts.hosts.values()))
+        backend.traits.skips_unreachable and any(map(backend.is_member, facts.hosts.values()))
     ):
         raise Refused(
             "--skip-unreachable needs a swarm or a routed network that the other hosts have already",

@@ -28,7 +28,7 @@ def select_anchored_networks(
     removing a network, and makes a swarm's worker list it. Only networks that Overweave creates get anchors,
     and in a swarm only those that a plain container may join.
     """
-    must_be_attachable = backend_of(networks.facts.fleet).attachable
+    must_be_attachable = backend_of(networks.facts.fleet).traits.attachable
     managed_names = {step.name for step in networks.create}
     managed_names |= {
         fact.name for _, fact in networks.iter_existing_networks() if DECLARED_NETWORK_LABEL in fact.labels
@@ -72,7 +72,7 @@ def plan_anchor_start(wanted: Mapping[str, WantedNetwork], networks: NetworkChan
         # Other networks have ranges without static addresses. And only the inventory tells whether a subnet
         # was configured, which a fixed address needs.
         is_listed = not network.project and DECLARED_NETWORK_LABEL not in network.labels
-        is_fixed = is_listed and backend_of(fleet).needs_anchors
+        is_fixed = is_listed and backend_of(fleet).traits.needs_anchors
         addresses = _iter_highest_free_addresses(network, networks.on_hosts) if is_fixed else iter(())
         is_recreated = is_created and not networks.per_host
         for step in anchor.plan_anchors(facts, already_removed=is_removed, network_recreated=is_recreated):
@@ -122,7 +122,7 @@ def list_hosts_needing_restart(networks: NetworkChanges) -> tuple[str, ...]:
     overlays = {
         f.name for _, f in networks.iter_existing_networks() if f.id in networks.remove and f.scope != "local"
     }
-    names = facts.fleet.names if backend_of(facts.fleet).needs_anchors else ()
+    names = facts.fleet.names if backend_of(facts.fleet).traits.needs_anchors else ()
     return tuple(
         name for name in names if any(anchor.has_container_on(facts.hosts[name], o) for o in overlays)
     )

@@ -288,7 +288,7 @@ def _refuse_drift(drift: NetworkDrift, network: WantedNetwork, fact: NetworkFact
 def _refuse_duplicate_names(network: WantedNetwork, fleet: Fleet) -> Iterator[Refused]:
     """Yield a refusal for each container name that the inventory lists twice on an overlay. With a cluster
     store, a name can be on an overlay only once."""
-    if not network.is_fleet_wide or not backend_of(fleet).unique_names:
+    if not network.is_fleet_wide or not backend_of(fleet).traits.unique_names:
         return
     first_host: dict[str, str] = {}
     for joining in network.containers:

@@ -64,11 +64,16 @@ def check_declared_networks(facts: FleetFacts, parents: Mapping[str, ParentFacts
         elif rule := backend.name_rule(network.name):
             yield error(
                 "networks.name",
-                f"a {backend.noun} can't have a network called {network.name}",
+                f"a {backend.traits.noun} can't have a network called {network.name}",
                 matters=rule,
                 fix=f"give it another name in the {'Compose file' if network.project else 'inventory'}",
             )
-        elif network.project or network.fixed or EXTERNAL_LABEL in network.labels or backend.routes_on_hosts:
+        elif (
+            network.project
+            or network.fixed
+            or EXTERNAL_LABEL in network.labels
+            or backend.traits.routes_on_hosts
+        ):
             yield from backend.check_further_network(facts, network)
             for host in hosts:
                 if not ((existing := facts.hosts[host].network(network.name)) and existing.spans_hosts):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from overweave.core.compose import ComposeProject
 from overweave.core.findings import Finding, error, warning
 from overweave.overlay.fleet_networks import list_networks
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.session import Session
 
 from .plan import reconcile_networks
@@ -19,7 +19,7 @@ def compare_projects(session: Session, projects: tuple[ComposeProject, ...]) -> 
     """Return a finding for each network that was edited, added, renamed or dropped since the deployment."""
     selection = NetworkSelection(projects, listed=False)
     observed = gather_network_state(session, selection)
-    if backend_of(session.fleet).status.down(observed.facts):
+    if describe_control_plane(observed.facts).down:
         return []
     deployed = {network.name: network for network in list_networks(observed.facts)}
     wanted = {network.name: network for project in projects for network in project.networks}

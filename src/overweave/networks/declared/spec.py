@@ -50,7 +50,7 @@ SHIM_ADDRESS_NAME = "shim"
 
 def get_network_scope(network: WantedNetwork, fleet: Fleet) -> str:
     """Return the Docker scope that a network gets with the fleet's backend: "local", "global" or "swarm"."""
-    return backend_of(fleet).scope if network.is_fleet_wide else "local"
+    return backend_of(fleet).traits.scope if network.is_fleet_wide else "local"
 
 
 def build_create_body(
@@ -76,7 +76,7 @@ def build_create_body(
     subnets = [_avoid_fixed_addresses(network, subnet, host, facts) for subnet in network.subnets]
     if not network.project and tuple(subnets) != network.subnets:
         labels[NARROWED_LABEL] = "true"
-    if backend_of(facts.fleet).scope == "swarm":
+    if backend_of(facts.fleet).traits.scope == "swarm":
         # A swarm drops reserved addresses without a word. They are outside the range instead.
         subnets = [replace(subnet, reserved={}) for subnet in subnets]
         labels = {STACK_LABEL: network.project, **labels} if network.project else labels
@@ -98,7 +98,7 @@ def _avoid_fixed_addresses(network: WantedNetwork, subnet: Subnet, host: str, fa
     Otherwise anchors and load balancers would take these first. An existing range stays, if it can.
     """
     pool = subnet.ranges.get(host, subnet.subnet)
-    is_swarm = backend_of(facts.fleet).scope == "swarm"
+    is_swarm = backend_of(facts.fleet).traits.scope == "swarm"
     avoided, present = network.static_addresses if is_swarm else set(network.fixed), []
     if (existing := facts.hosts[host].network(network.name)) and existing.spans_hosts:
         # A container that the inventory lists later is no reason to replace the network.

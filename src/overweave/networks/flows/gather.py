@@ -26,7 +26,7 @@ from overweave.core.errors import Refused
 from overweave.core.printable import to_safe_line
 from overweave.overlay.fleet_networks import find_fleet_networks
 from overweave.overlay.gather import gather_facts
-from overweave.overlay.interface.lookup import backend_of, load_data_paths
+from overweave.overlay.interface.lookup import describe_control_plane, load_data_paths
 from overweave.overlay.probing.check_agents import LIFE_SECONDS, AgentClient
 from overweave.overlay.session import Session
 from overweave.remote.facts.fleet import FleetFacts
@@ -116,7 +116,7 @@ def gather_flows(
         name: fact for name, host in hosts.items() if (fact := host.network(network)) and fact.spans_hosts
     }
     if not networks_by_host:
-        hint = backend_of(facts.fleet).missing_network_hint(facts)
+        hint = describe_control_plane(facts).missing_network_hint
         raise Refused(
             f"there is no network {network} that spans these hosts",
             hint=hint or "`fab networks` lists them, and --network NAME chooses another",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from overweave.overlay.backend_checks import merge_checks
+from overweave.overlay.interface.checks import merge_checks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank_finding
 from overweave.remote.facts.live import Live

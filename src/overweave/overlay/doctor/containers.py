@@ -11,7 +11,7 @@ from overweave.core.findings import error, warning
 from overweave.core.printable import to_safe_line
 from overweave.overlay.engines.restarts import list_user_containers
 from overweave.overlay.fleet_networks import list_networks
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import backend_of, describe_control_plane
 from overweave.overlay.planning.network_in_use import list_network_user_containers
 from overweave.remote.facts.docker.attachments import Attachment
 from overweave.remote.facts.live import Live
@@ -34,7 +34,7 @@ def check_missing_networks(live: Live, places: Places) -> Iterator[Fault]:
     The check is skipped while the cluster store or the Swarm managers are unavailable, because Docker then
     lists no overlays.
     """
-    if live.records is None and backend_of(live.fleet).scope != "local":
+    if live.records is None and backend_of(live.fleet).traits.scope != "local":
         return
     existing = {network.id for host in live.facts.hosts.values() for network in host.networks}
     existing |= live.networks.keys()
@@ -130,7 +130,7 @@ def check_network_modes(live: Live, places: Places) -> Iterator[Fault]:
     with (their NetworkMode) is gone. The engine looks for that network at each start."""
     fleet_networks = list_networks(live.facts)
     known = [network for host in live.facts.hosts.values() for network in host.networks]
-    if backend_of(live.fleet).hides_networks(live.facts):
+    if describe_control_plane(live.facts).hides_networks:
         return
     for host, engine in live.facts.engines.items():
         # A worker lists only the swarm's networks that it uses.

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from overweave.core.findings import error, note, warning
 from overweave.overlay.engines import dead_engine, restarts
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import backend_of, list_needs
 from overweave.remote.facts.docker.docker_unit import DockerUnit
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.installed.boot_unit import UNIT
@@ -47,7 +47,7 @@ def check_engines_running(live: Live, places: Places) -> Iterator[Fault]:
                 mark_as_control_effect(finding, live.fleet.control_plane) if engine.hangs else finding
             )
         elif host not in live.participating and live.facts.swarm is None and not engine.swarm:
-            message = f"the running engine {backend_of(live.fleet).checks.not_joined}"
+            message = f"the running engine {backend_of(live.fleet).traits.not_joined}"
             yield Fault(error("engines.store", message, fix=DEPLOY_HINT, host=host))
 
 
@@ -80,7 +80,7 @@ def check_boot_units(live: Live, places: Places) -> Iterator[Fault]:
     """Report hosts on which overweave-boot.service, which restarts containers after a reboot, has failed or
     is disabled. Without it, an engine may come back isolated, or without its containers."""
     for host, host_facts in live.facts.hosts.items():
-        if host not in live.participating or not backend_of(live.fleet).checks.needs_boot_unit(host_facts):
+        if host not in live.participating or host not in list_needs(live.facts).needs_boot_unit:
             continue
         if host_facts.boot.failed:
             message, fix = f"{UNIT} gave up", f"`journalctl -u {UNIT}` says what did not come back"

@@ -138,7 +138,7 @@ def gather_live_state(session: Session, facts: FleetFacts | None = None, *, quie
     facts = facts or gather_facts(session)
     backend = backend_of(session.fleet)
     if not quiet:
-        session.progress("", f"inspecting the containers, the FDB and the {backend.noun}'s records")
+        session.progress("", f"inspecting the containers, the FDB and the {backend.traits.noun}'s records")
     hosts = session.each(
         session.fleet.names,
         lambda name: live.gather_overlay(

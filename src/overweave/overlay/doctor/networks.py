@@ -49,7 +49,7 @@ def check_fleet_networks(live: Live, places: Places) -> Iterator[Fault]:
 def report_gap(facts: FleetFacts, gap: NetworkGap) -> Finding:
     check, matters, fix = DETAILS_BY_KIND[gap.kind]
     if gap.network == facts.fleet.network.name:
-        check = backend_of(facts.fleet).checks.main_network_check or check
+        check = backend_of(facts.fleet).traits.main_network_check or check
         if gap.kind is GapKind.LOCAL:
             fix = f"`docker network rm {gap.network}` there, then `fab repair`"
     make_finding = warning if gap.kind is GapKind.UNANCHORED else error

@@ -120,7 +120,7 @@ def _plan_rolling_restarts(live: Live, steps: Sequence[Step]) -> list[Stage]:
     gossiping = [name for name in live.participating if name in live.vteps and name in live.facts.views]
     stages = []
     for step in sorted(steps, key=lambda s: s.host in fleet.servers):
-        vtep = live.vteps.get(step.host, "") if backend_of(fleet).checks.engines_register else ""
+        vtep = live.vteps.get(step.host, "") if backend_of(fleet).traits.engines_register else ""
         if vtep:
             gossiping = list(dict.fromkeys([*gossiping, step.host]))
         gate = PassGate(

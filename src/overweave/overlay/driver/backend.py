@@ -14,19 +14,10 @@ from overweave.remote.facts.fleet import FleetFacts
 
 from .data_path import OVERLAY_DRIVER
 
-SETTLE_SECONDS = 35.0
-"""An engine that restarted learns names, and where containers are, by the gossip's next full exchange at the
-latest (30 s, memberlist). Both were seen that late once, on a loaded machine, where the store's host was a
-batch of its own."""
-
 
 class OverlayDriverBackend(BaseBackend):
     """The base class of backends whose traffic Docker's overlay driver carries. A subclass adds the control
     plane."""
-
-    convergence_seconds = SETTLE_SECONDS
-    encrypts_networks = False
-    """Its control plane distributes the keys for the overlay driver's option ``encrypted``."""
 
     @property
     def data_path(self) -> DataPath:
@@ -43,10 +34,12 @@ class OverlayDriverBackend(BaseBackend):
             return []
         settings = [f"the option {to_safe_line(key)}" for key in network.options if ".bridge." in key]
         settings += ["IPv6"] if network.ipv6 else []
-        settings += ["the option encrypted"] if network.encrypted and not self.encrypts_networks else []
+        settings += (
+            ["the option encrypted"] if network.encrypted and not self.traits.encrypts_networks else []
+        )
         errors = []
         for setting in settings:
-            message = f"network {network.name} has {setting}, which the overlays of a {self.noun} lack"
+            message = f"network {network.name} has {setting}, which the overlays of a {self.traits.noun} lack"
             errors.append(
                 error("networks.feature", message, fix="remove the setting, or use --backend routed")
             )

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import backend_of, describe_control_plane
 from overweave.overlay.required_ports import (
     get_monitor_peer_port,
     list_required_ports_by_host,
@@ -75,10 +75,11 @@ class FirewallNeeds:
     def has_unnamed_hosts(self) -> bool:
         """Whether the network has, or may have, member hosts that are not in this run's host list."""
         facts, backend = self.facts, backend_of(self.facts.fleet)
-        if not backend.checks.knows_all_members(facts):
+        if not describe_control_plane(facts).knows_all_members:
             return any(backend.is_member(facts.hosts[name]) for name in facts.fleet.names)
         return bool(
-            backend.checks.unnamed_engines(facts) or (facts.fleet.tunnel and list_unnamed_peers(facts))
+            describe_control_plane(facts).unnamed_engines
+            or (facts.fleet.tunnel and list_unnamed_peers(facts))
         )
 
     @cached_property

@@ -24,14 +24,16 @@ from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 from overweave.remote.steps import Plan, Step
 
+from .control_plane import ControlPlane, Membership
+
 if TYPE_CHECKING:
-    from overweave.overlay.backend_checks import Checks
     from overweave.overlay.session import Session
 
     from .advertise import Advertise
+    from .checks import Checks
     from .data_path import DataPath
     from .removal import RemovalInterface
-    from .status import Status
+    from .traits import Traits
 
 
 @frozen
@@ -51,31 +53,7 @@ class Backend(ABC):
     """The interface for one way to build the container network: with Swarm mode, with a cluster store, or
     routed."""
 
-    noun = "cluster"
-    """What messages call its control plane."""
-    scope: str
-    """The scope that engines show for its networks."""
-    attachable = False
-    """Containers join its networks only if these are created as attachable."""
-    unique_names = False
-    """A container's name can exist only once on a network."""
-    needs_anchors = False
-    """An engine is harmed when its last container leaves an overlay: see `anchor`."""
-    keeps_addresses = False
-    """A host keeps the address with which it joined, whatever the inventory says later."""
-    ipv6 = False
-    """Hosts may advertise IPv6 addresses."""
-    skips_unreachable = False
-    """Its deployments take ``--skip-unreachable``."""
-    reconnects_containers = False
-    """When it replaces its network, it moves the containers to the new one."""
-    routes_on_hosts = False
-    """The subnets of its networks are in the routing table of each host."""
-    convergence_seconds: float
-    """How long engines may take to learn of each other's containers after a change."""
-
-    instead_of_store = "`fab status` shows its state"
-    """The hint for a task that needs a key-value store."""
+    traits: Traits
 
     @property
     @abstractmethod
@@ -88,11 +66,6 @@ class Backend(ABC):
     @abstractmethod
     def checks(self) -> Checks:
         """The backend's additions to preflight and doctor."""
-
-    @property
-    @abstractmethod
-    def status(self) -> Status:
-        """The backend's part of `fab status`."""
 
     @property
     @abstractmethod
@@ -115,11 +88,6 @@ class Backend(ABC):
         """Gather the control plane's facts, and return them together with the hosts' facts."""
         return FleetFacts(session.fleet, hosts)
 
-    def is_electing(self, facts: FleetFacts) -> bool:
-        """Return whether the control plane had no leader while these facts were gathered, although enough of
-        its members run to elect one."""
-        return False
-
     def gather_details(self, session: Session, facts: FleetFacts) -> FleetFacts:
         """Add the facts that only the backend's preflight checks need."""
         return facts
@@ -129,6 +97,21 @@ class Backend(ABC):
     @abstractmethod
     def is_member(self, host: HostFacts) -> bool:
         """Return whether a host's running engine is part of the overlay."""
+
+    def describe(self, facts: FleetFacts) -> ControlPlane:
+        """Return the state of the control plane. The default knows only which engines are members."""
+        names = facts.fleet.names
+        members = {name for name in names if self.is_member(facts.hosts[name])}
+        outside = Membership(False, 0, down="the engine is not part of the overlay")
+        return ControlPlane(
+            {name: Membership(True, len(members) - 1) if name in members else outside for name in names},
+            f"{len(members)} of {len(names)} engines take part",
+            knows_all_members=bool(facts.led_swarm),
+        )
+
+    def list_hosts_showing(self, facts: FleetFacts, network: str) -> set[str]:
+        """Return the hosts on which `docker network ls` is expected to show this network."""
+        return set(facts.fleet.names)
 
     def creates_networks(self, host: HostFacts) -> bool:
         """Whether a host's engine can create and remove networks that span the hosts."""
@@ -197,15 +180,6 @@ class Backend(ABC):
         """Return a refusal for everything that keeps a network in use, other than the hosts' containers."""
         return []
 
-    def hides_networks(self, facts: FleetFacts) -> bool:
-        """Whether engines don't show their networks now, because the control plane does not answer."""
-        return False
-
-    def missing_network_hint(self, facts: FleetFacts) -> str:
-        """Return why the hosts may not list a network although it exists, or "" if there is no such
-        reason."""
-        return ""
-
     # Changes
 
     @abstractmethod
@@ -231,7 +205,9 @@ class Backend(ABC):
     def plan_new_ca(self, session: Session, facts: FleetFacts) -> Plan | None:
         """Plan to replace the CA and all certificates. Return None if the session's next deployment does
         that."""
-        raise Refused(f"this {self.noun} has no certificates to replace", hint="there is nothing to do")
+        raise Refused(
+            f"this {self.traits.noun} has no certificates to replace", hint="there is nothing to do"
+        )
 
     def list_agent_keys(self, facts: FleetFacts) -> dict[str, Secret]:
         """Return the secret keys that the backend's services on all hosts share, by file path, for key

@@ -12,15 +12,19 @@ from overweave.core.errors import Refused
 from overweave.core.model import AUTO, Fleet
 from overweave.core.protocols import Progress
 from overweave.remote.facts.docker.engine import NetworkFact
+from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.host import HostFacts
 
 if TYPE_CHECKING:
     from .backend import Backend
+    from .checks import Needs
+    from .control_plane import ControlPlane
     from .data_path import DataPath
 
 BACKEND_CHOOSER_PATH = "overweave.backends.choice:resolve_auto_backend"
 """The function that chooses a backend for ``auto``. It is imported by name, because the backends depend on
 this package."""
+ADAPTER_PATH = "overweave.overlay.backend:adapt_released_backend"
 
 
 def backend_of(fleet: Fleet) -> Backend:
@@ -31,7 +35,19 @@ def backend_of(fleet: Fleet) -> Backend:
 @cache
 def _load_backend(name: str) -> Backend:
     backend: Backend = resolve_name(registry.find_backend_path(name))
+    if not hasattr(backend, "traits"):
+        resolve_name(ADAPTER_PATH)(backend)
     return backend
+
+
+def describe_control_plane(facts: FleetFacts) -> ControlPlane:
+    """Return the state of the fleet's control plane, computed once for these facts."""
+    return facts.derive(backend_of(facts.fleet).describe)
+
+
+def list_needs(facts: FleetFacts) -> Needs:
+    """Return what the fleet's backend needs of its hosts, computed once for these facts."""
+    return facts.derive(backend_of(facts.fleet).checks.list_needs)
 
 
 def with_backend(fleet: Fleet, hosts: Mapping[str, HostFacts], progress: Progress | None = None) -> Fleet:
@@ -60,7 +76,10 @@ def _refuse_backend_mismatch(fleet: Fleet, hosts: Mapping[str, HostFacts]) -> No
 def no_store(fleet: Fleet) -> Refused:
     """Return the error for a task that needs a key-value store when the fleet's backend has none."""
     backend = backend_of(fleet)
-    return Refused(f"these hosts are in a {backend.noun}, which has no store", hint=backend.instead_of_store)
+    return Refused(
+        f"these hosts are in a {backend.traits.noun}, which has no store",
+        hint=backend.traits.instead_of_store,
+    )
 
 
 @cache

@@ -52,7 +52,7 @@ def build_overlay_request(
     if mtu != 1500 or any(map(supports_default_options, facts.engines.values())):
         options = {MTU_OPTION: str(mtu), **options}
     # With a cluster store, an engine refuses this key as a swarm's. Containers can join its overlays anyway.
-    if backend_of(facts.fleet).attachable:
+    if backend_of(facts.fleet).traits.attachable:
         fields["Attachable"] = attachable
     return build_request(name, "overlay", pools, options, **fields)
 
@@ -191,7 +191,7 @@ def list_overlay_differences(facts: FleetFacts, network: NetworkFact) -> list[st
     spec = build_network_spec(facts, mtu)
     defaults = (get_default_option_keys(host, "overlay") for host in facts.hosts.values())
     ignored = ENGINE_ADDED_OPTIONS.union(*defaults) - {MTU_OPTION, *spec["Options"]}
-    return list(map(str, diff_network(spec, backend_of(facts.fleet).scope, network, ignored)))
+    return list(map(str, diff_network(spec, backend_of(facts.fleet).traits.scope, network, ignored)))
 
 
 def remove_anchors(facts: FleetFacts, why: str) -> list[RemoveContainer]:

@@ -4,7 +4,7 @@ anything. Pure."""
 from __future__ import annotations
 
 from overweave.core.errors import Refused
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import backend_of, describe_control_plane
 from overweave.remote.facts.docker.engine import MANAGED_LABELS, Container, Engine
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.steps import Plan, RemoveNetwork, abbreviate_names
@@ -20,9 +20,7 @@ def check_removed_network_unused(facts: FleetFacts, plan: Plan) -> list[Refused]
     network = facts.fleet.network.name
     removes_network = any(isinstance(step, RemoveNetwork) and step.name == network for step in plan.steps)
     return (
-        check_network_unused(facts)
-        if removes_network or backend_of(facts.fleet).hides_networks(facts)
-        else []
+        check_network_unused(facts) if removes_network or describe_control_plane(facts).hides_networks else []
     )
 
 

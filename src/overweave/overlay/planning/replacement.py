@@ -194,7 +194,7 @@ def _check_capacity(
 
 
 def _check_unique_names(facts: FleetFacts, network: str) -> Iterator[Refused]:
-    engines = facts.engines if backend_of(facts.fleet).unique_names else {}
+    engines = facts.engines if backend_of(facts.fleet).traits.unique_names else {}
     users = ((c.name, host) for host in engines for c in list_network_user_containers(engines[host], network))
     for name, hosts in group_by_key(users).items():
         if hosts[1:]:

@@ -12,7 +12,7 @@ from overweave.core.findings import Finding, Severity
 from overweave.core.frozen import frozen
 from overweave.core.model import ENCRYPTED, VXLAN_PORT
 from overweave.core.render import read_bundled_script
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import list_needs
 from overweave.overlay.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.docker.engine import Engine
 from overweave.remote.facts.fleet import FleetFacts
@@ -53,7 +53,7 @@ class Advisory:
     def applies_to_host(self, facts: FleetFacts, host: str, assumed_condition: str = "") -> bool:
         """Return whether all conditions of the advisory hold on a host. ``assumed_condition`` is taken to
         hold."""
-        remaining = self.where - {assumed_condition} - backend_of(facts.fleet).checks.conditions(facts.fleet)
+        remaining = self.where - {assumed_condition} - list_needs(facts).conditions
         return all(name in CONDITIONS and CONDITIONS[name](facts, host, self) for name in remaining)
 
     def finding(self, engine: str, host: str = "") -> Finding:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from overweave.core.findings import Finding
-from overweave.overlay.backend_checks import merge_checks
 from overweave.overlay.engines import dead_engine
+from overweave.overlay.interface.checks import merge_checks
 from overweave.overlay.interface.lookup import backend_of
 from overweave.overlay.layers import rank_finding
 from overweave.remote.facts.fleet import FleetFacts

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 from overweave.core.findings import Finding, error, warning
 from overweave.core.model import VNIS_OPTION
-from overweave.overlay.backend_checks import Vnis
 from overweave.overlay.fleet_networks import list_networks
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.checks import Vnis
+from overweave.overlay.interface.lookup import backend_of, list_needs
 from overweave.overlay.underlay.addresses import get_vxlan_port
 from overweave.remote.facts.fleet import FleetFacts
 from overweave.remote.facts.net.vxlan_devices import VxlanDevice
@@ -45,7 +45,7 @@ def check_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
     devices = [(host, device) for host, device in _find_devices_on_vxlan_port(facts) if not device.mode]
     if not devices:
         return
-    noun = backend_of(facts.fleet).noun
+    noun = backend_of(facts.fleet).traits.noun
     in_use, planned = map_vnis_to_networks(facts), _get_vni_allocation(facts).planned
     for host, device in devices:
         if name := in_use.get(device.vni) or planned.get(device.vni):
@@ -64,7 +64,7 @@ def check_upcoming_vni_conflicts(facts: FleetFacts) -> Iterator[Finding]:
     devices = [(host, device) for host, device in _find_devices_on_vxlan_port(facts) if not device.mode]
     if not devices or (first := _get_vni_allocation(facts).first) is None:
         return
-    noun = backend_of(facts.fleet).noun
+    noun = backend_of(facts.fleet).traits.noun
     taken = {*map_vnis_to_networks(facts), *_get_vni_allocation(facts).planned}
     for host, device in devices:
         if device.vni not in taken and first <= device.vni <= max(taken, default=first) + VNI_LOOKAHEAD:
@@ -105,7 +105,7 @@ def _find_devices_on_vxlan_port(facts: FleetFacts) -> Iterator[tuple[str, VxlanD
 def _get_vni_allocation(facts: FleetFacts) -> Vnis:
     """Return how the backend assigns VXLAN IDs: where it starts, and which IDs the planned networks will
     get."""
-    return backend_of(facts.fleet).checks.vnis(facts)
+    return list_needs(facts).vnis
 
 
 def _describe_device(device: VxlanDevice) -> str:

@@ -17,7 +17,7 @@ from overweave.remote.facts.fleet import FleetFacts
 def check_unique_host_names(facts: FleetFacts) -> Iterator[Finding]:
     fleet = facts.fleet
     by_name = group_by_key((facts.hosts[name].identity.hostname, name) for name in fleet.names)
-    severity, matters = backend_of(fleet).checks.same_host_name
+    severity, matters = backend_of(fleet).traits.same_host_name
     for hostname, names in by_name.items():
         if len(names) > 1:
             both = "both" if len(names) == 2 else "all"

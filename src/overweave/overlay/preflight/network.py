@@ -45,7 +45,7 @@ def check_replaced_network_unused(facts: FleetFacts) -> Iterator[Finding]:
     Only a backend without a control plane moves them. A new swarm or store comes up between the removal and
     the creation, and its docker_gwbridge may take the subnet that a rollback would need.
     """
-    if choose_advertise_addresses(facts)[1] or backend_of(facts.fleet).reconnects_containers:
+    if choose_advertise_addresses(facts)[1] or backend_of(facts.fleet).traits.reconnects_containers:
         return
     name = facts.fleet.network.name
     networks = (host.network(name) for host in facts.hosts.values())

@@ -31,7 +31,7 @@ def check_engine_configuration(facts: FleetFacts) -> Iterator[Finding]:
 
 def _check_host_engine(fleet: Fleet, host: HostFacts, engine: Engine) -> Iterator[Finding]:
     """Report one engine's harmful live-restore, slow storage driver and own warnings."""
-    if LIVE_RESTORE.is_on(host) and (harm := backend_of(fleet).checks.harm_of_live_restore):
+    if LIVE_RESTORE.is_on(host) and (harm := backend_of(fleet).traits.harm_of_live_restore):
         fix = LIVE_RESTORE.format_disable_hint(host)
         yield warning("engine.live-restore", LIVE_RESTORE.seen, matters=harm, fix=fix, host=host.name)
     if engine.storage in COPYING_STORAGE_DRIVERS or engine.on_loop:

@@ -15,7 +15,7 @@ from overweave.core.printable import to_safe_line
 from overweave.overlay.engines.dead_engine import get_fatal_log_line
 from overweave.overlay.engines.images import choose_probe_image
 from overweave.overlay.interface.data_path import Transport
-from overweave.overlay.interface.lookup import backend_of, find_data_path
+from overweave.overlay.interface.lookup import backend_of, describe_control_plane, find_data_path
 from overweave.overlay.planning import anchor
 from overweave.overlay.planning.network import compute_container_mtu, compute_needed_underlay_mtu
 from overweave.overlay.session import Session
@@ -127,15 +127,19 @@ def find_proof_target(session: Session, facts: FleetFacts, choice: Choice) -> Pr
             hint="`fab doctor` says why; to prove the other hosts, name them with -H",
         )
     network_fact = networks[fleet.store_host.name]
-    if missing and backend.hides_networks(facts) and any(facts.hosts[name].uses_store for name in missing):
+    if (
+        missing
+        and describe_control_plane(facts).hides_networks
+        and any(facts.hosts[name].uses_store for name in missing)
+    ):
         raise Refused(
-            f"{backend.status.down(facts)}, and engines show no overlay network without it: "
+            f"{describe_control_plane(facts).down}, and engines show no overlay network without it: "
             f"{', '.join(missing)}",
             hint="`fab status` shows the store; `fab deploy-overlay` starts it; running containers go on",
         )
     if missing or network_fact is None:
         hint = (
-            backend.missing_network_hint(facts)
+            describe_control_plane(facts).missing_network_hint
             or "`fab deploy-overlay` makes it; --network NAME proves another"
         )
         raise Refused(f"there is no overlay network {fleet.network.name} on {', '.join(missing)}", hint=hint)

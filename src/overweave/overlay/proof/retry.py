@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from overweave.core.protocols import Clock, Progress
 from overweave.core.waiting import holds_within
-from overweave.overlay.driver.backend import SETTLE_SECONDS
+from overweave.overlay.interface.traits import SETTLE_SECONDS
 
 from .matrix import Matrix
 

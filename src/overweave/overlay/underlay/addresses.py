@@ -277,7 +277,9 @@ def choose_underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], 
         return {}, [refusal]
     if not fleet.tunnel:
         members = {
-            n: h.advertised for n, h in hosts.items() if backend.keeps_addresses and backend.is_member(h)
+            n: h.advertised
+            for n, h in hosts.items()
+            if backend.traits.keeps_addresses and backend.is_member(h)
         }
         return choose_addresses(
             {n: (fleet.host(n), h.interfaces, h.reached_at) for n, h in hosts.items()}, members
@@ -286,7 +288,7 @@ def choose_underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], 
     candidates = {
         host.name: (host, underlay_interfaces[host.name], hosts[host.name].reached_at) for host in fleet.hosts
     }
-    fixed = (h.name for h in fleet.hosts if backend.keeps_addresses or not h.advertise)
+    fixed = (h.name for h in fleet.hosts if backend.traits.keeps_addresses or not h.advertise)
     kept = {name: get_kept_address(hosts[name]) for name in fixed if name in fleet.tunnel.keeping}
     chosen, refused = choose_addresses(candidates, kept)
     # The others may reach a host at its router. It only has to know where its packets leave.
@@ -303,7 +305,7 @@ def choose_underlay_addresses(facts: FleetFacts) -> tuple[dict[str, Advertise], 
 
 def _refuse_unsupported_ipv6(facts: FleetFacts) -> Refused | None:
     """Return a refusal if hosts advertise IPv6 addresses, or would, where only IPv4 works."""
-    fleet, supports_ipv6 = facts.fleet, backend_of(facts.fleet).ipv6
+    fleet, supports_ipv6 = facts.fleet, backend_of(facts.fleet).traits.ipv6
     if supports_ipv6 and not fleet.tunnel:
         return None
     hosts = [(host, facts.hosts[host.name].interfaces, "") for host in fleet.hosts]

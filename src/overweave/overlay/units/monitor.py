@@ -15,7 +15,7 @@ from overweave.core.command import Secret
 from overweave.core.ip import is_ipv6
 from overweave.core.model import OWN_ADDRESS, Fleet, Monitor
 from overweave.core.render import render_template
-from overweave.overlay.interface.lookup import backend_of
+from overweave.overlay.interface.lookup import describe_control_plane
 from overweave.overlay.underlay.addresses import Advertise, choose_underlay_addresses
 from overweave.overlay.underlay.tunnel_interface import get_tunnel_ips
 from overweave.remote.agent import FIND_PYTHON, NO_PYTHON, bundle_program
@@ -239,7 +239,7 @@ def _build_wanted_settings(facts: FleetFacts, *, leaves_tunnel: bool = False) ->
         if h.name not in facts.fleet.names and h.inner_address not in named_addresses
     ]
     # A run on some hosts of the overlay must not hide the others from them.
-    if unnamed and not backend_of(facts.fleet).checks.unnamed_engines(facts):
+    if unnamed and not describe_control_plane(facts).unnamed_engines:
         unnamed = []
     return {
         name: host_settings._replace(hosts=tuple(sorted((*host_settings.hosts, *unnamed))))

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeVar
 
 from overweave.core.command import Change, CommandResult
-from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError, StoreError
+from overweave.core.errors import DeadlineExceeded, EngineError, OverweaveError
 from overweave.core.model import Store
 from overweave.core.parallel import CancelFlag, run_parallel
 from overweave.core.protocols import Clock, Engine, Progress, Recorder, Writer, discard_record
@@ -192,16 +191,3 @@ class StepContext:
 
     consul = etcd = at
     """Released names of that method."""
-
-
-def ignore_store_errors(request: Callable[[], V]) -> Callable[[], V | None]:
-    """Wrap ``request`` so that it returns None instead of raising `StoreError`, for use as a condition to
-    wait for."""
-
-    def try_request() -> V | None:
-        """Return the request's result, or None if it raises `StoreError`."""
-        with suppress(StoreError):
-            return request()
-        return None
-
-    return try_request

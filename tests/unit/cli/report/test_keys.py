@@ -14,15 +14,15 @@ from typing import Union, get_args, get_origin, get_type_hints
 import pytest
 
 from overweave.backends.cluster_store.steps.store_keys import PutKeys
-from overweave.backends.swarm.status import SwarmStatus
+from overweave.backends.swarm.backend import SwarmBackend
 from overweave.cli.report import bench_data, data, migration, no_result, store_data
 from overweave.cli.report.check import check_data
 from overweave.cli.report.networks import declared_networks, flows, forward_data, networks_data
 from overweave.cli.report.proof import services_data
 from overweave.cli.report.trace import trace_data
 from overweave.core.errors import OverweaveError, Refused
-from overweave.overlay.backend import Status
 from overweave.overlay.bench.figures import ONE_STREAM, PLANES, REQUESTS
+from overweave.overlay.interface.traits import Traits
 from overweave.remote.steps import Step, WriteFile
 
 RELEASED_KEYS_FILE = Path(__file__).with_name("keys.txt")
@@ -159,4 +159,4 @@ def test_every_report_in_snapshot_of_released_json_keys_has_a_compatibility_test
 
 
 def test_status_json_key_in_swarm_is_false_by_default_and_true_for_swarm_backend():
-    assert (Status.data, SwarmStatus.data) == ({"in_swarm": False}, {"in_swarm": True})
+    assert (Traits("local").data, SwarmBackend.traits.data) == ({"in_swarm": False}, {"in_swarm": True})

@@ -11,8 +11,10 @@ import requests
 from overweave.core.errors import StoreError
 from overweave.core.printable import to_safe_line
 from overweave.core.protocols import Json, Recorder, discard_record
-from overweave.remote.clients.calls import OpenStream, StoreErrorResponse, wrap_store_call
+from overweave.remote.clients.calls import OpenStream
 from overweave.remote.clients.http import PLACEHOLDER_HOST, StreamAdapter, StreamSession
+
+from .calls import StoreErrorResponse, wrap_store_call
 
 TIMEOUT_SECONDS = 10
 KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS = 100, 101, 105

@@ -14,9 +14,9 @@ from overweave.core.frozen import frozen
 from overweave.core.model import CONTAINER
 from overweave.core.waiting import wait_until
 from overweave.remote.steps.base import HostStep, QuorumChange, Removal, no_undo
-from overweave.remote.steps.context import StepContext, ignore_store_errors
+from overweave.remote.steps.context import StepContext
 
-from .clients import get_consul
+from .clients import get_consul, ignore_store_errors
 from .etcd_servers import RemoveServer
 from .store_program import (
     StopsStore,

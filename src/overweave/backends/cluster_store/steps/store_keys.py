@@ -8,9 +8,9 @@ from overweave.backends.cluster_store.facts.credentials import AGENT_RULES, ENGI
 from overweave.core.errors import StoreError
 from overweave.core.frozen import frozen
 from overweave.remote.steps.base import HostStep, Repair, no_undo
-from overweave.remote.steps.context import StepContext, ignore_store_errors
+from overweave.remote.steps.context import StepContext
 
-from .clients import get_consul
+from .clients import get_consul, ignore_store_errors
 
 TOKEN_WAIT_SECONDS = 20.0
 

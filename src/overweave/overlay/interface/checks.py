@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import TYPE_CHECKING, TypeVar
 
-from overweave.core.findings import Finding, Severity
+from overweave.core.findings import Finding
 from overweave.core.frozen import frozen
 from overweave.remote.steps import Plan, Step
 
 if TYPE_CHECKING:
     from overweave.core.model import Fleet
+    from overweave.overlay.doctor.fault import Fault
+    from overweave.overlay.doctor.places import Places
+    from overweave.overlay.session import Session
     from overweave.remote.facts.fleet import FleetFacts
-    from overweave.remote.facts.host import HostFacts
     from overweave.remote.facts.live import Live
 
-    from .doctor.fault import Fault
-    from .doctor.places import Places
-    from .interface.ports import RequiredPort
-    from .session import Session
+    from .ports import RequiredPort
 
     Check = Callable[[FleetFacts], Iterable[Finding]]
     DoctorCheck = Callable[[Live, Places], Iterable[Fault]]
@@ -54,6 +53,23 @@ class Vnis:
     other_port: str = ""
 
 
+@frozen
+class Needs:
+    """What a backend needs of the hosts, and of the paths between them."""
+
+    ports: Sequence[RequiredPort] = ()
+    """The ports of its control plane, without Docker's gossip port."""
+    ports_of_servers: Mapping[str, Sequence[RequiredPort]] = field(default_factory=dict)
+    """The ports of each manager or server. Other hosts need only those that are marked ``everywhere``."""
+    logs_pings: Collection[str] = ()
+    """The hosts on which its programs would log a plain probe of their ports as an attack."""
+    needs_boot_unit: Collection[str] = ()
+    """The hosts that need overweave-boot.service, which starts containers that Docker gave up on."""
+    vnis: Vnis = field(default_factory=Vnis)
+    conditions: frozenset[str] = frozenset()
+    """The keywords that select known problems from overlay/preflight/advisories.txt."""
+
+
 class Checks:
     """A backend's additions to the checks before a deployment (preflight) and to the fault diagnosis (`fab
     doctor`).
@@ -61,17 +77,6 @@ class Checks:
     The defaults add nothing. A backend imports its checks inside the methods, because most runs need no
     diagnosis.
     """
-
-    same_host_name = (Severity.ERROR, "engines tell each other apart by host name")
-    """How severe it is that two hosts have one name, and why."""
-    harm_of_live_restore = ""
-    """Why live-restore deserves a warning, if it does."""
-    main_network_check = ""
-    """The name of doctor's findings on a missing main network or anchor, if the backend has its own."""
-    not_joined = "is not part of the overlay"
-    """The text that follows "the running engine" in the message about an engine outside the overlay."""
-    engines_register = False
-    """Whether the health gate waits until an engine that restarted has registered its address."""
 
     def preflight(self) -> Added[Check]:
         """Return the backend's extra checks before a deployment, keyed by the common check after which they
@@ -87,48 +92,14 @@ class Checks:
         """Return the backend's pre-deployment checks that `fab doctor` also runs on a deployed network."""
         return ()
 
-    def ports(self, facts: FleetFacts) -> Sequence[RequiredPort]:
-        """Return the ports that must be open between hosts for the backend's control plane, not counting
-        Docker's gossip port."""
-        return ()
-
-    def ports_of_servers(self, facts: FleetFacts) -> Mapping[str, Sequence[RequiredPort]]:
-        """Return the ports that must be open on each swarm manager or cluster store server, by host name.
-        Other hosts need only the `ports` that are marked ``everywhere``."""
-        return {}
-
-    def logs_pings(self, host: HostFacts) -> bool:
-        """Return whether the backend's programs on a host would log a plain probe of their ports as an
-        attack."""
-        return False
-
-    def vnis(self, facts: FleetFacts) -> Vnis:
-        """Return how the backend assigns VNIs."""
-        return Vnis()
-
-    def conditions(self, fleet: Fleet) -> frozenset[str]:
-        """Return keywords that describe the backend's setup. They select which known Docker problems in
-        overlay/preflight/advisories.txt apply."""
-        return frozenset()
-
-    def knows_all_members(self, facts: FleetFacts) -> bool:
-        """Whether the facts list every member host of the network, including hosts that the command was not
-        given."""
-        return bool(facts.led_swarm)
-
-    def unnamed_engines(self, facts: FleetFacts) -> Sequence[str]:
-        """Return the names or addresses of the network's member hosts that were not given to this command."""
-        return ()
+    def list_needs(self, facts: FleetFacts) -> Needs:
+        """Return what the shared checks have to verify for this backend."""
+        return Needs()
 
     def can_migrate(self, fleet: Fleet) -> bool:
         """Whether to suggest migrating to Swarm mode when an upgraded Docker no longer starts with the
         cluster store flags."""
         return True
-
-    def needs_boot_unit(self, host: HostFacts) -> bool:
-        """Whether the host should have overweave-boot.service, which starts the containers that Docker gave
-        up on after a reboot."""
-        return False
 
     def with_records(self, session: Session, live: Live) -> Live:
         """Return the hosts' observed state, ``live``, extended by the networks and endpoints that the control
